@@ -12,7 +12,7 @@ from typing import Literal
 from gateway.config import ApiKeyConfig, RatesConfig
 from gateway.problems import Problem
 
-# `open` (for monitoring) and `code` (for callers with a voter's code) need no API key.
+# The scope that a call requires. Two need no API key: `open` (monitoring) and `code` (voters with a code).
 Need = Literal["vote", "anchor", "read", "admin", "code", "open"]
 
 KEY_PREFIX = "psk_"

@@ -29,7 +29,10 @@ AT_ONCE = 250  # batch ids in one call
 
 
 class AnchorLookups:
-    """Asks validators which anchors they have, one call at a time. Lookups during a call share the next call."""
+    """Asks validators whether batches are anchored.
+
+    Only one RPC call runs at a time. Lookups that arrive meanwhile are combined into the next call.
+    """
 
     def __init__(self, pool: Pool) -> None:
         self._pool = pool
@@ -102,7 +105,8 @@ IDS_KEPT = 100_000
 TIMES_KEPT = 1_000
 WINDOW_S = 600.0  # throughput is measured over the last ten minutes
 ASK_AGAIN_S = 5.0
-DENIALS_MAX = 60  # times that a quorum must deny an anchor before its callback is dropped
+# A callback is dropped once a quorum has reported this many times that its anchor does not exist.
+DENIALS_MAX = 60
 STATUSES = ("pending", "processing", "completed", "failed")
 _UNPUBLISHED: dict[str, Any] = {  # for an anchor that is final here but not published yet
     "status": "processing",
@@ -213,13 +217,13 @@ class Anchorage:
         return item, is_new
 
     async def tell_completed(self, standing: ChainRecord, callback_url: str) -> None:
-        """Call back about an anchor that was already final when its request came."""
+        """Send the callback for an anchor that was already final when the request arrived."""
         if isinstance(standing.record, Anchor):
             await self._callbacks.register(standing.record.batch_id, callback_url)
             await self._tell(standing.record, "completed", standing, None)
 
     def on_published(self) -> None:
-        """Call back about anchors that a new publication completes, if `completed` is set to "published"."""
+        """Send callbacks for newly published anchors. Does nothing unless the setting `completed` is "published"."""
         if self._config.completed == "published":
             for batch_id in self._callbacks.waiting():
                 item = self._core.book.anchor(batch_id)
@@ -239,7 +243,7 @@ class Anchorage:
         return shown if standing is None else shown | self._public(standing.place)
 
     def _public(self, place: Place | None) -> dict[str, Any]:
-        """The fields about the public chain in a final anchor's answer; none if `completed` is set to "final"."""
+        """The answer fields that describe an anchor's publication. Empty if the setting `completed` is "final"."""
         if self._config.completed == "final" or place is None:
             return {}
         published = self._publications.covering(place.block_number)
@@ -257,13 +261,13 @@ class Anchorage:
         }
 
     def remember(self, batch_id: bytes) -> None:
-        """Remember the anchor id of a batch, so that `batch_id` can find the batch by it."""
+        """Cache the mapping from anchor id to batch id, for the method `batch_id`."""
         self._batches[anchor_id(batch_id)] = batch_id
         if len(self._batches) > IDS_KEPT:
             self._batches.popitem(last=False)
 
     def batch_id(self, given: bytes) -> bytes:
-        """The batch id that belongs to a recently seen anchor id. Any other id is taken to be a batch id itself."""
+        """Translate a cached anchor id into its batch id. Any other id is returned unchanged."""
         return self._batches.get(show_batch_id(given), given)
 
     def _ended(self, item: Item) -> None:
@@ -332,9 +336,10 @@ class Anchorage:
             log.info("anchors: %s", await self.stats())
 
     async def page(self, status: str | None, cursor: str | None, limit: int) -> tuple[list[Entry], str | None]:
-        """One page of anchors, and the cursor of the next page. Waiting anchors come before those on the chain.
+        """One page of anchors, and the next page's cursor.
 
-        Each group starts with its newest. Raises BadCursor, or NoValidator if the chain is needed and cannot be read.
+        Anchors that are not on the chain come first, then final anchors. Both groups are sorted newest first. Raises
+        BadCursor, or NoValidator if the chain is needed and cannot be read.
         """
         kind, waiting_below, index_below = _read_cursor(cursor)
         entries: list[Entry] = []
@@ -360,7 +365,7 @@ class Anchorage:
         return entries, f"c.{first}" if first > 0 else None
 
     async def stats(self) -> Stats:
-        """The current counts, and the times of the last anchors that went through this gateway."""
+        """The number of anchors in each status, and how long this gateway's recent anchors took to become final."""
         counts = dict.fromkeys(STATUSES, 0)
         for item in self._core.book.anchors():
             counts[status_of(item)] += 1
@@ -402,7 +407,11 @@ def _read_cursor(cursor: str | None) -> tuple[str, tuple[int, bytes] | None, int
 
 
 def view(chain_id: int, anchor: Anchor, item: Item | None, standing: ChainRecord | None) -> dict[str, Any]:
-    """An anchor as its owner sees it. Fields that only this gateway knew are null once it has forgotten the anchor."""
+    """An anchor as its owner sees it.
+
+    `item` is None if the anchor is not in this gateway's memory. Then `retry_count` is null, and all times are the
+    block's time.
+    """
     batch_id = anchor.batch_id
     final = shown_time(standing.timestamp) if standing is not None else None
     # Show the later time: a block's time has only whole seconds, so it can seem earlier than the anchor's arrival.

@@ -1,4 +1,4 @@
-"""The gateway's core as a library: with it, an asyncio backend needs no gateway, but calls the validators itself.
+"""The gateway's core as a library. It lets an asyncio backend call the validators directly, without a gateway.
 
     async with BlockchainClient() as client:
         await client.submit_vote("voter-17", 1, encrypted_vote, "my-id-1")
@@ -200,10 +200,11 @@ class BlockchainClient:
         self._changing = threading.Lock()
 
     def _living(self) -> _Life:
-        """The client's running core and thread; new ones if there are none, as in a forked process."""
+        """Return the client's runtime. Creates a new runtime at first use, after `close`, and after a fork."""
         with self._changing:
             if self._life is None or not self._life.thread.is_alive:
-                # After a fork, keep a reference to the parent's client: this leaves the parent's connections alone.
+                # After a fork, keep a reference to the parent's runtime, so that garbage collection does not close the
+                # parent's connections.
                 self._parents_life, self._life = self._life, _Life()
             return self._life
 
@@ -241,7 +242,7 @@ class BlockchainClient:
         await core.close_connections()
 
     async def _running(self) -> _Core:
-        """The core, in its own thread. Raises LoopEnded if the client was closed meanwhile."""
+        """Return the core, starting it if needed. Runs in the client's thread. Raises LoopEnded after `close`."""
         life = self._life
         if life is None or not life.thread.is_current:
             raise LoopEnded("the client was closed")
@@ -249,7 +250,7 @@ class BlockchainClient:
             return life.core
         if life.starting is None:
             life.starting = asyncio.create_task(self._begin(life))
-        return await asyncio.shield(life.starting)  # the start goes on for other callers if this one gives up
+        return await asyncio.shield(life.starting)  # cancelling one caller must not abort the startup
 
     async def _begin(self, life: _Life) -> _Core:
         core = _Core(self._plan, self._state)
@@ -315,7 +316,7 @@ class BlockchainClient:
 
     @_in_its_thread
     async def get_transaction_receipt(self, transaction_id: str, election_id: int | str) -> ConfirmationStatus | None:
-        """The proven place of a ballot; None if it is not final, or unknown to a quorum. Raises NoValidator."""
+        """A ballot's proven location on the chain; None unless the ballot is confirmed. Raises NoValidator."""
         status = await self.get_vote_confirmation_status(transaction_id, election_id)
         return status if status["status"] == "confirmed" else None
 
@@ -452,7 +453,7 @@ async def init_blockchain_client(
 
 
 async def get_blockchain_client() -> BlockchainClient:
-    """The process's client, created with default settings if there is none; the same in every event loop and thread."""
+    """Return the client that all event loops and threads share. Creates it with default settings if needed."""
     global _client
     with _choosing:
         if _client is None:
@@ -461,7 +462,7 @@ async def get_blockchain_client() -> BlockchainClient:
 
 
 def get_blockchain_client_sync() -> BlockchainClient:
-    """The process's client, for code that cannot wait. Raises ClientError before `init_blockchain_client`."""
+    """The process's client, for synchronous code. Raises ClientError before `init_blockchain_client`."""
     if _client is None:
         raise ClientError("there is no client yet: await init_blockchain_client() when the program starts")
     return _client

@@ -21,7 +21,8 @@ from serving.keyfiles import read_or_make_secret
 log = logging.getLogger(__name__)
 
 WAITING_MAX = 10_000
-SHARE = 9  # one host may fill 9 of 10 places that other hosts leave: a dead host cannot fill them all
+# One host may use about 90% of the slots that other hosts leave free, so a dead host cannot fill the queue.
+SHARE = 9
 URL_BYTES_MAX = 2_048
 BACKOFF_S_MAX = 3_600.0
 AT_ONCE = 8  # callbacks that are sent to one host at the same time
@@ -49,7 +50,7 @@ class Callbacks:
     """Sends callbacks. Each is kept in a small file until it has been sent, so that a restart loses none."""
 
     def __init__(self, config: CallbacksConfig, http: httpx.AsyncClient) -> None:
-        """Make the signing secret if hosts are allowed and it is missing. Raises SecretError."""
+        """If callbacks are enabled, load the signing secret or create it. Raises SecretError."""
         self._config = config
         self._http = http
         self._hosts = frozenset(config.hosts)
@@ -132,7 +133,7 @@ class Callbacks:
             await self._drop(entry)
 
     async def _drop(self, entry: _Entry) -> None:
-        """Forget an entry, unless another one has taken its place."""
+        """Delete an entry and its file, unless a newer entry has replaced it."""
         async with self._lock(entry.batch_id):
             if self._entries.get(entry.batch_id) is entry:
                 del self._entries[entry.batch_id]
@@ -180,7 +181,7 @@ class Callbacks:
             entry.body = None
 
     async def _post(self, url: str, body: dict[str, Any]) -> str | None:
-        """Post once. Returns the fault as text, or None."""
+        """Send one POST. Returns an error message, or None on success."""
         data = json.dumps(body).encode()
         headers = {"content-type": "application/json", "psephos-signature": sign(self._secret, data, int(time.time()))}
         try:

@@ -20,7 +20,8 @@ from light.pool import NoValidator
 from light.reads import ChainRecord
 from light.records import Ballot, same_ballot
 
-CREATE_S = 1.0  # in development: how long a ballot waits for its election to be created, before it is kept unchecked
+# With `auto_create`, a ballot waits this long for its election to be created. After that, it is accepted unchecked.
+CREATE_S = 1.0
 
 
 def _admit_all(nullifier: bytes) -> None:
@@ -28,9 +29,10 @@ def _admit_all(nullifier: bytes) -> None:
 
 
 async def ballot_of(core: Core, vote: VoteRequest, admit: Callable[[bytes], None] = _admit_all) -> tuple[Ballot, str]:
-    """The ballot of a vote and its transaction id. `admit` may refuse the voter.
+    """Turn a vote into (ballot, transaction id). `admit` may refuse the voter.
 
-    Raises Problem if the election will surely not take it, and ElectionOver, which `find_recorded_ballot` handles.
+    Raises Problem if the election is certain to refuse the ballot. Raises ElectionOver if the election has ended; pass
+    that error to `find_recorded_ballot`.
     """
     id_ = vote.election_id
     return await _ballot(core, _Booth(core, id_, await _election(core, id_)), vote, admit)
@@ -50,7 +52,10 @@ async def _ballot(core: Core, booth: "_Booth", vote: VoteRequest, admit: Callabl
 
 
 def ballot_at_once(core: Core, vote: VoteRequest) -> tuple[Ballot, str] | None:
-    """Like `ballot_of`, without I/O and `admit`; None if a validator has to be asked first. Raises Problem."""
+    """The fast path of `ballot_of`: it does no I/O, and applies no rate limit. Raises Problem.
+
+    Returns None if the election is secret, or if a validator has to be asked first.
+    """
     election = core.elections.fresh(vote.election_id)
     if election is None or election.secret is not None or not (core.is_gateway or election.registrars):
         return None
@@ -97,7 +102,7 @@ async def _standing(core: Core, ballot: Ballot) -> ChainRecord | None:
 
 @dataclass(slots=True)
 class Casting:
-    """The result of one of many votes: a durable item, or a problem."""
+    """The result of one vote in a batch: a durable item, or a problem."""
 
     vote: VoteRequest
     transaction_id: str | None
@@ -120,7 +125,8 @@ async def cast_votes(
     await _find_late(core, castings)
     await wait_for_ends([casting.item for casting in castings if casting.item is not None], wait_s)
     for casting in castings:
-        if casting.item is not None and not casting.item.durable:  # after this wait, most others are durable, too
+        # Ballots are synced in groups, so one wait here usually covers the remaining ballots, too.
+        if casting.item is not None and not casting.item.durable:
             try:
                 await core.durable(casting.item)
             except Problem as problem:
@@ -137,7 +143,10 @@ async def cast_votes(
 async def _keep_all(
     core: Core, votes: Sequence[tuple["_Booth | Problem", VoteRequest]], admit: Callable[[bytes], None]
 ) -> list[Casting]:
-    """Keep the ballots in the order of their votes: a voter's first one counts. Secret ones are made in parallel."""
+    """Store the ballots in request order, so that each voter's first ballot counts.
+
+    Secret ballots are encrypted or checked in parallel.
+    """
     castings = []
     async with asyncio.TaskGroup() as tasks:
         secret = {
@@ -201,7 +210,7 @@ async def _found(core: Core, id_: int) -> ElectionDefinition | Problem | None:
 
 
 class _Booth:
-    """Makes the ballots of one request in one election. What they have in common is checked only once."""
+    """Builds a request's ballots for one election. Checks the election once per kind of ballot, not for each vote."""
 
     __slots__ = ("_core", "_id", "_key", "_open_to", "election", "is_secret")
 
@@ -213,7 +222,7 @@ class _Booth:
         self.is_secret = election is not None and election.secret is not None
 
     def ballot(self, vote: VoteRequest, admit: Callable[[bytes], None]) -> tuple[Ballot, str]:
-        """The ballot of a vote and its transaction id. Raises Problem if the election will surely not take it."""
+        """Turn a vote into (ballot, transaction id). Raises Problem if the election is certain to refuse it."""
         if vote.choices is not None:
             raise Problem(422, "not-valid", "'choices' are for secret elections.")
         try:
@@ -255,7 +264,7 @@ def unknown_code() -> Problem:
 
 
 def _too_large(size: int, rules: Rules) -> Problem:
-    """The refusal of a ballot that is too large for the rules in force, though not for the newest ones."""
+    """The error for a ballot that exceeds the current size limit. Newer rules would allow its size."""
     detail = (
         f"'encrypted_vote' has {size:,} bytes in UTF-8, and at most {rules.sealed_bytes_max:,} are allowed until the "
         f"network's rules change: version {rules.version} is in force, and its validators can vote for a later one."
@@ -283,7 +292,10 @@ async def _election(core: Core, id_: int) -> ElectionDefinition | None:
 
 
 def _choice(election: ElectionDefinition | None, choice: int | str | None) -> int:
-    """The option's number. Raises Problem 422, or 503 for a name while no validator can list the options."""
+    """The chosen option's number.
+
+    Raises Problem 422 for an unknown option, or 503 if `choice` is a string and the election cannot be read now.
+    """
     if isinstance(choice, str) and election is None:  # even "2" may be the name of an option, not its number
         detail = "No validator can say which option has this name: send the vote again, or 'choice' as a number."
         raise Problem(503, "no-validator", detail)
@@ -296,7 +308,10 @@ def _choice(election: ElectionDefinition | None, choice: int | str | None) -> in
 
 
 def _check_election(core: Core, election: ElectionDefinition, kind: int) -> str | None:
-    """The election's state if it is over, else None. Raises Problem if this gateway may not send it such ballots."""
+    """Check that this gateway may cast this kind of ballot in the election. Raises Problem if it may not.
+
+    Returns None if the election is open, or the name of its state if it has ended.
+    """
     if not core.elections.key_fits(election):
         raise key_mismatch()
     if not election.kinds >> kind & 1:
@@ -313,7 +328,7 @@ def _check_election(core: Core, election: ElectionDefinition, kind: int) -> str 
 
 
 async def refused(core: Core, item: Item, shown: dict[str, Any]) -> Problem:
-    """The problem that says why a ballot does not count. It shows the ballot that counts instead, if there is one."""
+    """Build the Problem for a rejected ballot. If the voter has already voted, it points to the earlier ballot."""
     reason = item.reason or ""
     if reason.startswith("NULLIFIER_USED") and isinstance(item.record, Ballot):
         standing: ChainRecord | None = None

@@ -43,7 +43,7 @@ class BatchConfig(Table):
         Field(
             ge=0,
             le=10_000,
-            description="how long ballots wait for more; up to 5 times as long until a batch is final, and right after",
+            description="how long to collect ballots for a batch; up to 5 times as long under load",
         ),
     ] = 5
     ballots_max: Annotated[int, Field(ge=1, le=RECORDS_MAX, description="most ballots in one transaction")] = 500
@@ -95,7 +95,7 @@ class AnchorsConfig(Table):
         int, Field(ge=1, le=60_000, description="pause after the first refusal; doubles with each one after it")
     ] = 500
     retry_failed_s: Annotated[float, Field(gt=0, description="how often failed anchors are tried again")] = 900.0
-    stats_refresh_s: Annotated[float, Field(gt=0, description="how old the statistics may be")] = 600.0
+    stats_refresh_s: Annotated[float, Field(gt=0, description="how often the statistics are logged")] = 600.0
     completed: Annotated[
         Literal["final", "published"],
         Field(description="when an anchor is completed: once final here, or once published by `psephos publish`"),
@@ -103,7 +103,7 @@ class AnchorsConfig(Table):
 
 
 def _callback_host(text: str) -> str:
-    """Check a host, with or without a port, and write it as `Callbacks.check` compares it. Raises ValueError."""
+    """Validate `host` or `host:port`, and normalise it for `Callbacks.check`. Raises ValueError."""
     if ":" not in text or text.endswith("]"):
         return parse_endpoint(f"{text}:80").host.lower()
     endpoint = parse_endpoint(text)
@@ -178,7 +178,7 @@ def _page_url(text: str) -> str:
 
 
 class PagesConfig(Table):
-    """`[pages]`: the pages for people, which this gateway serves at `/`."""
+    """`[pages]`: the web pages, which this gateway serves at `/`."""
 
     public: Annotated[
         tuple[str, ...],

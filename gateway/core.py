@@ -33,10 +33,10 @@ from serving.logs import fields
 log = logging.getLogger(__name__)
 
 FIRST_PROBE_S = 1.0
-CHECK_S = 0.1  # how long a record may wait for the proof that this account is a gateway
+CHECK_S = 0.1  # timeout of the chain lookup in `check_gateway`
 CHECK_AGAIN_S = 30.0
 CONNECTIONS_MAX = 256
-LOOKED_FOR_AT_ONCE = 16  # how many ballots that came after their election's end are looked up at the same time
+LOOKED_FOR_AT_ONCE = 16  # limit on concurrent lookups of ballots that arrive after their election has ended
 LEVELS = {
     1: "all validators",
     2: "a quorum of validators",
@@ -85,7 +85,7 @@ class Core:
     levels: Mapping[int, str] = LEVELS  # the meaning of each level, in words
 
     def __init__(self, plan: Plan, state: VerifiedState, keeper: Callable[[Callable[[Sequence[Item]], None]], Keeper]):
-        """`keeper` makes the Keeper, given the function that the Keeper must call with items that it has stored."""
+        """`keeper` is a factory that takes a callback. The Keeper must pass all stored items to that callback."""
         self._plan = plan
         self._state = state
         self.domain = plan.domain
@@ -198,7 +198,7 @@ class Core:
         return time.monotonic() < self._gateway_until_s
 
     async def check_gateway(self) -> None:
-        """Raise Problem 403 if this account is no gateway of the network. If no validator answers, the check passes.
+        """Raise Problem 403 if this account is not a registered gateway. If no validator answers, the check passes.
 
         Without this check, records would be acknowledged first, and refused later by the chain.
         """
@@ -220,9 +220,9 @@ class Core:
             raise await self.confirm_conflict(found) from None
 
     def keep(self, ballot: Ballot) -> Item:
-        """Like `cast`, but the item is not durable yet: do not answer the caller before `durable` has returned it.
+        """Like `cast`, but return before the item is durable. Await `durable` before answering the client.
 
-        Raises Problem 503, or Conflict, which has to pass through `confirm_conflict`.
+        Raises Problem 503 or Conflict. Pass a Conflict to `confirm_conflict` before reporting it.
         """
         self.touched.add(ballot.election)
         standing = self.book.ballot(ballot.nullifier)
@@ -244,12 +244,13 @@ class Core:
         return None
 
     async def confirm_conflict(self, found: "Conflict") -> Problem:
-        """The answer to a conflict, once the earlier ballot is durable. Raises Problem 503 if it was not kept.
+        """Wait until the earlier, conflicting ballot is durable, and return the Problem to report.
 
-        Without this wait, a crash could lose a ballot that its voter has already been told about.
+        Without this wait, a crash could lose a ballot that its voter has already been told about. Raises Problem 503 if
+        the earlier ballot could not be stored.
         """
         await self.durable(found.item)
-        return conflict(found.item) if found.code == "already-cast" else found  # the ballot may have a place by now
+        return conflict(found.item) if found.code == "already-cast" else found  # the ballot may be final by now
 
     async def anchor(self, anchor: Anchor) -> tuple[Item, bool]:
         """Store an anchor durably, unless it is known. Returns its item, and whether it is new.
@@ -265,7 +266,7 @@ class Core:
         return await self.accept(anchor), True
 
     async def call(self, call: CallRecord) -> Item:
-        """Store a contract call durably, unless the same call waits already. Returns the call's item."""
+        """Store a contract call durably, unless the same call is already pending. Returns the call's item."""
         standing = self.book.find(("call", call.to, call.data))
         if standing is not None and standing.pending:
             return await self.durable(standing)

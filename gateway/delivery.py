@@ -33,11 +33,11 @@ log = logging.getLogger(__name__)
 
 ATTEMPTS_MAX = 5
 ASK_AGAIN_S = 0.3
-OPENING_S = 15.0  # how early a ballot may reach the chain before its election opens, since clocks differ
+OPENING_S = 15.0  # tolerated clock skew: ballots are retried if their election opens within this time
 WOKEN_AT_ONCE = 32
-ASKING_MAX = 16  # how many questions to the validators may wait for answers at the same time
-GAS_MAX = 960_000_000  # gas of a transaction's secret ballots: more would not fit a block
-REASON_CHARS_MAX = 500  # the journal keeps only so much of a validator's reason for a refusal
+ASKING_MAX = 16  # limit on concurrent queries to the validators
+GAS_MAX = 960_000_000  # gas limit for the secret ballots of one transaction: more would not fit in a block
+REASON_CHARS_MAX = 500  # the reason for a refusal is truncated to this length for the journal
 # Refusals that concern the whole election or this account, not one record in the batch.
 _WHOLE = ("ElectionNotOpen", "NotRegistrar", "UnknownElection", "NotGateway", "NotAllowedToCreate", "NotCreator")
 # Refusals of an anchor that no later attempt can change.
@@ -56,8 +56,8 @@ class Settling(Protocol):
 class Delivery:
     """Delivers every durable record that is not settled, in the order of arrival.
 
-    `make_election` looks for an unknown election that ballots wait for, or creates it; it returns whether it exists
-    now. `refusal_of` returns why a ballot must not be sent ("" if it may, None if its election was never seen).
+    `make_election` returns whether an election exists. With `auto_create`, it first creates a missing election.
+    `refusal_of` returns a reason to reject a ballot, "" if there is no reason, or None if the election is unknown.
     `secret_gas`: see `chain.rules`.
     """
 
@@ -82,8 +82,8 @@ class Delivery:
         self._make_election, self._refusal_of, self._secret_gas = make_election, refusal_of, secret_gas
         self._calls: deque[Item] = deque()  # each is sent in a transaction of its own
         self._anchors_waiting: deque[Item] = deque()  # each is sent in a transaction of its own
-        self._turns: list[type[Record]] = [CallRecord, Anchor, Ballot]  # the kind that was sent last goes to the end
-        self._looking: set[int] = set()  # elections that were never seen, and are being looked for
+        self._turns: list[type[Record]] = [CallRecord, Anchor, Ballot]  # round-robin order of the record types
+        self._looking: set[int] = set()  # unknown elections whose lookup is in progress
         self._missing: set[int] = set()  # elections that were not found: the chain will refuse their ballots
         self._ballots: dict[int, deque[Item]] = {}  # by election
         self._gathering = Gathering(batch.gather_ms / 1000)
@@ -124,7 +124,7 @@ class Delivery:
         self._wake.set()
 
     async def _wake_callers(self) -> None:
-        """Notify callers of outcomes, some at a time: a new request must not wait behind thousands of them."""
+        """Notify waiting callers in small groups, so that thousands of answers do not delay new requests."""
         while True:
             await self._someone_ended.wait()
             self._someone_ended.clear()
@@ -155,7 +155,7 @@ class Delivery:
                     await self._wake.wait()
 
     def _next_parcel(self, flying: int = 0) -> tuple[Parcel | None, float | None]:
-        """The next parcel to send; or None, and the seconds until one is due.
+        """Return (parcel, None) if a parcel is ready to send, else (None, seconds to wait).
 
         The seconds are None if nothing is due before a new record comes.
         `flying`: how many transactions are sent and not final.
@@ -174,7 +174,7 @@ class Delivery:
         return self._parcel_of((self._calls if kind is CallRecord else self._anchors_waiting).popleft()), None
 
     def _due_election(self, flying: int) -> tuple[int | None, float | None]:
-        """The election whose ballots have gathered long enough; or None, and the seconds until there is one."""
+        """Return (election, None) if an election's batch is due, else (None, seconds to wait)."""
         now, wait_s = asyncio.get_running_loop().time(), None
         waiting_count = sum(map(len, self._ballots.values()))
         for election, queue in list(self._ballots.items()):
@@ -188,7 +188,7 @@ class Delivery:
         return None, wait_s
 
     def _may_cast(self, election: int) -> bool:
-        """Whether an election's ballots may be sent now. If it was never seen, its ballots wait until it is found."""
+        """Whether an election's ballots may be sent now. Also rejects unsendable ballots, or looks up the election."""
         refusal = self._refusal_of(_ballot_in(self._ballots[election][0]))
         if refusal:
             del self._since_s[election]
@@ -211,7 +211,7 @@ class Delivery:
         self._wake.set()
 
     async def _asked(self, ask: Callable[[], Awaitable[T]]) -> T:
-        """Call `ask` until it succeeds: records wait for the answer, and nothing else would ask again."""
+        """Retry `ask` until it succeeds. Giving up would leave records pending forever."""
         while True:
             try:
                 async with self._asking:
@@ -300,7 +300,7 @@ class Delivery:
             self._settle(place, accepted, Outcome.ACCEPTED, cast.first_index)
 
     def _refuse(self, item: Item, outcome: Outcome) -> None:
-        """Reject a ballot that the chain refused, unless it is a secret one that the chain had already recorded."""
+        """Reject a ballot that the chain refused. A secret ballot is first checked for being a recorded duplicate."""
         reason = f"{outcome.name}: {records.OUTCOME_REASONS[outcome]}"
         if outcome is Outcome.NULLIFIER_USED and isinstance(item.record, Ballot) and item.record.kind == KIND_SECRET:
             self._spawn(self._judge_second(item, item.record, reason))
@@ -308,12 +308,12 @@ class Delivery:
             self._reject(item, reason, outcome)
 
     def _settle(self, place: Place, items: list[Item], outcome: Outcome, first_index: int) -> None:
-        """Record that the items of one transaction are on the chain, at consecutive places in their log."""
+        """Record that the items of one transaction are on the chain, at consecutive positions in their log."""
         for index, item in enumerate(items, first_index):
             item.outcome, item.index, item.place = outcome, index, place
         self._done(items)
         self._durability.settle(place, items)
-        first = items[0]  # it waited longest, and its time counts for all
+        first = items[0]  # the metric uses the oldest item's latency for the whole transaction
         self.ends[type(first.record).__name__.lower(), outcome.name.lower()] += len(items)
         self.finality.observe(max(0, first.updated_at_ms - first.received_at_ms) / 1000, len(items))
 
@@ -386,7 +386,7 @@ class Delivery:
     async def _wait_for_opening(self, parcel: Parcel, election: int, now_s: int, reason: str) -> None:
         """Retry ballots whose election opens soon after `now_s`, by the validators' clocks; reject them otherwise.
 
-        Our own clock does not count: somebody may have set it since the ballots came.
+        The local clock is not used, because it may have been adjusted since the ballots arrived.
         """
         found = await self._asked(lambda: self._chain.election(election))
         left_s = 0 if found is None else found.opens_at - now_s
@@ -397,12 +397,12 @@ class Delivery:
                 self._reject(item, reason)
 
     async def _judge_late(self, parcel: Parcel, reason: str) -> None:
-        """Judge ballots that reached the chain after their election's end: an earlier attempt may have been in time."""
+        """Settle or reject ballots that were refused as too late. An earlier attempt may have arrived in time."""
         for item in parcel.items:
             await self._judge_second(item, _ballot_in(item), reason)
 
     async def _judge_second(self, item: Item, ballot: Ballot, reason: str) -> None:
-        """Judge a ballot that the chain refused: settle it if the same one is on record, else reject it."""
+        """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
         ask = partial(self._chain.ballot, ballot.election, nullifier=ballot.nullifier, sure=True)
         standing = await self._asked(ask)
         if standing is None or not isinstance(standing.record, Ballot):

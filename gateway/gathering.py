@@ -1,4 +1,4 @@
-"""Decides how long ballots gather before their batch is sent."""
+"""Decides how long to collect ballots before sending them as a batch."""
 
 import math
 import time
@@ -7,8 +7,9 @@ from collections.abc import Mapping, Sized
 from gateway.journal.book import Item
 from light.records import Ballot
 
-STRETCH = 5  # ballots gather this many times as long while one of our transactions is not final
-CALM_GAPS = 3  # if no ballot came for this many times the usual gap, all callers seem to wait for answers
+STRETCH = 5  # multiplies the batching delay while one of our transactions is in flight
+# After a pause of this many average gaps between ballots, all callers are assumed to be waiting for answers.
+CALM_GAPS = 3
 
 
 class Gathering:
@@ -36,13 +37,16 @@ class Gathering:
         return max(since_s + gather_s, self._expected_until_s)
 
     def answered(self, items: list[Item], waiting: Mapping[int, Sized], last_ms: int, now_s: float) -> None:
-        """After a batch is final, wait for its callers' next ballots, if all callers seem to wait for answers.
+        """After a batch becomes final, decide whether to delay the next batch until its callers have voted again.
 
-        Without this, the callers would form two groups that take turns, and blocks would be half as full, which costs
-        more CPU time. All callers seem to wait if no ballot came for several times the usual gap between two ballots.
-        Ballots of different elections do not wait for each other, since they are sent one after the other anyway.
-        `items`: the final batch. `waiting`: the ballots that are not sent yet, by election. `last_ms`: the Unix time at
-        which the newest ballot was received.
+        Some callers send their next vote only after they get an answer. Without the delay, they would split into two
+        alternating groups. Blocks would then be half as full, which costs more CPU time.
+
+        The delay applies only if all callers seem to be waiting for answers (see CALM_GAPS). It is skipped if another
+        election has unsent ballots, since each election needs its own transaction anyway.
+
+        `items`: the final batch. `waiting`: the unsent ballots, by election. `last_ms`: the Unix time at which the
+        newest ballot was received.
         """
         record = items[0].record
         if not (self._had_company and isinstance(record, Ballot) and waiting.keys() <= {record.election}):

@@ -27,7 +27,7 @@ AGE = Metric(
 )
 DURABLE = Metric("psephos_gateway_durable_total", "counter", "Records synced to disk before they were acknowledged.")
 RECORDS = Metric(
-    "psephos_gateway_records_total", "counter", "Records that are final, refused or failed.", ("kind", "outcome")
+    "psephos_gateway_records_total", "counter", "Records that are final or refused.", ("kind", "outcome")
 )
 FINALITY = Metric(
     "psephos_gateway_finality_seconds",

@@ -107,10 +107,10 @@ def _code(name: str) -> str:
     return "".join("-" + char.lower() if char.isupper() and at else char.lower() for at, char in enumerate(name))
 
 
-SHOWN_MAX = 64  # the most characters that an answer repeats of a value
+SHOWN_MAX = 64  # values quoted in an error answer are truncated to this many characters
 FAULTS_MAX = 8  # the most errors reported for one body, even if it has a thousand unknown fields
-# Answers never repeat values that link voters to ballots or may hold a password, since a proxy may log them. The
-# name "" stands for a whole body, and for a vote that is no object.
+# Error answers never echo these fields, because a proxy may log the answers. The values could link voters to ballots,
+# or contain a password. The name "" stands for the whole body, or for a vote that is not a JSON object.
 PRIVATE = frozenset({"", "votes", "voter_id", "choice", "encrypted_vote", "transaction_id", "code", "callback_url"})
 _KINDS = {"model_type": "expected an object"}
 _UNKNOWN = "extra_forbidden"
@@ -135,7 +135,7 @@ def unknown_name(name: str, known: Collection[str], *, compare: bool = True) -> 
 
 
 def _plain(name: str) -> str:
-    """A form in which `closesAt`, `closes-at` and `closes_at` are equal."""
+    """Normalise a name, so that `closesAt`, `closes-at` and `closes_at` compare equal."""
     return name.replace("_", "").replace("-", "").lower()
 
 
@@ -158,7 +158,7 @@ def invalid_body(error: ValidationError, document: object, what: str = "body") -
             said = str(cause) if isinstance(cause, ValueError) else _KINDS.get(fault["type"], fault["msg"])
         if said not in messages.setdefault(field, []):
             messages[field].append(said)
-        # Do not repeat an unknown field's value: its name may be a misspelt private one, as `voterId` is.
+        # Never echo an unknown field's value. The field may be a misspelt private field, such as `voterId`.
         if fault["type"] not in ("missing", _UNKNOWN) and (path or not isinstance(document, dict)):
             name = next((part for part in reversed(path) if isinstance(part, str)), "")
             given.setdefault(field, shown(fault["input"], name))
@@ -190,7 +190,7 @@ def _path(location: Iterable[int | str], document: Any, *, is_missing: bool) -> 
 
 
 def shown(value: object, name: str) -> str:
-    """The form in which an answer repeats a value: shortened, or only the type if the field is private."""
+    """Format a value for an error message. Long values are truncated, and private values are only described."""
     if isinstance(value, list):
         return f"a list of {len(value)}"
     if isinstance(value, dict):

@@ -17,19 +17,19 @@ log = logging.getLogger(__name__)
 
 
 class Publications:
-    """Keeps each publication in a file, checked on arrival and at each start; memory holds only the result."""
+    """Stores each publication in a file, and a summary in memory. Verifies them on arrival and at each start."""
 
     def __init__(self, folder: Path, domain: Domain) -> None:
         self._folder, self._domain = folder, domain
         self._kept = sorted(filter(None, map(self._load, folder.glob("*.json"))), key=_order)
 
     def covering(self, height: int) -> Published | None:
-        """The publication that proves block `height`: its own, or that of the next published block; or None."""
+        """The publication of the first published block at or above `height`; None if there is none."""
         at = bisect_left(self._kept, height, key=lambda one: one.named.height)
         return self._kept[at] if at < len(self._kept) else None
 
     def page(self, network: int | None, after: int, limit: int) -> list[dict[str, Any]]:
-        """The documents of publications about blocks above `after`, oldest first. `network` None: all chains."""
+        """List publications of blocks above height `after`, oldest first. `network`, if set, selects a public chain."""
         wanted = [one for one in self._of(network) if one.named.height > after][:limit]
         return [json.loads(self._path(one).read_bytes()) for one in wanted]
 

@@ -50,10 +50,11 @@ class SendQueue(Generic[F]):
         """`resend_s`: seconds until a transaction is sent again for the first time."""
         self._resend_s = resend_s
         self._fresh: dict[F, None] = {}  # transactions to send at once, in the order of signing
-        # Time to send again → nonces and hashes, since whole transactions would stay in memory after they are final.
+        # Maps each resend time to the (nonce, hash) pairs that are due then. Storing whole transactions here would keep
+        # them in memory after they are final.
         self._again: dict[float, list[tuple[int, bytes]]] = {}
         self._times_s: list[float] = []  # the keys of `_again` as a heap; transactions sent in one request share a key
-        self._intervals_s: dict[bytes, float] = {}  # pauses of the few transactions that were sent repeatedly, by hash
+        self._intervals_s: dict[bytes, float] = {}  # the current back-off of each resent transaction, by hash
 
     def put(self, sent: F) -> None:
         """Add a transaction to send."""
@@ -122,7 +123,8 @@ POST_BYTES_MAX = 4 << 20
 POST_COUNT_MAX = 500
 BUSY_PAUSE_S = 0.3
 GATHER_S = 0.01  # after sending several transactions at once, wait this long for more: each request costs CPU time
-ALONE_S = 0.1  # if no other transaction is in flight, only the next proposer gets a new one for this long
+# A lone transaction is first sent only to the next proposer. The other validators get it after this delay.
+ALONE_S = 0.1
 STALLED_S = 5.0
 _TRANSIENT_CODES = (-32603, -32005, -32029)  # -32603: internal error; the others: a limit was exceeded
 
@@ -203,8 +205,8 @@ class Sender:
         self._by_raw: dict[bytes, _Sent] = {}
         self._bytes = 0
         self._next_nonce: int | None = None  # None until the account's nonce has been read and proven
-        self._floor = 0  # one above the highest nonce of ours that was seen in a block
-        self._holes: list[int] = []  # unused nonces below the next one
+        self._floor = 0  # lower bound for the next nonce: our highest nonce seen in a block, plus 1
+        self._holes: list[int] = []  # unused nonces below `_next_nonce`
         self._moved_at = 0.0  # when a transaction of ours was last seen in a block
         self._alone: _Sent | None = None  # the transaction that only the next proposer has
         self._doubt = asyncio.Event()
@@ -251,7 +253,7 @@ class Sender:
     def submit(self, parcel: Parcel) -> None:
         """Sign a parcel under the next nonce and send it to every validator. `has_room` must hold.
 
-        If no other transaction is in flight, only the next proposer gets it at once, and all validators after ALONE_S.
+        If no other transaction is in flight, it first goes only to the next proposer, and is broadcast after ALONE_S.
         """
         if self._next_nonce is None:
             raise RuntimeError("the account's nonce is not known yet")
@@ -287,13 +289,13 @@ class Sender:
             wake.set()
 
     def _end_alone(self, sent: _Sent) -> None:
-        """Send all validators a transaction that only one of them has, unless it is final."""
+        """Broadcast a transaction that was sent only to the proposer, if it is still in flight."""
         if self._alone is sent:
             self._alone = None
             self._tell_all(sent)
 
     def _next_proposer(self) -> Validator | None:
-        """The validator whose turn the next block is; None if it cannot be reached."""
+        """The proposer of the next block; None if it is unreachable."""
         head = self._follower.head
         turn = proposer(head.validators, head.header.number + 1, 0)
         return next((one for one in self._pool.validators if one.reachable and one.address == turn), None)
@@ -336,7 +338,7 @@ class Sender:
         self.roomier.set()
 
     async def _settle_doubts(self) -> None:
-        """Whenever `_doubt` is set, read the account's proven nonce, and sign transactions with used nonces again."""
+        """Read the account's proven nonce whenever `_doubt` is set. Re-sign transactions whose nonces are used up."""
         while True:
             await self._doubt.wait()
             self._doubt.clear()
@@ -360,7 +362,7 @@ class Sender:
         return await self._pool.ask_checked("eth_getProof", parameters, check)
 
     def _apply_nonce(self, nonce: int) -> None:
-        """Sign transactions in flight again if their nonces are below `nonce`: the chain takes each nonce only once."""
+        """Re-sign in-flight transactions whose nonces are below `nonce`, since the chain takes each nonce only once."""
         nonce = max(nonce, self._floor)  # newer blocks may have used more nonces since it was read
         dead = [sent for sent in self._in_flight.values() if sent.transaction.nonce < nonce]
         for sent in dead:
@@ -382,7 +384,7 @@ class Sender:
             self.submit(Parcel(self._key.address, b"", 21_000))
 
     async def _push(self, validator: Validator) -> None:
-        """Keep sending one validator all transactions in flight."""
+        """Send and resend all in-flight transactions to one validator, until cancelled."""
         wake, lane, loop = self._wakes[validator], self._lanes[validator], asyncio.get_running_loop()
         while True:
             if validator.probed and not validator.reachable:

@@ -98,7 +98,10 @@ def make_app(gateway: Gateway) -> web.Application:
 
 
 def _route(path: str) -> str:
-    """The path as aiohttp's router needs it, so that values may have braces (some UUIDs do). "proof" is no batch id."""
+    """Convert a path to an aiohttp route whose parameters may contain braces, as some UUIDs do.
+
+    The route /v1/verify/{batch_id} must not match /v1/verify/proof.
+    """
     path = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", path)
     return path.replace("/v1/verify/{batch_id:", "/v1/verify/{batch_id:(?!proof$)")
 
@@ -211,9 +214,9 @@ def _calm_collector() -> None:
 
 
 def run(config_path: Path, log_format: Format | None = None) -> int:
-    """Run a gateway in the foreground. Returns 0 after a clean stop, or 1 if it cannot start, and says why.
+    """Run a gateway in the foreground. Returns 0 after a clean stop, or 1 after reporting a startup error.
 
-    `log_format` overrides the configuration's.
+    `log_format` overrides the configured log format.
     """
     try:
         config = load_config(config_path)

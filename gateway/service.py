@@ -33,7 +33,8 @@ log = logging.getLogger(__name__)
 
 SAVE_INTERVAL_S = 2.0
 WARM_UP_S = 0.5
-LONG_WORK_SHARE = 0.2  # product trees may take only this share of a CPU core, since callers can build them themselves
+# The fraction of a CPU core for Merkle tree requests. It is small, since callers can build trees themselves.
+LONG_WORK_SHARE = 0.2
 TALLIES_AT_ONCE = 32
 
 
@@ -141,7 +142,7 @@ class Gateway(Core):
         return 4 if storage is Storage.SPOOL else 5
 
     def default_wait_s(self) -> float:
-        """How long a caller waits if the request names no time; 0 while there is no quorum."""
+        """The wait for requests without `Prefer: wait`. It is 0 from level 3 on (no quorum, or a failing disk)."""
         return self.config.limits.wait_s if self.level() <= 2 else 0.0
 
     async def _save_now_and_then(self) -> None:

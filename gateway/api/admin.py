@@ -1,4 +1,4 @@
-"""Routes for operators: the validators' health, and a new probe on request."""
+"""Routes for operators: show the validators' health, or probe the validators now."""
 
 import time
 

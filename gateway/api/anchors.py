@@ -18,7 +18,7 @@ from light.pool import NoValidator
 from light.reads import ChainRecord
 from light.records import Anchor, anchor_difference
 
-LOOK_UP_S = 0.03  # longest lookup on the chain: a new anchor must be acknowledged within 60 ms
+LOOK_UP_S = 0.03  # timeout of the chain lookup: a new anchor must be acknowledged within 60 ms
 MESSAGE = "Anchor request received. Processing in background."
 
 BATCH_PATH = in_path("batch_id", UUID_PATTERN, answers.BATCH, "the batch")
@@ -54,7 +54,7 @@ def anchor_of(body: AnchorBody) -> Anchor:
 async def take(gateway: Gateway, anchor: Anchor, callback_url: str | None = None) -> tuple[dict[str, Any], int]:
     """Store an anchor durably, unless it is known. Returns the answer and its HTTP status. Raises Problem."""
     known = gateway.book.anchor(anchor.batch_id)
-    # If the chain refused this anchor for good, the batch has another one on the chain, which `_standing` finds.
+    # A rejected anchor is looked up like an unknown one: the chain may have a different anchor for its batch.
     unknown = known is None or known.reason is not None
     if unknown:
         await gateway.check_gateway()
@@ -67,7 +67,10 @@ async def take(gateway: Gateway, anchor: Anchor, callback_url: str | None = None
 
 
 async def _standing(gateway: Gateway, anchor: Anchor) -> ChainRecord | None:
-    """The same anchor on the chain, if a validator answers in time. Raises Problem 409 if the batch has another one."""
+    """Look up this anchor on the chain. Returns None if it is not there, or if no validator answers in time.
+
+    Raises Problem 409 if the chain has a different anchor for the batch.
+    """
     try:
         is_reported = await gateway.anchorage.is_reported(anchor.batch_id, LOOK_UP_S)
         # If the anchor is on the chain already, the caller must wait until its record is read and proven.
@@ -102,7 +105,7 @@ def batch_in(request: web.Request, name: str) -> bytes:
 
 @operation("GET /v1/anchor/{batch_id}", "read", "anchors", answers.AnchorAnswer, BATCH_PATH, problems=(404, 503))
 async def show(request: web.Request) -> web.Response:
-    """Everything known about an anchor, by its batch id, or by its anchor id while this gateway remembers it."""
+    """Show an anchor by its batch id. The anchor id also works if this gateway has seen the anchor recently."""
     gateway = request.app[GATEWAY]
     batch_id = gateway.anchorage.batch_id(batch_in(request, "batch_id"))
     item = gateway.book.anchor(batch_id)
@@ -129,7 +132,7 @@ async def retry(request: web.Request) -> web.Response:
     if item.failed is not None:
         gateway.delivery.again(item)
     elif item.reason is not None and isinstance(item.record, Anchor):
-        await gateway.anchor(item.record)  # as a new journal entry, since the old one has ended
+        await gateway.anchor(item.record)  # needs a new journal entry: the old entry is marked as rejected
     else:
         raise Problem(400, "not-failed", f"This anchor is {status_of(item)}.")
     message = "Retry started. Processing in background."
@@ -138,7 +141,10 @@ async def retry(request: web.Request) -> web.Response:
 
 @operation("GET /v1/anchors", "read", "anchors", _PAGE, _STATUS, _LIMIT, _CURSOR, problems=(503,))
 async def listing(request: web.Request) -> web.Response:
-    """Anchors in pages, newest first: those that wait here, then those on the chain, each checked against its block."""
+    """List anchors in pages, newest first. Anchors that are not on the chain come before final anchors.
+
+    Each final anchor is checked against its block.
+    """
     gateway = request.app[GATEWAY]
     status = request.query.get("status")
     if status is not None and status not in STATUSES:

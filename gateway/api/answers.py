@@ -22,10 +22,10 @@ OptionalHash = Annotated[str | None, Field(examples=[HASH])]
 OptionalBlockHash = Annotated[str | None, Field(examples=[BLOCK])]
 Height = Annotated[int, Field(ge=0, examples=[1207])]
 OptionalHeight = Annotated[int | None, Field(examples=[1207])]
-Index = Annotated[int | None, Field(description="the record's place in the log, from 0", examples=[41])]
+Index = Annotated[int | None, Field(description="the record's position in the log, from 0", examples=[41])]
 ElectionIdOut = Annotated[
     int | str,
-    Field(description="a number up to 2^53 - 1; above, text: a UUID if the bits form one, else digits", examples=[1]),
+    Field(description="a number; ids above 2^53 - 1 are strings: a UUID if valid as one, else digits", examples=[1]),
 ]
 Level = Annotated[int, Field(ge=1, le=5, description="level of degradation; 1: all validators work", examples=[1])]
 Warning_ = Annotated[str, Field(examples=["no quorum of validators: records wait in the journal"])]
@@ -56,8 +56,8 @@ class ElectionAnswer(Answer):
     creator: str = Field(examples=[ADDRESS])
     registrars: list[str] = Field(description="accounts that may cast ballots; empty: every gateway", examples=[[]])
     voter_key: Literal["shared", "random", "none", "elsewhere"] = Field(
-        description="which key makes voters' nullifiers. `shared`: that of all gateways; `random`: one that only this "
-        "gateway has; `none`: there is none; `elsewhere`: one that this gateway lacks, so it cannot cast ballots",
+        description="the key for voters' nullifiers. `shared`: all gateways have it. `random`: only this gateway "
+        "has it. `none`: the election has no key. `elsewhere`: this gateway lacks it, and cannot cast ballots",
         examples=["shared"],
     )
     codes_issued: int = Field(
@@ -87,8 +87,8 @@ class SecretElection(ElectionAnswer):
     )
     credentials_hash: str | None = Field(
         None,
-        description="hash of the list of credentials: for each thousand, SHA-256 of the previous hash (at first 32 "
-        "zero bytes) and the credentials' bytes",
+        description="chained hash of the credentials. It starts as 32 zero bytes. Each step takes the SHA-256 of "
+        "the previous hash followed by the next 1,000 credentials",
         examples=[None],
     )
     takes_ballots: bool | None = Field(None, description="whether the election has a key and voters", examples=[True])
@@ -144,7 +144,7 @@ class ElectionPage(Answer):
 
 
 class BallotPlace(Answer):
-    """The place of a ballot on the chain."""
+    """The location of a ballot on the chain."""
 
     record_id: OptionalHash = None
     transaction_hash: OptionalHash = None
@@ -176,11 +176,11 @@ class CodedVoteAnswer(VoteAnswer):
 class VoteOutcome(BallotPlace):
     """The outcome of one vote of a batch.
 
-    `repeated`: the batch has an earlier vote of the same voter. Only that one counts; `standing` is its place.
+    `repeated`: the batch has an earlier vote of the same voter. That vote counts; `standing` locates it.
     `not_taken`: the vote was not kept; send it again.
     """
 
-    index: int = Field(description="the vote's place in the request, from 0", examples=[0])
+    index: int = Field(description="the vote's position in the request, from 0", examples=[0])
     status: Literal["confirmed", "pending", "repeated", "rejected", "not_taken"] = Field(examples=["confirmed"])
     transaction_id: str | None = Field(None, examples=["7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"])
     election_id: ElectionIdOut | None = Field(description="null if the vote cannot be read", examples=[1])
@@ -219,11 +219,11 @@ class VoteStatus(BallotPlace):
     reason: str | None = None
     source: Source = Field(examples=["poa"])
     confirmations: int = Field(0, description="number of final blocks, from the ballot's own block on", examples=[3])
-    ballots: int | None = Field(None, description="for a transaction's hash: number of its ballots in this election")
+    ballots: int | None = Field(None, description="number of ballots in the transaction, if it was queried by hash")
 
 
 class OptionTally(Answer):
-    """One option's count, and its percentage of all open ballots or, in a secret election, of all counted ballots."""
+    """One option's count. The percentage refers to all open ballots (in a secret election: all counted ballots)."""
 
     option: int = Field(examples=[0])
     name: str = Field(examples=["Ada"])
@@ -342,7 +342,7 @@ class AnchorReceived(Answer):
 
 
 class AnchorAnswer(Answer):
-    """Everything known about an anchor. Once this gateway has forgotten it, all times are its block's time."""
+    """An anchor's details. If the anchor is no longer in this gateway's memory, all times are its block's time."""
 
     anchor_id: Uuid
     id: Uuid
@@ -373,7 +373,7 @@ class AnchorRetried(Answer):
 
 
 class AnchorPage(Answer):
-    """Anchors, newest first: those that wait, then those on the chain."""
+    """A page of anchors, newest first. Anchors that are not on the chain come before final anchors."""
 
     anchors: list[AnchorAnswer]
     next_cursor: str | None = Field(examples=[None])
@@ -402,7 +402,7 @@ class AnchorStats(Answer):
 
 
 class AnchorVerification(AnchorAnswer):
-    """A new check of an anchor: its block's certificate, and its place in the log, proven by that block's state."""
+    """The result of verifying an anchor: its Merkle root, its block's certificate, and its inclusion in the log."""
 
     valid: bool = Field(examples=[True])
     reason: str | None = Field(examples=[None])

@@ -70,7 +70,7 @@ class BlockPage(Answer):
 
 
 class ShownEvent(Answer):
-    """An event of one of the network's own contracts."""
+    """An event of a built-in contract."""
 
     event: str = Field(examples=["BallotsCast"])
     arguments: dict[str, str] = Field(examples=[{"election": "1", "firstIndex": "340", "count": "12"}])
@@ -80,10 +80,10 @@ class BlockTransaction(Answer):
     """A transaction of a final block."""
 
     hash: Hash
-    index: int = Field(description="the transaction's place in the block, from 0", examples=[0])
+    index: int = Field(description="the transaction's position in the block, from 0", examples=[0])
     sender: Address
     to: str | None = Field(description="null if the transaction creates a contract", examples=[ADDRESS])
-    contract: str | None = Field(description="the called contract, if it is the network's own", examples=["Elections"])
+    contract: str | None = Field(description="the called contract's name, if it is built in", examples=["Elections"])
     succeeded: bool = Field(examples=[True])
     says: str = Field(description="what the transaction did", examples=["12 ballots in “Board 2027”"])
     gas_used: int = Field(examples=[212_345])
@@ -113,7 +113,7 @@ class ShownTransaction(BlockTransaction):
 
 
 class Hit(Answer):
-    """One thing that has the given id, and the page that shows it."""
+    """A search result, with the path of the page that shows it."""
 
     kind: Literal["block", "transaction", "batch", "election", "ballot"] = Field(examples=["block"])
     path: str = Field(examples=["/blocks/1207"])

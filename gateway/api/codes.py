@@ -30,7 +30,8 @@ _CAST = {
     202: Reply(answers.CodedVoteAnswer, "The ballot is kept, not final yet: send it again for its outcome.", PENDING),
 }
 AGAIN_S = 3_600
-TRIES = 5  # attempts to issue codes: each fails if another gateway has just issued the same ones
+# An attempt to issue codes fails if another gateway has just issued the same codes, so it is retried.
+TRIES = 5
 
 
 class CodesBody(Body):
@@ -84,7 +85,7 @@ class BallotBody(Body):
 async def issue(request: web.Request) -> web.Response:
     """Issue voters' codes: each casts one ballot. Once an election has codes, it accepts no `voter_id`.
 
-    Codes are stored nowhere and not shown again. The first ones can be issued only while the election has no ballots.
+    Codes are not stored, and not shown again. An election's first codes must be issued before its first ballot.
     """
     gateway = request.app[GATEWAY]
     id_ = election_id_of(request.match_info["election_id"])
@@ -110,16 +111,16 @@ async def issue(request: web.Request) -> web.Response:
     if item.place is None:
         detail = f'The new codes are not on the chain yet: ask again in a moment, with "first": {first}.'
         raise Problem(503, "not-final", detail, retry_after_s=1, level=gateway.level(), first=first)
-    await gateway.elections.get(id_, fresh=True)  # learn that the election accepts no voter ids from now on
+    await gateway.elections.get(id_, fresh=True)  # refresh the cache: the election now refuses voter ids
     key = gateway.elections.key(id_)
     codes = [key.issued_code(number) for number in range(first, first + body.count)]
     return answer({"election_id": show_election_id(id_), "codes": codes, "codes_issued": first + body.count}, 201)
 
 
 def _issued_lately(gateway: Gateway, call: CallRecord) -> Item | None:
-    """The item of an equal call that became final in the last AGAIN_S seconds; None if there is none.
+    """Find an identical call that became final in the last AGAIN_S seconds, or return None.
 
-    For so long, a caller that missed the answer can get the same codes again.
+    During that time, a caller that missed the answer can fetch the same codes again.
     """
     item = gateway.book.find(record_key(call))
     if item is None or item.place is None or item.updated_at_ms < (time.time() - AGAIN_S) * 1000:

@@ -51,7 +51,10 @@ async def read_body(request: web.Request, model: type[Model]) -> Model:
 
 
 async def read_json(request: web.Request, read: Callable[[object], Body]) -> Body:
-    """The JSON body, converted by `read`. Raises Problem 400, 408, 413, 415; 422 if `read` raises ValidationError."""
+    """Read the JSON body, and convert it with `read`.
+
+    Raises Problem 400, 408, 413 or 415 for an unreadable body, and 422 if `read` raises ValidationError.
+    """
     return parse_json(await read_raw(request), read)
 
 
@@ -92,7 +95,7 @@ def hash_in(request: web.Request, name: str) -> bytes | None:
 
 
 def hash_of(text: str, name: str, expected: str = HASH_EXPECTED) -> bytes:
-    """The hash or root that a caller names. Raises Problem 422."""
+    """Parse a hash or Merkle root from a request. Raises Problem 422."""
     try:
         return parse_hash(text)
     except ValueError:
@@ -172,7 +175,7 @@ async def problems(
 ) -> web.StreamResponse:
     """Turn every failure into a problem document with a request id; no stack trace leaves the process.
 
-    `began_s`: when work on the request began (time.perf_counter), if not just now. `request_id`: its id, if it has one.
+    When the fast lane hands a request over, it passes the start time (`began_s`, by time.perf_counter) and the id.
     """
     connection = request.app[GUARD].begin(request)
     began_s = time.perf_counter() if began_s is None else began_s
@@ -189,7 +192,7 @@ async def problems(
 
 
 async def _refuse_needless_body(request: web.Request) -> None:
-    """Raise Problem 422 for a body with content if the handler reads none. To ignore it would mislead the sender."""
+    """Raise Problem 422 if a call that takes no body has one. Ignoring the body would mislead the sender."""
     operation = request.app[OPERATIONS].get(request.match_info.handler)
     if operation is None or operation.body is not None:
         return

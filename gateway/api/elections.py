@@ -62,7 +62,7 @@ def view(gateway: Gateway, election: ElectionDefinition) -> dict[str, Any]:
 
 
 def _secret_view(secret: Secrecy) -> dict[str, Any]:
-    """The further fields of a secret election. `encryption` is null as long as there is no key."""
+    """The additional fields of a secret election. `encryption` is null until the trustees have made their key."""
     return {
         "uuid": secret.uuid,
         "min": secret.min,
@@ -141,7 +141,7 @@ async def _existing(gateway: Gateway, body: ElectionBody, key_check: bytes) -> w
 
 
 def _is_wanted(election: ElectionDefinition, body: ElectionBody) -> bool:
-    """Whether the election is the one that a request describes, even if it has been closed early since."""
+    """Whether an existing election matches the request. An election that was closed early still matches."""
     words = [spelled_alike(word) for word in (body.title, *body.options)]
     grace_s = election.delivery_grace_s if body.delivery_grace_s is None else body.delivery_grace_s
     wanted = (words, KINDS[body.kinds], body.opens_at or 0, grace_s)

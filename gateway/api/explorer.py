@@ -30,8 +30,8 @@ CONTENTS_MAX = 100
 HEIGHT_MAX = 999_999_999
 KEPT = 2_000  # blocks in the cache: final blocks never change
 AT_ONCE = 4
-# Showing a block takes this gateway about a millisecond, and a search takes validators' time. So each caller has a
-# budget, which grows by PRICE_PER_S each second.
+# Lookups are rate-limited: a block costs this gateway about a millisecond, and a search loads the validators. Each
+# caller has a budget that refills by PRICE_PER_S each second.
 PRICE_PER_S = 100.0
 PRICE_BURST = 2_000
 TRANSACTION_PRICE = 5
@@ -86,7 +86,8 @@ async def blocks(request: web.Request) -> web.Response:
     last = min(before - 1, head)
     first = max(last - limit + 1, 1)
     if desk.missing(first, last):
-        async with desk.turns:  # open pages ask for a new block at the same time: the first request reads it for all
+        # All open pages request a new block at the same time. A request that had to wait here checks the cache again.
+        async with desk.turns:
             if missing := desk.missing(first, last):
                 desk.charge(request, missing[-1] - missing[0] + 1)
                 for block in await gateway.chain.blocks(missing[0], missing[-1]):
@@ -146,8 +147,10 @@ async def transaction(request: web.Request) -> web.Response:
 
 @operation("GET /api/search", "read", "network", answers.SearchResult, _WANTED, problems=(503,))
 async def find(request: web.Request) -> web.Response:
-    """Find what an id names: a block, a transaction, a batch, an election or a ballot. A ballot is found by its
-    record id or its caller's own transaction id, in the newest 100 elections."""
+    """Search by id for a block, transaction, batch, election or ballot.
+
+    Ballots are searched in the newest 100 elections, by record id or by the caller's own transaction id.
+    """
     text = request.query.get("q", "").strip()
     if not 1 <= len(text) <= 256:
         raise not_valid("q", text, "1 to 256 characters")

@@ -37,7 +37,8 @@ log = logging.getLogger(__name__)
 
 SUBMIT = "/api/votes/submit"
 ANCHOR = "/v1/anchor"
-_REQUEST_ID = istr(REQUEST_ID_HEADER)  # an `istr`, as the headers' keys are: a `str` would be case-folded each time
+# Header keys are `istr`. A plain `str` would be case-folded at each lookup.
+_REQUEST_ID = istr(REQUEST_ID_HEADER)
 
 
 class FastRecords:
@@ -51,7 +52,8 @@ class FastRecords:
     def admits(self, headers: CIMultiDictProxy[str], need: Need = "vote") -> bool:
         """Whether the headers of a request allow the fast lane."""
         keeper = self.gateway.gatekeeper
-        if keeper.bounds_rates:  # a record that `submit` has to take over would count twice for the rate limit
+        # With rate limits, a request that falls back to `submit` would be counted twice.
+        if keeper.bounds_rates:
             return False
         if keeper.asks_for_keys:
             try:
@@ -62,7 +64,7 @@ class FastRecords:
         return self._hosts.allow(headers.get(hdrs.HOST)) and not is_of_a_page(headers)
 
     def take(self, raw: bytes) -> tuple[Item, VoteRequest, str] | None:
-        """The item of a new ballot, its vote and transaction id; None if `submit` has to handle the vote."""
+        """Accept a new vote, and return (item, vote, transaction id). Returns None if `submit` has to handle it."""
         try:
             vote = read_plain_vote(orjson.loads(raw))
             made = None if vote is None else ballot_at_once(self.gateway, vote)
@@ -213,7 +215,10 @@ class FastRecordHandler(RequestHandler, FastHandler):
 
 @web.middleware
 def problems_or_rest(request: web.Request, handler: Handler) -> Awaitable[web.StreamResponse]:
-    """Apply `problems` to the handler, or to the record's `rest` if the fast lane has handed the request over."""
+    """Run the handler inside the `problems` middleware.
+
+    If the fast lane has handed the request over, `PendingRecord.rest` runs instead of the handler.
+    """
     connection = request.protocol
     if not isinstance(connection, FastRecordHandler) or not isinstance(record := connection.handed_over, PendingRecord):
         return problems(request, handler)

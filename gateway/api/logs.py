@@ -26,15 +26,16 @@ from light.records import Ballot
 
 LOGS: web.AppKey[Logs] = web.AppKey("logs", Logs)
 
-PUBLISHED = b"published"  # in place of a checkpoint's hash: the first published block whose state has the record
+# A special checkpoint value. It selects the first published block whose state includes the record.
+PUBLISHED = b"published"
 
 _LOG = in_path("log", f"^(anchors|{ELECTION_ID_FORM})$", "anchors", "`anchors`, or an election's id")
 _BOUNDS = (0, 10**16 - 1)
-_INDEX = number("index", _BOUNDS, 0, "the entry's place in the log, from 0", required=True)
+_INDEX = number("index", _BOUNDS, 0, "the entry's position in the log, from 0", required=True)
 _SIZE = number("size", _BOUNDS, 0, "the log's size")
 _OLD_SIZE = number("from", _BOUNDS, 0, "the old size", required=True)
 _NEW_SIZE = number("to", _BOUNDS, 0, "the new size")
-_FIRST = number("from", _BOUNDS, 0, "the first leaf's place in the log, from 0", required=True)
+_FIRST = number("from", _BOUNDS, 0, "the first leaf's position in the log, from 0", required=True)
 _COUNT = number("count", _BOUNDS, 0, "the most leaves to return")
 _TRANSACTION = Parameter(
     "transaction_id", {"type": "string", "minLength": 1, "maxLength": 256}, "tx-1", "the caller's own id of the ballot"
@@ -42,7 +43,7 @@ _TRANSACTION = Parameter(
 _TRANSACTION_HASH = in_query(
     "transaction_hash", HASH_PATTERN, answers.HASH, "the chain transaction's hash; `ballot_index` is needed, too"
 )
-_BALLOT_INDEX = number("ballot_index", _BOUNDS, 0, "the ballot's place in the log")
+_BALLOT_INDEX = number("ballot_index", _BOUNDS, 0, "the ballot's position in the log")
 _CHOICE = Parameter("choice", {"type": "string", "maxLength": 256}, "0", "the choice, if the receipt is to show it")
 _CHECKPOINT = in_query(
     "checkpoint",
@@ -102,7 +103,7 @@ async def inclusion(request: web.Request) -> web.Response:
 )
 @_named
 async def consistency(request: web.Request) -> web.Response:
-    """The proof that between two sizes of the log, entries were only appended (RFC 9162, 2.1.4)."""
+    """The proof that the log grew from one size to another only by appending entries (RFC 9162, 2.1.4)."""
     old_size, new_size = number_of(request, _OLD_SIZE, 0), number_of(request, _NEW_SIZE, None)
     found = await request.app[LOGS].consistency(_election(request), old_size, new_size)
     return answer(
@@ -120,7 +121,7 @@ async def consistency(request: web.Request) -> web.Response:
 @operation("GET /log/{log}/leaves", "read", "logs", LEAVES, _LOG, _FIRST, _COUNT, problems=(404, 503))
 @_named
 async def leaves(request: web.Request) -> web.Response:
-    """The data of the log's leaves, from a given index on. Their hashes give the root that the log's head proves."""
+    """List the log's leaves from a given index. Hashing all leaves reproduces the root in the log's head."""
     first, count = number_of(request, _FIRST, 0), number_of(request, _COUNT, LEAVES_MAX)
     size, found = await request.app[LOGS].leaves(_election(request), first, count)
     shown = [{"index": leaf.index, "block_number": leaf.block_number, "leaf": _hex(leaf.data)} for leaf in found]

@@ -1,4 +1,4 @@
-"""Declares each call of the HTTP API beside its handler. Routes, access rules and documentation use them."""
+"""The `operation` decorator declares an API call. Routes, access rules and documentation are generated from it."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -47,7 +47,7 @@ def number(name: str, bounds: tuple[int, int], example: int, text: str, *, requi
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """One possible answer: its model, its meaning, and the fields in which its example differs from the model's."""
+    """One possible answer of a call. `text` describes it, and `instead` overrides fields of the model's example."""
 
     model: type[BaseModel] | Mapping[str, Any]
     text: str
@@ -65,7 +65,7 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """A call of the API. `replies`: the answers, by status. `problems`: error statuses that not every call has."""
+    """A call of the API. `replies`: its answers, by status. `problems`: its error statuses besides the common ones."""
 
     method: str
     path: str
@@ -107,7 +107,10 @@ def operation(
     example: Mapping[str, Any] | None = None,
     waits: bool = False,
 ) -> Callable[[H], H]:
-    """Make a function the handler of a route like "GET /health". `answer`: one for status 200, or a dict by status."""
+    """Declare a function as the handler of a route such as "GET /health".
+
+    `answer` is either the model or Reply for status 200, or a mapping from status to Reply.
+    """
     method, _, path = route.partition(" ")
     if isinstance(answer, type):
         answer = Reply(answer, " ".join((answer.__doc__ or "").split()))
@@ -122,7 +125,7 @@ def operation(
 
 
 def operations_of(*modules: ModuleType) -> tuple[Operation, ...]:
-    """The calls whose handlers these modules define, in their order."""
+    """The operations declared in these modules, in order of definition."""
     values = [(module, value) for module in modules for value in vars(module).values()]
     own = [value for module, value in values if getattr(value, "__module__", None) == module.__name__]
     return tuple(getattr(value, _ATTRIBUTE) for value in own if hasattr(value, _ATTRIBUTE))

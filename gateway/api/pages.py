@@ -16,14 +16,15 @@ HOSTS: web.AppKey[Hosts] = web.AppKey("hosts", Hosts)
 
 JSON = "application/json"
 SHOWN_MAX = 200  # characters of a refused header that the answer repeats
-_FETCH_SITE = istr("Sec-Fetch-Site")  # an `istr`, as the headers' keys are: a `str` would be case-folded each time
+# Header keys are `istr`. A plain `str` would be case-folded at each lookup.
+_FETCH_SITE = istr("Sec-Fetch-Site")
 _OWN = ("same-origin", "none")  # none: the user typed the address or opened a bookmark
 
 
 def refuse_pages(request: web.Request) -> None:
     """Raise Problem 403 for a request that a foreign web page may have sent.
 
-    That is a request with an unlisted Host, whose DNS name may point here by rebinding, or a POST from another origin.
+    This covers an unlisted Host header (possible DNS rebinding), and a POST from another origin.
     """
     headers = request.headers
     host = headers.get(hdrs.HOST)
@@ -35,7 +36,7 @@ def refuse_pages(request: web.Request) -> None:
 
 
 def refuse_foreign(request: web.Request, why: str, url: str = "") -> None:
-    """Raise Problem 403 for a request from another origin's page. `url`: another address of this gateway's pages."""
+    """Raise Problem 403 for a cross-origin request. `url` is the gateway's public origin, which is always allowed."""
     # Browsers send Sec-Fetch-Site only over HTTPS or to localhost, but Origin with each POST and WebSocket.
     site, origin = request.headers.get(_FETCH_SITE), request.headers.get(hdrs.ORIGIN)
     if (site is None and origin is None) or (origin is not None and origin == url):

@@ -20,7 +20,7 @@ _DATA = "^0x([0-9a-f]{2})*$"
 
 
 class PublicationBody(BaseModel):
-    """Evidence that a public chain has the hash of a block of this network: a file that `psephos publish` writes."""
+    """Proof that one of this network's block hashes is on a public chain. `psephos publish` writes this document."""
 
     model_config = ConfigDict(extra="forbid", strict=True)
 
@@ -30,7 +30,7 @@ class PublicationBody(BaseModel):
     header: Annotated[str, Field(pattern=_DATA, description="the public block's header, as RLP", examples=["0xf90200"])]
     index: Annotated[
         int,
-        Field(ge=0, le=1 << 32, description="the transaction's place in that block", examples=[0]),
+        Field(ge=0, le=1 << 32, description="the transaction's position in that block", examples=[0]),
         BeforeValidator(whole_number),
     ]
     proof: Annotated[

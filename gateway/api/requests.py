@@ -286,7 +286,7 @@ class ElectionBody(Body):
     blank: Annotated[bool, Field(description="secret: whether a ballot may choose none of the options")] = False
     ballots_min: Annotated[
         int | None,
-        Field(ge=1, le=(1 << 32) - 1, description="secret: fewer ballots than this are never counted"),
+        Field(ge=1, le=(1 << 32) - 1, description="secret: the minimum number of ballots for a count"),
         BeforeValidator(whole_number),
     ] = None
     credentials: Annotated[
@@ -300,7 +300,7 @@ class ElectionBody(Body):
         Field(
             ge=0,
             le=AHEAD_MAX_S,
-            description="time after closing for delivering ballots received before closing; by default an hour "
+            description="how long after closing pending ballots may still be delivered; by default an hour "
             "(5 s for secret elections of development networks)",
         ),
         BeforeValidator(whole_number),
@@ -349,14 +349,15 @@ class AnchorBody(Body):
     ] = None
 
 
-_SURELY_FITS = CONTENT_BYTES_MAX // 4  # so many characters always fit: each has at most 4 bytes in UTF-8
+# A text of this many characters always fits, since a character has at most 4 bytes in UTF-8.
+_SURELY_FITS = CONTENT_BYTES_MAX // 4
 _ID_SURELY_FITS = ID_BYTES_MAX // 4
 _OPTIONS_MAX = OPTIONS_RANGE[1]
 _PLAIN_NAMES = frozenset(VoteBody.model_fields) - {"choices"}
 
 
 class VoteRequest(NamedTuple):
-    """A vote that was read; its fields obey the rules of `VoteBody`."""
+    """A parsed vote. Its fields obey the rules of `VoteBody`."""
 
     voter_id: str | None  # None in an election whose voters have codes
     election_id: int
@@ -373,7 +374,7 @@ def read_vote(document: object) -> VoteRequest:
 
 
 def read_votes(document: object) -> list[VoteRequest | Problem]:
-    """The votes of a JSON document that `VoteBatchBody` describes, with a problem in place of each invalid one.
+    """Parse a `VoteBatchBody` document. Each invalid vote becomes a Problem in the returned list.
 
     Raises pydantic.ValidationError if the document is not a list of votes.
     """
@@ -396,9 +397,9 @@ def _read(body: VoteBody) -> VoteRequest:
 
 
 def read_plain_vote(document: object) -> VoteRequest | None:
-    """The vote if each field has its usual type; None if `VoteBody` has to read it.
+    """Parse a typical vote without pydantic. Returns None if `VoteBody` has to validate it.
 
-    This takes 0.6 µs, and `VoteBody` takes 4 µs. Votes are what a gateway reads most.
+    This fast path takes 0.6 µs instead of 4 µs, and votes are the most frequent request.
     """
     if type(document) is not dict:
         return None

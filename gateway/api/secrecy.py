@@ -124,8 +124,11 @@ async def _are_listed(gateway: Gateway, election: ElectionDefinition, points: by
     "GET /api/elections/{election_id}/archive", "read", "elections", _TAR, ELECTION_PARAMETER, problems=(404, 409, 503)
 )
 async def archive(request: web.Request) -> web.StreamResponse:
-    """The election's archive in Belenios' format, which `belenios-tool election verify` and `psephos election verify`
-    check. While voting is open, it has only the first part, which is enough to encrypt ballots."""
+    """Download the election's archive in Belenios' format.
+
+    Check it with `belenios-tool election verify` or `psephos election verify`. While voting is open, the archive has
+    only its first part, which is enough to encrypt ballots.
+    """
     gateway = request.app[GATEWAY]
     election, secret = await _secret(gateway, request)
     if not secret.text:

@@ -1,4 +1,4 @@
-"""Serves the pages for people: files of `gateway/web`, read once. They load nothing from another host."""
+"""Serves the web pages in `gateway/web`, which are read at startup. The pages load nothing from other hosts."""
 
 import gzip
 import hashlib
@@ -67,7 +67,7 @@ def file(body: bytes, content_type: str, policy: str = POLICY) -> File:
 
 
 def framed(name: str, frame: str, page: str) -> str:
-    """A whole page: the title (first line of `page`) and the content (other lines), in the `frame` of all pages."""
+    """Insert a page into the shared HTML `frame`. The first line of `page` is its title; the rest is its content."""
     title, _, content = page.partition("\n")
     whole = frame.replace("{title}", title).replace("{name}", name).replace("{content}", content)
     place = "/" if name == "index" else f"/{name}"
@@ -89,7 +89,10 @@ def setup(app: web.Application) -> None:
 
 
 def checker(domain: Domain) -> tuple[bytes, str]:
-    """The page that checks a network's receipts, as one file, and its policy. All gateways serve the same bytes."""
+    """Build the receipt checker as a single HTML file. Returns the file and its Content-Security-Policy.
+
+    All gateways of a network serve the same bytes.
+    """
     sources = {name: body.decode() for name, body in read_sources().items()}
     title, _, content = sources["check.html"].partition("\n")
     content = re.sub(r'\n<p id="offline">.*</p>', "", content)

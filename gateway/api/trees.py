@@ -39,7 +39,8 @@ from merkle.leaves import leaf_forms, leaf_of, older_leaf_of
 from serving.shares import CLIENT
 
 LEAVES_MAX = 10_000
-VALUES_MAX = 200_000  # the most values in a body: parsing takes about 2 µs for each, and other requests wait
+# The maximum number of JSON values in a body. Parsing takes about 2 µs per value, and delays other requests.
+VALUES_MAX = 200_000
 AT_ONCE_BYTES = 16 << 10  # a larger body is parsed in a thread, not on the event loop
 PROOFS_MAX = 1_000  # larger batches get only their root; `psephos merkle build` writes their proofs
 OLDER_LEAVES = "the root fits only the leaves in the format of version 0.1.0, which wrote some numbers differently"
@@ -129,7 +130,7 @@ def _loads(raw: bytes) -> object:
 
 
 async def _work_apart(request: web.Request, work: Callable[[], Result]) -> Result:
-    """Run long work in a thread, and return its result. All long work together may use only a part of a core."""
+    """Run slow work in a thread, and return its result. All such work shares a budget of a fraction of a CPU core."""
     CLIENT.set(request.remote or "")
     return await request.app[GATEWAY].long_work.run(work)
 
@@ -161,9 +162,10 @@ def _build(raw: bytes) -> orjson.Fragment:
 
 
 def _tree(body: BuildBody, how: trees.Algorithm) -> tuple[list[bytes], bytes, bool]:
-    """The leaf hashes, the root, and whether the expected root fits only leaves in the format of version 0.1.0.
+    """Build the tree, and return (leaf hashes, root, older).
 
-    Raises Problem 422 for a value that cannot be a leaf.
+    `older` is True if the expected root matches only with the leaf format of version 0.1.0. Raises Problem 422 for a
+    value that cannot be a leaf.
     """
     if body.leaf_hashes is not None:
         hashes = [parse_hash(one) for one in body.leaf_hashes]

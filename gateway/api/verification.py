@@ -60,7 +60,7 @@ _PROGRESS = Reply(answers.ChainCheck, "The progress of the check, or its result.
 async def verify_chain(request: web.Request) -> web.Response:
     """Check an election's chain from block 0 on: links, certificates and roots. A recount must give the proven tally.
 
-    A check that takes longer than the caller waits is answered with 202 and the URL that shows its progress.
+    If the check is still running when the wait times out, the answer is 202 with a progress URL.
     """
     gateway = request.app[GATEWAY]
     body = await read_body(request, VerifyChainBody)
@@ -107,7 +107,7 @@ def _audit(audit: Audit) -> dict[str, Any]:
     problems=(404, 503),
 )
 async def verify_anchor(request: web.Request) -> web.Response:
-    """Check an anchor anew: its root on the chain against the submitted one, its block's certificate, and its proof."""
+    """Verify an anchor again. Checks that the chain has the submitted root, and verifies certificate and proof."""
     gateway = request.app[GATEWAY]
     batch_id = gateway.anchorage.batch_id(batch_in(request, "batch_id"))
     item = gateway.book.anchor(batch_id)

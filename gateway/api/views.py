@@ -29,7 +29,7 @@ _SEALED_ONLY = 2
 
 
 def record_shown(record: object, place: Place | None, index: int) -> dict[str, Any]:
-    """The place of a ballot, without its content."""
+    """A ballot's record id and location on the chain, without its content."""
     record_id = "0x" + record.record_id.hex() if isinstance(record, Ballot) else None
     if place is None:
         return {"record_id": record_id, **_NOWHERE}
@@ -70,7 +70,10 @@ def item_status(core: Core, item: Item, shown: dict[str, Any]) -> dict[str, Any]
 
 
 def _record_ids(core: Core, election: int, transaction_id: str) -> list[bytes]:
-    """The record ids that a text may stand for: the one made from it as a transaction id, or the text itself."""
+    """The record ids to look up for a caller's id, which may be a transaction id or a record id.
+
+    The first is derived from `transaction_id`. If `transaction_id` parses as a hash, that hash is the second.
+    """
     own = core.elections.key(election).record_id(transaction_id)
     try:
         return [own, parse_hash(transaction_id.strip())]
@@ -88,10 +91,10 @@ def kept_status(core: Core, election: int, transaction_id: str, shown: dict[str,
 
 
 async def chain_status(core: Core, election: int, transaction_id: str, shown: dict[str, Any]) -> dict[str, Any]:
-    """The status of a ballot according to a quorum of validators, by its transaction id or record id.
+    """Ask a quorum of validators for a ballot's status, by transaction id or record id.
 
-    Raises InvalidId; NoValidator; Problem 409 if this gateway lacks the election's key, without which it cannot look
-    up a transaction id.
+    Raises InvalidId or NoValidator. Raises Problem 409 if nothing is found and this gateway lacks the election's key,
+    because a lookup by transaction id needs that key.
     """
     definition = await core.elections.get(election)
     fits = definition is None or core.elections.key_fits(definition)

@@ -1,4 +1,4 @@
-"""Routes of ballots: submit one or many, ask what became of one, read the tally."""
+"""Routes for ballots: submit votes, query a vote's status, and read the tally."""
 
 import asyncio
 from collections.abc import Sequence
@@ -78,7 +78,7 @@ async def cast(request: web.Request, body: VoteRequest) -> tuple[dict[str, Any],
         item, transaction_id = await find_recorded_ballot(gateway, late), late.transaction_id
     except Conflict as found:
         raise await gateway.confirm_conflict(found) from None
-    await item.wait(wait_s(request, gateway))  # if it is not durable after this wait, `answer_for` waits until it is
+    await item.wait(wait_s(request, gateway))  # even if this times out, `answer_for` waits for durability
     return await answer_for(gateway, item, body.election_id, transaction_id, repeats=repeats)
 
 
@@ -87,7 +87,7 @@ async def answer_for(
 ) -> tuple[dict[str, Any], int]:
     """Wait until a ballot is durable. Returns the answer about it and the HTTP status. Raises Problem.
 
-    `repeats`: the voter had cast a secret ballot before. The first one counts, whatever this one chooses.
+    `repeats`: the voter has already cast a secret ballot. The earlier ballot counts, even if the choices differ.
     """
     await gateway.durable(item)
     if item.reason is not None:

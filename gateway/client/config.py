@@ -1,4 +1,4 @@
-"""client.toml: a network's settings for the client library, and the places where this file is looked for."""
+"""Finds and reads client.toml, the configuration of the client library."""
 
 import os
 import tomllib
@@ -26,9 +26,9 @@ class ClientConfig:
 
 
 def load_client_config(path: Path | None = None) -> ClientConfig:
-    """Read client.toml: `path`, else PSEPHOS_CLIENT_CONFIG, else that of the nearest dev network (`data/client.toml`).
+    """Read client.toml. Raises ConfigError.
 
-    Raises ConfigError.
+    `path` defaults to PSEPHOS_CLIENT_CONFIG. If that is not set, the nearest `data/client.toml` is used.
     """
     found = path or _find_config()
     try:

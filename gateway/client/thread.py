@@ -16,7 +16,8 @@ class LoopEnded(RuntimeError):
 class LoopThread:
     """Runs coroutines for callers in any event loop and any thread, until `stop`.
 
-    `asyncio.run` ends its loop, and with it every task, lock and connection that belongs to it. This loop goes on.
+    When `asyncio.run` returns, its loop's tasks, locks and connections become unusable. This thread's loop keeps
+    running.
     """
 
     def __init__(self, name: str) -> None:
@@ -37,7 +38,10 @@ class LoopThread:
         return asyncio.get_running_loop() is self._loop
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine and return its result. It is cancelled with its caller. Raises its errors, or LoopEnded."""
+        """Run a coroutine in this loop, and return its result. Cancelling the caller cancels the coroutine.
+
+        Raises LoopEnded if the loop stops first.
+        """
         if self.is_current:
             return await work
         result = asyncio.run_coroutine_threadsafe(work, self._loop)

@@ -62,13 +62,13 @@ class ElectionResults(TypedDict):
     source: Literal["poa", "journal"]
     stale: bool
     verified: bool
-    counted: NotRequired[bool]  # this and the next two: only in secret elections
+    counted: NotRequired[bool]  # only secret elections have `counted`, `blank_count` and `reason`
     blank_count: NotRequired[int | None]
     reason: NotRequired[str | None]
 
 
 class BlockchainState(TypedDict):
-    """The verified head, and an election's totals at it."""
+    """The latest verified block, and an election's totals as of that block."""
 
     chain_id: int
     genesis_hash: str

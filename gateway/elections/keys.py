@@ -1,4 +1,4 @@
-"""Elections' keys: derived from the shared master secret, or random, known only to this gateway and erased later."""
+"""Election keys. A key is either derived from the shared master secret, or random and private to this gateway."""
 
 import asyncio
 import re
@@ -55,7 +55,10 @@ class ElectionKeys:
         return list(self._random)
 
     def fitting(self, id_: int, check: bytes | None) -> ElectionKey:
-        """The random key if `check` is its check value or None (election not seen yet); else the derived key."""
+        """Return the random key if it matches the check value, otherwise the derived key.
+
+        `check` is None if the election has not been read from the chain yet. A random key then counts as a match.
+        """
         random = self._random.get(id_)
         if random is not None and check in (None, random.check):
             return random

@@ -1,4 +1,4 @@
-"""Pseudonyms on the chain, for voters and callers' transaction ids: only holders of the key can link them to ids."""
+"""Derives on-chain pseudonyms from voter ids and transaction ids. Linking a pseudonym to its id requires the key."""
 
 import base64
 import hmac
@@ -22,7 +22,7 @@ _MADE_TAG = b"psephos:transaction-id:1"
 _CODE_TAG = b"psephos:voter-code:1"
 _ISSUED_TAG = b"psephos:issued-code:1"
 _HOLDER_TAG = b"psephos:code-holder:1"
-_NUMBER_BYTES, _CODE_BYTES = 3, 10  # bytes of an issued code's number, and of the number with its MAC
+_NUMBER_BYTES, _CODE_BYTES = 3, 10  # a code has 10 bytes: a 3-byte serial number and a truncated MAC
 _MISREAD = str.maketrans({"0": "O", "1": "I", "8": "B", "-": None})  # Base32 has none of these symbols
 
 
@@ -55,7 +55,7 @@ def _begun(key: bytes, *parts: bytes) -> HMAC:
 
 
 def _ended(begun: HMAC, part: bytes) -> bytes:
-    """The digest after the last part. `begun` can be used again."""
+    """Add the last part to a copy of `begun`, and return the digest. `begun` stays reusable."""
     mac = begun.copy()
     mac.update(len(part).to_bytes(4, "big") + part)
     return mac.finalize()
@@ -82,7 +82,7 @@ class ElectionKey:
 
     def nullifier(self, voter_id: str) -> bytes:
         """The voter's pseudonym on the chain, 32 bytes. Raises InvalidId."""
-        # Two spellings of one letter (é as one code point or two) are one voter.
+        # Normalise the id, so that é as one code point or as two identifies the same voter.
         return _ended(self._nullifier, id_bytes(unicodedata.normalize("NFC", voter_id), "voter_id"))
 
     def voter_code(self, voter_id: str) -> str:
@@ -97,7 +97,7 @@ class ElectionKey:
         return "-".join(text[at : at + 4] for at in range(0, len(text), 4))
 
     def holder_nullifier(self, code: str) -> bytes | None:
-        """The nullifier of the voter who has an issued code; None if it is no code of this election.
+        """The nullifier of the voter who has an issued code; None if the code is invalid for this election.
 
         Case, spaces and hyphens do not matter. 0, 1 and 8, which no code has, are read as O, I and B.
         """
@@ -112,11 +112,11 @@ class ElectionKey:
         return _ended(self._holder, data) if hmac.compare_digest(expected, symbols) else None
 
     def record_id(self, transaction_id: str) -> bytes:
-        """The 32 bytes that stand on the chain for a caller's transaction id. Raises InvalidId."""
+        """The 32-byte on-chain pseudonym of a caller's transaction id. Raises InvalidId."""
         return _ended(self._record, id_bytes(transaction_id, "transaction_id"))
 
     def made_transaction_id(self, nullifier: bytes) -> str:
-        """The transaction id for a vote without one. It is the same at every gateway, so that a retry is recognised."""
+        """Derive a default transaction id. Every gateway derives the same id, so a retried vote is recognised."""
         return str(uuid.UUID(bytes=_ended(self._made, nullifier)[:16], version=4))
 
     def __repr__(self) -> str:

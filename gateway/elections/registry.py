@@ -37,7 +37,8 @@ FRESH_S = 2.0  # a definition older than this is refreshed in the background
 STALE_S = 5.0  # a definition older than this is used only if the refresh takes longer than READ_S
 READ_S = 0.5
 ERASED_AT_ONCE = 16
-UNUSED_S = 3_600.0  # a random key without an election is erased if nobody has asked for it for this long
+# A random key whose election was never created is erased this long after it was last requested.
+UNUSED_S = 3_600.0
 DELIVERY_GRACE_S = 3_600
 DEVELOPMENT_GRACE_S = 5  # for secret elections: short, since a developer waits for the counts
 CREATE_WAIT_S = 10.0
@@ -69,17 +70,17 @@ class Elections:
         config: ElectionsConfig,
         ballots_min: int,
     ) -> None:
-        """`ballots_min`: the fewest ballots for which a secret result is decrypted, unless the election sets it."""
+        """`ballots_min`: the default for the minimum number of ballots that a secret election needs to be counted."""
         self._chain, self._state, self._book = chain, state, book
         self.keys = keys
         self.voters = Voters(chain)
         self.packed_checks = PackedChecks()
         self._accept = accept
         self._ballots_min = ballots_min
-        self._delivered: dict[int, Item] = {}  # by secret election: the call that reports that no ballots wait
+        self._delivered: dict[int, Item] = {}  # the `delivered` call submitted for each secret election
         self.auto_create, self._auto_options = config.auto_create, config.auto_create_options
         self.issuing = asyncio.Lock()  # held while voters' codes are issued
-        self._looked_at = 0  # index of the random key at which the next check begins
+        self._looked_at = 0  # the index at which `erase_old_keys` resumes
         self._asked_at: dict[int, float] = {}  # when a random key was last asked for, by the monotonic clock
         self._verified: set[int] = set()  # secret elections whose trustees' proofs hold
         self._read_at: dict[int, float] = {}
@@ -103,10 +104,11 @@ class Elections:
         return None
 
     async def get(self, id_: int, *, fresh: bool = False) -> ElectionDefinition | None:
-        """The definition of an election, or None if it does not exist. It can be older than STALE_S only in an outage.
+        """An election's definition, or None if the election does not exist.
 
-        It must be recent, since a gateway that takes a ballot confirms that the election is open.
-        Raises NoValidator if the election was never seen and no validator answers.
+        Accepting a ballot confirms that the election is open, so the definition must be recent. A cached definition
+        older than STALE_S is returned only during an outage. Raises NoValidator if the election is not cached and no
+        validator answers.
         """
         known = self._state.elections.get(id_)
         age_s = asyncio.get_running_loop().time() - self._read_at.get(id_, -math.inf)
@@ -151,10 +153,11 @@ class Elections:
         return election
 
     async def random_key(self, id_: int) -> ElectionKey:
-        """Make and store a random key for a new election, or return the one made before.
+        """Create and store a random key for a new election, or return the existing random key.
 
-        Raises Problem 409 if the election exists already, or if ballots taken under the shared key still wait:
-        with another key, they would count as other voters'. Raises Problem 503 if the key cannot be kept.
+        Raises Problem 409 if the election already exists, or has pending ballots made with the shared key. A new key
+        would give those voters new nullifiers, so they could vote twice. Raises Problem 503 if the key cannot be
+        stored.
         """
         made = self.keys.random(id_) or await self._new_random_key(id_)
         self._asked_at[id_] = time.monotonic()
@@ -175,7 +178,7 @@ class Elections:
         raise Problem(409, "ballots-wait", detail)
 
     async def _erase_useless(self, election: ElectionDefinition) -> None:
-        """Erase the random key if the election has another key, unless ballots taken under the random key wait."""
+        """Erase the random key if the election was created with a different key and has no pending ballots."""
         key = self.keys.random(election.id)
         if key is not None and key.check != election.key_check and not self._book.pending_ballots(election.id):
             with contextlib.suppress(OSError):  # the next check tries again
@@ -186,11 +189,14 @@ class Elections:
         """Whether this gateway has the key that the election was made with. Without a check value, any key fits."""
         random = self.keys.random(election.id)
         if random is not None and random.check != election.key_check:
-            return False  # the wrong key: `_erase_useless` erases it once no ballots made with it wait any more
+            return False  # `_erase_useless` erases this key once the election has no pending ballots
         return election.key_check in (bytes(32), self.key(election.id).check)
 
     def refusal_of(self, ballot: Ballot) -> str | None:
-        """Why an accepted ballot must not be sent to the chain; "" if it may, None if its election was never seen."""
+        """The reason not to send an accepted ballot to the chain.
+
+        Returns "" if the ballot may be sent, and None if its election has not been read from the chain yet.
+        """
         known = self._state.elections.get(ballot.election)
         if known is None:
             return None
@@ -221,7 +227,7 @@ class Elections:
         registrars: tuple[bytes, ...] = (),
         key_check: bytes | None = None,
     ) -> CallRecord:
-        """The call that creates an election. `key_check` is its key's check value, by default the derived key's."""
+        """Build the call that creates an election. `key_check` defaults to the check value of the derived key."""
         schedule = (KINDS[kinds], opens_at, closes_at, delivery_grace_s)
         check = self.keys.derived(id_).check if key_check is None else key_check
         arguments = (id_, title, options, *schedule, list(registrars), check)
@@ -235,7 +241,7 @@ class Elections:
         return CallRecord(VOTER_CODES, CODES_ABI.encode_call(function, *arguments))
 
     def creation(self, body: ElectionBody, key_check: bytes) -> CallRecord:
-        """The call that creates the election which a caller describes. `key_check` is its key's check value."""
+        """Build the call that creates an election from a request. `key_check` identifies the election's key."""
         record = self._creation(body, key_check)
         return self.codes_call("create", write_texts(body.texts), record.data) if body.texts else record
 
@@ -271,14 +277,17 @@ class Elections:
         return DEVELOPMENT_GRACE_S if body.kinds == "secret" and self.auto_create else DELIVERY_GRACE_S
 
     async def tell_delivered(self, now_s: float) -> None:
-        """Tell the chain which closed secret elections have no ballots waiting here: they can be counted sooner."""
+        """Report to the chain that this gateway has delivered all its ballots, for each closed secret election.
+
+        These reports let the count begin before the grace period ends.
+        """
         for election in list(self._state.elections.values()):
             id_ = election.id
             is_delivering = election.state_at(now_s) is ElectionState.DELIVERING
             if election.secret is None or not is_delivering or self._book.pending_ballots(id_):
                 continue
             said = self._delivered.get(id_)
-            # Only "NotNow" is worth a repetition: the validators' clocks were behind. Any other refusal is final.
+            # Retry only after "NotNow", which means that the validators' clocks were behind. Other refusals are final.
             if said is None or (said.reason or "").startswith("NotNow"):
                 call = CallRecord(SECRET_ELECTIONS, SECRET_ABI.encode_call("delivered", id_))
                 self._delivered[id_] = await self._accept(call)
@@ -306,7 +315,7 @@ class Elections:
                     log.info("the random key of election %d is erased", id_)
 
     def _is_unused(self, id_: int, key: ElectionKey) -> bool:
-        """Whether no election will be made with this key any more. Refused requests leave such keys behind."""
+        """Whether a random key is abandoned, for example because the request to create its election was refused."""
         now_s = time.monotonic()
         if now_s - self._asked_at.setdefault(id_, now_s) < UNUSED_S:
             return False

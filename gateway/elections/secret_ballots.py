@@ -1,4 +1,4 @@
-"""Ballots of secret elections: encrypted here, or encrypted elsewhere and checked here, before they are kept."""
+"""Prepares ballots for secret elections: encrypts plain votes, and verifies votes that arrive encrypted."""
 
 import asyncio
 import secrets
@@ -133,7 +133,7 @@ def _code(key: ElectionKey, secret: Secrecy, vote: VoteRequest) -> str:
 
 
 async def _check_listed(voters: Voters, election: ElectionDefinition, secret: Secrecy, credential: bytes) -> None:
-    """If the election has codes, check that the credential belongs to one of them. Raises Problem."""
+    """If the election has codes, check that the credential is on the election's list. Raises Problem."""
     try:
         if not secret.has_codes or await voters.may_vote(election.id, credential):
             return

@@ -60,7 +60,10 @@ class Titles:
         self._known: dict[int, str] = {}
 
     async def of(self, election: int) -> str:
-        """The title in quotation marks; the id if no validator answers, or after TITLES_MAX titles were looked up."""
+        """The election's title in quotation marks.
+
+        Falls back to the election's id if no validator answers, or if TITLES_MAX titles were already looked up.
+        """
         if election not in self._known:
             title = f"election {show_election_id(election)}"
             if len(self._known) < TITLES_MAX:
@@ -79,7 +82,7 @@ def batch_text(batch_id: bytes) -> str:
 
 
 async def block_shown(core: Core, block: FinalBlock) -> dict[str, Any]:
-    """One line of the list of blocks: a block's seals and contents. Equal contents are counted together."""
+    """Summarise a block for the block list. Transactions with the same description are merged, with a count."""
     titles = Titles(core)
     ballots: Counter[int] = Counter()
     others: Counter[str] = Counter()
@@ -99,7 +102,7 @@ async def block_shown(core: Core, block: FinalBlock) -> dict[str, Any]:
 
 
 def header_shown(block: FinalBlock) -> dict[str, Any]:
-    """The fields that only a single block's page has, such as the raw header and seals, which readers can check."""
+    """The extra fields for a block's detail page. They include the raw header and seals, which readers can verify."""
     header = block.header
     return {
         "parent_hash": hex_of(header.parent_hash),

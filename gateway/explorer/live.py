@@ -48,7 +48,9 @@ def network_shown(core: Core) -> dict[str, Any]:
     head = core.follower.head
     nodes = [_validator_shown(one, head.validators) for one in core.pool.validators]
     known = {one["address"] for one in nodes}
-    if None not in known:  # while a node's address is unknown, a validator that seems missing may be that node
+    # Add the validators that are not in this gateway's configuration. They can be identified only once the addresses of
+    # all configured nodes are known.
+    if None not in known:
         strange = [address for one in head.validators if (address := "0x" + one.hex()) not in known]
         nodes += [_shown(None, address, "unknown") for address in strange]
     return {
@@ -117,7 +119,8 @@ class Live:
         self._beating: asyncio.Task[None] | None = None  # sends updates while there are viewers
         self.places = Shares(VIEWERS_MAX)  # limits how many viewers are connected
         self._viewers = 0
-        self._last = (_Seen(-1, b""), b"", _Seen(-1, b""))  # `_Seen` before a message, the message, `_Seen` after it
+        # The cache of `_message`: (viewer's state before, message, viewer's state after).
+        self._last = (_Seen(-1, b""), b"", _Seen(-1, b""))
         core.follower.watchers.append(self.note)
 
     def note(self, block: FinalBlock) -> None:
@@ -163,7 +166,7 @@ class Live:
             self._beating = None
 
     def _message(self, seen: _Seen) -> tuple[bytes, _Seen]:
-        """The next message for a viewer, and the `_Seen` after it. Cached, since most viewers need the same message."""
+        """Return a viewer's next message and new state. The result is cached, since most viewers are in step."""
         newest = self._newest()
         if self._last[0] != seen or self._last[2] != newest:
             parts = [] if seen.network == newest.network else [b'"network":' + newest.network]

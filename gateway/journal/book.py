@@ -14,11 +14,11 @@ from light.records import Anchor, Ballot, Place, Record
 
 RECENT_MAX = 50_000
 FOREVER_S = 1e9
-# An election's waiting ballots may take at most this many times the room that is still free, so that others get some.
+# An election's pending ballots may use up to this multiple of the free capacity. This leaves room for other elections.
 GROUP_SHARE = 4
-CALLER_SHARE = 9  # a caller's waiting records may take at most this many times the room that is still free
+CALLER_SHARE = 9  # the same limit for one caller's pending records
 _OLD_REASON = re.compile(r"([A-Z][A-Za-z]+)\((.+)\)")
-TICK_S = 0.02  # a wait may take this much longer than asked for
+TICK_S = 0.02  # timer resolution: a timeout may fire up to this much too late
 
 
 class NotDurable(RuntimeError):
@@ -58,11 +58,13 @@ class Waiter(Protocol):
 
 
 class Item:
-    """One record and all that is known about it. Compared by identity.
+    """A record and its delivery state. Items are compared by identity.
 
-    It is pending while it has neither `place` nor `reason`. `place` is its verified place on the chain, together with
-    `outcome` and its `index` in the log. `reason` says why the chain will not take it. `failed` is set if an anchor was
-    refused too often, and says why. Such an anchor stays pending, also in the journal, and a retry clears `failed`.
+    An item is pending until `place` or `reason` is set. `place` is the record's verified location on the chain, and is
+    set together with `outcome` and the log `index`. `reason` says why the chain rejected the record.
+
+    `failed` holds the last error of an anchor that has used up its attempts. A failed anchor still counts as pending,
+    in memory and in the journal. A retry clears `failed`.
     """
 
     __slots__ = (
@@ -86,8 +88,8 @@ class Item:
 
     def __init__(self, record: Record, received_at_ms: int, caller: str = "") -> None:
         self.record = record
-        self.caller = caller  # the caller's name, if callers have names
-        self.others: tuple[bytes, ...] = ()  # a ballot's earlier record ids, if an equal ballot has replaced it
+        self.caller = caller  # the API key's name or the client's address; may be empty
+        self.others: tuple[bytes, ...] = ()  # the ballot's previous record ids: see `Book.adopt_recorded`
         self.received_at_ms = received_at_ms
         self.sequence = -1
         self.commit: Commit | None = None  # None: found in the journal at start, so durable already
@@ -141,7 +143,7 @@ class _Ends:
 
 
 class _Deadlines:
-    """Ends waits that time out. One timer ends all waits of the same tick, up to a tick late.
+    """Times out waiters. All deadlines within one tick share a timer, which fires at the end of that tick.
 
     Thousands of callers wait at a time, and very few time out. A timer for each would cost several microseconds.
     """
@@ -150,7 +152,7 @@ class _Deadlines:
         self._due: dict[int, set[Waiter]] = {}  # by tick
 
     def add(self, ends: Waiter, over_at_s: float) -> set[Waiter]:
-        """Notify a waiter at the loop time `over_at_s`, unless it has left the returned set by then."""
+        """Schedule a timeout at the loop time `over_at_s`. To cancel it, remove the waiter from the returned set."""
         tick = int(over_at_s / TICK_S) + 1
         due = self._due.get(tick)
         if due is None:
@@ -168,7 +170,7 @@ _DEADLINES: WeakKeyDictionary[asyncio.AbstractEventLoop, _Deadlines] = WeakKeyDi
 
 
 def _over_in(waiter: Waiter, timeout_s: float) -> set[Waiter]:
-    """Notify a waiter when its time is over, unless the caller has removed it from the returned set by then."""
+    """Schedule a timeout in `timeout_s` seconds. To cancel it, remove the waiter from the returned set."""
     loop = asyncio.get_running_loop()
     deadlines = _DEADLINES.get(loop)
     if deadlines is None:
@@ -177,9 +179,9 @@ def _over_in(waiter: Waiter, timeout_s: float) -> set[Waiter]:
 
 
 def call_at_end(item: Item, waiter: Waiter, timeout_s: float) -> set[Waiter]:
-    """Notify a waiter when a pending record is on the chain or refused, and when the waiting time is over.
+    """Register a waiter for a pending record's outcome, with a timeout.
 
-    If the record ends the wait, the waiter must remove itself from the returned set, or it is notified a second time.
+    In `on_record_final`, the waiter must remove itself from the returned set. Otherwise `on_timeout` is called, too.
     """
     item.waiters.append(waiter)
     return _over_in(waiter, timeout_s)
@@ -205,7 +207,7 @@ async def wait_for_ends(items: Sequence[Item], timeout_s: float) -> None:
 
 
 def _in_words(reason: str) -> str:
-    """The reason of a refusal in words. Journals of version 0.1.0 have it as code: "ElectionNotOpen(7, 4)"."""
+    """Make a stored refusal readable. Journals of version 0.1.0 store the raw error: "ElectionNotOpen(7, 4)"."""
     found = _OLD_REASON.fullmatch(reason)
     if found is None:
         return reason
@@ -226,7 +228,7 @@ def item_of(replayed: Replayed) -> Item:
 class Book:
     """All pending items, and the latest `recent_max` items that are final or refused.
 
-    A pending item takes as much room as it has bytes, but at least `room_min`.
+    For quotas, each pending item is charged its size in bytes, but at least `room_min`. This charge is called room.
     """
 
     def __init__(self, recent_max: int = RECENT_MAX, room_min: int = 0) -> None:
@@ -345,9 +347,9 @@ class Book:
                 self._aliases.popitem(last=False)
 
     def adopt_recorded(self, item: Item, record: Ballot) -> None:
-        """Replace an item's record by the equal ballot of the same voter that the chain has under another record id.
+        """Replace an item's ballot with the chain's copy, which may have a different record id.
 
-        Call this before the item's place is written to the journal, so that the journal gets the new record, too.
+        Call this before the outcome is written to the journal, so that the journal stores the new record id, too.
         """
         own = item.record
         if not isinstance(own, Ballot) or own.record_id == record.record_id:
@@ -359,7 +361,7 @@ class Book:
         self.alias(own.record_id, item)
 
     def by_alias(self, record_id: bytes) -> Item | None:
-        """The ballot under this record id: its own id, or that of an equal ballot."""
+        """Find a ballot by its record id, or by an id registered with `alias`."""
         return self._by_record_id.get(record_id) or self._aliases.get(record_id)
 
     def anchors(self) -> list[Item]:
@@ -383,12 +385,12 @@ class Book:
 
 
 def anchor_order(item: Item) -> tuple[int, bytes]:
-    """The order of waiting anchors in listings, which a restart does not change."""
+    """The sort key for listing pending anchors. The order is stable across restarts."""
     return item.received_at_ms, item.record.batch_id if isinstance(item.record, Anchor) else b""
 
 
 def _group(record: Record) -> object:
-    """The group that shares room with this record: its election's ballots, or else all records of its kind."""
+    """The record's quota group: the election for a ballot, otherwise the record's type."""
     return record.election if isinstance(record, Ballot) else type(record)
 
 

@@ -25,7 +25,7 @@ class Report:
 
 
 def check_journal(folder: Path, domain: Domain | None = None) -> Report:
-    """Check all segments of a folder. `domain`: the network that they must be of; by default, the first segment's.
+    """Check all segments of a folder. `domain` is the expected network, by default that of the first segment.
 
     Raises OSError, and JournalCorrupt if a segment is damaged anywhere but at its very end.
     """

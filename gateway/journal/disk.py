@@ -47,7 +47,7 @@ class InUse(RuntimeError):
 
 
 class FileLock:
-    """Keeps a second process from using a file. The operating system releases the lock however this process ends."""
+    """Keeps a second process from using a file. The operating system releases the lock even after a crash."""
 
     def __init__(self, path: Path, what: str) -> None:
         """`path` is created if it is missing. `what` is the file's name in the error message, for example "a key".

@@ -79,7 +79,7 @@ class Durability:
         items = [item_of(replayed) for replayed in merged.values()]
         self._unsettled = {item: None for item in items if item.pending}
         if self._spool.replay.records:
-            self.storage = Storage.NONE  # until `_run` has written all records to the journal or the spool
+            self.storage = Storage.NONE  # `_run` chooses a storage, and rewrites the pending records there
         return items
 
     async def start(self) -> None:
@@ -107,16 +107,17 @@ class Durability:
         return item.commit
 
     def settle(self, place: Place, items: list[Item]) -> None:
-        """Have the journal store the place of these items on the chain. The caller need not wait for that.
+        """Queue a journal entry that marks these items as final at `place`. Does not wait for the write.
 
-        The place is written with the next accepted records, or soon after. If a crash loses it, the chain still has it.
+        The entry is written with the next group, or after SETTLE_AFTER_S. Losing it in a crash is harmless, since the
+        outcome can be read from the chain again.
         """
         if not self._group:
             asyncio.get_running_loop().call_later(SETTLE_AFTER_S, self._wake.set)
         self._group.settled.append((place, items))
 
     def reject(self, item: Item) -> None:
-        """Have the journal store that the chain refuses an item, and the item's `reason`."""
+        """Queue a journal entry that marks the item as rejected, with its `reason`."""
         self._group.rejected.append(item)
         self._wake.set()
 
@@ -206,7 +207,8 @@ class Durability:
 
     def _write(self, group: _Group) -> None:
         journal = self._active()
-        # Ballots that the chain has under another record id are written again with that id, so that a restart finds it.
+        # The chain may have a ballot under a different record id. Write such ballots again, so that the new id survives
+        # a restart.
         renamed = [item for _, items in group.settled for item in items if item.others]
         for items, entries in _chunks(renamed):
             _write_accepted(journal, items, entries, (), [item.sequence for item in items])
@@ -230,7 +232,7 @@ class Durability:
 
 
 def _rank(replayed: Replayed) -> int:
-    """2: on the chain, 1: pending, 0: refused. If journal and spool differ about a record, the higher rank counts."""
+    """Rank a record's state: 2 final, 1 pending, 0 refused. If journal and spool disagree, the higher rank wins."""
     if replayed.place is not None and replayed.outcome in (Outcome.ACCEPTED, Outcome.REPEATED):
         return 2
     return 1 if replayed.pending else 0
@@ -267,7 +269,10 @@ def _write_accepted(
     ends: Sequence[bytes] = (),
     settled: Sequence[int] = (),
 ) -> None:
-    """Append the entries of new items, and then the outcomes of earlier ones, whose sequence numbers are `settled`."""
+    """Append the `entries` of new items, followed by the encoded outcomes in `ends`.
+
+    `settled` has the sequence numbers of earlier entries that are no longer pending.
+    """
     first = journal.next_sequence
     journal.write([*entries, *ends], accepted=len(items), settled=settled)
     for sequence, item in enumerate(items, first):

@@ -5,11 +5,14 @@ A segment is a sequence of frames. A frame is
 where link = SHA-256(link of the previous frame ‖ body). So a changed, missing or swapped frame is detected.
 
 A body is a sequence of entries `type (u8) ‖ length (u32) ‖ payload`. Integers are big-endian. The first frame of a
-segment has only a START entry, and is synced before the next frame is written. The START's `link` is that of the
-previous segment's last frame that counts. Any later frames there are ignored: they were never acknowledged, since
-their sync failed or a crash tore them. Files are only appended to, or deleted whole.
+segment has only a START entry, and is synced before the next frame is written. Files are only appended to, or
+deleted whole.
 
-The layout of an entry never changes: a new field needs a new `EntryType`, on which an older gateway refuses to start.
+A START's `link` identifies the last committed frame of the previous segment. Replay ignores anything after that frame.
+Such data was never acknowledged, because its sync failed or a crash interrupted the write.
+
+The layout of an entry never changes, so a new field needs a new `EntryType`. A gateway refuses to start if its journal
+has an unknown entry type.
 """
 
 import hashlib
@@ -43,7 +46,7 @@ START_FRAME_BYTES = FRAME_OVERHEAD_BYTES + _ENTRY.size + _START.size
 
 
 class JournalCorrupt(RuntimeError):
-    """A journal that is damaged before its very end, or is another network's. It is never repaired silently."""
+    """The journal is damaged (beyond a torn last write), or belongs to another network. It is never auto-repaired."""
 
 
 class EntryType(IntEnum):
@@ -133,9 +136,9 @@ def encode_rejected(rejected: Rejected) -> bytes:
 
 
 def frame(entries: Iterable[bytes], link: bytes, salt: int) -> tuple[bytes, bytes]:
-    """Make the frame that follows the one with this `link`. Returns the frame's bytes and its own link.
+    """Encode a frame, and return its bytes and its link.
 
-    `salt` is 0 for the frame that holds the START.
+    `link` is the previous frame's link. `salt` is 0 for the START frame.
     """
     body = b"".join(entries)
     if not 0 < len(body) <= FRAME_BODY_BYTES_MAX:

@@ -44,7 +44,7 @@ def record_key(record: Record) -> RecordKey:
 class Replayed:
     """One record found in the journal, with its outcome if it is known. `outcome` is None while it is pending.
 
-    `others`: record ids that a ballot had in the journal before an equal one was found on the chain.
+    `others`: the ballot's previous record ids (see `Book.adopt_recorded`).
     """
 
     accepted: Accepted
@@ -185,9 +185,9 @@ class Journal:
         self._unsettled.pop(number, None)
 
     def forget_unsettled(self, *, before: int) -> None:
-        """Stop counting records with a sequence below `before` as waiting: each has been synced elsewhere.
+        """Stop counting records as pending if their sequence number is below `before`.
 
-        Their segments may be deleted only after this.
+        This allows their segments to be deleted, so the records must already be synced elsewhere.
         """
         for sequence in [each for each in self._segment_of if each < before]:
             self._unsettled[self._segment_of.pop(sequence)] -= 1
@@ -195,7 +195,8 @@ class Journal:
     def clear(self) -> None:
         """Delete every segment, oldest first. Their records must be durable elsewhere."""
         self._end_segment()
-        self.forget_unsettled(before=self.next_sequence)  # so that the rest can be deleted later if a deletion fails
+        # Do this first: if a deletion below fails, later writes can still delete the remaining segments.
+        self.forget_unsettled(before=self.next_sequence)
         for number in self._numbers():
             self._delete(number)
         self._disk.sync_folder(self.folder)
@@ -238,7 +239,7 @@ def replay_folder(folder: Path, domain: Domain, disk: Disk) -> Replay:
 
 
 def other_ids(before: Replayed, record: Record) -> tuple[bytes, ...]:
-    """The earlier record ids of a ballot that was written again while it was pending; otherwise empty."""
+    """A ballot's previous record ids after `record` replaces `before`. Empty unless `before` is pending."""
     if not before.pending:
         return ()
     own = before.accepted.record
@@ -250,7 +251,11 @@ def other_ids(before: Replayed, record: Record) -> tuple[bytes, ...]:
 def _replay_segment(
     replay: Replay, by_sequence: dict[int, Replayed], found: Scan, follower: bytes | None, name: str
 ) -> None:
-    """Apply one segment's frames, up to the one with the link `follower`, or all if that is None."""
+    """Replay one segment's frames.
+
+    `follower` is the link in the next segment's START, or None for the last segment. Replay stops after the frame with
+    that link.
+    """
     start, frames = found.start, found.frames
     if follower is not None:
         links = [start.link, *(link for _, link in frames)]
