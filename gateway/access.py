@@ -72,7 +72,7 @@ class Gatekeeper:
         return bool(self._keys) or self._clients.bounds
 
     @property
-    def bounds_rates(self) -> bool:
+    def has_rate_limits(self) -> bool:
         """Whether clients or voters have a rate limit."""
         return self._clients.bounds or self._voters.bounds
 

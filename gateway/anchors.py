@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any
 
 from gateway.api.requests import show_batch_id
-from gateway.api.views import shown_time
+from gateway.api.views import format_time
 from gateway.callbacks import Callbacks
 from gateway.config import AnchorsConfig
 from gateway.core import Core
@@ -71,12 +71,12 @@ class AnchorLookups:
             asked = dict(islice(self._waiting.items(), AT_ONCE))
             for batch_id in asked:
                 del self._waiting[batch_id]
-            reported = await self._reported(list(asked))
+            reported = await self._query_validators(list(asked))
             for futures, is_there in zip(asked.values(), reported, strict=True):
                 for future in futures:
                     _answer(future, is_there)
 
-    async def _reported(self, batch_ids: list[bytes]) -> list[bool | None]:
+    async def _query_validators(self, batch_ids: list[bytes]) -> list[bool | None]:
         """Whether each batch has an anchor; None if unknown.
 
         Reads the log: a call of the contract would cost a validator twenty times as much.
@@ -169,20 +169,20 @@ class Anchorage:
         self._completed: int | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
         self._lookups = AnchorLookups(core.pool)
-        core.delivery.on_end = self._ended
+        core.delivery.on_end = self._on_outcome
 
     async def start(self) -> None:
         for waiting in self._core.book.anchors():
             if isinstance(waiting.record, Anchor):
                 self.remember(waiting.record.batch_id)
-        self._spawn(self._retry_now_and_then())
-        self._spawn(self._report_now_and_then())
+        self._spawn(self._retry_periodically())
+        self._spawn(self._log_stats_periodically())
         for batch_id in self._callbacks.waiting():
             item = self._core.book.anchor(batch_id)
             if item is None:  # the anchor may have become final or failed just before the gateway stopped
-                self._spawn(self._tell_from_chain(batch_id))
+                self._spawn(self._notify_from_chain(batch_id))
             elif not item.pending:
-                self._ended(item)
+                self._on_outcome(item)
 
     async def stop(self) -> None:
         for task in self._tasks:
@@ -213,14 +213,14 @@ class Anchorage:
             await self._callbacks.restore(anchor.batch_id, before)
             raise
         if status_of(item) in ("completed", "failed"):
-            self._ended(item)  # the outcome is known already
+            self._on_outcome(item)  # the outcome is known already
         return item, is_new
 
-    async def tell_completed(self, standing: ChainRecord, callback_url: str) -> None:
+    async def notify_completed(self, standing: ChainRecord, callback_url: str) -> None:
         """Send the callback for an anchor that was already final when the request arrived."""
         if isinstance(standing.record, Anchor):
             await self._callbacks.register(standing.record.batch_id, callback_url)
-            await self._tell(standing.record, "completed", standing, None)
+            await self._notify(standing.record, "completed", standing, None)
 
     def on_published(self) -> None:
         """Send callbacks for newly published anchors. Does nothing unless the setting `completed` is "published"."""
@@ -228,28 +228,28 @@ class Anchorage:
             for batch_id in self._callbacks.waiting():
                 item = self._core.book.anchor(batch_id)
                 if item is None:
-                    self._spawn(self._tell_from_chain(batch_id))
+                    self._spawn(self._notify_from_chain(batch_id))
                 elif item.place is not None and isinstance(item.record, Anchor):
-                    self._spawn(self._tell(item.record, "completed", item, None))
+                    self._spawn(self._notify(item.record, "completed", item, None))
 
     def status(self, known: Item | ChainRecord) -> str:
         """The anchor's status: one of STATUSES. The setting `completed` says when an anchor counts as completed."""
         status = "completed" if isinstance(known, ChainRecord) else status_of(known)
-        return "processing" if status == "completed" and self._public(known.place) == _UNPUBLISHED else status
+        return "processing" if status == "completed" and self._public_fields(known.place) == _UNPUBLISHED else status
 
     def view(self, anchor: Anchor, item: Item | None, standing: ChainRecord | None) -> dict[str, Any]:
         """An anchor as its owner sees it."""
         shown = view(self._core.domain.chain_id, anchor, item, standing)
-        return shown if standing is None else shown | self._public(standing.place)
+        return shown if standing is None else shown | self._public_fields(standing.place)
 
-    def _public(self, place: Place | None) -> dict[str, Any]:
+    def _public_fields(self, place: Place | None) -> dict[str, Any]:
         """The answer fields that describe an anchor's publication. Empty if the setting `completed` is "final"."""
         if self._config.completed == "final" or place is None:
             return {}
         published = self._publications.covering(place.block_number)
         if published is None:
             return _UNPUBLISHED
-        when = shown_time(published.timestamp)
+        when = format_time(published.timestamp)
         return {
             "transaction_id": "0x" + published.transaction_hash.hex(),
             "block_number": published.block_number,
@@ -270,18 +270,18 @@ class Anchorage:
         """Translate a cached anchor id into its batch id. Any other id is returned unchanged."""
         return self._batches.get(show_batch_id(given), given)
 
-    def _ended(self, item: Item) -> None:
+    def _on_outcome(self, item: Item) -> None:
         if not isinstance(item.record, Anchor):
             return
         if item.place is not None:
             self._times_s.append(max(time.time() - item.received_at_ms / 1000, 0.0))
             self._completions.append(time.monotonic())
         if self._callbacks.url(item.record.batch_id) is not None:
-            self._spawn(self._tell(item.record, status_of(item), item, item.reason or item.failed))
+            self._spawn(self._notify(item.record, status_of(item), item, item.reason or item.failed))
 
-    async def _tell(self, anchor: Anchor, status: str, known: Item | ChainRecord, error: str | None) -> None:
+    async def _notify(self, anchor: Anchor, status: str, known: Item | ChainRecord, error: str | None) -> None:
         batch_id, place = anchor.batch_id, known.place
-        public = self._public(place) if status == "completed" else {}
+        public = self._public_fields(place) if status == "completed" else {}
         if public == _UNPUBLISHED:
             return  # `on_published` calls back later
         body = {
@@ -305,7 +305,7 @@ class Anchorage:
         may_change = isinstance(known, Item) and known.failed is not None
         await self._callbacks.tell(anchor.batch_id, body, ended=not may_change)
 
-    async def _tell_from_chain(self, batch_id: bytes) -> None:
+    async def _notify_from_chain(self, batch_id: bytes) -> None:
         denials = 0
         while denials < DENIALS_MAX:
             try:
@@ -314,23 +314,23 @@ class Anchorage:
             except NoValidator:
                 standing = None
             if standing is not None and isinstance(standing.record, Anchor):
-                await self._tell(standing.record, "completed", standing, None)
+                await self._notify(standing.record, "completed", standing, None)
                 return
             await asyncio.sleep(ASK_AGAIN_S)
         # Neither the journal nor the chain has the anchor, so it was never acknowledged.
         log.warning("the callback for batch %s is dropped: the batch was never anchored", show_batch_id(batch_id))
         await self._callbacks.forget(batch_id)
 
-    async def _retry_now_and_then(self) -> None:
+    async def _retry_periodically(self) -> None:
         while True:
             await asyncio.sleep(self._config.retry_failed_s)
             failed = self._core.book.failed_anchors()
             if failed:
                 log.info("trying %d failed anchors again", len(failed))
             for item in failed:
-                self._core.delivery.again(item)
+                self._core.delivery.retry_anchor(item)
 
-    async def _report_now_and_then(self) -> None:
+    async def _log_stats_periodically(self) -> None:
         while True:
             await asyncio.sleep(self._config.stats_refresh_s)
             log.info("anchors: %s", await self.stats())
@@ -413,7 +413,7 @@ def view(chain_id: int, anchor: Anchor, item: Item | None, standing: ChainRecord
     block's time.
     """
     batch_id = anchor.batch_id
-    final = shown_time(standing.timestamp) if standing is not None else None
+    final = format_time(standing.timestamp) if standing is not None else None
     # Show the later time: a block's time has only whole seconds, so it can seem earlier than the anchor's arrival.
     updated_s = max(0 if item is None else item.updated_at_ms / 1000, 0 if standing is None else standing.timestamp)
     failed = item is not None and standing is None
@@ -431,8 +431,8 @@ def view(chain_id: int, anchor: Anchor, item: Item | None, standing: ChainRecord
         "network": f"psephos-{chain_id}",
         "error": (item.reason or item.failed) if failed and item is not None else None,
         "retry_count": None if item is None else item.attempts,
-        "created_at": final if item is None else shown_time(item.received_at_ms / 1000),
-        "updated_at": shown_time(updated_s) if updated_s else None,
+        "created_at": final if item is None else format_time(item.received_at_ms / 1000),
+        "updated_at": format_time(updated_s) if updated_s else None,
         "anchored_at": final,
         "job_id": job_id(batch_id),
         "algorithm": anchor.algorithm or UNSPECIFIED,

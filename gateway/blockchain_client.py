@@ -26,7 +26,7 @@ from pydantic import ValidationError
 
 from chain.genesis import domain_of
 from gateway.api.requests import VoteRequest, read_vote
-from gateway.api.views import audit_shown, chain_status, kept_status, results_shown, validators_shown, vote_view
+from gateway.api.views import audit_view, chain_status, local_status, results_view, validators_view, vote_view
 from gateway.casting import ElectionOver, ballot_of, find_recorded_ballot, refused
 from gateway.client.config import CONFIG_VARIABLE, ClientConfig, load_client_config
 from gateway.client.thread import LoopEnded, LoopThread
@@ -122,7 +122,7 @@ class _Core(Core):
         self.auditor = Auditor(self.pool, self.follower, self.domain)
 
 
-class _Life:
+class _ClientRuntime:
     """A running client: a core in a thread of its own."""
 
     def __init__(self) -> None:
@@ -146,7 +146,7 @@ def _in_its_thread(
     @wraps(method)
     async def run(self: "BlockchainClient", /, *given: Arguments.args, **more: Arguments.kwargs) -> T:
         try:
-            return await self._living().thread.run(method(self, *given, **more))
+            return await self._ensure_runtime().thread.run(method(self, *given, **more))
         except LoopEnded:
             raise ClientError("the client was closed in the middle of this call") from None
 
@@ -195,18 +195,18 @@ class BlockchainClient:
         )
         self._plan = plan
         self._state = first_state(None, domain, genesis)
-        self._life: _Life | None = None
-        self._parents_life: _Life | None = None
+        self._runtime: _ClientRuntime | None = None
+        self._parent_runtime: _ClientRuntime | None = None
         self._changing = threading.Lock()
 
-    def _living(self) -> _Life:
+    def _ensure_runtime(self) -> _ClientRuntime:
         """Return the client's runtime. Creates a new runtime at first use, after `close`, and after a fork."""
         with self._changing:
-            if self._life is None or not self._life.thread.is_alive:
+            if self._runtime is None or not self._runtime.thread.is_alive:
                 # After a fork, keep a reference to the parent's runtime, so that garbage collection does not close the
                 # parent's connections.
-                self._parents_life, self._life = self._life, _Life()
-            return self._life
+                self._parent_runtime, self._runtime = self._runtime, _ClientRuntime()
+            return self._runtime
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -220,49 +220,49 @@ class BlockchainClient:
     @_in_its_thread
     async def start(self) -> None:
         """Start to probe validators and to follow the chain, even if none answers. Does nothing on a running client."""
-        await self._running()
+        await self._ensure_core()
 
     async def close(self) -> None:
         """Stop the client. It no longer sends votes that are not final yet."""
         with self._changing:
-            life, self._life = self._life, None
-        if life is None or not life.thread.is_alive:
+            runtime, self._runtime = self._runtime, None
+        if runtime is None or not runtime.thread.is_alive:
             return
-        await life.thread.run(self._end(life))
-        await life.thread.stop()
-        atexit.unregister(life.warn)
+        await runtime.thread.run(self._end(runtime))
+        await runtime.thread.stop()
+        atexit.unregister(runtime.warn)
 
-    async def _end(self, life: _Life) -> None:
-        if life.starting is None:
+    async def _end(self, runtime: _ClientRuntime) -> None:
+        if runtime.starting is None:
             return
-        core = await life.starting
-        life.warn()
+        core = await runtime.starting
+        runtime.warn()
         await core.auditor.stop()
         await core.end()
         await core.close_connections()
 
-    async def _running(self) -> _Core:
+    async def _ensure_core(self) -> _Core:
         """Return the core, starting it if needed. Runs in the client's thread. Raises LoopEnded after `close`."""
-        life = self._life
-        if life is None or not life.thread.is_current:
+        runtime = self._runtime
+        if runtime is None or not runtime.thread.is_current:
             raise LoopEnded("the client was closed")
-        if life.core is not None:
-            return life.core
-        if life.starting is None:
-            life.starting = asyncio.create_task(self._begin(life))
-        return await asyncio.shield(life.starting)  # cancelling one caller must not abort the startup
+        if runtime.core is not None:
+            return runtime.core
+        if runtime.starting is None:
+            runtime.starting = asyncio.create_task(self._begin(runtime))
+        return await asyncio.shield(runtime.starting)  # cancelling one caller must not abort the startup
 
-    async def _begin(self, life: _Life) -> _Core:
+    async def _begin(self, runtime: _ClientRuntime) -> _Core:
         core = _Core(self._plan, self._state)
         await core.begin()
-        life.core = core
+        runtime.core = core
         return core
 
     @contextlib.asynccontextmanager
-    async def _within(self) -> AsyncIterator[_Core]:
+    async def _core_with_deadline(self) -> AsyncIterator[_Core]:
         try:
             async with asyncio.timeout(self._deadline_s):
-                yield await self._running()
+                yield await self._ensure_core()
         except TimeoutError:
             raise NoValidator(f"no answer within {self._deadline_s:g} s") from None
 
@@ -299,7 +299,7 @@ class BlockchainClient:
         )
 
     async def _cast(self, body: VoteRequest) -> VoteReceipt:
-        core = await self._running()
+        core = await self._ensure_core()
         try:
             ballot, known_as = await ballot_of(core, body)
             item = await core.cast(ballot)
@@ -323,11 +323,11 @@ class BlockchainClient:
     @_in_its_thread
     async def get_vote_confirmation_status(self, transaction_id: str, election_id: int | str) -> ConfirmationStatus:
         """The status of a vote: `unknown` if a quorum of validators does not know it. Raises NoValidator, Problem."""
-        async with self._within() as core:
+        async with self._core_with_deadline() as core:
             election = _election_id(election_id)
             shown = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
             try:
-                kept = kept_status(core, election, transaction_id, shown)
+                kept = local_status(core, election, transaction_id, shown)
                 return cast(ConfirmationStatus, kept or await chain_status(core, election, transaction_id, shown))
             except InvalidId as error:
                 raise Problem(422, "not-valid", f"{error}.") from None
@@ -337,7 +337,7 @@ class BlockchainClient:
         self, transaction_id: str, election_id: int | str, max_wait_seconds: float = 30.0
     ) -> ConfirmationStatus:
         """Wait until the vote is final or refused, at most `max_wait_seconds`. Returns the status at that time."""
-        core = await self._running()
+        core = await self._ensure_core()
         election = _election_id(election_id)
         end = asyncio.get_running_loop().time() + max_wait_seconds
         while True:
@@ -357,18 +357,18 @@ class BlockchainClient:
 
         Raises ClientError if there is no such election, NoValidator if no tally is known.
         """
-        async with self._within() as core:
+        async with self._core_with_deadline() as core:
             election = _election_id(election_id)
             result = await core.elections.result(election)
             if result is None:
                 raise ClientError(f"there is no election {election}")
             waiting, now_s = core.book.pending_ballots(election), core.follower.now_s()
-            return cast(ElectionResults, results_shown(result, waiting, now_s))
+            return cast(ElectionResults, results_view(result, waiting, now_s))
 
     @_in_its_thread
     async def get_blockchain_state(self, election_id: int | str) -> BlockchainState:
         """The verified head, the level, and the election with its proven totals. Raises ClientError, NoValidator."""
-        async with self._within() as core:
+        async with self._core_with_deadline() as core:
             results = await self.get_election_results(election_id)
             head = core.follower.head.header
             return {
@@ -393,20 +393,20 @@ class BlockchainClient:
 
         Raises NoValidator, or ClientError if there is no such election.
         """
-        core = await self._running()
+        core = await self._ensure_core()
         election = await core.elections.get(_election_id(election_id), fresh=True)
         if election is None:
             raise ClientError(f"there is no election {election_id}")
         audit = core.auditor.start(election, await core.chain.tally(election))
         await audit.done.wait()
-        return cast(IntegrityReport, audit_shown(audit))
+        return cast(IntegrityReport, audit_view(audit))
 
     @_in_its_thread
     async def refresh_validator_status(self) -> list[ValidatorReport]:
         """Probe every validator now."""
-        async with self._within() as core:
+        async with self._core_with_deadline() as core:
             await core.pool.probe_all()
-            return cast(list[ValidatorReport], validators_shown(core.pool))
+            return cast(list[ValidatorReport], validators_view(core.pool))
 
 
 def _vote(**given: object) -> VoteRequest:

@@ -9,11 +9,11 @@ from chain.contracts.elections import KIND_OPEN, KIND_SEALED, KIND_SECRET, OPTIO
 from chain.contracts.refusals import in_words
 from chain.rules import Rules
 from gateway.api.requests import VoteRequest
-from gateway.api.views import record_shown, shown_time
+from gateway.api.views import format_time, record_view
 from gateway.core import Conflict, Core, conflict
 from gateway.elections.nullifier import InvalidId
 from gateway.elections.secret_ballots import secret_ballot
-from gateway.journal.book import Item, wait_for_ends
+from gateway.journal.book import Item, wait_for_outcomes
 from gateway.problems import Problem, key_mismatch, refusal
 from light.definitions import ElectionDefinition, option_number
 from light.pool import NoValidator
@@ -51,7 +51,7 @@ async def _ballot(core: Core, booth: "_Booth", vote: VoteRequest, admit: Callabl
     return ballot, transaction_id
 
 
-def ballot_at_once(core: Core, vote: VoteRequest) -> tuple[Ballot, str] | None:
+def ballot_from_cache(core: Core, vote: VoteRequest) -> tuple[Ballot, str] | None:
     """The fast path of `ballot_of`: it does no I/O, and applies no rate limit. Raises Problem.
 
     Returns None if the election is secret, or if a validator has to be asked first.
@@ -81,7 +81,7 @@ async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
     known = core.book.ballot(ballot.nullifier)
     if known is not None and known.reason is None:
         return await core.cast(ballot)
-    standing = await _standing(core, ballot)
+    standing = await _find_on_chain(core, ballot)
     if standing is None:
         raise late
     item = Item(standing.record, standing.timestamp * 1000)
@@ -91,7 +91,7 @@ async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
     return item
 
 
-async def _standing(core: Core, ballot: Ballot) -> ChainRecord | None:
+async def _find_on_chain(core: Core, ballot: Ballot) -> ChainRecord | None:
     try:
         async with core.looking_late:
             return await core.chain.ballot(ballot.election, nullifier=ballot.nullifier, sure=True)
@@ -116,14 +116,14 @@ async def cast_votes(
 ) -> list[Casting]:
     """Make the ballots of many votes durable together, and wait up to `wait_s` for their outcomes."""
     ids = list({vote.election_id: None for vote in votes})
-    found = await asyncio.gather(*(_found(core, id_) for id_ in ids))
+    found = await asyncio.gather(*(_election_or_problem(core, id_) for id_ in ids))
     # Do not `await` anything while the booths are made: an election's key could change during the wait.
     booths = {
         id_: one if isinstance(one, Problem) else _Booth(core, id_, one) for id_, one in zip(ids, found, strict=True)
     }
     castings = await _keep_all(core, [(booths[vote.election_id], vote) for vote in votes], admit)
     await _find_late(core, castings)
-    await wait_for_ends([casting.item for casting in castings if casting.item is not None], wait_s)
+    await wait_for_outcomes([casting.item for casting in castings if casting.item is not None], wait_s)
     for casting in castings:
         # Ballots are synced in groups, so one wait here usually covers the remaining ballots, too.
         if casting.item is not None and not casting.item.durable:
@@ -150,7 +150,7 @@ async def _keep_all(
     castings = []
     async with asyncio.TaskGroup() as tasks:
         secret = {
-            place: tasks.create_task(_made(core, booth, vote, admit))
+            place: tasks.create_task(_ballot_or_problem(core, booth, vote, admit))
             for place, (booth, vote) in enumerate(votes)
             if isinstance(booth, _Booth) and booth.is_secret
         }
@@ -171,7 +171,7 @@ async def _keep_all(
     return castings
 
 
-async def _made(
+async def _ballot_or_problem(
     core: Core, booth: "_Booth", vote: VoteRequest, admit: Callable[[bytes], None]
 ) -> tuple[Ballot, str] | Problem:
     try:
@@ -202,7 +202,7 @@ async def _find_late(core: Core, castings: Sequence[Casting]) -> None:
     await asyncio.gather(*(find(one, one.problem) for one in castings if isinstance(one.problem, ElectionOver)))
 
 
-async def _found(core: Core, id_: int) -> ElectionDefinition | Problem | None:
+async def _election_or_problem(core: Core, id_: int) -> ElectionDefinition | Problem | None:
     try:
         return await _election(core, id_)
     except Problem as problem:
@@ -322,7 +322,7 @@ def _check_election(core: Core, election: ElectionDefinition, kind: int) -> str 
     # The grace period is for ballots that came before the election closed: one that comes now is too late.
     state = election.state_at(core.follower.now_s())
     if state == ElectionState.SCHEDULED:
-        detail = f"The election has not opened yet: it opens at {shown_time(election.opens_at)}."
+        detail = f"The election has not opened yet: it opens at {format_time(election.opens_at)}."
         raise Problem(409, "election-not-open", detail, state="scheduled", opens_at=election.opens_at)
     return None if state == ElectionState.OPEN else state.name.lower()
 
@@ -339,7 +339,7 @@ async def refused(core: Core, item: Item, shown: dict[str, Any]) -> Problem:
         if standing is not None:
             shown["standing"] = {
                 "status": "confirmed",
-                **record_shown(standing.record, standing.place, standing.index),
+                **record_view(standing.record, standing.place, standing.index),
             }
         detail = "This voter has cast another ballot in this election; the first one stands."
         return Problem(409, "already-cast", detail, **shown)

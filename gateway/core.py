@@ -281,7 +281,7 @@ class Core:
         if self.book.pending_count >= plan.pending_max or self.book.pending_bytes >= plan.pending_bytes_max:
             raise Problem(503, "journal-full", "Too many records wait to become final; try again later.")
         item = Item(record, time.time_ns() // 1_000_000, CALLER.get())
-        if self.book.takes_share(item, plan.pending_bytes_max):
+        if self.book.exceeds_quota(item, plan.pending_bytes_max):
             raise Problem(503, "journal-full", "Too many records of this election or caller wait; try again later.")
         self.book.add(item)
         try:
@@ -298,7 +298,7 @@ class Core:
         try:
             await item.commit.wait()
         except NotDurable as error:
-            if self.book.find_same(item):
+            if self.book.has_item(item):
                 self.book.remove(item)
             raise Problem(503, "not-durable", f"The record was not taken: {error}.", level=5) from None
         return item

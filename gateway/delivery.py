@@ -205,12 +205,12 @@ class Delivery:
         return not refusal
 
     async def _look_for(self, election: int) -> None:
-        if not await self._asked(lambda: self._make_election(election)):
+        if not await self._keep_asking(lambda: self._make_election(election)):
             self._missing.add(election)
         self._looking.discard(election)
         self._wake.set()
 
-    async def _asked(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _keep_asking(self, ask: Callable[[], Awaitable[T]]) -> T:
         """Retry `ask` until it succeeds. Giving up would leave records pending forever."""
         while True:
             try:
@@ -261,7 +261,7 @@ class Delivery:
     def on_included(self, included: Included) -> None:
         """Process the outcome of a parcel whose transaction is in a final block that was checked."""
         parcel, header = included.parcel, included.block.header
-        self._left_flight(parcel)
+        self._on_parcel_done(parcel)
         place = Place(header.number, header.hash, included.transaction.hash)
         item = parcel.items[0]
         if isinstance(item.record, Anchor):
@@ -277,7 +277,7 @@ class Delivery:
         else:
             self._settle(place, [item], Outcome.ACCEPTED, 0)
 
-    def _left_flight(self, parcel: Parcel) -> None:
+    def _on_parcel_done(self, parcel: Parcel) -> None:
         now = asyncio.get_running_loop().time()
         self._secret_pace.ended(parcel, now)
         self._gathering.answered(parcel.items, self._ballots, self._book.last_ballot_ms, now)
@@ -293,7 +293,7 @@ class Delivery:
                 accepted.append(item)
             elif code == Outcome.REPEATED:
                 assert isinstance(item.record, Ballot)  # batches hold only ballots
-                self._spawn(self._find_standing(item, item.record))
+                self._spawn(self._settle_duplicate(item, item.record))
             else:
                 self._refuse(item, Outcome(code))
         if accepted:
@@ -303,7 +303,7 @@ class Delivery:
         """Reject a ballot that the chain refused. A secret ballot is first checked for being a recorded duplicate."""
         reason = f"{outcome.name}: {records.OUTCOME_REASONS[outcome]}"
         if outcome is Outcome.NULLIFIER_USED and isinstance(item.record, Ballot) and item.record.kind == KIND_SECRET:
-            self._spawn(self._judge_second(item, item.record, reason))
+            self._spawn(self._settle_or_reject(item, item.record, reason))
         else:
             self._reject(item, reason, outcome)
 
@@ -347,19 +347,19 @@ class Delivery:
             self.on_end(item)
             return
         pause_s = self._anchors.backoff_ms / 1000 * 2 ** (item.attempts - 1)
-        self._spawn(self._later(item, pause_s))
+        self._spawn(self._enqueue_later(item, pause_s))
 
-    async def _later(self, item: Item, pause_s: float) -> None:
+    async def _enqueue_later(self, item: Item, pause_s: float) -> None:
         await asyncio.sleep(pause_s)
         self.enqueue([item])
 
-    def again(self, item: Item) -> None:
+    def retry_anchor(self, item: Item) -> None:
         """Send a failed anchor once more, as if it were new."""
         item.failed, item.attempts = None, 0
         item.updated_at_ms = time.time_ns() // 1_000_000
         self.enqueue([item])
 
-    async def _find_standing(self, item: Item, ballot: Ballot) -> None:
+    async def _settle_duplicate(self, item: Item, ballot: Ballot) -> None:
         """Settle a ballot that is on the chain already, from an earlier attempt or another gateway."""
 
         async def ask() -> ChainRecord:
@@ -368,14 +368,14 @@ class Delivery:
                 raise NoValidator("the ballot is in a final block, but no validator that answers knows it")
             return standing
 
-        standing = await self._asked(ask)
+        standing = await self._keep_asking(ask)
         if isinstance(standing.record, Ballot):
             self._book.adopt_recorded(item, standing.record)
         self._settle(standing.place, [item], Outcome.REPEATED, standing.index)
 
     async def _find_anchor(self, item: Item, anchor: Anchor) -> None:
         """Check a validator's claim that a batch is anchored already; then settle, reject or retry the anchor."""
-        standing = await self._asked(lambda: self._chain.anchor(anchor.batch_id, sure=True))
+        standing = await self._keep_asking(lambda: self._chain.anchor(anchor.batch_id, sure=True))
         if standing is None:
             self._back_off(item, "a validator says that the batch is anchored, but a quorum knows no such anchor")
         elif (difference := anchor_difference(standing.record, anchor)) is not None:
@@ -388,23 +388,23 @@ class Delivery:
 
         The local clock is not used, because it may have been adjusted since the ballots arrived.
         """
-        found = await self._asked(lambda: self._chain.election(election))
+        found = await self._keep_asking(lambda: self._chain.election(election))
         left_s = 0 if found is None else found.opens_at - now_s
         for item in parcel.items:
             if 0 < left_s <= OPENING_S:
-                self._spawn(self._later(item, max(left_s - 1, ASK_AGAIN_S)))
+                self._spawn(self._enqueue_later(item, max(left_s - 1, ASK_AGAIN_S)))
             else:  # these ballots were accepted unchecked, while no validator answered
                 self._reject(item, reason)
 
     async def _judge_late(self, parcel: Parcel, reason: str) -> None:
         """Settle or reject ballots that were refused as too late. An earlier attempt may have arrived in time."""
         for item in parcel.items:
-            await self._judge_second(item, _ballot_in(item), reason)
+            await self._settle_or_reject(item, _ballot_in(item), reason)
 
-    async def _judge_second(self, item: Item, ballot: Ballot, reason: str) -> None:
+    async def _settle_or_reject(self, item: Item, ballot: Ballot, reason: str) -> None:
         """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
         ask = partial(self._chain.ballot, ballot.election, nullifier=ballot.nullifier, sure=True)
-        standing = await self._asked(ask)
+        standing = await self._keep_asking(ask)
         if standing is None or not isinstance(standing.record, Ballot):
             self._reject(item, reason)
         elif same_ballot(standing.record, ballot):
@@ -447,7 +447,7 @@ class Delivery:
         elif (
             name == "UnknownElection"
             and isinstance(record, Ballot)
-            and await self._asked(lambda: self._make_election(record.election))
+            and await self._keep_asking(lambda: self._make_election(record.election))
         ):
             self._retry(parcel, reason)
         elif name in _WHOLE or len(parcel.items) == 1:
@@ -457,7 +457,7 @@ class Delivery:
 
     def on_refused(self, parcel: Parcel, reason: str) -> None:
         """Split, retry or reject a parcel that a quorum of validators will not take into a block."""
-        self._left_flight(parcel)
+        self._on_parcel_done(parcel)
         if len(parcel.items) > 1:
             self._bisect(parcel)
         else:

@@ -222,7 +222,7 @@ class Sender:
     async def start(self) -> None:
         self._doubt.set()
         self._tasks = [asyncio.create_task(self._push(validator)) for validator in self._pool.validators]
-        self._tasks.append(asyncio.create_task(self._settle_doubts(), name="nonces"))
+        self._tasks.append(asyncio.create_task(self._resync_nonces(), name="nonces"))
 
     async def stop(self) -> None:
         for task in self._tasks:
@@ -276,23 +276,23 @@ class Sender:
         self._bytes += len(transaction.raw)
         first = self._next_proposer() if len(self._in_flight) == 1 else None
         if first is None:
-            self._tell_all(sent)
+            self._broadcast(sent)
         else:
             self._alone = sent
             self._lanes[first].put(sent)
             self._wakes[first].set()
-            asyncio.get_running_loop().call_later(ALONE_S, self._end_alone, sent)
+            asyncio.get_running_loop().call_later(ALONE_S, self._broadcast_lone, sent)
 
-    def _tell_all(self, sent: _Sent) -> None:
+    def _broadcast(self, sent: _Sent) -> None:
         for lane, wake in self._supplies:
             lane.put(sent)
             wake.set()
 
-    def _end_alone(self, sent: _Sent) -> None:
+    def _broadcast_lone(self, sent: _Sent) -> None:
         """Broadcast a transaction that was sent only to the proposer, if it is still in flight."""
         if self._alone is sent:
             self._alone = None
-            self._tell_all(sent)
+            self._broadcast(sent)
 
     def _next_proposer(self) -> Validator | None:
         """The proposer of the next block; None if it is unreachable."""
@@ -318,7 +318,7 @@ class Sender:
             if sent.parcel.items:
                 self._on_included(Included(sent.parcel, sent.transaction, block, position))
         if self._alone is not None:  # the proposer's turn is over, and its block lacks the transaction
-            self._end_alone(self._alone)
+            self._broadcast_lone(self._alone)
         if self._doubt_at_next_block or self.oldest_age_s() > STALLED_S:
             self._doubt_at_next_block = False
             self._doubt.set()
@@ -337,7 +337,7 @@ class Sender:
             lane.forget(sent)
         self.roomier.set()
 
-    async def _settle_doubts(self) -> None:
+    async def _resync_nonces(self) -> None:
         """Read the account's proven nonce whenever `_doubt` is set. Re-sign transactions whose nonces are used up."""
         while True:
             await self._doubt.wait()

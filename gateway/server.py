@@ -203,7 +203,7 @@ async def serve(config: GatewayConfig) -> None:
         await gateway.stop()
 
 
-def _calm_collector() -> None:
+def _tune_garbage_collector() -> None:
     """Run the cyclic garbage collector rarely, and never over objects that live as long as the process.
 
     Almost nothing here is cyclic. The collector would search thousands of waiting votes again and again for nothing.
@@ -228,7 +228,7 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
     logging.getLogger("httpx").setLevel(logging.WARNING)
     logging.getLogger("httpcore").setLevel(logging.WARNING)
     try:
-        _calm_collector()
+        _tune_garbage_collector()
         favour_event_loop()
         uvloop.run(serve(config))
     except (ConfigError, SecretError, InUse, JournalCorrupt) as error:

@@ -104,7 +104,7 @@ class Gateway(Core):
         await self.callbacks.start()
         await self.anchorage.start()
         await self._warm_up()
-        self._saver = asyncio.create_task(self._save_now_and_then(), name="state")
+        self._saver = asyncio.create_task(self._maintain_periodically(), name="state")
 
     async def _warm_up(self) -> None:
         """Create the codecs and the connection that would otherwise delay the first anchor."""
@@ -145,12 +145,12 @@ class Gateway(Core):
         """The wait for requests without `Prefer: wait`. It is 0 from level 3 on (no quorum, or a failing disk)."""
         return self.config.limits.wait_s if self.level() <= 2 else 0.0
 
-    async def _save_now_and_then(self) -> None:
+    async def _maintain_periodically(self) -> None:
         while True:
             await asyncio.sleep(SAVE_INTERVAL_S)
-            await self._look_at_tallies()
+            await self._refresh_tallies()
             with contextlib.suppress(Problem):  # the next check tries again
-                await self.elections.tell_delivered(self.follower.now_s())
+                await self.elections.report_delivered(self.follower.now_s())
             try:
                 await self.elections.erase_old_keys()
             except OSError as error:
@@ -160,7 +160,7 @@ class Gateway(Core):
             except OSError as error:
                 log.warning("%s cannot be written: %s", self.config.state, error)
 
-    async def _look_at_tallies(self) -> None:
+    async def _refresh_tallies(self) -> None:
         """Read the tallies of elections with new ballots, so that the latest counts are known in an outage."""
         touched, self.touched = self.touched, set()
         for election in list(touched)[:TALLIES_AT_ONCE]:

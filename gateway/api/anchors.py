@@ -10,7 +10,7 @@ from gateway.api import answers
 from gateway.api.common import GATEWAY, answer, number_of, read_body
 from gateway.api.operations import Parameter, Reply, in_path, in_query, number, operation
 from gateway.api.requests import AnchorBody, parse_batch_id, show_batch_id
-from gateway.api.views import shown_time
+from gateway.api.views import format_time
 from gateway.problems import Problem, anchor_exists, not_valid
 from gateway.service import Gateway
 from light.identifiers import UUID_PATTERN, anchor_id, job_id, parse_hash
@@ -58,15 +58,15 @@ async def take(gateway: Gateway, anchor: Anchor, callback_url: str | None = None
     unknown = known is None or known.reason is not None
     if unknown:
         await gateway.check_gateway()
-    if unknown and (standing := await _standing(gateway, anchor)) is not None:
+    if unknown and (standing := await _find_on_chain(gateway, anchor)) is not None:
         if callback_url is not None:
-            await gateway.anchorage.tell_completed(standing, callback_url)
+            await gateway.anchorage.notify_completed(standing, callback_url)
         return _receipt(anchor, gateway.anchorage.status(standing)), 200
     item, is_new = await gateway.anchorage.submit(anchor, callback_url)
     return _receipt(anchor, "pending" if is_new else gateway.anchorage.status(item)), 202 if is_new else 200
 
 
-async def _standing(gateway: Gateway, anchor: Anchor) -> ChainRecord | None:
+async def _find_on_chain(gateway: Gateway, anchor: Anchor) -> ChainRecord | None:
     """Look up this anchor on the chain. Returns None if it is not there, or if no validator answers in time.
 
     Raises Problem 409 if the chain has a different anchor for the batch.
@@ -130,7 +130,7 @@ async def retry(request: web.Request) -> web.Response:
             raise Problem(400, "not-failed", "This anchor is completed.")
         raise Problem(404, "unknown-anchor", f"There is no anchor with the id {request.match_info['anchor_id']}.")
     if item.failed is not None:
-        gateway.delivery.again(item)
+        gateway.delivery.retry_anchor(item)
     elif item.reason is not None and isinstance(item.record, Anchor):
         await gateway.anchor(item.record)  # needs a new journal entry: the old entry is marked as rejected
     else:
@@ -173,6 +173,6 @@ async def stats(request: web.Request) -> web.Response:
             "seconds_to_final": {"measured": found.measured, "median": found.median_s, "p95": found.p95_s},
             "completed_per_minute": found.completed_per_minute,
             "stale": found.stale,
-            "timestamp": shown_time(time.time()),
+            "timestamp": format_time(time.time()),
         }
     )

@@ -181,7 +181,7 @@ async def problems(
     began_s = time.perf_counter() if began_s is None else began_s
     status = 500
     try:
-        response = request.app[GUARD].end_if_stopping(await _answered(request, handler, request_id))
+        response = request.app[GUARD].end_if_stopping(await _run_handler(request, handler, request_id))
         status = response.status
         return response
     finally:
@@ -201,7 +201,7 @@ async def _refuse_needless_body(request: web.Request) -> None:
         raise Problem(422, "not-valid", "body: expected none, or {}: this call needs only its path.")
 
 
-async def _answered(request: web.Request, handler: Handler, request_id: str) -> web.StreamResponse:
+async def _run_handler(request: web.Request, handler: Handler, request_id: str) -> web.StreamResponse:
     request_id = request_id or read_request_id(request.headers.get(REQUEST_ID_HEADER)) or new_request_id()
     REQUEST_ID.set(request_id)  # for log lines from here on, and for calls to validators
     try:

@@ -132,7 +132,7 @@ async def create(request: web.Request) -> web.Response:
 async def _existing(gateway: Gateway, body: ElectionBody, key_check: bytes) -> web.Response:
     """The answer if an election has this id already. Raises Problem 409 unless it is the same election."""
     election = await gateway.elections.get(body.election_id, fresh=True)
-    if election is not None and _is_wanted(election, body):
+    if election is not None and _matches_request(election, body):
         if election.key_check in (bytes(32), key_check):
             return answer({"status": "confirmed", "level": gateway.level(), **view(gateway, election)})
         if not gateway.elections.key_fits(election):
@@ -140,7 +140,7 @@ async def _existing(gateway: Gateway, body: ElectionBody, key_check: bytes) -> w
     raise election_exists(body.election_id, None if election is None else view(gateway, election))
 
 
-def _is_wanted(election: ElectionDefinition, body: ElectionBody) -> bool:
+def _matches_request(election: ElectionDefinition, body: ElectionBody) -> bool:
     """Whether an existing election matches the request. An election that was closed early still matches."""
     words = [spelled_alike(word) for word in (body.title, *body.options)]
     grace_s = election.delivery_grace_s if body.delivery_grace_s is None else body.delivery_grace_s
@@ -190,11 +190,11 @@ async def listing(request: web.Request) -> web.Response:
 async def show(request: web.Request) -> web.Response:
     """One election's definition and state, and its translated texts for voters."""
     gateway = request.app[GATEWAY]
-    election = await _known(gateway, election_id_of(request.match_info["election_id"]))
+    election = await _require_election(gateway, election_id_of(request.match_info["election_id"]))
     return answer(view(gateway, election) | {"texts": read_texts(election.texts)})
 
 
-async def _known(gateway: Gateway, id_: int) -> ElectionDefinition:
+async def _require_election(gateway: Gateway, id_: int) -> ElectionDefinition:
     election = await gateway.elections.get(id_, fresh=True)
     if election is None:
         raise Problem(404, "unknown-election", f"There is no election {id_}.")
@@ -237,7 +237,7 @@ def _not_changed(gateway: Gateway, election: ElectionDefinition, reason: str) ->
 async def _end(request: web.Request, function: str, already: tuple[ElectionState, ...]) -> web.Response:
     gateway = request.app[GATEWAY]
     id_ = election_id_of(request.match_info["election_id"])
-    election = await _known(gateway, id_)
+    election = await _require_election(gateway, id_)
     if election.state in already:
         return answer({"status": "confirmed", "level": gateway.level(), **view(gateway, election)})
     if election.state in (ElectionState.CLOSED, ElectionState.CANCELLED):
@@ -246,7 +246,7 @@ async def _end(request: web.Request, function: str, already: tuple[ElectionState
     item = await gateway.call(gateway.elections.end_call(id_, function))
     await item.wait(wait_s(request, gateway))
     if item.reason is not None:
-        election = await _known(gateway, id_)
+        election = await _require_election(gateway, id_)
         if election.state in already:  # another request has ended the election first
             return answer({"status": "confirmed", "level": gateway.level(), **view(gateway, election)})
         raise _not_changed(gateway, election, item.reason)

@@ -15,11 +15,11 @@ from gateway.api.operations import Parameter, in_path, number, operation
 from gateway.explorer.blocks import (
     RAW_BYTES_MAX,
     Titles,
-    block_shown,
-    header_shown,
-    transaction_shown,
+    header_view,
+    summarise_block,
+    transaction_view,
 )
-from gateway.explorer.live import seals_shown
+from gateway.explorer.live import seals_view
 from gateway.explorer.search import search
 from gateway.problems import Problem, not_valid
 from light.identifiers import HASH_PATTERN, number_of_text
@@ -48,7 +48,7 @@ _WANTED = Parameter(
 )
 
 
-class Desk:
+class ExplorerState:
     """The explorer's state: cached summaries of recent blocks, and how many lookups each caller may still make."""
 
     def __init__(self) -> None:
@@ -73,7 +73,7 @@ class Desk:
             self.lines.popitem(last=False)
 
 
-DESK: web.AppKey[Desk] = web.AppKey("desk", Desk)
+DESK: web.AppKey[ExplorerState] = web.AppKey("desk", ExplorerState)
 
 
 @operation("GET /api/blocks", "read", "network", answers.BlockPage, _BEFORE, _LIMIT, problems=(503,))
@@ -91,7 +91,7 @@ async def blocks(request: web.Request) -> web.Response:
             if missing := desk.missing(first, last):
                 desk.charge(request, missing[-1] - missing[0] + 1)
                 for block in await gateway.chain.blocks(missing[0], missing[-1]):
-                    desk.keep(block.header.number, await block_shown(gateway, block))
+                    desk.keep(block.header.number, await summarise_block(gateway, block))
     lines = [desk.lines[height] for height in range(last, first - 1, -1)]
     return answer({"blocks": lines, "next_before": first if first > 1 else None, "height": head})
 
@@ -106,8 +106,8 @@ async def block(request: web.Request) -> web.Response:
         found = await _block(request, request.match_info["block"])
         titles = Titles(gateway)
         part = range(first, min(first + CONTENTS_MAX, len(found.transactions)))
-        contents = [await transaction_shown(gateway, found, index, titles) for index in part]
-    shown = seals_shown(gateway, found.header, found.certificate) | header_shown(found)
+        contents = [await transaction_view(gateway, found, index, titles) for index in part]
+    shown = seals_view(gateway, found.header, found.certificate) | header_view(found)
     behind = part.stop if part.stop < len(found.transactions) else None
     return answer(shown | {"transactions": len(found.transactions), "contents": contents, "next_first": behind})
 
@@ -139,9 +139,9 @@ async def transaction(request: web.Request) -> web.Response:
                 404, "unknown-transaction", "A quorum of validators knows no final block with this transaction."
             )
         found, index = located
-        shown = await transaction_shown(gateway, found, index)
+        shown = await transaction_view(gateway, found, index)
     raw = found.transactions[index]
-    seals = seals_shown(gateway, found.header, found.certificate)
+    seals = seals_view(gateway, found.header, found.certificate)
     return answer(shown | {"raw": "0x" + raw.hex() if len(raw) <= RAW_BYTES_MAX else None, "block": seals})
 
 
@@ -162,4 +162,4 @@ async def find(request: web.Request) -> web.Response:
 
 def setup(app: web.Application) -> None:
     """Add the explorer's state to the application."""
-    app[DESK] = Desk()
+    app[DESK] = ExplorerState()

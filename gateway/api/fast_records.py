@@ -20,12 +20,12 @@ from gateway.access import Need
 from gateway.api import anchors
 from gateway.api.common import CALLS, GATEWAY, GUARD, answer, presented, problems, waiting_s
 from gateway.api.operations import Handler
-from gateway.api.pages import HOSTS, is_of_a_page
+from gateway.api.pages import HOSTS, is_from_web_page
 from gateway.api.requests import AnchorBody, VoteRequest, read_plain_vote
 from gateway.api.unreadable import RequestHandler
 from gateway.api.votes import answer_for, vote_answer
-from gateway.casting import ballot_at_once
-from gateway.journal.book import Item, call_at_end
+from gateway.casting import ballot_from_cache
+from gateway.journal.book import Item, add_waiter
 from gateway.problems import Problem
 from gateway.service import Gateway
 from light.records import Anchor
@@ -53,7 +53,7 @@ class FastRecords:
         """Whether the headers of a request allow the fast lane."""
         keeper = self.gateway.gatekeeper
         # With rate limits, a request that falls back to `submit` would be counted twice.
-        if keeper.bounds_rates:
+        if keeper.has_rate_limits:
             return False
         if keeper.asks_for_keys:
             try:
@@ -61,13 +61,13 @@ class FastRecords:
             except Problem:
                 return False
             return True
-        return self._hosts.allow(headers.get(hdrs.HOST)) and not is_of_a_page(headers)
+        return self._hosts.allow(headers.get(hdrs.HOST)) and not is_from_web_page(headers)
 
     def take(self, raw: bytes) -> tuple[Item, VoteRequest, str] | None:
         """Accept a new vote, and return (item, vote, transaction id). Returns None if `submit` has to handle it."""
         try:
             vote = read_plain_vote(orjson.loads(raw))
-            made = None if vote is None else ballot_at_once(self.gateway, vote)
+            made = None if vote is None else ballot_from_cache(self.gateway, vote)
             if vote is None or made is None or (item := self.gateway.keep_new(made[0])) is None:
                 return None
             return item, vote, made[1]
@@ -179,7 +179,7 @@ class FastRecordHandler(RequestHandler, FastHandler):
         if wait_s <= 0 or not self.records.admits(message.headers) or (found := self.records.take(body)) is None:
             return None
         vote = PendingVote(self, message, began_s, found)
-        vote.due = call_at_end(found[0], vote, wait_s)
+        vote.due = add_waiter(found[0], vote, wait_s)
         return vote
 
     def _begin_anchor(self, message: RawRequestMessage, body: bytes, began_s: float) -> PendingAnchor | None:

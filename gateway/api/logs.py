@@ -55,7 +55,7 @@ _CHECKPOINT = in_query(
 Handler = Callable[[web.Request], Awaitable[web.Response]]
 
 
-def _named(handler: Handler) -> Handler:
+def _translate_errors(handler: Handler) -> Handler:
     """Turn the errors of `Logs` into problem documents."""
 
     @wraps(handler)
@@ -73,7 +73,7 @@ def _named(handler: Handler) -> Handler:
 
 
 @operation("GET /log/{log}/head", "read", "logs", HEAD, _LOG, problems=(404, 503))
-@_named
+@_translate_errors
 async def head(request: web.Request) -> web.Response:
     """The log's size and root, with their proof. `psephos verify` checks this document."""
     found = await request.app[LOGS].head(_election(request))
@@ -81,7 +81,7 @@ async def head(request: web.Request) -> web.Response:
 
 
 @operation("GET /log/{log}/proof/inclusion", "read", "logs", INCLUSION, _LOG, _INDEX, _SIZE, problems=(404, 503))
-@_named
+@_translate_errors
 async def inclusion(request: web.Request) -> web.Response:
     """The proof that an entry is in the log of a given size (RFC 9162, 2.1.3)."""
     index, size = number_of(request, _INDEX, 0), number_of(request, _SIZE, None)
@@ -101,7 +101,7 @@ async def inclusion(request: web.Request) -> web.Response:
 @operation(
     "GET /log/{log}/proof/consistency", "read", "logs", CONSISTENCY, _LOG, _OLD_SIZE, _NEW_SIZE, problems=(404, 503)
 )
-@_named
+@_translate_errors
 async def consistency(request: web.Request) -> web.Response:
     """The proof that the log grew from one size to another only by appending entries (RFC 9162, 2.1.4)."""
     old_size, new_size = number_of(request, _OLD_SIZE, 0), number_of(request, _NEW_SIZE, None)
@@ -119,7 +119,7 @@ async def consistency(request: web.Request) -> web.Response:
 
 
 @operation("GET /log/{log}/leaves", "read", "logs", LEAVES, _LOG, _FIRST, _COUNT, problems=(404, 503))
-@_named
+@_translate_errors
 async def leaves(request: web.Request) -> web.Response:
     """List the log's leaves from a given index. Hashing all leaves reproduces the root in the log's head."""
     first, count = number_of(request, _FIRST, 0), number_of(request, _COUNT, LEAVES_MAX)
@@ -141,7 +141,7 @@ async def leaves(request: web.Request) -> web.Response:
     _CHECKPOINT,
     problems=(404, 409, 503),
 )
-@_named
+@_translate_errors
 async def ballot_receipt(request: web.Request) -> web.Response:
     """The receipt of a ballot. It shows an open ballot only to a caller who names its choice: see docs/adr/0003."""
     gateway = request.app[GATEWAY]
@@ -155,11 +155,11 @@ async def ballot_receipt(request: web.Request) -> web.Response:
     if isinstance(standing, web.Response):
         return standing
     receipt = await _receipt(request, standing, checkpoint)
-    return answer(receipt_document(await _shown(request, gateway, receipt)))
+    return answer(receipt_document(await _redact_receipt(request, gateway, receipt)))
 
 
 @operation("GET /v1/anchor/{batch_id}/receipt", "read", "logs", RECEIPT, BATCH_PATH, _CHECKPOINT, problems=(404, 503))
-@_named
+@_translate_errors
 async def anchor_receipt(request: web.Request) -> web.Response:
     """The receipt of an anchor."""
     gateway = request.app[GATEWAY]
@@ -210,7 +210,7 @@ async def _by_place(
     return standing
 
 
-async def _shown(request: web.Request, gateway: Gateway, receipt: Receipt) -> Receipt:
+async def _redact_receipt(request: web.Request, gateway: Gateway, receipt: Receipt) -> Receipt:
     """The receipt as this caller may see it. Raises Problem 409 if the caller names a choice that is not recorded.
 
     A sealed ballot is encrypted anyway. An open ballot is shown only to a caller who names its choice.

@@ -9,7 +9,7 @@ from gateway.api import chain_answers as answers
 from gateway.api.common import GATEWAY, GUARD, answer
 from gateway.api.operations import Reply, operation
 from gateway.api.pages import refuse_foreign
-from gateway.explorer.live import Live, network_shown
+from gateway.explorer.live import Live, network_view
 from gateway.problems import Problem
 
 LIVE: web.AppKey[Live] = web.AppKey("live", Live)
@@ -25,7 +25,7 @@ _UPGRADED = Reply(answers.LiveMessage, "The connection is a WebSocket. Each of i
 async def network(request: web.Request) -> web.Response:
     """The state of the network: its chain, its last final block, and each validator."""
     gateway = request.app[GATEWAY]
-    return answer(network_shown(gateway) | {"pages_url": gateway.config.pages.url or None})
+    return answer(network_view(gateway) | {"pages_url": gateway.config.pages.url or None})
 
 
 @operation("GET /api/live", "read", "network", {101: _UPGRADED}, problems=(426, 503))

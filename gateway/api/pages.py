@@ -46,7 +46,7 @@ def refuse_foreign(request: web.Request, why: str, url: str = "") -> None:
         raise Problem(403, "foreign-page", f"A web page {whose} {why}.")
 
 
-def is_of_a_page(headers: CIMultiDictProxy[str]) -> bool:
+def is_from_web_page(headers: CIMultiDictProxy[str]) -> bool:
     """Whether a web page sent the request, according to the browser's headers. The page may be the gateway's own."""
     return _FETCH_SITE in headers or hdrs.ORIGIN in headers
 

@@ -135,7 +135,7 @@ def _check_number(digits: str) -> None:
         raise ValueError("numbers in an object must be whole, up to 2^53 - 1; else send the ballot as a string")
 
 
-def _moment(value: Any) -> Any:
+def _parse_timestamp(value: Any) -> Any:
     """Seconds since 1970, at most ten years ahead. Raises ValueError."""
     if isinstance(value, int | float) and value > (latest := time.time() + AHEAD_MAX_S):
         hint = "; this looks like milliseconds" if value <= 1000 * latest else ""
@@ -163,7 +163,7 @@ EncryptedVote = Annotated[
     Sealed | None, BeforeValidator(_json_text, json_schema_input_type=Sealed | dict[str, Any] | None)
 ]
 _Address = Annotated[str, _reads(parse_address), WithJsonSchema({"type": "string", "pattern": ADDRESS_PATTERN})]
-_Moment = Annotated[int, Field(ge=0, le=JSON_SAFE_MAX), BeforeValidator(_moment)]
+_Moment = Annotated[int, Field(ge=0, le=JSON_SAFE_MAX), BeforeValidator(_parse_timestamp)]
 
 ElectionId = Annotated[int, BeforeValidator(parse_election_id, json_schema_input_type=_ElectionIdIn)]
 TextId = Annotated[_IdText, BeforeValidator(_digits, json_schema_input_type=_IdIn)]
@@ -229,7 +229,7 @@ class VoteBody(Body):
         return self
 
 
-def _as_it_is(value: Any) -> Any:
+def _skip_validation(value: Any) -> Any:
     return value
 
 
@@ -237,7 +237,7 @@ class VoteBatchBody(Body):
     """Up to 1,000 votes. Each is accepted or refused on its own; a malformed vote does not affect the others."""
 
     votes: Annotated[
-        list[Annotated[Any, PlainValidator(_as_it_is, json_schema_input_type=VoteBody | Any)]],
+        list[Annotated[Any, PlainValidator(_skip_validation, json_schema_input_type=VoteBody | Any)]],
         Field(min_length=1, max_length=VOTES_MAX),
     ]
 
@@ -320,7 +320,7 @@ class ElectionBody(Body):
     ] = "shared"
 
     @model_validator(mode="after")
-    def _fit_each_other(self) -> "ElectionBody":
+    def _check_consistency(self) -> "ElectionBody":
         if self.closes_at and self.closes_at <= (self.opens_at or 0):
             raise ValueError(f"'closes_at' ({self.closes_at}) is not after 'opens_at' ({self.opens_at})")
         if len({spelled_alike(option).strip() for option in self.options}) != len(self.options):

@@ -129,7 +129,7 @@ def _loads(raw: bytes) -> object:
         raise Problem(422, "not-valid", f"The body is not valid: {error}.") from None
 
 
-async def _work_apart(request: web.Request, work: Callable[[], Result]) -> Result:
+async def _run_in_thread(request: web.Request, work: Callable[[], Result]) -> Result:
     """Run slow work in a thread, and return its result. All such work shares a budget of a fraction of a CPU core."""
     CLIENT.set(request.remote or "")
     return await request.app[GATEWAY].long_work.run(work)
@@ -139,7 +139,7 @@ async def _work_apart(request: web.Request, work: Callable[[], Result]) -> Resul
 async def build(request: web.Request) -> web.Response:
     """Build the Merkle root and the proofs of a small batch."""
     raw = await read_raw(request)
-    return answer(await _work_apart(request, lambda: _build(raw)))
+    return answer(await _run_in_thread(request, lambda: _build(raw)))
 
 
 def _build(raw: bytes) -> orjson.Fragment:
@@ -193,9 +193,9 @@ async def verify_proof(request: web.Request) -> web.Response:
     """Check whether a leaf is in a tree. The status is 200 either way: see `valid` and `reason`."""
     raw = await read_raw(request)
     read = partial(parse_json, raw, ProofBody.model_validate, _loads)
-    body = read() if len(raw) <= AT_ONCE_BYTES else await _work_apart(request, read)
+    body = read() if len(raw) <= AT_ONCE_BYTES else await _run_in_thread(request, read)
     shown: dict[str, Any] = {"valid": False, "reason": None}
-    shown |= _named(trees.algorithm(body.algorithm or trees.RFC6962))
+    shown |= _algorithm_fields(trees.algorithm(body.algorithm or trees.RFC6962))
     shown |= {"leaf_hash": None, "computed_root": None, "checked": []}
     try:
         anchors = await _anchors(body, request.app[GATEWAY])
@@ -210,7 +210,7 @@ def _check(body: ProofBody, anchors: Sequence[_Anchored], shown: dict[str, Any])
     anchored = [one.record for one in anchors]
     known = [one.algorithm for one in anchored if one.algorithm in trees.ALGORITHMS]
     how = trees.algorithm(body.algorithm or next(iter(known), trees.RFC6962))
-    shown |= _named(how)
+    shown |= _algorithm_fields(how)
     size = body.tree_size or next((one.leaf_count for one in anchored), None)
     steps, warning = _steps(body, how, size)
     shown["warning"] = _joined(how.weakness, warning)
@@ -304,7 +304,7 @@ def _steps(body: ProofBody, how: trees.Algorithm, size: int | None) -> tuple[Seq
     return steps, None
 
 
-def _named(how: trees.Algorithm) -> dict[str, Any]:
+def _algorithm_fields(how: trees.Algorithm) -> dict[str, Any]:
     return {"algorithm": how.name, "safe": how.safe, "warning": how.weakness}
 
 

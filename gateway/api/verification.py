@@ -11,7 +11,7 @@ from gateway.api.anchors import BATCH_PATH, batch_in
 from gateway.api.common import GATEWAY, answer, hash_in, hash_of, read_body, wait_s
 from gateway.api.operations import Parameter, Reply, in_path, in_query, operation
 from gateway.api.requests import VerifyChainBody, show_batch_id
-from gateway.api.views import audit_shown, shown_time
+from gateway.api.views import audit_view, format_time
 from gateway.problems import Problem
 from gateway.service import Gateway
 from light.identifiers import HASH_PATTERN
@@ -94,7 +94,7 @@ def _progress_url(audit: Audit) -> str:
 
 
 def _audit(audit: Audit) -> dict[str, Any]:
-    return audit_shown(audit) | {"progress_url": _progress_url(audit)}
+    return audit_view(audit) | {"progress_url": _progress_url(audit)}
 
 
 @operation(
@@ -175,7 +175,7 @@ async def verify_transaction(request: web.Request) -> web.Response:
             "block_number": block.header.number,
             "block_hash": "0x" + block.header.hash.hex(),
             "transaction_index": position,
-            "timestamp": shown_time(block.header.timestamp),
+            "timestamp": format_time(block.header.timestamp),
             "confirmations": max(gateway.follower.head.header.number - block.header.number + 1, 1),
             "certificate": {
                 "round": block.certificate.round,

@@ -15,7 +15,7 @@ from light.records import Ballot, Place
 from light.recount import Audit
 
 
-def shown_time(seconds: float) -> str:
+def format_time(seconds: float) -> str:
     """A time in seconds since 1970, as ISO 8601 text in UTC."""
     return datetime.fromtimestamp(seconds, UTC).isoformat().replace("+00:00", "Z")
 
@@ -28,7 +28,7 @@ _NOWHERE = dict.fromkeys(("transaction_hash", "block_number", "block_hash", "bal
 _SEALED_ONLY = 2
 
 
-def record_shown(record: object, place: Place | None, index: int) -> dict[str, Any]:
+def record_view(record: object, place: Place | None, index: int) -> dict[str, Any]:
     """A ballot's record id and location on the chain, without its content."""
     record_id = "0x" + record.record_id.hex() if isinstance(record, Ballot) else None
     if place is None:
@@ -48,7 +48,7 @@ def vote_view(item: Item, election: int, transaction_id: str) -> dict[str, Any]:
         "status": "pending" if item.place is None else "confirmed",
         "transaction_id": transaction_id,
         "election_id": show_election_id(election),
-        **record_shown(item.record, item.place, item.index),
+        **record_view(item.record, item.place, item.index),
         "validator": item.taken_by,
     }
 
@@ -60,7 +60,7 @@ def confirmations(core: Core, height: int) -> int:
 
 def item_status(core: Core, item: Item, shown: dict[str, Any]) -> dict[str, Any]:
     """The outcome of a ballot that went through this gateway."""
-    shown |= record_shown(item.record, item.place, item.index)
+    shown |= record_view(item.record, item.place, item.index)
     if item.place is not None:
         since = confirmations(core, item.place.block_number)
         return {"status": "confirmed", **shown, "source": "poa", "confirmations": since}
@@ -81,7 +81,7 @@ def _record_ids(core: Core, election: int, transaction_id: str) -> list[bytes]:
         return [own]
 
 
-def kept_status(core: Core, election: int, transaction_id: str, shown: dict[str, Any]) -> dict[str, Any] | None:
+def local_status(core: Core, election: int, transaction_id: str, shown: dict[str, Any]) -> dict[str, Any] | None:
     """The outcome of a ballot that went through this gateway; None if it is not remembered. Raises InvalidId."""
     for record_id in _record_ids(core, election, transaction_id):
         item = core.book.by_alias(record_id)
@@ -102,7 +102,7 @@ async def chain_status(core: Core, election: int, transaction_id: str, shown: di
     for record_id in record_ids if fits else record_ids[1:]:
         standing = await core.chain.ballot(election, record_id=record_id, sure=True)
         if standing is not None:
-            shown |= record_shown(standing.record, standing.place, standing.index)
+            shown |= record_view(standing.record, standing.place, standing.index)
             since = confirmations(core, standing.place.block_number)
             return {"status": "confirmed", **shown, "source": "poa", "confirmations": since}
     if not fits:
@@ -110,7 +110,7 @@ async def chain_status(core: Core, election: int, transaction_id: str, shown: di
     return {"status": "unknown", **shown, "reason": UNKNOWN, "source": "poa", "confirmations": 0}
 
 
-def results_shown(result: TallyResult, waiting: int, now_s: float) -> dict[str, Any]:
+def results_view(result: TallyResult, waiting: int, now_s: float) -> dict[str, Any]:
     """A tally as callers see it. Ballots that still wait are counted separately."""
     election, tally = result.election, result.tally
     opened = sum(tally.counts)
@@ -176,7 +176,7 @@ def _secret_counts(election: ElectionDefinition, secret: Secrecy, ballots: int, 
     }
 
 
-def audit_shown(audit: Audit) -> dict[str, Any]:
+def audit_view(audit: Audit) -> dict[str, Any]:
     """The progress of a check, and its findings so far."""
     return {
         "job_id": audit.id,
@@ -195,11 +195,11 @@ def audit_shown(audit: Audit) -> dict[str, Any]:
         "validators": audit.validators,
         "distrusted": audit.distrusted,
         "source": "poa",
-        "started_at": shown_time(audit.started_at.timestamp()),
+        "started_at": format_time(audit.started_at.timestamp()),
     }
 
 
-def validators_shown(pool: Pool) -> list[dict[str, Any]]:
+def validators_view(pool: Pool) -> list[dict[str, Any]]:
     """Every validator of the pool."""
     best = pool.best_height()
     return [_validator(validator, best) for validator in pool.validators]
@@ -216,6 +216,6 @@ def _validator(validator: Validator, best_height: int) -> dict[str, Any]:
         "lag": max(best_height - validator.height, 0) if seen else None,
         "latency_ms": None if validator.latency_ms is None else round(validator.latency_ms, 2),
         "last_error": validator.last_error,
-        "last_seen_at": None if validator.last_seen_at is None else shown_time(validator.last_seen_at),
+        "last_seen_at": None if validator.last_seen_at is None else format_time(validator.last_seen_at),
         "address": "0x" + validator.address.hex() if validator.address else None,
     }

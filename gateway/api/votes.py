@@ -12,7 +12,7 @@ from gateway.api import answers
 from gateway.api.common import GATEWAY, answer, election_id_of, read_json, wait_s
 from gateway.api.operations import Parameter, Reply, in_query, operation
 from gateway.api.requests import VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
-from gateway.api.views import chain_status, confirmations, kept_status, record_shown, results_shown, vote_view
+from gateway.api.views import chain_status, confirmations, local_status, record_view, results_view, vote_view
 from gateway.casting import Casting, ElectionOver, ballot_of, cast_votes, find_recorded_ballot, refused
 from gateway.core import Conflict, warning_at
 from gateway.elections.nullifier import InvalidId
@@ -123,7 +123,7 @@ async def batch(request: web.Request) -> web.Response:
     votes = [row for row in rows if isinstance(row, VoteRequest)]
     castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, wait_s(request, gateway))
     outcomes = iter(await _outcomes(gateway, castings))
-    results = [next(outcomes) if isinstance(row, VoteRequest) else _unread(row) for row in rows]
+    results = [next(outcomes) if isinstance(row, VoteRequest) else _invalid_outcome(row) for row in rows]
     counts = dict.fromkeys(("confirmed", "pending", "repeated", "rejected", "not_taken"), 0)
     for index, result in enumerate(results):
         result["index"] = index
@@ -137,7 +137,7 @@ async def batch(request: web.Request) -> web.Response:
     return answer(shown)
 
 
-def _unread(problem: Problem) -> dict[str, Any]:
+def _invalid_outcome(problem: Problem) -> dict[str, Any]:
     """The outcome of an invalid vote in a batch. The caller adds `index`."""
     shown = {"transaction_id": None, "election_id": None, "status": "rejected"}
     return shown | {"code": problem.code, "reason": problem.detail, **problem.extra}
@@ -152,7 +152,7 @@ async def _outcomes(gateway: Gateway, castings: Sequence[Casting]) -> list[dict[
         if item is not None and item.reason is None and casting.transaction_id is not None:
             shown = vote_view(item, casting.vote.election_id, casting.transaction_id)
             if casting.repeats:
-                standing = {"status": shown["status"], **record_shown(item.record, item.place, item.index)}
+                standing = {"status": shown["status"], **record_view(item.record, item.place, item.index)}
                 shown |= {"status": "repeated", "standing": standing}
             results.append(shown)
         else:
@@ -161,12 +161,12 @@ async def _outcomes(gateway: Gateway, castings: Sequence[Casting]) -> list[dict[
                 "election_id": show_election_id(casting.vote.election_id),
             }
             results.append(result)
-            refusals.append(_tell_refusal(gateway, casting, result))
+            refusals.append(_add_refusal(gateway, casting, result))
     await asyncio.gather(*refusals)
     return results
 
 
-async def _tell_refusal(gateway: Gateway, casting: Casting, result: dict[str, Any]) -> None:
+async def _add_refusal(gateway: Gateway, casting: Casting, result: dict[str, Any]) -> None:
     problem = casting.problem
     if casting.item is not None:
         problem = await refused(gateway, casting.item, result)
@@ -198,9 +198,9 @@ async def transaction_status(request: web.Request) -> web.Response:
         raise Problem(400, "missing-parameter", "The query parameter 'transaction_id' is missing.")
     shown: dict[str, Any] = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
     try:
-        found = kept_status(gateway, election, transaction_id, shown)
+        found = local_status(gateway, election, transaction_id, shown)
         if found is None and (transaction_hash := _hash_or_none(transaction_id)) is not None:
-            found = await _of_hash(gateway, election, transaction_hash, dict(shown))
+            found = await _status_by_hash(gateway, election, transaction_hash, dict(shown))
         return answer(found or await chain_status(gateway, election, transaction_id, shown))
     except InvalidId as error:
         raise Problem(422, "not-valid", f"{error}.") from None
@@ -213,7 +213,7 @@ def _hash_or_none(text: str) -> bytes | None:
         return None
 
 
-async def _of_hash(
+async def _status_by_hash(
     gateway: Gateway, election: int, transaction_hash: bytes, shown: dict[str, Any]
 ) -> dict[str, Any] | None:
     """The status of a chain transaction with ballots of this election; None if a quorum knows no such transaction."""
@@ -252,4 +252,4 @@ async def results(request: web.Request) -> web.Response:
     result = await gateway.elections.result(id_)
     if result is None:
         raise Problem(404, "unknown-election", f"There is no election {id_}.")
-    return answer(results_shown(result, gateway.book.pending_ballots(id_), gateway.follower.now_s()))
+    return answer(results_view(result, gateway.book.pending_ballots(id_), gateway.follower.now_s()))

@@ -47,14 +47,14 @@ def election_key(master_secret: bytes, domain: Domain, election: int) -> bytes:
     return hmac.digest(master_secret, message, "sha256")
 
 
-def _begun(key: bytes, *parts: bytes) -> HMAC:
+def _start_mac(key: bytes, *parts: bytes) -> HMAC:
     """Begin an HMAC-SHA-256 with all parts but the last."""
     mac = HMAC(key, SHA256())
     mac.update(_prefixed(*parts))
     return mac
 
 
-def _ended(begun: HMAC, part: bytes) -> bytes:
+def _finish_mac(begun: HMAC, part: bytes) -> bytes:
     """Add the last part to a copy of `begun`, and return the digest. `begun` stays reusable."""
     mac = begun.copy()
     mac.update(len(part).to_bytes(4, "big") + part)
@@ -72,28 +72,28 @@ class ElectionKey:
         self.election = election
         # The part that all ballots of the election share is hashed once. Each ballot copies that state and adds its own
         # part (0.6 µs, where hmac.digest takes 3).
-        self._nullifier = _begun(key, _NULLIFIER_TAG, number)
-        self._record = _begun(key, _RECORD_TAG, number)
-        self._made = _begun(key, _MADE_TAG, number)
-        self._code = _begun(key, _CODE_TAG, number)
-        self._issued = _begun(key, _ISSUED_TAG, number)
-        self._holder = _begun(key, _HOLDER_TAG, number)
+        self._nullifier = _start_mac(key, _NULLIFIER_TAG, number)
+        self._record = _start_mac(key, _RECORD_TAG, number)
+        self._made = _start_mac(key, _MADE_TAG, number)
+        self._code = _start_mac(key, _CODE_TAG, number)
+        self._issued = _start_mac(key, _ISSUED_TAG, number)
+        self._holder = _start_mac(key, _HOLDER_TAG, number)
         self.check = hmac.digest(key, _prefixed(_CHECK_TAG, number), "sha256")
 
     def nullifier(self, voter_id: str) -> bytes:
         """The voter's pseudonym on the chain, 32 bytes. Raises InvalidId."""
         # Normalise the id, so that é as one code point or as two identifies the same voter.
-        return _ended(self._nullifier, id_bytes(unicodedata.normalize("NFC", voter_id), "voter_id"))
+        return _finish_mac(self._nullifier, id_bytes(unicodedata.normalize("NFC", voter_id), "voter_id"))
 
     def voter_code(self, voter_id: str) -> str:
         """The code from which the voter's credential in a secret election derives. Raises InvalidId."""
-        digest = _ended(self._code, id_bytes(unicodedata.normalize("NFC", voter_id), "voter_id"))
+        digest = _finish_mac(self._code, id_bytes(unicodedata.normalize("NFC", voter_id), "voter_id"))
         return write_code(int.from_bytes(digest, "big") % CODES)
 
     def issued_code(self, number: int) -> str:
         """The voter's code with this number, from 0, in an election that is not secret: XXXX-XXXX-XXXX-XXXX."""
         data = number.to_bytes(_NUMBER_BYTES, "big")
-        text = base64.b32encode((data + _ended(self._issued, data))[:_CODE_BYTES]).decode()
+        text = base64.b32encode((data + _finish_mac(self._issued, data))[:_CODE_BYTES]).decode()
         return "-".join(text[at : at + 4] for at in range(0, len(text), 4))
 
     def holder_nullifier(self, code: str) -> bytes | None:
@@ -109,15 +109,15 @@ class ElectionKey:
         if len(data) < _NUMBER_BYTES:
             return None
         expected = self.issued_code(int.from_bytes(data, "big")).replace("-", "")
-        return _ended(self._holder, data) if hmac.compare_digest(expected, symbols) else None
+        return _finish_mac(self._holder, data) if hmac.compare_digest(expected, symbols) else None
 
     def record_id(self, transaction_id: str) -> bytes:
         """The 32-byte on-chain pseudonym of a caller's transaction id. Raises InvalidId."""
-        return _ended(self._record, id_bytes(transaction_id, "transaction_id"))
+        return _finish_mac(self._record, id_bytes(transaction_id, "transaction_id"))
 
     def made_transaction_id(self, nullifier: bytes) -> str:
         """Derive a default transaction id. Every gateway derives the same id, so a retried vote is recognised."""
-        return str(uuid.UUID(bytes=_ended(self._made, nullifier)[:16], version=4))
+        return str(uuid.UUID(bytes=_finish_mac(self._made, nullifier)[:16], version=4))
 
     def __repr__(self) -> str:
         return f"ElectionKey(election={self.election})"

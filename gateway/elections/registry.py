@@ -276,7 +276,7 @@ class Elections:
             return body.delivery_grace_s
         return DEVELOPMENT_GRACE_S if body.kinds == "secret" and self.auto_create else DELIVERY_GRACE_S
 
-    async def tell_delivered(self, now_s: float) -> None:
+    async def report_delivered(self, now_s: float) -> None:
         """Report to the chain that this gateway has delivered all its ballots, for each closed secret election.
 
         These reports let the count begin before the grace period ends.

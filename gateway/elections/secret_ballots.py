@@ -107,7 +107,7 @@ async def secret_ballot(
         # Credentials are public. Without this check, a stranger could send ballots and use up the voter's rate limit.
         if secret.has_codes:
             await compute(_check_signature, encryption, packed)
-        elif not _is_voters(encryption, nullifier, code):
+        elif not _belongs_to_voter(encryption, nullifier, code):
             raise _wrong_credential()
         await _check_listed(voters, election, secret, nullifier)
         admit(nullifier)
@@ -172,7 +172,7 @@ def _find_problems(encryption: Encryption, ballots: Sequence[bytes]) -> dict[int
     return {place: _invalid(fault) for place, fault in check_all_packed(encryption, ballots)}
 
 
-def _is_voters(encryption: Encryption, credential: bytes, code: str) -> bool:
+def _belongs_to_voter(encryption: Encryption, credential: bytes, code: str) -> bool:
     """Whether a credential belongs to the voter's code. True if `code` is empty, since only the voter knows it."""
     return not code or credential == public_credential(encryption.uuid, code)
 
@@ -189,7 +189,7 @@ def _read(encryption: Encryption, code: str, text: str) -> SecretBallot:
         check_signature(encryption, made)
     except InvalidBallot as error:
         raise _invalid(error) from None
-    if not _is_voters(encryption, made.credential, code):
+    if not _belongs_to_voter(encryption, made.credential, code):
         raise _wrong_credential()
     return made
 

@@ -11,7 +11,7 @@ from chain.receipt import EventLog, TransactionReceipt
 from chain.rules import NEWEST
 from chain.transaction import Transaction, decode_transaction
 from gateway.core import Core
-from gateway.explorer.live import seals_shown
+from gateway.explorer.live import seals_view
 from light.identifiers import show_election_id, uuid_text
 from light.pool import NoValidator
 from light.proofs import FinalBlock, receipt_at
@@ -81,7 +81,7 @@ def batch_text(batch_id: bytes) -> str:
     return uuid_text(batch_id[:16].hex()) if not any(batch_id[16:]) else hex_of(batch_id)
 
 
-async def block_shown(core: Core, block: FinalBlock) -> dict[str, Any]:
+async def summarise_block(core: Core, block: FinalBlock) -> dict[str, Any]:
     """Summarise a block for the block list. Transactions with the same description are merged, with a count."""
     titles = Titles(core)
     ballots: Counter[int] = Counter()
@@ -90,18 +90,18 @@ async def block_shown(core: Core, block: FinalBlock) -> dict[str, Any]:
         receipt, _ = receipt_at(block, index)
         cast = read_cast_event(receipt) if receipt.succeeded else None
         if cast is None:
-            others[await _says(decode_transaction(raw), receipt, titles)] += 1
+            others[await _describe(decode_transaction(raw), receipt, titles)] += 1
         else:
             ballots[cast.election] += cast.outcomes.count(0)
     says = [f"{_counted(count, 'ballot')} in {await titles.of(election)}" for election, count in ballots.items()]
     says += [text if count == 1 else f"{text} ({count} times)" for text, count in others.items()]
-    return seals_shown(core, block.header, block.certificate) | {
+    return seals_view(core, block.header, block.certificate) | {
         "transactions": len(block.transactions),
         "says": says[:TITLES_MAX] + [f"and {len(says) - TITLES_MAX} more"] * (len(says) > TITLES_MAX),
     }
 
 
-def header_shown(block: FinalBlock) -> dict[str, Any]:
+def header_view(block: FinalBlock) -> dict[str, Any]:
     """The extra fields for a block's detail page. They include the raw header and seals, which readers can verify."""
     header = block.header
     return {
@@ -114,7 +114,7 @@ def header_shown(block: FinalBlock) -> dict[str, Any]:
     }
 
 
-async def transaction_shown(core: Core, block: FinalBlock, index: int, titles: Titles | None = None) -> dict[str, Any]:
+async def transaction_view(core: Core, block: FinalBlock, index: int, titles: Titles | None = None) -> dict[str, Any]:
     """A transaction of a checked block: its effect in words, and its events."""
     receipt, gas_used = receipt_at(block, index)
     transaction = decode_transaction(block.transactions[index])
@@ -126,14 +126,14 @@ async def transaction_shown(core: Core, block: FinalBlock, index: int, titles: T
         "to": hex_of(transaction.to) if transaction.to else None,
         "contract": None if contract is None else contract.name,
         "succeeded": receipt.succeeded,
-        "says": await _says(transaction, receipt, titles or Titles(core)),
+        "says": await _describe(transaction, receipt, titles or Titles(core)),
         "gas_used": gas_used,
         "bytes": len(block.transactions[index]),
-        "events": [shown for log in receipt.event_logs if (shown := _event_shown(log)) is not None],
+        "events": [shown for log in receipt.event_logs if (shown := _event_view(log)) is not None],
     }
 
 
-async def _says(transaction: Transaction, receipt: TransactionReceipt, titles: Titles) -> str:
+async def _describe(transaction: Transaction, receipt: TransactionReceipt, titles: Titles) -> str:
     """Describe one transaction."""
     if not receipt.succeeded:
         return "A call that was refused"
@@ -155,10 +155,10 @@ async def _says(transaction: Transaction, receipt: TransactionReceipt, titles: T
         return _OTHERS.get(name, name)
     if transaction.value:
         return f"A transfer of {transaction.value / COINS:g} coins"
-    return _says_call(transaction)
+    return _describe_call(transaction)
 
 
-def _says_call(transaction: Transaction) -> str:
+def _describe_call(transaction: Transaction) -> str:
     """Describe a transaction without a transfer or an event."""
     if not transaction.to:
         return "A new contract"
@@ -171,7 +171,7 @@ def _says_call(transaction: Transaction) -> str:
     return _SILENT.get((contract.name, called), f"A call of {contract.name}.{called}")
 
 
-def _event_shown(log: EventLog) -> dict[str, Any] | None:
+def _event_view(log: EventLog) -> dict[str, Any] | None:
     contract = CONTRACTS.get(log.address)
     found = None if contract is None else contract.abi.decode_event(log)
     if contract is None or found is None:

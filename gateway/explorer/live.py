@@ -28,7 +28,7 @@ class _Seen(NamedTuple):
     network: bytes
 
 
-def seals_shown(core: Core, header: Header, certificate: Certificate) -> dict[str, Any]:
+def seals_view(core: Core, header: Header, certificate: Certificate) -> dict[str, Any]:
     """A verified block's header fields, and the addresses of its scheduled proposer, actual proposer and sealers."""
     validators = core.follower.validators_at(header.number)
     return {
@@ -43,16 +43,16 @@ def seals_shown(core: Core, header: Header, certificate: Certificate) -> dict[st
     }
 
 
-def network_shown(core: Core) -> dict[str, Any]:
+def network_view(core: Core) -> dict[str, Any]:
     """The network's public state. It reveals no machine's address, and nothing about callers."""
     head = core.follower.head
-    nodes = [_validator_shown(one, head.validators) for one in core.pool.validators]
+    nodes = [_validator_view(one, head.validators) for one in core.pool.validators]
     known = {one["address"] for one in nodes}
     # Add the validators that are not in this gateway's configuration. They can be identified only once the addresses of
     # all configured nodes are known.
     if None not in known:
         strange = [address for one in head.validators if (address := "0x" + one.hex()) not in known]
-        nodes += [_shown(None, address, "unknown") for address in strange]
+        nodes += [_validator_fields(None, address, "unknown") for address in strange]
     return {
         "chain_id": core.domain.chain_id,
         "genesis_hash": "0x" + core.domain.genesis_hash.hex(),
@@ -67,14 +67,14 @@ def network_shown(core: Core) -> dict[str, Any]:
     }
 
 
-def _validator_shown(one: Validator, deciding: tuple[bytes, ...]) -> dict[str, Any]:
+def _validator_view(one: Validator, deciding: tuple[bytes, ...]) -> dict[str, Any]:
     silent_since = None if one.reachable or one.last_seen_at is None else int(one.last_seen_at)
     address = "0x" + one.address.hex() if one.address else None
     decides = not one.address or one.address in deciding
-    return _shown(one.node.node_id, address, one.status.value, decides, one.apart, silent_since)
+    return _validator_fields(one.node.node_id, address, one.status.value, decides, one.apart, silent_since)
 
 
-def _shown(
+def _validator_fields(
     name: str | None,
     address: str | None,
     status: str,
@@ -93,7 +93,7 @@ def _shown(
     }
 
 
-class _Kept:
+class _CachedBlock:
     """A recent block with its JSON text, which is encoded at the first use."""
 
     __slots__ = ("certificate", "header", "text")
@@ -104,7 +104,7 @@ class _Kept:
 
     def encoded(self, core: Core) -> bytes:
         if not self.text:
-            self.text = orjson.dumps(seals_shown(core, self.header, self.certificate))
+            self.text = orjson.dumps(seals_view(core, self.header, self.certificate))
         return self.text
 
 
@@ -113,7 +113,7 @@ class Live:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._blocks: deque[_Kept] = deque(maxlen=BLOCKS_KEPT)
+        self._blocks: deque[_CachedBlock] = deque(maxlen=BLOCKS_KEPT)
         self._network = b""
         self._beat = asyncio.Event()
         self._beating: asyncio.Task[None] | None = None  # sends updates while there are viewers
@@ -125,7 +125,7 @@ class Live:
 
     def note(self, block: FinalBlock) -> None:
         """Add a verified block, which all viewers get with the next update."""
-        self._blocks.append(_Kept(block.header, block.certificate))
+        self._blocks.append(_CachedBlock(block.header, block.certificate))
 
     async def follow(self, tell: Callable[[bytes], Awaitable[None]]) -> None:
         """Send a viewer the recent blocks and the network's state, then all updates, until cancelled or `tell` raises.
@@ -135,7 +135,7 @@ class Live:
         self._viewers += 1
         try:
             if self._beating is None:
-                self._look()
+                self._refresh()
                 self._beating = asyncio.create_task(self._run(), name="live")
             seen = _Seen(-1, b"")
             while True:
@@ -147,9 +147,9 @@ class Live:
         finally:
             self._viewers -= 1
 
-    def _look(self) -> bool:
+    def _refresh(self) -> bool:
         """Read the network's state again. Returns whether anything is new since the last message."""
-        self._network = orjson.dumps(network_shown(self._core))
+        self._network = orjson.dumps(network_view(self._core))
         return self._newest() != self._last[2]
 
     def _newest(self) -> _Seen:
@@ -159,7 +159,7 @@ class Live:
         try:
             while self._viewers:
                 await asyncio.sleep(BEAT_S)
-                if self._look():
+                if self._refresh():
                     beat, self._beat = self._beat, asyncio.Event()
                     beat.set()
         finally:

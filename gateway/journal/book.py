@@ -98,7 +98,7 @@ class Item:
         self.index = 0
         self.reason: str | None = None
         self.failed: str | None = None
-        self.attempts = 0  # how often it was refused since it arrived, or since `Delivery.again`
+        self.attempts = 0  # how often it was refused since it arrived, or since `Delivery.retry_anchor`
         self.queued = False  # whether the item is on its way to the chain
         self.updated_at_ms = received_at_ms
         self.taken_by: str | None = None
@@ -121,10 +121,10 @@ class Item:
 
     async def wait(self, timeout_s: float) -> None:
         """Return when the record is on the chain or refused, or when the time is over."""
-        await wait_for_ends((self,), timeout_s)
+        await wait_for_outcomes((self,), timeout_s)
 
 
-class _Ends:
+class _OutcomeWaiter:
     """Counts the records that one caller still waits for. A single future stands for all of them."""
 
     __slots__ = ("future", "left")
@@ -157,11 +157,11 @@ class _Deadlines:
         due = self._due.get(tick)
         if due is None:
             due = self._due[tick] = set()
-            asyncio.get_running_loop().call_at(tick * TICK_S, self._over, tick)
+            asyncio.get_running_loop().call_at(tick * TICK_S, self._expire, tick)
         due.add(ends)
         return due
 
-    def _over(self, tick: int) -> None:
+    def _expire(self, tick: int) -> None:
         for ends in self._due.pop(tick):
             ends.on_timeout()
 
@@ -169,7 +169,7 @@ class _Deadlines:
 _DEADLINES: WeakKeyDictionary[asyncio.AbstractEventLoop, _Deadlines] = WeakKeyDictionary()
 
 
-def _over_in(waiter: Waiter, timeout_s: float) -> set[Waiter]:
+def _schedule_timeout(waiter: Waiter, timeout_s: float) -> set[Waiter]:
     """Schedule a timeout in `timeout_s` seconds. To cancel it, remove the waiter from the returned set."""
     loop = asyncio.get_running_loop()
     deadlines = _DEADLINES.get(loop)
@@ -178,24 +178,24 @@ def _over_in(waiter: Waiter, timeout_s: float) -> set[Waiter]:
     return deadlines.add(waiter, loop.time() + min(timeout_s, FOREVER_S))
 
 
-def call_at_end(item: Item, waiter: Waiter, timeout_s: float) -> set[Waiter]:
+def add_waiter(item: Item, waiter: Waiter, timeout_s: float) -> set[Waiter]:
     """Register a waiter for a pending record's outcome, with a timeout.
 
     In `on_record_final`, the waiter must remove itself from the returned set. Otherwise `on_timeout` is called, too.
     """
     item.waiters.append(waiter)
-    return _over_in(waiter, timeout_s)
+    return _schedule_timeout(waiter, timeout_s)
 
 
-async def wait_for_ends(items: Sequence[Item], timeout_s: float) -> None:
+async def wait_for_outcomes(items: Sequence[Item], timeout_s: float) -> None:
     """Return when all these records are on the chain or refused, or when the time is over."""
     waiting = [item for item in items if item.pending]
     if not waiting or timeout_s <= 0:
         return
-    ends = _Ends(asyncio.get_running_loop().create_future(), len(waiting))
+    ends = _OutcomeWaiter(asyncio.get_running_loop().create_future(), len(waiting))
     for item in waiting:
         item.waiters.append(ends)
-    due = _over_in(ends, timeout_s)
+    due = _schedule_timeout(ends, timeout_s)
     try:
         await ends.future
     finally:
@@ -280,7 +280,7 @@ class Book:
                 self._forget_anchor(item)
         self._remember(items)
 
-    def takes_share(self, item: Item, room_max: int) -> bool:
+    def exceeds_quota(self, item: Item, room_max: int) -> bool:
         """Whether the item's caller or election already holds its full share of `room_max`."""
         free = room_max - self.room
         if item.caller and self._room[item.caller] > CALLER_SHARE * free:
@@ -326,7 +326,7 @@ class Book:
     def find(self, key: RecordKey) -> Item | None:
         return self._items.get(key)
 
-    def find_same(self, item: Item) -> bool:
+    def has_item(self, item: Item) -> bool:
         """Whether this very item is in the book."""
         return self._items.get(record_key(item.record)) is item
 

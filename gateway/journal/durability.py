@@ -177,7 +177,7 @@ class Durability:
         for journal in order:
             if before is Storage.SPOOL and journal is self._spool:
                 return  # the spool still works, and already has all records
-            if await self._try(self._move, journal, loop=loop):
+            if await self._try(self._rewrite_pending, journal, loop=loop):
                 break
         else:
             return
@@ -199,7 +199,7 @@ class Durability:
     def _active(self) -> Journal:
         return self._journal if self.storage is Storage.JOURNAL else self._spool
 
-    def _move(self, journal: Journal) -> None:
+    def _rewrite_pending(self, journal: Journal) -> None:
         first = journal.next_sequence
         for chunk in _chunks(list(self._unsettled)):
             _write_accepted(journal, *chunk)
@@ -220,7 +220,7 @@ class Durability:
         ends: list[bytes] = []
         done: list[int] = []
         size = 0
-        for end, sequences in _ends(group):
+        for end, sequences in _encode_outcomes(group):
             ends.append(end)
             done += sequences
             size += len(end)
@@ -238,7 +238,7 @@ def _rank(replayed: Replayed) -> int:
     return 1 if replayed.pending else 0
 
 
-def _ends(group: _Group) -> Iterator[tuple[bytes, list[int]]]:
+def _encode_outcomes(group: _Group) -> Iterator[tuple[bytes, list[int]]]:
     """The encoded outcomes of a group, each with the sequence numbers of its records."""
     for place, items in group.settled:
         ends = tuple([(item.sequence, item.outcome or 0, item.index) for item in items])

@@ -124,7 +124,7 @@ async def test_votes_are_logged_at_debug_with_a_prefix_alone(
     caplog.set_level(logging.DEBUG)
     async with BlockchainClient(config=client_settings(network)) as client:
         await client.submit_vote("a-recognisable-voter", 1, "§", "tx")
-        nullifier = client._life.core.elections.key(1).nullifier("a-recognisable-voter").hex()  # type: ignore[union-attr]
+        nullifier = client._runtime.core.elections.key(1).nullifier("a-recognisable-voter").hex()  # type: ignore[union-attr]
     lines = [record for record in caplog.records if record.name == library.__name__]
     assert [record.levelname for record in lines] == ["DEBUG"]
     assert nullifier[:8] in lines[0].getMessage()
@@ -227,7 +227,7 @@ async def test_a_call_that_the_client_is_closed_under_says_so(network: Network) 
     await client.submit_vote("first", 1, "§", "first")
     network.mining = False
     waits = asyncio.create_task(client.submit_vote("ann", 1, "§", "ann's"))
-    await until(lambda: client._life.core.book.pending_count == 1, "it waits")  # type: ignore[union-attr]
+    await until(lambda: client._runtime.core.book.pending_count == 1, "it waits")  # type: ignore[union-attr]
     await client.close()
     with pytest.raises(ClientError, match="closed"):
         await waits

@@ -35,5 +35,5 @@ async def test_who_may_not_cast_says_it_once(reason: str | None, times: int) -> 
     nothing: Any = None
     elections = Elections(nothing, state, nothing, Book(), accept, ElectionsConfig(), 1)
     for now_s in range(3):
-        await elections.tell_delivered(now_s)
+        await elections.report_delivered(now_s)
     assert len(said) == times

@@ -153,7 +153,7 @@ async def test_ballots_wait_for_answered_callers_if_all_callers_wait(last_ms_ago
     assert first is not None
     enqueue(range(8, 12), last_ms_ago, 2 if other_election else 1)
     delivery._since_s = {election: since_s - 60 for election, since_s in delivery._since_s.items()}
-    delivery._left_flight(first)
+    delivery._on_parcel_done(first)
     second, _ = delivery._next_parcel()
     if last_ms_ago == 1 or other_election:
         assert second is not None, "some callers do not wait, or vote in another election"

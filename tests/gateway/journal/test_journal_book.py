@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gateway.journal.book import TICK_S, Book, Item, wait_for_ends
+from gateway.journal.book import TICK_S, Book, Item, wait_for_outcomes
 from light.records import Place
 from tests.support.records import make_ballot
 
@@ -25,14 +25,14 @@ async def test_a_wait_in_vain_is_over_in_time_and_forgotten(timeout_s: float) ->
     loop, items = asyncio.get_running_loop(), items_of(3)
     end(items[0])
     began_s = loop.time()
-    await asyncio.gather(*(wait_for_ends(items, timeout_s) for _ in range(5)))
+    await asyncio.gather(*(wait_for_outcomes(items, timeout_s) for _ in range(5)))
     assert timeout_s <= loop.time() - began_s < timeout_s + TICK_S + SLACK_S
     assert all(item.waiters == [] for item in items)
 
 
 async def test_a_wait_is_over_with_the_last_of_its_records() -> None:
     items = items_of(3)
-    waiting = asyncio.create_task(wait_for_ends(items, 60))
+    waiting = asyncio.create_task(wait_for_outcomes(items, 60))
     for item in items:
         await asyncio.sleep(0)
         assert not waiting.done()
@@ -43,7 +43,7 @@ async def test_a_wait_is_over_with_the_last_of_its_records() -> None:
 
 async def test_who_gives_up_is_forgotten_and_the_others_wait_on() -> None:
     items = items_of(2)
-    first, second = (asyncio.create_task(wait_for_ends(items, 60)) for _ in range(2))
+    first, second = (asyncio.create_task(wait_for_outcomes(items, 60)) for _ in range(2))
     await asyncio.sleep(0)
     first.cancel()
     await asyncio.gather(first, return_exceptions=True)
@@ -56,7 +56,7 @@ async def test_who_gives_up_is_forgotten_and_the_others_wait_on() -> None:
 
 async def test_a_wait_without_end_ends_with_the_record() -> None:
     (item,) = items_of(1)
-    waiting = asyncio.create_task(wait_for_ends([item], float("inf")))
+    waiting = asyncio.create_task(wait_for_outcomes([item], float("inf")))
     await asyncio.sleep(0)
     end(item)
     async with asyncio.timeout(SLACK_S):
@@ -78,4 +78,4 @@ def test_a_bounded_number_of_what_is_done_is_remembered_and_what_took_its_place_
 
 def test_each_event_loop_has_deadlines_of_its_own() -> None:
     for _ in range(3):
-        asyncio.run(wait_for_ends(items_of(1), 0.001))
+        asyncio.run(wait_for_outcomes(items_of(1), 0.001))

@@ -254,7 +254,7 @@ async def test_moving_in_several_groups_deletes_nothing_that_is_not_yet_written_
             await accept(durability, [number])
         disk.off_at = disk.count + step
         with contextlib.suppress(PowerLoss):
-            durability._move(durability._journal)
+            durability._rewrite_pending(durability._journal)
         found = recovered(disk.after_power_loss(random.Random(step)))
         assert {n for n, item in found.items() if item.pending} == set(range(8)), step
         disk.off_at = None
