@@ -13,11 +13,12 @@ from chain.state import State
 from chain.transaction import Transaction
 from serving.workers import compute
 
-AT_ONCE = 200  # ballots that a thread checks in one go, for about 0.1 s, before other work gets its turn
+# Ballots per job of a worker thread. A job takes about 0.1 s, and other work can run between jobs.
+AT_ONCE = 200
 
 
 class BallotChecks:
-    """Checks secret ballots in threads, and remembers with each transaction that its ballots are valid."""
+    """Checks secret ballots in threads. Marks each transaction that passes, so that it is not checked again."""
 
     def __init__(self, domain: Domain) -> None:
         self._domain = domain

@@ -7,29 +7,31 @@ from chain.evm.room import is_for_code
 from chain.state import State
 from chain.transaction import Transaction
 
-HELD_MAX = 2_000  # the most contract calls that are kept for a block's end; a block has gas for fewer
-PAUSE = 16  # after contracts' code has run, none runs for this many times as long
+# Maximum number of contract calls deferred to the end of a block. More would exceed the block's gas limit anyway.
+HELD_MAX = 2_000
+# After contract code has run for a time t, no contract code runs for PAUSE × t.
+PAUSE = 16
 ALONE_AFTER_MS = 1_000  # when no other transaction has arrived for this long, code may run at any time
 
 
 class CodeTurns:
-    """Decides which blocks hold contracts' code. While other transactions wait, code gets only a share of the time.
+    """Limits the share of time spent on contract code while other transactions are pending.
 
-    If code runs only briefly, nearly every block may hold some. After it has run for long, many blocks hold none.
+    Each run of contract code is followed by a proportional pause. Blocks built in that pause have no contract calls.
     """
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
         self._now_ms = now_ms
         self._began_ms: int | None = None  # when the running code began
         self._next_ms = now_ms()  # when code may run again
-        self._alone_ms = now_ms()  # from this time on, no other transactions are expected
+        self._alone_ms = now_ms()  # when the limit on code is lifted, unless other transactions arrive
 
     def put_last(self, transactions: Iterable[Transaction], state: State, round_: int) -> Iterator[Transaction]:
-        """The same transactions, with those that run code last. Each sender's own order is kept.
+        """Yield the transactions with the contract calls last. Each sender's nonce order is preserved.
 
-        A proposer executes them in this order, and stops when its time is over. `state` is the state that the
-        block builds on. Transactions that run code are left out after a failed round and until code may run again,
-        unless no other transactions have arrived lately.
+        The proposer executes them in this order until its build time is up. `state` is the parent block's state.
+        Contract calls are omitted in rounds above 0, and during the pause that follows earlier calls. Neither
+        restriction applies if only contract calls have arrived for ALONE_AFTER_MS.
         """
         held: list[Transaction] = []
         senders: set[bytes] = set()
@@ -54,7 +56,7 @@ class CodeTurns:
     def end(self, proposers: int = 1) -> None:
         """End the measurement after a block was built or executed, and set when code may run again.
 
-        `proposers`: how many validators may run similar code before they see this block; each makes the pause longer.
+        The pause is multiplied by `proposers`: that many validators may run similar code before they see this block.
         """
         if self._began_ms is not None:
             now_ms = self._now_ms()
@@ -85,10 +87,10 @@ class BuildTime:
                 return
 
     def refuse_slow_code(self) -> None:
-        """Raise InvalidTransaction if one transaction's code has run for longer than a whole block may take to build.
+        """Raise InvalidTransaction if the current transaction alone has exceeded the block's build time.
 
-        Such code would delay the ballots. It is rare: even on the slowest supported core, code that uses its whole gas
-        limit takes half that time, unless the machine is busy with other work.
+        Such a transaction would delay ballots. This happens only on a busy machine: even on the slowest supported core,
+        code that uses its whole gas limit normally takes half the build time.
         """
         if self._now_ms() - self._began_ms > self._build_ms_max:
             raise InvalidTransaction("execution timeout", f"its code has run for {self._build_ms_max} ms")

@@ -7,12 +7,12 @@ log = logging.getLogger(__name__)
 
 
 def list_concerns(clock_error_s: int, own: bytes, twins: Sequence[bytes]) -> dict[str, str]:
-    """One sentence for each concern, by its subject.
+    """Describe the current concerns. Returns a dictionary from each concern's subject to its message.
 
     Args:
         clock_error_s: seconds by which this machine's clock is ahead of most validators' (negative: behind).
         own: this node's address.
-        twins: the addresses whose key two processes use.
+        twins: the addresses of keys that are in use by two processes at once.
     """
     concerns = {}
     if clock_error_s:
@@ -27,7 +27,7 @@ def list_concerns(clock_error_s: int, own: bytes, twins: Sequence[bytes]) -> dic
 
 
 def describe_failed_round(step: str, round_: int, proposer: bytes) -> str:
-    """Explain why round `round_` produced no block, from the step at which it ended."""
+    """Explain why round `round_` produced no block. `step` is the last step that the round reached."""
     who = f"0x{proposer.hex()[:8]}…"
     if step == "waiting":
         return f"{who} proposed no block in round {round_}"

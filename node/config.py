@@ -129,7 +129,7 @@ class ConsensusConfig(Table):
 
 
 class ChainConfig(Table):
-    """`[chain]`: how much of the past is kept."""
+    """`[chain]`: how much state history is kept."""
 
     keep_states: int = Field(
         default=0,
@@ -158,7 +158,7 @@ class TrusteeConfig(Table):
 
 
 class MempoolConfig(Table):
-    """`[mempool]`: how much may wait for a block."""
+    """`[mempool]`: limits on pending transactions."""
 
     transactions_max: int = Field(default=50_000, ge=1, description="Most transactions held at once.")
     bytes_max: int = Field(default=128 << 20, ge=1 << 20, description="Most bytes of transactions held at once.")

@@ -8,8 +8,10 @@ from chain.transaction import Transaction
 from node import payloads
 from node.p2p.kinds import FrameKind
 
-GOSSIP_AFTER_S = 0.02  # new transactions wait this long, to be sent together; with 5 ms, each costs 4 µs more CPU time
-ANNOUNCE_AFTER_S = 0.05  # by then, every validator has most of a gateway's transactions, and many are final
+# New transactions are batched for this long before they are sent. A delay of 5 ms costs 4 µs more CPU per transaction.
+GOSSIP_AFTER_S = 0.02
+# Delay before a gateway's transactions are announced. By then, most have reached every validator, and many are final.
+ANNOUNCE_AFTER_S = 0.05
 OFFER_EVERY_MS = 500
 OFFER_MAX = 1_024  # most hashes in one offer; with 20 nodes and full mempools, each node gets 1.3 MB of offers a second
 _LEVELS = 8  # a transaction is offered after 0.5 s, 1 s later, 2 s later and so on, and finally every 64 s
@@ -24,7 +26,7 @@ class Waiting(Protocol):
     def __contains__(self, transaction_hash: object) -> bool: ...
 
     def is_worth_telling(self, transaction_hash: bytes) -> bool:
-        """Whether this transaction waits, and can be in a block as soon as other nodes have it."""
+        """Whether this transaction is in the mempool and should be announced to peers."""
 
 
 class Gossip:
@@ -43,7 +45,11 @@ class Gossip:
         self._to_announce: list[bytes] = []
 
     def put(self, transactions: Iterable[Transaction]) -> tuple[bool, bool]:
-        """Take in transactions. Returns whether `send` is due in GOSSIP_AFTER_S, and `announce` in ANNOUNCE_AFTER_S."""
+        """Queue transactions, and return two flags that tell the caller which timers to start.
+
+        If the first is true, call `send` after GOSSIP_AFTER_S. If the second is true, call `announce` after
+        ANNOUNCE_AFTER_S.
+        """
         nothing_to_send, nothing_to_announce = not self._to_send, not self._to_announce
         for transaction in transactions:
             if self._is_gateway(transaction.sender):
@@ -64,7 +70,7 @@ class Gossip:
 
 
 class Offers:
-    """Offers all waiting transactions to peers by their hashes, again and again.
+    """Periodically announces the hashes of all pending transactions to peers.
 
     The first message may be lost, and a peer may be the only link to the validators. Repeated offers carry a waiting
     transaction over any number of hops. Most transactions are final before their first offer; the others are offered
@@ -118,10 +124,11 @@ class TransactionFetches:
     """Chooses which transactions to request. Many peers offer the same ones, even after we have refused them."""
 
     def __init__(self) -> None:
-        self._asked: OrderedDict[bytes, tuple[int, int]] = OrderedDict()  # by hash: requests so far, time of the next
+        # Maps a transaction's hash to the number of requests so far and the earliest time for a retry.
+        self._asked: OrderedDict[bytes, tuple[int, int]] = OrderedDict()
 
     def choose(self, hashes: Iterable[bytes], *, now_ms: int) -> list[bytes]:
-        """The missing transactions to request now, from `hashes`: all except those requested a short while ago."""
+        """Select the `hashes` to request now. Hashes that were requested recently are skipped."""
         chosen = []
         for digest in hashes:
             times, again_ms = self._asked.get(digest, (0, now_ms))

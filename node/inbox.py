@@ -14,7 +14,7 @@ LANE_BYTES_MAX = 32 << 20  # size limit of one peer's messages in one lane; a si
 
 
 class Woken:
-    """An event that comes from no peer: the mempool has work, or a deadline has passed."""
+    """An internal event: the mempool has work, or a deadline has passed."""
 
 
 WOKEN = Woken()
@@ -57,7 +57,7 @@ class _Lane:
         return event
 
     def take_next(self, kind: FrameKind) -> FrameReceived | None:
-        """Take a message of this kind from the next peer whose queue begins with one; None if there is none."""
+        """Pop a message of this kind, looking only at the front of each peer's queue. None if there is none."""
         for peer, queue in self._queues.items():
             event = queue[0]
             if isinstance(event, FrameReceived) and event.kind is kind:
@@ -115,11 +115,14 @@ class Inbox:
         return self.take() or WOKEN
 
     def take_statement(self) -> FrameReceived | None:
-        """Take a consensus message from the next peer whose queue begins with one; None if there is none."""
+        """Pop a consensus message, looking only at the front of each peer's queue. None if there is none."""
         return self._urgent.take_next(FrameKind.CONSENSUS)
 
     def take(self, *, is_late: bool = False) -> InboxEvent | None:
-        """Take the next event, if any: consensus first, then a wake, then bulk. `is_late`: a deadline has passed."""
+        """Pop the next event, if any. Urgent messages come first, then WOKEN, then bulk messages.
+
+        `is_late` means that a deadline has passed. It has the same effect as a call to `wake`.
+        """
         urgent = self._urgent.take()
         if urgent is not None:
             return urgent

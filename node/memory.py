@@ -16,8 +16,9 @@ def settle() -> None:
 def _calm_collector() -> None:
     """Run the cyclic garbage collector rarely, and never over objects that live as long as the process.
 
-    Almost nothing here is cyclic, and waiting transactions are no garbage. Scanning thousands of them again and again
-    took a fifth of a validator's CPU time: 38 of the 190 µs for a transfer (in batches of 50, medians of 3 runs).
+    The node creates almost no reference cycles. With default settings, the collector repeatedly scanned thousands of
+    pending transactions. That took a fifth of a validator's CPU time: 38 of 190 µs per transfer (batches of 50, median
+    of 3 runs).
     """
     gc.collect()
     gc.freeze()
@@ -25,7 +26,7 @@ def _calm_collector() -> None:
 
 
 def _give_back_buffers() -> None:
-    """Return large buffers to the system as soon as they are freed, by glibc's mallopt(3). Other C libraries lack it.
+    """Make glibc return large buffers to the system as soon as they are freed. Does nothing without mallopt(3).
 
     By default, once glibc has freed a large buffer, it takes later ones of that size (up to 32 MiB) from its heap, and
     blocks full of ballots fragment that heap. With this setting, a validator spends 5 % more time on a ballot, and

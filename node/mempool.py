@@ -2,10 +2,10 @@
 
 This is each node's own policy, and never part of a block's validity.
 
-Transactions and accounts cost nothing here, so neither a price nor many accounts may buy precedence. Members
-(validators and gateways), accounts that the chain knows, and new accounts have separate lines, each with room of its
-own. In each line, senders take turns. Transactions that cannot run yet have a small room of their own, and are dropped
-after a time.
+Transactions and accounts are free here, so neither a high price nor many accounts may buy priority. Senders have one of
+three ranks: members (validators and gateways), accounts known to the chain, and new accounts. Each rank has its own
+capacity and its own queue, called a line, in which senders take turns. Transactions that wait for an earlier nonce are
+"parked": they have a small capacity of their own, and expire after a time.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Set
@@ -20,15 +20,16 @@ from chain.processing import check_sender, check_static, cost_max
 from chain.transaction import Transaction
 from node.parking import Parking
 
-REPLACEMENTS_MAX = 8  # how often a transaction without a tip may be replaced by others without one
-SENDERS_MAX = 250  # senders per block from each non-member line: each changed account costs as much as ten transfers
+REPLACEMENTS_MAX = 8  # how often a transaction may be replaced without offering a tip
+# Maximum senders per block for each non-member rank. Updating one account costs as much as ten transfers.
+SENDERS_MAX = 250
 LARGE_BYTES = 16 << 10  # a larger transaction costs a validator milliseconds, even if it is refused
 LARGE_BYTES_SHARE = 64 << 10  # room in each block for large transactions of non-members
 _TRANSACTION_GAS_MIN = 21_000
 
 
 class Rank(IntEnum):
-    """The line in which a sender waits."""
+    """A sender's priority class. Each rank has its own queue."""
 
     MEMBER = 0
     KNOWN = 1  # the account has a balance or a final transaction
@@ -56,10 +57,10 @@ class AccountView(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class MempoolLimits:
-    """How much may wait: in total, per rank, per sender, and of transactions that lack an earlier nonce.
+    """The mempool's capacity: in total, per rank, per sender, and for parked transactions.
 
-    Members may fill all the room that others leave. Each other rank may fill only its part, of which a share is kept
-    for senders with few waiting transactions, so that a few busy senders cannot lock everybody else out.
+    Members may use all free capacity. Each other rank is limited to its share. Part of each share is reserved for
+    senders with few pending transactions, so that a few busy senders cannot lock everybody else out.
     """
 
     transactions_max: int = 50_000
@@ -69,7 +70,7 @@ class MempoolLimits:
     sender_bytes_max: int = 48 << 20
     nonce_gap_max: int = 1_024
     reserved_share: float = 0.1
-    reserved_transactions: int = 16  # a sender with fewer waiting may use the reserved share
+    reserved_transactions: int = 16  # only senders with fewer pending transactions may use the reserved share
     parked_share: float = 0.25  # share of a non-member rank's room for transactions that lack an earlier nonce
 
 
@@ -77,7 +78,7 @@ class _Entry(NamedTuple):
     transaction: Transaction
     tip: int  # wei per gas
     cost: int  # wei
-    replaced: tuple[bytes, ...]  # hashes of transactions replaced by this one at the same price; they cannot return
+    replaced: tuple[bytes, ...]  # hashes of earlier transactions replaced at the same price; resubmitting them fails
 
 
 class _Sender:
@@ -95,11 +96,11 @@ class _Sender:
 
 
 class Mempool:
-    """The waiting transactions. Each was valid by itself when it was last checked against a head.
+    """The pending transactions. Each was valid when last checked, but may have become invalid since.
 
     Args:
-        limits: how much may wait.
-        chain_id: the network's (EIP-155).
+        limits: the mempool's capacity.
+        chain_id: the network's chain id (EIP-155).
         gas_max: the highest gas limit that a transaction may have.
         runs_code: whether the network runs contracts' code.
     """
@@ -172,9 +173,9 @@ class Mempool:
     def add(self, transaction: Transaction, *, state: AccountView) -> None:
         """Add a transaction. It replaces one of the same sender and nonce that has a lower tip.
 
-        A sender who cannot afford a tip (at least one wei for each gas) may replace a transaction without a tip by
-        another one, up to REPLACEMENTS_MAX times. `state` is the state after the head. Raises InvalidTransaction, with
-        geth's wording, and then changes nothing.
+        A sender who cannot afford a tip (one wei per gas) may replace a transaction for free, up to REPLACEMENTS_MAX
+        times. `state` is the state after the head. Raises InvalidTransaction, with geth's wording, and then changes
+        nothing.
         """
         if transaction.hash in self._by_hash:
             raise InvalidTransaction("already known")
@@ -213,7 +214,7 @@ class Mempool:
         self._put(address, sender, _Entry(transaction, tip, cost, replaced))
 
     def select(self, *, gas_max: int, bytes_max: int, next_nonce: Callable[[bytes], int]) -> Iterator[Transaction]:
-        """The next block's transactions, in an order that can be executed, within these sums of gas and bytes.
+        """Yield the next block's transactions in execution order, up to a total of `gas_max` and `bytes_max`.
 
         Each sender's first transaction comes before any sender's second, and so on. In each line, the senders who have
         waited longest come first. So a busy sender does not delay others, and members wait for nobody else. A
@@ -252,7 +253,10 @@ class Mempool:
             yield from rest
 
     def _first_greedy(self, room: "_Room", next_nonce: Callable[[bytes], int]) -> tuple[Transaction, Rank] | None:
-        """The transaction of a line's first sender, if its gas limit is so high that it must come first in a block."""
+        """Find a transaction with a gas limit so high that it fits only at the start of a block.
+
+        Only the first sender of each line is considered.
+        """
         for rank, line in zip(Rank, self._lines, strict=True):
             for address, sender in line.items():
                 transaction = sender.queue[sender.nonce].transaction
@@ -262,7 +266,7 @@ class Mempool:
         return None
 
     def finalised(self, transactions: Collection[Transaction], next_nonce: Callable[[bytes], int]) -> None:
-        """Drop the transactions of a final block, and its senders' other transactions whose nonces are used up."""
+        """Drop the transactions of a final block, and any pending transactions whose nonces the block has used."""
         large = [transaction for transaction in transactions if len(transaction.raw) > LARGE_BYTES]
         used = sum(len(transaction.raw) for transaction in large if transaction.sender not in self.members)
         self._large_left = min(LARGE_BYTES_SHARE, self._large_left - used + LARGE_BYTES_SHARE)
@@ -275,7 +279,7 @@ class Mempool:
                 self._set_rank(address, sender, Rank.KNOWN)
             line = self._lines[sender.rank]
             if line.pop(address, None) is not None:
-                line[address] = sender  # behind all others
+                line[address] = sender  # move the sender to the back of the line
 
     def remove(self, transaction_hash: bytes) -> None:
         """Drop one transaction. Its sender's later ones then wait for another transaction with that nonce."""
@@ -292,7 +296,7 @@ class Mempool:
         self._file(address, sender)
 
     def pending_nonce(self, sender: bytes, account_nonce: int) -> int:
-        """The nonce after the sender's last executable transaction here. `account_nonce`: the sender's at the head."""
+        """The sender's next nonce, counting executable pending transactions. `account_nonce` is the on-chain nonce."""
         self._advance(sender, account_nonce)
         known = self._senders.get(sender)
         return account_nonce if known is None else known.ready_end
@@ -314,7 +318,7 @@ class Mempool:
         return Rank.KNOWN if nonce or state.balance(address) else Rank.NEW
 
     def _set_rank(self, address: bytes, sender: _Sender, rank: Rank) -> None:
-        """Count the sender's transactions with others of this rank, and put the sender into its line."""
+        """Move a sender to another rank, together with its counts and parked transactions."""
         for position, sign in ((sender.rank, -1), (rank, 1)):
             self._counts[position] += sign * len(sender.queue)
             self._bytes_counts[position] += sign * sender.bytes_count
@@ -365,7 +369,7 @@ class Mempool:
         self._file(address, sender)
 
     def _file(self, address: bytes, sender: _Sender) -> None:
-        """Update how far the sender's transactions can be executed, and the indexes that depend on this."""
+        """Advance `ready_end` over consecutive nonces. Keep the sender in its line only if a transaction can run."""
         end, queue, parking = sender.ready_end, sender.queue, self._parkings[sender.rank]
         while (entry := queue.get(end)) is not None:
             parking.pop(entry.transaction.hash)
@@ -414,7 +418,7 @@ class _Room:
     def __init__(self, gas_left: int, bytes_left: int, ask_max: int, large_left: int) -> None:
         self.gas_left = gas_left
         self.bytes_left = bytes_left
-        self.ask_max = ask_max  # the highest gas limit of each transaction but the first
+        self.ask_max = ask_max  # only a block's first transaction may have a higher gas limit than this
         self.large_left = large_left  # bytes for large transactions; the last of them may exceed this
 
     def is_open_to(self, transaction: Transaction, rank: Rank) -> bool:
@@ -436,7 +440,7 @@ class _Room:
 def _take_turns(
     line: dict[bytes, _Sender], rank: Rank, room: _Room, next_nonce: Callable[[bytes], int]
 ) -> Iterator[Transaction]:
-    """Yield one transaction of each of the line's first senders, then a second one of each, while there is room."""
+    """Yield transactions round-robin from the senders at the front of the line, until the block is full."""
     able = (
         sender
         for address, sender in line.items()
@@ -465,7 +469,7 @@ def _take_turns(
 
 
 def _replaced(old: _Entry, transaction: Transaction, tip: int, balance: int) -> tuple[bytes, ...]:
-    """Return the new entry's `replaced`. Raises InvalidTransaction if `transaction` may not replace `old`."""
+    """Raise InvalidTransaction unless `transaction` may replace `old`. Returns the new `_Entry.replaced`."""
     if tip > old.tip:
         return ()
     can_offer = old.tip > 0 or balance >= transaction.gas_limit

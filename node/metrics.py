@@ -21,7 +21,8 @@ from serving.metrics import COMMON, DISK_FREE, INFO, Metric, Page, disk_free_byt
 
 BALLOTS_CAST = elections.ABI.events["BallotsCast"].id
 ANCHORED = anchors.ABI.events["Anchored"].id
-_OUTCOMES_AT = 128  # offset of the outcomes in the event's data: first index, count, offset and length precede them
+# Offset of the outcomes in the event's data. Four 32-byte words precede them: first index, count, offset and length.
+_OUTCOMES_AT = 128
 _ROUND_BOUNDS = (1, 2, 3, 4, 6, 8, 16)
 
 HEIGHT = Metric("psephos_height", "gauge", "Height of the newest final block.")
@@ -148,13 +149,13 @@ class NodeMetrics:
         self._step, self._step_at_s = step, now_s
 
     def since_proposed_s(self, height: int) -> float | None:
-        """Seconds since the first proposal of the height that is being decided; None if its block was fetched."""
+        """Seconds since this node saw the first proposal for `height`. None if it saw none, as for a fetched block."""
         if height != self._height or self._proposed_at_s is None:
             return None
         return self._now_s() - self._proposed_at_s
 
     def finalised(self, executed: Executed, certificate: Certificate, missing: Sequence[bytes]) -> tuple[int, int]:
-        """Record a final block. `missing` are the validators whose seals its certificate lacks.
+        """Record a final block. `missing` lists the validators without a seal in the certificate.
 
         Returns how many ballots and anchors the block holds, whatever their outcome.
         """

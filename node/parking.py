@@ -4,7 +4,7 @@ from collections import OrderedDict
 
 from chain.errors import InvalidTransaction
 
-PARKED_MS_MIN = 10_000  # after this time, a transaction may be dropped for a newer one that also waits for a nonce
+PARKED_MS_MIN = 10_000  # after this time, a parked transaction may be evicted to make room for a newer one
 PARKED_MS_MAX = 600_000  # after this time, a transaction is dropped
 
 
@@ -21,17 +21,17 @@ class Parking:
         return transaction_hash in self._parked
 
     def put(self, transaction_hash: bytes, size: int, *, now_ms: int) -> None:
-        """Park a transaction: a new one after `make_room`, or one in the mempool whose predecessor has been dropped."""
+        """Park a transaction without checking the limits. If it is new to the mempool, call `make_room` first."""
         self._parked[transaction_hash] = now_ms, size
         self._bytes_count += size
 
     def pop(self, transaction_hash: bytes) -> None:
-        """Remove a transaction, if it is here, since it has left the mempool or can run now."""
+        """Unpark a transaction that has left the mempool or become executable. Does nothing if it is not parked."""
         if self._parked and (parked := self._parked.pop(transaction_hash, None)) is not None:
             self._bytes_count -= parked[1]
 
     def expired(self, now_ms: int) -> list[bytes]:
-        """The hashes of the transactions to forget."""
+        """The hashes of the transactions that have been parked for PARKED_MS_MAX or longer."""
         expired = []
         for transaction_hash, (since_ms, _) in self._parked.items():
             if now_ms - since_ms < PARKED_MS_MAX:
@@ -40,7 +40,10 @@ class Parking:
         return expired
 
     def make_room(self, size: int, *, now_ms: int) -> list[bytes]:
-        """The hashes to drop for a transaction of `size` bytes. Raises InvalidTransaction if it still does not fit."""
+        """Choose the transactions to evict so that a new one of `size` bytes fits, and return their hashes.
+
+        Raises InvalidTransaction if too few parked transactions are old enough to be evicted.
+        """
         count, bytes_count = len(self._parked) + 1, self._bytes_count + size
         leaving: list[bytes] = []
         for transaction_hash, (since_ms, parked_size) in self._parked.items():

@@ -18,9 +18,9 @@ HASHES_MAX = 4_096
 TRANSACTIONS_MAX = 4_096
 BLOCKS_MAX = 64
 GOSSIP_RAW_BYTES_MAX = 1_024  # a transaction up to this size is sent without a request
-GOSSIP_BATCH = 1_024  # limit of such transactions in one message, which therefore has at most a megabyte
+GOSSIP_BATCH = 1_024  # maximum number of small transactions per message, so at most 1 MiB in total
 BATCH_BYTES_MAX = 1 << 20  # size limit of a batch of transactions; a single transaction always fits
-BLOCKS_BYTES_MAX = 4 << 20  # size limit of the blocks in one answer, or the network's limit for a block if lower
+BLOCKS_BYTES_MAX = 4 << 20  # maximum bytes of blocks per answer; the network's block size limit also applies
 
 
 class BadPayload(PeerError):
@@ -67,7 +67,7 @@ def unpack_status(payload: bytes) -> tuple[int, bytes]:
 
 
 def pack_hashes(hashes: Sequence[bytes]) -> bytes:
-    """Pack the hashes of transactions, to announce or request these."""
+    """Pack transaction hashes for an announcement or a request."""
     return _pack(list(hashes))
 
 

@@ -1,4 +1,4 @@
-"""Compares which versions of the rules the validators' programs know, and tells operators of an upcoming version."""
+"""Tracks which rules versions the validators support, and informs operators of upcoming upgrades."""
 
 import logging
 from collections.abc import Iterable
@@ -11,18 +11,18 @@ log = logging.getLogger(__name__)
 
 
 class Readiness:
-    """The newest version of the rules that each connected peer says it knows."""
+    """Tracks the newest rules version that each connected peer claims to support."""
 
     def __init__(self, address: bytes) -> None:
-        """`address`: this node's own."""
+        """`address` is this node's address."""
         self._newest = {address: NEWEST}
 
     def connected(self, peer: bytes, newest: int) -> None:
-        """A peer has said which version it knows."""
+        """Record the newest version that a newly connected peer supports."""
         self._newest[peer] = newest
 
     def disconnected(self, peer: bytes) -> None:
-        """A peer is gone; it may come back with another program."""
+        """Forget the peer's version, since it may reconnect with different software."""
         self._newest.pop(peer, None)
 
     def unready(self, validators: Iterable[bytes], version: int) -> list[bytes]:
@@ -35,7 +35,7 @@ class Readiness:
 
 
 class RulesNews:
-    """Logs when the validators decide on new rules that this program knows, and when these come into force."""
+    """Logs each supported rules upgrade twice: when the validators decide on it, and when it takes effect."""
 
     def __init__(self, rules: Rules) -> None:
         self._told: tuple[int, Upgrade | None] = (rules.version, None)

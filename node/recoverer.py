@@ -8,7 +8,7 @@ RECOVERED_MAX = 16_384  # signatures remembered
 
 
 class Recoverer:
-    """Recovers each signature once, and remembers the addresses of the latest ones."""
+    """Recovers signers from signatures, and caches the most recent results."""
 
     def __init__(self) -> None:
         self._known: OrderedDict[tuple[bytes, bytes], bytes] = OrderedDict()
@@ -22,7 +22,7 @@ class Recoverer:
         return address
 
     def note(self, digest: bytes, signature: bytes, address: bytes) -> None:
-        """Remember who made a valid signature, for example our own, which will come back in certificates."""
+        """Cache the signer of a valid signature. Also used for our own signatures, which reappear in certificates."""
         self._known[digest, signature] = address
         if len(self._known) > RECOVERED_MAX:
             self._known.popitem(last=False)

@@ -42,8 +42,8 @@ from node.storage.ledger import Ledger
 
 log = logging.getLogger(__name__)
 
-STATUS_AFTER_MS = 100  # time from a block to the next STATUS to validators, so that one STATUS can cover many blocks
-MEANWHILE_MAX = 16  # limit of the statements taken in while signed messages wait to be sent
+STATUS_AFTER_MS = 100  # the STATUS to validators is delayed this long after a block, to cover several blocks at once
+MEANWHILE_MAX = 16  # maximum number of queued statements that are added to one step of the engine
 BUILD_SHARE = 0.25  # share of round 0's timeout for building a block; the other validators need as long to check it
 
 
@@ -131,8 +131,8 @@ class Runtime:
         self._position = (-1, -1, "")
         self._has_work = False
         self._greeted: dict[bytes, None] = {}  # the connected peers to which a STATUS may be sent
-        self._status_due_ms: int | None = None  # when the validators are told of the head
-        self._followed = (-1, -1)  # (count of member changes, rules' version) when the mempool last followed them
+        self._status_due_ms: int | None = None  # when to send the next STATUS to the validators
+        self._followed = (-1, -1)  # (number of member changes, rules version) at the last `_follow_state`
         self._follow_state()
 
     # -- events --------------------------------------------------------------------------------------------------
@@ -160,7 +160,7 @@ class Runtime:
             case Connected(peer=peer, info=info):
                 self.readiness.connected(peer, info.newest_rules)
                 await self._step(consensus.PeerConnected(peer))
-                self._greeted[peer] = None  # only now: the step had to send the peer's last statement back first
+                self._greeted[peer] = None  # STATUS must follow the step above, which echoes the peer's statement
                 self._peers.send(peer, FrameKind.STATUS, self._status())
                 self._announce_mempool(peer)
             case Disconnected(peer=peer):
@@ -202,7 +202,7 @@ class Runtime:
                 raise payloads.BadPayload(f"a message of kind {event.kind.name} is not for this handler")
 
     def _statements_of(self, event: FrameReceived) -> Iterator[consensus.MessageReceived]:
-        """The authentic statement in a message, unless it comes too late to matter. Raises PeerError."""
+        """Decode and authenticate a message. Yields nothing if it is too late to matter. Raises PeerError."""
         message = decode_message(event.payload, self.intake.known.decode)
         if self.engine.is_needless(message.statement, event.peer, now_ms=self._now_ms()):
             return
@@ -242,9 +242,9 @@ class Runtime:
     async def _step(self, *events: consensus.Event) -> None:
         """Step the engine and carry out its orders, in the order that `Ready` demands, until there are none left.
 
-        A signed message is sent only after the guard's record of it is synced. Before that, the engine already counts
-        the message and takes in new statements, so that one sync covers all that it signs next. A PROPOSAL is synced
-        and sent at once, without waiting for more to sign, since all validators wait for it.
+        A signed message is sent only after its guard record is synced. To save syncs, the engine first processes that
+        message and any queued statements, so that one sync can cover several signatures. A PROPOSAL is the exception:
+        it is synced and sent at once, since all validators are waiting for it.
         """
         pending: deque[consensus.Event] = deque(events)
         unsynced: list[bytes] = []
@@ -329,7 +329,7 @@ class Runtime:
 
     async def _validate(self, request: consensus.Validate) -> consensus.Validated:
         block = request.block
-        if request.fresh and block.header.timestamp > self._ledger.head.timestamp:  # an equal one may be copied from it
+        if request.fresh and block.header.timestamp > self._ledger.head.timestamp:  # else it may be the parent's time
             self._clocks.observe(block.header.miner, block.header.timestamp, now_ms=self._now_ms())
         try:
             # The head's own timestamp is always allowed, since the next block may not have an earlier one.
@@ -348,7 +348,7 @@ class Runtime:
         return self._clocks.error_s(self._ledger.next_validators, self._wall_clock_s(), now_ms=self._now_ms())
 
     def _time_s(self) -> int:
-        """Unix time by most validators' clocks. With a wrong clock, nodes would refuse each other's blocks."""
+        """Unix time, corrected to match most validators' clocks. Clock skew would cause blocks to be refused."""
         return self._wall_clock_s() - self.clock_error_s
 
     async def _execute(self, block: Block) -> Executed:
@@ -373,7 +373,7 @@ class Runtime:
         await self._disk.commit(self._ledger.writes_of(executed, certificate))
         self._ledger.advance(executed)
         state = self.intake.state()
-        # Not `block.transactions`: a peer may have sent others with this header. Those executed match the header.
+        # Use the executed block's transactions: a peer may have sent `block` with the right header but a wrong body.
         self.mempool.finalised(executed.block.transactions, state.nonce)
         self._follow_state()
         head = consensus.HeadAdvanced(self._head())
@@ -389,7 +389,7 @@ class Runtime:
             self._status_due_ms = self._now_ms() + STATUS_AFTER_MS
 
     def _unknown_seals(self, certificate: Certificate) -> list[consensus.MessageReceived]:
-        """Our own seal in a certificate, if the guard does not know it. It shows the engine that the guard is stale."""
+        """Find our own seal in a certificate if the guard has no record of it. Such a seal reveals a stale guard."""
         guard, own = self.engine.guard, self._key.address
         commit = Statement(Step.COMMIT, certificate.height, certificate.round, certificate.block_hash)
         if guard is None or guard.covers(commit):
@@ -404,7 +404,7 @@ class Runtime:
     # -- catching up ---------------------------------------------------------------------------------------------
 
     async def _sync(self, event: SyncEvent) -> None:
-        """Pass an event to the syncer, request the blocks that it wants, and apply those fetched and verified."""
+        """Pass an event to the syncer, send its requests, and apply any verified blocks that are ready."""
         self._plan(event)
         while (item := self.syncer.next_to_apply(self._head())) is not None:
             peer, block, certificate = item
@@ -477,7 +477,7 @@ class Runtime:
             )
 
     def _announce_mempool(self, peer: bytes) -> None:
-        """Announce all executable transactions to a new peer, and soon again: its queue may be too full at first."""
+        """Announce all executable transactions to a new peer. Schedule a repeat in case its queue is full."""
         hashes = [transaction.hash for transaction in self.mempool if self.mempool.is_worth_telling(transaction.hash)]
         for kind, payload in announcement(hashes):
             self._peers.send(peer, kind, payload)

@@ -55,7 +55,7 @@ from serving.version import VERSION
 
 log = logging.getLogger(__name__)
 
-JWT = "the secret of the operators' tokens"  # its name in error messages
+JWT = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
 
 CLIENT_VERSION = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
 FILES_SPARE = 1_536  # file descriptors kept for other uses than JSON-RPC; LevelDB opens up to a thousand files
@@ -81,7 +81,7 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
 
 
 class Service:
-    """Makes and connects the node's parts. It is also the node that JSON-RPC sees (`node.rpc.ports.NodePort`)."""
+    """Creates and connects the node's components. Implements `node.rpc.ports.NodePort` for the JSON-RPC server."""
 
     _stop: StopSignal | None = None  # set while the node serves
 
@@ -300,7 +300,7 @@ class Service:
             watcher.head_advanced()
 
     def _tell_of_block(self, executed: Executed, certificate: Certificate) -> None:
-        """Log one line for each block; empty blocks of round 0 at debug level only."""
+        """Update the metrics for a final block, and log it. Empty blocks of round 0 are logged at debug level."""
         block = executed.block
         validators, sealers = self.chain.validators(block.number), self._runtime.sealers(certificate)
         missing = [validator for validator in validators if validator not in sealers]
@@ -394,7 +394,10 @@ class Service:
             self._network.broadcast(kind, payload)
 
     def _is_members(self, transaction: Transaction) -> bool:
-        """Whether this is a validator's or gateway's transaction that is not final: anybody can resend final ones."""
+        """Whether a validator or gateway signed this transaction, and its nonce is still unused.
+
+        The nonce matters because anybody can replay a member's final transactions.
+        """
         sender = transaction.sender
         return sender in self.mempool.members and transaction.nonce >= self._runtime.intake.state().nonce(sender)
 
@@ -440,7 +443,7 @@ class Service:
         return True
 
     def ready(self) -> tuple[bool, str]:
-        """Whether this node is at the head, within reach of a quorum, and signs if it is a validator."""
+        """Whether this node is ready, and why. It must be in sync, reach a quorum and, as a validator, be signing."""
         if self._stop is not None and self._stop.requested:
             return False, "stopping"
         if (syncing := self.syncing()) is not None:

@@ -33,14 +33,17 @@ class CurrentRound:
     """One round, as this node sees it. Times are monotonic milliseconds."""
 
     number: int
-    sent_ms: int  # when this round's messages were last sent to everyone; at first, when the round began
+    # When this round's messages were last broadcast. The initial value is the start of the round.
+    sent_ms: int
     retry_ms: int  # no new block is requested before this time
     sent_times: int = 0
     timer_ms: int | None = None  # when the round's timer started
     proposal: Message | None = None  # the accepted PROPOSAL
     block: Block | None = None  # the proposed block, with the body that matches its hash
-    fresh: bool = True  # no quorum prepared the block in an earlier round, so its timestamp is checked
-    awaited: tuple[SignedStatement, ...] | None = None  # justification of the block being built; None if none is built
+    # True if no quorum prepared the block in an earlier round. Only a fresh block's timestamp is checked.
+    fresh: bool = True
+    # While a block is being built: the ROUND-CHANGEs that will justify its PROPOSAL. Otherwise None.
+    awaited: tuple[SignedStatement, ...] | None = None
     own: dict[MessageKind, Message] = field(default_factory=dict)  # this node's signed messages of this round
 
     def keep_own(self, message: Message) -> None:
@@ -78,7 +81,7 @@ class Agreement:
         resumed = guard is not None and guard.height == self.height
         round_ = guard.round if guard is not None and resumed else 0
         self._now = CurrentRound(round_, sent_ms=now_ms, retry_ms=now_ms)
-        # The round whose PROPOSAL was signed before a restart and then lost: no other PROPOSAL may be signed in it.
+        # If this node signed a PROPOSAL and then lost the block in a restart, it cannot propose again in that round.
         self._spent_round = -1
         if guard is not None and resumed:
             self.prepared = guard.prepared
@@ -114,7 +117,7 @@ class Agreement:
     # --- input ----------------------------------------------------------------------------------------------------
 
     def resume(self, out: ReadyBuilder) -> None:
-        """After a restart, sign again exactly the statements of this round that the guard holds."""
+        """After a restart, re-sign the statements that the guard has recorded for the current round."""
         guard = self._signer.guard
         if guard is None or guard.height != self.height or not self.signing:
             return
@@ -224,7 +227,7 @@ class Agreement:
             self._round_changes[sender] = self._with_known_body(message)
 
     def _with_known_body(self, message: Message) -> Message:
-        """Check the body of the message's block, and let equal blocks share one copy. Raises InvalidMessage."""
+        """Use the cached copy of the attached block, or else check the block's body. Raises InvalidMessage."""
         attached = message.attachments
         if attached.block is None:
             return message
@@ -321,8 +324,8 @@ class Agreement:
         """A quorum of PREPAREs for the proposal: its block is prepared, so COMMIT (Algorithm 2; EEA: UponPrepare).
 
         The guard records the block, its PREPAREs and the COMMIT together, before the COMMIT is signed. The COMMIT
-        counts once the shell has signed and returned it. If this node refused the block as a fresh one, perhaps because
-        its clock is slow, it executes the block again, since a quorum now vouches for it.
+        counts once the shell has signed and returned it. This node may have refused the block earlier, for example
+        because its clock is slow. In that case, it executes the block again without the timestamp check.
         """
         if self._now.proposal is None or self._now.block is None or not self.signing:
             return False
@@ -355,7 +358,7 @@ class Agreement:
         self._signer.sign(out, [Unsigned(statement, _carrying(self.prepared))])
 
     def _propose(self, attachments: Attachments, out: ReadyBuilder) -> bool:
-        """Sign a PROPOSAL, and with it the PREPARE if the block is known to be valid: both share one guard sync."""
+        """Sign a PROPOSAL. If its block is known to be valid, also sign the PREPARE, which saves a disk sync."""
         if attachments.block is None:
             return False
         block_hash = attachments.block.hash
@@ -410,7 +413,7 @@ class Agreement:
         return self._began_ms + (self._interval_ms if self.has_work else self._policy.block_interval_empty_ms)
 
     def _timeout_ms(self) -> int:
-        """The current round's timeout. It is short while this node can expect no acceptable block."""
+        """The current round's timeout. It is shortened if a valid proposal is unlikely to arrive."""
         proposer = self.committee.proposer(self.round)
         if self._now.proposal is None:
             if proposer == self._signer.address:
@@ -421,7 +424,7 @@ class Agreement:
             elif self.round == 0:
                 return self._peers.patience_ms
         elif self._now.fresh and self._now.block is not None and self._blocks.refused_as_fresh(self._now.block.hash):
-            return self._policy.dead_proposer_timeout_ms  # a refused block costs no more time than a dead proposer
+            return self._policy.dead_proposer_timeout_ms  # the block was refused, so end the round early
         return backoff_ms(self._policy, self.round)
 
     def _propose_due_ms(self) -> int | None:
@@ -441,7 +444,7 @@ class Agreement:
         return self._now.sent_ms + backoff_ms(self._policy, self._now.sent_times) if self._now.own else None
 
     def _resend(self, now_ms: int, out: ReadyBuilder) -> None:
-        """Resend the messages of a round that takes long: a queue may overflow, or a link fail in one direction."""
+        """Resend this node's messages if the round is slow. A full queue or a broken link may have lost them."""
         due_ms = self._resend_due_ms()
         if self.decided or due_ms is None or now_ms < due_ms or not self.signing:
             return

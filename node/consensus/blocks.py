@@ -8,17 +8,19 @@ from node.consensus.justification import check_body
 
 
 class CandidateBlocks:
-    """A few blocks by hash, each with the body that matches its header, and the results of executing them."""
+    """A small cache of blocks and their execution results. Each block's body has been checked against its header."""
 
     def __init__(self, blocks_max: int) -> None:
         self._blocks_max = blocks_max
         self._blocks: dict[bytes, Block] = {}
-        self._asked: dict[bytes, bool] = {}  # blocks being executed: hash → whether requested as a fresh block
+        self._asked: dict[bytes, bool] = {}  # blocks being executed: hash → the `fresh` flag of the request
         self._verdicts: dict[bytes, bool] = {}
         self._refused_as_fresh: dict[bytes, None] = {}
 
     def add(self, block: Block, keep: Collection[bytes] = ()) -> Block:
-        """Keep a block, and return the copy held for its hash. The oldest blocks are evicted, except those in `keep`.
+        """Add a block unless it is cached already, and return the cached copy.
+
+        If the cache is full, the oldest blocks are evicted. Blocks whose hashes are in `keep` are never evicted.
 
         Raises InvalidMessage when the block's transactions do not match its header.
         """
@@ -46,13 +48,14 @@ class CandidateBlocks:
         return self._verdicts.get(block_hash, False)
 
     def refused_as_fresh(self, block_hash: bytes) -> bool:
-        """Whether execution refused the block as a fresh one (see `is_valid`)."""
+        """Whether the block failed a validation that included the timestamp check (see `is_valid`)."""
         return block_hash in self._refused_as_fresh
 
     def is_valid(self, block: Block, out: ReadyBuilder, *, fresh: bool) -> bool:
         """Whether execution found the block valid. If that is not known yet, requests the execution.
 
-        A block refused as a fresh one, perhaps for its timestamp, is executed again once a quorum vouches for it.
+        `fresh` means that no quorum has vouched for the block yet, so its timestamp is checked, too. A block that
+        failed with `fresh` is executed again when it is requested without `fresh`.
         """
         verdict = self._verdicts.get(block.hash)
         if verdict is not None:

@@ -6,7 +6,7 @@ TRACKED_MAX = 1024  # the most validators observed; beyond that, all observation
 
 
 class Clocks:
-    """How far each validator's wall clock is ahead of this process's monotonic clock, which is never corrected."""
+    """Tracks each validator's wall clock as an offset from this process's monotonic clock, which never jumps."""
 
     def __init__(self, own: bytes, tolerance_s: int) -> None:
         """`own` is this node's address. Errors of up to `tolerance_s` are ignored."""
@@ -21,7 +21,9 @@ class Clocks:
         self._ahead_s[validator] = time_s - now_ms // 1000
 
     def error_s(self, validators: Sequence[bytes], wall_s: int, *, now_ms: int) -> int:
-        """Seconds by which this node's clock, now at `wall_s`, is ahead of the others' (negative: behind), or 0.
+        """The error of this node's clock in seconds: positive if ahead, negative if behind, 0 if within tolerance.
+
+        `wall_s` is the clock's current reading.
 
         An error of n seconds is reported only if the clocks of more than half of all validators differ by at least n
         seconds in the same direction. So a minority cannot make a correct clock look wrong. A validator that has not
@@ -31,6 +33,6 @@ class Clocks:
         errors_s = sorted(own_s - self._ahead_s.get(each, own_s) if each != self._own else 0 for each in validators)
         majority = len(errors_s) // 2 + 1
         error_s = max(errors_s[-majority], 0) or min(errors_s[majority - 1], 0)
-        # Hysteresis: a wrong clock counts as right only within half the tolerance, so that the verdict does not flap.
+        # Hysteresis prevents flapping: a reported error is cleared only when it has shrunk to half the tolerance.
         self._is_wrong = abs(error_s) > (self._tolerance_s // 2 if self._is_wrong else self._tolerance_s)
         return error_s if self._is_wrong else 0

@@ -54,7 +54,7 @@ def decode_message(data: bytes, decode: Decode = decode_transaction) -> Message:
 
 
 def unpack_bytes(data: bytes) -> object:
-    """Unpack msgpack of lists, bytes, integers and nil. Raises InvalidMessage for anything else and trailing bytes."""
+    """Unpack msgpack of lists, bytes, integers and nil. Raises InvalidMessage on other types or trailing bytes."""
     try:
         return msgpack.unpackb(
             data, raw=False, strict_map_key=True, use_list=True, max_map_len=0, max_ext_len=0, max_str_len=0

@@ -1,7 +1,7 @@
 """The consensus engine, which does no I/O.
 
-A deterministic step takes events and the time, and returns orders for the shell, the code around the engine that does
-the I/O.
+Each step is deterministic: it takes events and the current time, and returns actions for the shell to perform. The
+shell is the surrounding code that does the I/O (`node.runtime`).
 """
 
 from chain import signing
@@ -56,7 +56,8 @@ class Engine:
         self._peers = PeerTable(policy)
         self._future = FutureMessages(policy)
         self._has_work = False
-        self._signed_before = False  # whether a signature of ours has arrived that the guard does not know
+        # True once a peer has sent back a statement that this node signed but that is missing from the guard.
+        self._signed_before = False
         self._head = head
         self._final_ms = {head.header.number: now_ms}  # when the newest heights became final here
         self._patient_until_ms: int | None = now_ms + policy.round_timeout_ms  # end of the wait for silent validators
@@ -91,10 +92,10 @@ class Engine:
         return out.ready(guard.flush() if guard is not None else ())
 
     def is_needless(self, statement: Statement, sender: bytes, *, now_ms: int) -> bool:
-        """Whether to drop a late statement without checking its signature. If so, `sender` counts as alive.
+        """Whether a late statement can be dropped without a signature check. If so, marks `sender` as alive.
 
-        Until `_hear_out` has succeeded, nothing is dropped: the statement may be one of our own, sent back by another
-        validator. Later, a statement is still checked if it may be the first from its sender at that height.
+        Nothing is dropped until `_hear_out` has succeeded, since the statement may be one of our own, sent back
+        by another validator. The first statement from each sender at a height is always checked.
         """
         latest = self._peers.latest(sender)
         if latest is None or latest.statement.height < statement.height or not self._is_late(statement, now_ms):
@@ -181,7 +182,7 @@ class Engine:
             self._receive(message, sender, now_ms, out)
 
     def _connect(self, address: bytes, out: ReadyBuilder) -> None:
-        """Send a newly connected validator our current messages, and the newest statement of its own that we know."""
+        """Send our current messages to a newly connected validator, and echo its own newest statement back to it."""
         self._peers.connect(address)
         latest = self._peers.latest(address)
         if latest is not None:
@@ -253,13 +254,13 @@ class Engine:
     def _hear_out(self, now_ms: int, out: ReadyBuilder) -> None:
         """After a start or a change of validators, sign nothing until the others have sent back our newest statements.
 
-        The guard may be an old copy, which only the others can notice. When one of them connects, it sends our
-        newest statement that it knows, and then its first STATUS. We wait for all of them. After one round's timeout, a
-        quorum that includes this node is enough, since the chain stands still with fewer anyway.
+        The guard may be an old copy, which only the other validators can reveal. On connecting, each validator echoes
+        the newest statement that it has from us, and then sends its first STATUS. We wait for all validators. After one
+        round's timeout, a quorum that includes this node is enough, since the chain stands still with fewer anyway.
 
-        If a quorum acted on a statement of ours, quorum - 1 of the n - 1 others know it. We wait for quorum - 1 others,
-        too. Two such groups have a member in common, so somebody who knows the statement has sent it to us. Only n = 3
-        is an exception: we may have heard only from the one that does not know it.
+        Why a quorum is enough: if a quorum acted on one of our statements, then quorum - 1 of the other n - 1
+        validators have that statement. We also hear from quorum - 1 of them. These two groups overlap, so at least one
+        validator echoes the statement. The only exception is n = 3, where the groups need not overlap.
         """
         others = [each for each in self._head.validators if each != self._signer.address]
         heard_count = self._peers.count_heard(others)
@@ -271,19 +272,22 @@ class Engine:
             self._agreement.resume(out)
 
     def _recover_guard(self) -> None:
-        """Recover a lost guard: sign only above h + 2, once a quorum of the others reports no head above our head h.
+        """Recover a lost guard by finding a floor: a height above which it is safe to sign again.
+
+        Let h be our head. The floor is h + 2. It is set once a quorum of the other validators have reported their
+        heads, and no reported head is above h.
 
         Before the loss, this node signed nothing above h + 2. To sign at height s, it needed block s - 1, which a
         quorum had committed. Each of that quorum had block s - 2. Any other quorum shares a correct validator with it,
         so one of the reported heads is at least s - 2. None is above h, so s is at most h + 2. If there are too few
         others for a quorum, only an operator's command can resume signing, by noting a floor in the guard's file.
 
-        If a block below this floor, h + 2, names a new set of validators, the guard counts as lost again, and the new
-        ones are asked: the old ones may have stopped following the chain long before.
+        If the validator set changes below the floor, the guard counts as lost again, and recovery is repeated with the
+        new validators. The old validators may have stopped following the chain long ago.
 
-        A new network may begin without any guard. At head 0, this node signs once all others report that they are new,
-        too, and none has sent back a statement that this node signed earlier: then it cannot contradict any decision.
-        If that does not happen, it waits for block 1 from the others.
+        A new network may begin without any guard. At head 0, this node signs if all other validators report that they
+        are new, and none of them has echoed an earlier statement of this node. It cannot contradict any decision then.
+        Otherwise, it waits for the other validators to produce block 1.
         """
         guard, head = self._signer.guard, self._head
         if guard is None:

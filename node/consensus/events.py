@@ -14,25 +14,28 @@ from node.consensus.messages import Message, Unsigned
 class Policy:
     """Settings that each node chooses freely: no block's validity depends on them."""
 
-    block_interval_min_ms: int = 100  # least time from a full block to a non-empty one; shorter after a smaller block
+    # Minimum delay after a full block if transactions are pending. The delay is shorter after a smaller block.
+    block_interval_min_ms: int = 100
     block_gas_full: int = 1_250_000  # a block with this much gas is full: some 300 ballots, or 60 transfers
-    block_interval_empty_ms: int = 5_000  # time from a block to the next one, if that is empty
+    block_interval_empty_ms: int = 5_000  # time between blocks while no transactions are pending
     round_timeout_ms: int = 1_000  # timeout of round 0; doubles with each round, up to eight times this value
-    patience_min_ms: int = 300  # least wait for round 0's PROPOSAL; normally, the wait is four times the recent delay
+    # Minimum timeout for round 0's PROPOSAL. The actual timeout is four times the delay of recent proposals.
+    patience_min_ms: int = 300
     dead_proposer_timeout_ms: int = 30  # timeout if the proposer is disconnected, or silent since it missed its turn
     lagging_grace_ms: int = 250  # for this long after a decision, late messages do not mean that their sender lags
     future_heights_max: int = 3  # messages are kept for this many heights beyond the current one
     future_messages_max: int = 32  # limit of each validator's messages for later heights
     future_bytes_max: int = 16 * 2**20  # limit of the total size of each validator's messages for later heights
-    rounds_max: int = 16  # rounds of the current height whose statements are kept for each validator
-    blocks_max: int = 4  # limit of kept blocks of earlier rounds, which may still become final
+    rounds_max: int = 16  # each validator's statements are kept for at most this many rounds of a height
+    # Maximum number of blocks kept from earlier rounds. Late COMMITs can still make such a block final.
+    blocks_max: int = 4
 
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """The newest final block that is durable here, and the sorted validators that decide the height after it.
+    """The newest final block on this node's disk, and the sorted validators for the next height.
 
-    `override` is set if operators, and not the block itself, named these validators.
+    `override` is set if these validators come from an operators' override rather than from the block.
     """
 
     header: Header
@@ -67,7 +70,7 @@ class Validated:
 
 @dataclass(frozen=True, slots=True)
 class HeadAdvanced:
-    """A block is final and durable, decided here or fetched."""
+    """A final block has been written to disk. It was either decided here or fetched from a peer."""
 
     head: Head
 
@@ -149,7 +152,7 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class Behind:
-    """`peer` already decides `height`, so it has the previous block and certificate, which we lack."""
+    """This node is behind: `peer` is already working on `height`, so it has the previous block and certificate."""
 
     peer: bytes
     height: int
@@ -188,7 +191,7 @@ class Ready:
 
     @property
     def only_signs(self) -> bool:
-        """Whether only PREPAREs, COMMITs and ROUND-CHANGEs wait for the guard's sync."""
+        """Whether the guard's sync can be deferred: there is nothing to propose, resend, validate, build or store."""
         proposes = any(unsigned.statement.kind is MessageKind.PROPOSAL for unsigned in self.sign)
         return not (proposes or self.send or self.validate or self.build or self.decided)
 

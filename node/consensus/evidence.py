@@ -8,7 +8,7 @@ from node.consensus.messages import InvalidMessage, SignedStatement
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """Two different statements of one kind, height and round, by one validator. Nodes report it, but punish nobody."""
+    """Two conflicting statements by one validator. Nodes report the evidence, but do not punish the validator."""
 
     validator: bytes
     first: SignedStatement

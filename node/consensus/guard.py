@@ -45,7 +45,7 @@ class Prepared:
 
 @dataclass(frozen=True)
 class Overridden:
-    """The operators' override with this digest names the validators that decide `height`, from `first_round` on."""
+    """An operators' override, identified by its `digest`. It applies at `height`, from `first_round` on."""
 
     height: int
     first_round: int
@@ -56,11 +56,16 @@ class Overridden:
 class GuardState:
     """The statements that this validator signed at its highest height so far, and whether any may be missing.
 
-    `signed`: of each kind, the statement with the highest round. `prepared`: the block prepared last. `carried`: the
-    block that the highest ROUND-CHANGE carries. `lost`: promises may be missing here, so nothing is signed. `floor`:
-    nothing is signed at or below this height. `asked`: the hash of the list of validators whose reports led to the
-    floor; None if an operator set it. `overridden`: the newest override. `mark`: the secret random bytes with which
-    every record but the first begins, so that a transaction stored in a record cannot pass for another record.
+    Attributes:
+        signed: for each message kind, the statement with the highest round.
+        prepared: the most recently prepared block.
+        carried: the prepared block that was attached to the latest ROUND-CHANGE.
+        lost: true if signed statements may be missing from this guard. Nothing is signed in that case.
+        floor: nothing is signed at or below this height.
+        asked: the hash of the validator set that was consulted to find the floor. None if an operator set the floor.
+        overridden: the newest override.
+        mark: a secret random prefix of every record except the first. Records contain transactions, and the prefix
+            prevents a crafted transaction from being mistaken for a record.
     """
 
     domain: Domain
@@ -90,9 +95,12 @@ class GuardState:
     def may_sign(self, statement: Statement, newly_prepared: Prepared | None = None) -> bool:
         """Whether this statement may be signed.
 
-        These are forbidden: any statement at or below the floor, or below `height`; a second, different statement at
-        one (round, step); any statement of a round below that of a signed ROUND-CHANGE; a ROUND-CHANGE that omits the
-        prepared block; a COMMIT of a block that was not prepared, unless the same record notes it (`newly_prepared`).
+        The guard forbids:
+        - any statement at or below the floor, or below `height`;
+        - a second, different statement for the same round and step;
+        - any statement in a lower round than a signed ROUND-CHANGE;
+        - a ROUND-CHANGE that omits the prepared block;
+        - a COMMIT for a block that is neither recorded as prepared nor passed as `newly_prepared`.
         """
         if self.lost or statement.height <= self.floor or statement.height < self.height:
             return False
@@ -100,7 +108,7 @@ class GuardState:
             return False
         round_change = self.signed.get(MessageKind.ROUND_CHANGE) if statement.height == self.height else None
         if round_change is not None and statement.round < round_change.round:
-            return False  # after a ROUND-CHANGE, nothing is signed in lower rounds, not even again
+            return False  # after a ROUND-CHANGE, statements of lower rounds may not even be re-signed
         if self.has_signed(statement):
             return True
         prepared = newly_prepared or (self.prepared if statement.height == self.height else None)
@@ -166,7 +174,7 @@ class GuardState:
         return (record,)
 
     def snapshot_records(self) -> bytes:
-        """All of this state as a new guard file: for compaction, which replaces the file in one rename."""
+        """Serialise the whole state as the content of a new guard file. Used for compaction."""
         ranked: list[tuple[int, int, list[object]]] = [
             (statement.round, _RANK[kind], [_SIGNED, *pack_statement(statement)])
             for kind, statement in self.signed.items()
@@ -306,7 +314,7 @@ def _unpack_payload(payload: bytes) -> tuple[int, list[list[object]]]:
 
 
 def _mark_of(entries: list[list[object]]) -> bytes | None:
-    """The mark that a file's first entry names. A file of version 1 names none: all its records begin with MAGIC."""
+    """Read the record prefix (`mark`) from a file's first entry. Files of version 1 have none, and use MAGIC."""
     bind = entries[0] if entries else []
     if len(bind) == 5:
         return MAGIC
@@ -393,10 +401,10 @@ class Signer:
         self.address = address
         self.guard = guard if address is not None else None
         self.heard_out: Sequence[bytes] = ()
-        """The validators that have had time to send back what this node signed before it started; at first none."""
+        """The validator set that has had time to echo this node's earlier statements (see `Engine._hear_out`)."""
 
     def active(self, height: int, validators: Sequence[bytes]) -> bool:
-        """Whether this node may sign at `height`: its guard is sound, and others had time to return what it signed."""
+        """Whether this node may sign at `height`. The guard must be intact, and checked against the peers' echoes."""
         guard = self.guard
         return (
             guard is not None
@@ -408,13 +416,16 @@ class Signer:
         )
 
     def promised(self, kind: MessageKind, height: int) -> Statement | None:
-        """The statement of this kind with the highest round that the guard holds for this height."""
+        """The latest statement of this kind that the guard has recorded at `height`, if any."""
         if self.guard is None or self.guard.height != height:
             return None
         return self.guard.signed.get(kind)
 
     def sign(self, out: ReadyBuilder, unsigned: Sequence[Unsigned], prepared: Prepared | None = None) -> bool:
-        """Request these signatures and record `prepared`. Does nothing and returns False if the guard forbids one."""
+        """Request these signatures, and record `prepared` in the guard.
+
+        If the guard forbids any of the statements, does nothing and returns False.
+        """
         guard = self.guard
         if guard is None or not all(guard.may_sign(each.statement, prepared) for each in unsigned):
             return False

@@ -19,7 +19,7 @@ from node.consensus.messages import InvalidMessage, Message, SignedStatement
 
 @dataclass(frozen=True, slots=True)
 class Committee:
-    """The validators that decide one height, and the parent block: all that the rules need besides the messages."""
+    """The context for checking the messages of one height: its validators and the parent block."""
 
     domain: Domain
     parent: Header
@@ -63,9 +63,8 @@ class Committee:
 def check_round_change(message: Message, committee: Committee) -> None:
     """Raise InvalidMessage unless a ROUND-CHANGE may count towards a proposal.
 
-    This is the second case of JustifyRoundChange (paper, Algorithm 4; EEA: validRoundChange), applied to one
-    sender. That sender must have prepared nothing, or show the block that it claims, with a quorum of PREPAREs for
-    that block in the round that it claims.
+    This is the second case of JustifyRoundChange (paper, Algorithm 4; EEA: validRoundChange), applied to one sender. If
+    the sender claims a prepared block, it must attach that block and a quorum of PREPAREs from the claimed round.
     """
     statement, attached = message.statement, message.attachments
     if statement.prepared_round is None:
@@ -95,7 +94,7 @@ def check_prepares(
 
 
 def highest_prepared(round_changes: Iterable[Statement]) -> list[Statement]:
-    """Those of the ROUND-CHANGEs that claim the highest prepared round; empty when none has prepared anything.
+    """Select the ROUND-CHANGEs that claim the highest prepared round. Empty if none claims a prepared block.
 
     Paper, Algorithm 4, HighestPrepared. The result is a list because a liar may claim the same round with another
     block: only one of the claims can be backed by a quorum of PREPAREs.
@@ -151,7 +150,7 @@ def check_proposal(message: Message, committee: Committee) -> Justified:
 
 
 def check_block(block: Block, block_hash: bytes | None, round_: int, committee: Committee) -> None:
-    """Raise InvalidMessage unless `block` has this hash, continues the head and has a miner that may have proposed it.
+    """Raise InvalidMessage unless `block` has this hash, extends the head and has a valid miner.
 
     The miner must be the proposer of `round_` or of an earlier round. These checks need no execution. `check_body`
     checks that the transactions match the header.
@@ -163,8 +162,8 @@ def check_block(block: Block, block_hash: bytes | None, round_: int, committee: 
         raise InvalidMessage(f"block {header.number} on 0x{header.parent_hash.hex()} does not continue the head")
     if not proposed_by_round(committee.validators, header.miner, committee.height, round_):
         raise InvalidMessage(f"miner 0x{header.miner.hex()} was not the proposer of any round up to {round_}")
-    # Only a block that puts the override in place is valid here. So no block that the replaced validators prepared at
-    # this height can be proposed again.
+    # Under an override, the only valid block is an empty one that installs the new validators. This rules out any block
+    # that the old validators prepared at this height.
     override = committee.override
     if override is not None and (header.transactions_root, header.extra_data) != (EMPTY_ROOT, override.committed):
         raise InvalidMessage(f"block {header.number} must do nothing but put the override in place")

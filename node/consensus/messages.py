@@ -46,8 +46,8 @@ NOTHING_ATTACHED = Attachments()
 class Message:
     """A signed statement with its attachments, as validators send it to each other.
 
-    Any statement may also be sent bare, that is, without its attachments: as proof of equivocation, or back to its
-    signer, whose guard may have lost it. For any other purpose, receivers ignore a bare PROPOSAL, and a bare
+    A statement may also be sent bare, that is, without attachments. A bare statement can prove equivocation, or show
+    its signer that the signer's guard is stale. Receivers do not otherwise act on a bare PROPOSAL, or on a bare
     ROUND-CHANGE that claims a prepared block.
     """
 

@@ -6,7 +6,7 @@ from typing import Any
 from node.consensus.events import Policy
 from node.consensus.messages import Message
 
-PATIENCE = 4  # round 0's PROPOSAL may take this many times as long as recent ones did
+PATIENCE = 4  # the timeout for round 0's PROPOSAL, as a multiple of the delay of recent proposals
 TRACKED_MAX = 4096  # limit of the known addresses: further ones are ignored
 
 
@@ -19,7 +19,7 @@ class PeerTable:
         self._connected: dict[bytes, None] = {}
         self._missed: dict[bytes, None] = {}  # validators that missed their turn to propose, and have been silent since
         self._latest: dict[bytes, Message] = {}  # each validator's newest statement, without attachments
-        self._told: dict[bytes, tuple[int, int]] = {}  # (height, ms) of the last final height offered to each peer
+        self._told: dict[bytes, tuple[int, int]] = {}  # per peer: height and time (ms) of the last block sent
         self._behind: dict[bytes, int] = {}  # the highest future height that each peer has mentioned
         self._began_new: dict[bytes, None] = {}  # peers that reported head 0 before any statement of theirs arrived
         self.heard_ms: dict[bytes, int] = {}
@@ -76,11 +76,11 @@ class PeerTable:
             self.heads[peer] = height
 
     def count_heard(self, others: Sequence[bytes]) -> int:
-        """How many of `others` have sent back our newest statement, and then reported their head."""
+        """How many of `others` have reported their head. A peer does so only after echoing our newest statement."""
         return sum(other in self.heads for other in others)
 
     def are_new(self, others: Sequence[bytes]) -> bool:
-        """Whether there are `others`, and each was new when it connected: it had no block and had signed nothing."""
+        """Whether all `others` had no blocks and had signed nothing when they connected. False for an empty list."""
         return bool(others) and all(other in self._began_new for other in others)
 
     def quorum_head(self, others: Sequence[bytes], needed: int) -> int | None:
@@ -89,14 +89,17 @@ class PeerTable:
         return max(reported) if len(reported) >= needed else None
 
     def is_news(self, peer: bytes, height: int) -> bool:
-        """Whether this future height is above any that this peer has mentioned before."""
+        """Record that the peer has reached `height`. Returns False if that was already known."""
         if height <= self._behind.get(peer, -1):
             return False
         self._behind[peer] = height
         return True
 
     def may_tell(self, peer: bytes, height: int, now_ms: int, interval_ms: int) -> bool:
-        """Whether to offer the peer this height: at once if it is a new maximum, else once in `interval_ms`."""
+        """Whether to send the final block at `height` to a lagging peer now.
+
+        A higher block than the last one sent is always allowed. Other blocks are limited to one per `interval_ms`.
+        """
         told_height, told_ms = self._told.get(peer, (-1, now_ms - interval_ms))
         if height <= told_height and now_ms - told_ms < interval_ms:
             return False

@@ -38,7 +38,10 @@ class FutureMessages:
 
 
 class StatementPool:
-    """Counts statements, and finds quorums and contradictions. Keeps only the highest rounds, by validator and kind."""
+    """Counts statements, and detects quorums and equivocation.
+
+    For each validator and message kind, only the `rounds_max` highest rounds are kept.
+    """
 
     def __init__(self, rounds_max: int) -> None:
         self._rounds_max = rounds_max

@@ -19,17 +19,18 @@ class SyncPolicy:
     window_blocks_max: int = 256  # blocks held or requested beyond the head
     window_bytes_max: int = 64 * 2**20  # size of the held blocks; above this limit, only the next block is requested
     deadline_ms: int = 5_000  # time limit for an answer
-    impatience_ms: int = 500  # after this, a second peer is asked for the next block, since all later ones wait for it
+    # If the next block has not arrived after this time, a second peer is asked. All later blocks depend on it.
+    impatience_ms: int = 500
     grace_ms: int = 200  # how long to wait for consensus to bring a few missing blocks by itself
     grace_blocks: int = 1  # if more blocks than this are missing, fetch at once
     strikes_max: int = 3  # late or empty answers in a row before a peer is dropped
-    faults_max: int = 3  # with more faults, a peer is asked only while no better one has the next block
+    faults_max: int = 3  # a peer with more faults than this is asked only as a last resort
     peers_max: int = 256
 
 
 @dataclass(frozen=True, slots=True)
 class Fetched:
-    """Blocks from a peer: its answer to a `Fetch`, or sent unasked, since our message showed that we lack them."""
+    """Blocks from a peer. The peer either answered a `Fetch`, or noticed that this node is behind."""
 
     peer: bytes
     items: Sequence[tuple[Block, Certificate]]
@@ -92,10 +93,10 @@ class Syncer:
         self._peers: dict[bytes, _Peer] = {}
         self._held: dict[int, tuple[bytes, Block, Certificate]] = {}
         self._held_bytes = 0
-        self._behind_ms: int | None = None  # since when the next block is known to be final elsewhere
+        self._behind_ms: int | None = None  # when this node learned that a peer has the next block
         self._patient_until_ms: int | None = None  # when to stop waiting for consensus to bring the next block
         self._impatient_ms: int | None = None  # when to ask another peer for the next block
-        self._faults: dict[bytes, int] = {}  # how many bad, late or empty answers each peer gave; kept when it leaves
+        self._faults: dict[bytes, int] = {}  # bad, late or empty answers per peer; survives a disconnect
         self._drops: list[Drop] = []
 
     @property
@@ -254,7 +255,7 @@ class Syncer:
         return fetches
 
     def _is_spared(self, peer: bytes) -> bool:
-        """Whether this peer has failed so often that it is not asked while a better one has the next block."""
+        """Whether to skip this peer: it has too many faults, and a more reliable peer has the next block."""
         if self._faults.get(peer, 0) <= self._policy.faults_max:
             return False
         return any(
@@ -273,7 +274,7 @@ class Syncer:
         return asked is not None and asked.from_height <= height < asked.from_height + asked.count
 
     def _next_range(self, peer: bytes, peer_height: int, now_ms: int) -> Fetch | None:
-        """The lowest missing range in the window that this peer has, and that nobody else is being asked for."""
+        """The next range to request from this peer: the lowest blocks that are neither held nor already requested."""
         window = 1 if self._held_bytes >= self._policy.window_bytes_max else self._policy.window_blocks_max
         last = min(self._head_height + window, peer_height)
         asked = [known.asked for known in self._peers.values() if known.asked is not None]

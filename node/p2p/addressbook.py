@@ -18,7 +18,7 @@ class ForeignBook(ValueError):
 
 @dataclass(slots=True)
 class _Entry:
-    heard: str = ""  # the endpoint in the peer's hello; the session's certificate proved the peer's address
+    heard: str = ""  # the endpoint that the authenticated peer gave in its hello
     record: PeerRecord | None = None
 
 
@@ -53,7 +53,7 @@ class AddressBook:
         return entry
 
     def endpoints(self, address: bytes) -> tuple[str, ...]:
-        """The peer's endpoints, the best guess first. Those of expired records are included: they may still work."""
+        """The peer's endpoints, most promising first. Endpoints from expired records are included, as they may work."""
         entry = self._entries.get(address)
         if entry is None:
             return ()

@@ -73,12 +73,12 @@ class PeerConnection(asyncio.Protocol):
         self._outbox = Outbox(lane_bytes_max=host.policy.lane_bytes_max, lane_frames_max=host.policy.lane_frames_max)
         self._flush_is_due = False
         self._resting = False
-        self._blocked_at_ms: int | None = None  # since when the transport has accepted no more data
+        self._blocked_at_ms: int | None = None  # when the write buffer became full; None while it has room
 
     # Methods that asyncio calls
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)  # uvloop's has these methods, but not this base class
+        self._transport = cast("asyncio.Transport", transport)  # uvloop's transport is compatible, but not a subclass
         try:
             self.identity = self._identify(self._transport)
             self._host.admit(self, self.identity)
@@ -156,7 +156,7 @@ class PeerConnection(asyncio.Protocol):
         self._host.ended(self, reason)
 
     def send_frame(self, frame: bytes, kind: FrameKind) -> bool:
-        """Queue a frame. Returns False if there is no room, which also ends the connection if the frame is urgent."""
+        """Queue a frame. Returns False if the queue is full. Failing to queue an urgent frame ends the connection."""
         return not self.is_over() and self._queue(frame, urgent=kind in URGENT_KINDS)
 
     def tick(self) -> None:
@@ -223,7 +223,7 @@ class PeerConnection(asyncio.Protocol):
             transport.write(data)
 
     def _rest(self, wait_ms: int) -> None:
-        """Read nothing for a while; TCP makes the peer wait."""
+        """Stop reading for `wait_ms`, so that TCP back-pressure slows the peer down."""
         if self._transport is None or self.is_over() or self._resting:
             return
         self._resting = True

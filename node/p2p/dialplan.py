@@ -12,7 +12,7 @@ class DialPolicy:
     cap_ms: int = 5_000
     """The longest wait. It is short, since a network of few members needs each of them."""
     steady_ms: int = 5_000
-    """After a session of this length, earlier failures no longer count."""
+    """A session that lasts this long resets the back-off."""
 
 
 @dataclass(slots=True)

@@ -41,7 +41,7 @@ class Discovery:
         bootnodes: Sequence[str],
         learn: Callable[[PeerRecord], None],
     ) -> None:
-        """`learn` gets each verified record that this process did not make, and must check that its owner is a member.
+        """`learn` is called with each verified record from another process. It must check the owner's membership.
 
         If such a record has our own address, another process uses our key.
         """
@@ -94,7 +94,8 @@ class Discovery:
 
     async def _ask(self, client: aiohttp.ClientSession, url: str) -> None:
         try:
-            await self._fetch(client, url)  # first, since our record would replace that of another process with our key
+            # Fetch before announcing. If another process uses our key, our announcement overwrites its record.
+            await self._fetch(client, url)
             await self._announce(client, url)
         except (aiohttp.ClientError, OSError, ValueError, BadBootnode) as error:  # ValueError: an invalid URL
             if url not in self._failing:

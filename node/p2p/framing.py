@@ -21,7 +21,7 @@ def encode_frame(kind: FrameKind, payload: bytes) -> bytes:
 
 
 class FrameDecoder:
-    """Turns a stream of bytes into frames. It holds at most one unfinished frame and the bytes fed last."""
+    """Splits a byte stream into frames. It buffers at most one incomplete frame plus the latest input."""
 
     __slots__ = ("_buffer", "_offset")
 

@@ -114,7 +114,7 @@ def read_leaf(certificate: bytes, domain: Domain) -> PeerIdentity:
         raise InvalidIdentity(f"a claim: expected a version and a signature, {1 + SIGNATURE_BYTES} bytes")
     if claim.value[0] != CLAIM_VERSION:
         raise InvalidIdentity(f"the claim has version {claim.value[0]}, expected {CLAIM_VERSION}")
-    if not_after_s < 0:  # OpenSSL refuses it as expired, but some callers have not asked OpenSSL
+    if not_after_s < 0:  # OpenSSL would refuse this certificate as expired, but some callers bypass OpenSSL
         raise InvalidIdentity(f"the certificate ended before 1970 ({not_after_s} s)")
     process = process_id(key)
     try:
@@ -124,7 +124,7 @@ def read_leaf(certificate: bytes, domain: Domain) -> PeerIdentity:
 
 
 def claim_digest(domain: Domain, process: bytes, not_after_s: int) -> bytes:
-    """The digest that the node key signs. With 0x19 and the tag in it, the signature is valid for nothing else."""
+    """The digest that the node key signs. The prefix (0x19 and the tag) prevents reuse of the signature elsewhere."""
     return keccak256(
         b"\x19"
         + CLAIM_TAG

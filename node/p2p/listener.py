@@ -32,7 +32,7 @@ class PeerListener:
         self._socket: socket.socket | None = None
         self.port = bind[1]
         """The TCP port that is listened on; known after `start` when the system chooses it."""
-        self._resting: asyncio.TimerHandle | None = None  # set after a failed attempt to accept, until the next one
+        self._resting: asyncio.TimerHandle | None = None  # the retry timer after a failed `accept`
         self._handshakes: set[asyncio.Task[None]] = set()
         self._refusals = 0  # refused connections since the last log line
         self._reported_ms: int | None = None
@@ -55,7 +55,8 @@ class PeerListener:
         if self._socket is not None:
             asyncio.get_running_loop().remove_reader(self._socket)
             self._socket.close()
-        await asyncio.sleep(0)  # let new tasks begin: one that is cancelled before that leaves its socket open
+        # Let new tasks start first. A task that is cancelled before it starts would leak its socket.
+        await asyncio.sleep(0)
         tasks = list(self._handshakes)
         for task in tasks:
             task.cancel()
@@ -97,7 +98,7 @@ class PeerListener:
             self.refused(f"no TLS session: {error}")
 
     def refused(self, reason: str) -> None:
-        """Report a refused connection. A flood of them makes only one log line in ten seconds."""
+        """Log a refused connection, at most once every ten seconds."""
         self._refusals += 1
         now_ms = monotonic_ms()
         if self._reported_ms is not None and now_ms - self._reported_ms < REPORT_EVERY_MS:

@@ -31,7 +31,7 @@ STOP_S_MAX = 2.0
 STOPPING = "we are stopping"
 SPARE = "another connection between these two nodes is kept"
 TWIN = "another process with the same key is connected, and answers"
-TWIN_S = 60  # how long a refused twin, a second process with the same key, is reported
+TWIN_S = 60  # how long a twin (a second process with the same key) is reported after it was last seen
 _log = logging.getLogger(__name__)
 
 
@@ -83,7 +83,8 @@ class PeerNetwork:
         self._all_released = asyncio.Event()
         self._peers: dict[bytes, PeerConnection] = {}  # the open sessions
         self._twins: dict[bytes, float] = {}  # when a second process of a peer was last refused, in monotonic seconds
-        self._gone: list[Disconnected] = []  # reported in the next pass of the event loop, or before the next Connected
+        # Events not yet emitted. They go out in the next pass of the event loop, or before the next Connected event.
+        self._gone: list[Disconnected] = []
         self._ticking: asyncio.Task[None] | None = None
         self._running = False
         self._listener = PeerListener(
@@ -218,7 +219,7 @@ class PeerNetwork:
         return (new.dialled is not None) == dialler_is_lower
 
     def twins(self) -> list[bytes]:
-        """The addresses, perhaps our own, whose key a second process has used within the last TWIN_S seconds."""
+        """The addresses of keys that a second process has used in the last TWIN_S seconds. May include our own."""
         since_s = time.monotonic() - TWIN_S
         self._twins = {address: seen_s for address, seen_s in self._twins.items() if seen_s > since_s}
         return sorted(self._twins)

@@ -25,7 +25,7 @@ class _Lane:
 
 
 class Outbox:
-    """Frames that wait for the socket. A frame that has begun to leave is finished before any other begins."""
+    """Frames queued for the socket. A partly written frame is always finished before the next frame starts."""
 
     __slots__ = ("_bulk", "_rest", "_urgent")
 

@@ -21,9 +21,9 @@ class NetworkPolicy:
     handshakes_max: int = 128
     """Limit of incoming connections whose peer has not proven its identity yet; further ones are closed unread."""
     unopened_per_peer_max: int = 4
-    """Limit of the connections with one member that wait for its hello."""
+    """Maximum number of connections per member on which no hello has arrived yet."""
     stall_ms_max: int = 5_000
-    """A peer is dropped if data waits for it and its socket accepts none for this long."""
+    """A peer is dropped if writes to its socket stay blocked for this long."""
     lane_bytes_max: int = 64 * MEBIBYTE
     """Limit of each lane of a peer's send queue; it holds several of the largest messages."""
     lane_frames_max: int = 65_536

@@ -51,12 +51,12 @@ class Hello:
     endpoint: str
     """`host:port` at which this side can be dialled; empty when it cannot."""
     client: str
-    """Software, and the newest version of the ledger's rules that it knows: see `client_text`."""
+    """The software's name and the newest rules version that it supports. See `client_text`."""
 
 
 @dataclass(frozen=True, slots=True)
 class SessionLimits:
-    """Deadlines in milliseconds, and how fast one peer may talk."""
+    """Timeouts in milliseconds, and rate limits for one peer."""
 
     hello_ms_max: int = 5_000
     """Time limit from the end of the TLS handshake to the peer's hello."""
@@ -72,7 +72,7 @@ class SessionLimits:
 
 @dataclass(frozen=True, slots=True)
 class Incoming:
-    """The messages in some received bytes."""
+    """The result of `Session.receive` for one chunk of bytes."""
 
     opened: bool
     """Whether the peer's hello was in these bytes."""
@@ -81,7 +81,7 @@ class Incoming:
     answer: bytes
     """Frames to send back."""
     wait_ms: int
-    """How long to read nothing more, since the peer talks faster than its limit."""
+    """How long to pause reading because the peer has exceeded its rate limit."""
 
 
 class Session:
@@ -161,7 +161,7 @@ class Session:
         slept_ms = now_ms - self._ticked_ms
         self._ticked_ms = now_ms
         if slept_ms > limits.ping_after_ms:
-            # This process was paused, so the peer's newest messages may still be unread. The peer may not be silent.
+            # This process was paused, so the peer's messages may still be unread. Do not count that time as silence.
             self._heard_ms = max(self._heard_ms, now_ms - limits.ping_after_ms)
         if not self.is_open and now_ms - self._began_ms > limits.hello_ms_max:
             raise PeerTimeout(f"no hello within {limits.hello_ms_max} ms")
@@ -186,15 +186,15 @@ def message_frame(kind: FrameKind, payload: bytes, caps: Mapping[FrameKind, int]
 
 
 def client_text(newest: int) -> str:
-    """The client's name in the hello of a program that knows the ledger's rules up to version `newest`.
+    """Build the hello's `client` field. `newest` is the newest rules version that this program supports.
 
-    The version is in this text because psephos 0.1.0 accepts only hellos of six fields, but any text in this field.
+    The version cannot have a field of its own, because psephos 0.1.0 accepts only hellos with exactly six fields.
     """
     return f"psephos/1 rules/{newest}"
 
 
 def newest_rules(client: str) -> int:
-    """The version that `client_text` was given; 1 for psephos 0.1.0, whose text names none."""
+    """Parse the rules version from a hello's `client` field. Returns 1 if it has none, as in psephos 0.1.0."""
     found = re.search(r" rules/([0-9]{1,5})$", client)
     return int(found[1]) if found else 1
 
@@ -261,7 +261,7 @@ def _ping_payload(now_ms: int) -> bytes:
 
 
 class _Bucket:
-    """A token bucket that holds the tokens of one second. After each use, pause for the ms that `take` returns."""
+    """A token bucket that allows bursts of one second. `take` returns how many milliseconds the caller must pause."""
 
     __slots__ = ("_at_ms", "_level", "_rate")
 

@@ -136,8 +136,8 @@ class Blocks:
     def logs_of(self, height: int) -> Iterator[FoundLogs]:
         """The event logs of a final block, transaction by transaction, decoded lazily.
 
-        Uses a cached block if there is one. Otherwise it decodes no transactions, since a search of old blocks needs
-        few of their hashes. Raises LedgerError if the block is not kept.
+        Uses the cached block if there is one. Otherwise, transactions are not decoded, and are hashed only if they have
+        event logs. Raises LedgerError if the block is not stored.
         """
         loaded = self._cache.get(height)
         if loaded is not None:
@@ -152,7 +152,7 @@ class Blocks:
             first += len(logs)
 
     async def read_apart(self, read: Callable[[], T]) -> T:
-        """Run `read` in a thread, since it cannot yield to the event loop. Its time counts as that of a long read."""
+        """Run a blocking `read` in a thread. Its time is charged to the budget for long reads."""
         return await self._thread.run(read)
 
     async def load(self, height: int) -> LoadedBlock:

@@ -46,7 +46,7 @@ def derive(mnemonic: str, count: int) -> list[SigningKey]:
 
 
 def _child(secret: bytes, chain_code: bytes, index: int) -> tuple[bytes, bytes]:
-    """BIP-32's child private key and chain code. SigningKey refuses 0, which is as unlikely as a guessed key."""
+    """Derive a BIP-32 child key and chain code. The chance of an invalid key (0) is negligible."""
     parent = b"\x00" + secret if index >= _HARDENED else SigningKey(secret).public_key
     left, right = _split(hmac.digest(chain_code, parent + index.to_bytes(4, "big"), "sha512"))
     child = (int.from_bytes(left, "big") + int.from_bytes(secret, "big")) % ORDER

@@ -47,7 +47,8 @@ from node.rpc.views import View
 from serving.shares import Budget
 
 PROOF_SLOTS_MAX = 1_024
-# Limits for calls that run on the event loop (for about 2 ms). Others run in a thread: the slowest take over 40 ms.
+# Calls within these limits take up to about 2 ms, and run on the event loop. Larger calls can take over 40 ms, so they
+# run in a thread.
 AT_ONCE_GAS = 50_000  # gas for such a call, besides the intrinsic gas of its data
 AT_ONCE_BYTES = 16 << 10
 AT_ONCE_SLOTS = 16
@@ -169,7 +170,7 @@ class StateMethods:
         return quantity(gas)
 
     async def _simulate(self, simulate: Callable[[CallMessage, Breathe], T], header: Header, message: CallMessage) -> T:
-        """Run `simulate` for a call: on the event loop if little gas is enough, else in a thread. Raises RpcError.
+        """Run `simulate` for a call. Cheap calls run on the event loop, expensive ones in a thread. Raises RpcError.
 
         Contracts' code always runs in a thread of its own, for a limited time.
         """

@@ -44,7 +44,7 @@ class Filter:
 
 
 class Arrivals:
-    """The hashes of the newest transactions that entered the mempool, kept once for all filters that follow them."""
+    """The hashes of the newest transactions to enter the mempool. All pending-transaction filters share this buffer."""
 
     def __init__(self, hashes_max: int) -> None:
         self._hashes: deque[bytes] = deque(maxlen=hashes_max)
@@ -59,7 +59,7 @@ class Arrivals:
         self.count += len(transactions)
 
     def since(self, count: int) -> list[bytes]:
-        """The hashes after the first `count`, as far as they are still kept."""
+        """The hashes added since `self.count` had the value `count`. Hashes that were already evicted are omitted."""
         kept = len(self._hashes)
         return list(islice(self._hashes, max(0, kept - (self.count - count)), kept))
 

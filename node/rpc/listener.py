@@ -46,11 +46,11 @@ class RpcListener:
     Args:
         methods: the methods that this listener answers. `api` creates the subscriptions of its WebSockets.
         hosts: host names that requests may use, besides addresses and localhost; "*" for any.
-        origins: the origins whose web pages may open a WebSocket. Programs other than web pages always may.
+        origins: the origins whose web pages may open a WebSocket. Non-browser clients are not restricted.
         secret: signs the token that each request must carry; None if no token is needed.
-        elsewhere: methods that another listener of the node answers, so that the refusal can say so.
+        elsewhere: methods that only the node's other listener serves. Used for a more helpful error message.
         calls: records how long each call took.
-        stop: after this signal, each connection ends with its next answer.
+        stop: after this signal, each connection is closed after its next response.
     """
 
     def __init__(
@@ -157,8 +157,8 @@ class RpcListener:
             self._guard.end(connection)
 
     async def _post(self, request: web.Request) -> web.Response:
-        # This check blocks cross-site requests (CSRF), since web pages need permission to send this type (CORS). The
-        # first comparison is faster than the second, and mostly suffices.
+        # Requiring JSON blocks cross-site requests (CSRF): browsers send this content type only with CORS permission.
+        # The first comparison is a fast path that avoids parsing the header.
         if request.headers.get(hdrs.CONTENT_TYPE) != JSON and request.content_type != JSON:
             return refusal(415, f"invalid content type {request.content_type}: only {JSON} is supported")
         try:

@@ -76,7 +76,7 @@ class LogSearch:
         return found, next_height
 
     async def _scan(self, matcher: LogMatcher, span: range) -> tuple[list[Fragment], int]:
-        """The event logs of whole blocks, at most `logs_max`, and the height of the first block that did not fit."""
+        """Collect matching event logs block by block, up to `logs_max`. Also returns the height to continue from."""
         found: list[Fragment] = []
         async with self._blocks.turns.taken() as turn:
             for height in span:

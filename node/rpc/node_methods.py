@@ -159,7 +159,7 @@ class MempoolMethods:
         return texts
 
     def _placed(self) -> Iterator[Placed]:
-        """Each waiting transaction with its group. A snapshot, since the pool changes while the caller pauses."""
+        """Yield each transaction with its group. Iterates over a copy, since the mempool may change between items."""
         chain, mempool = self._node.chain, self._node.mempool
         state = State(chain, chain.head.state_root)
         next_nonces: dict[bytes, int] = {}

@@ -12,7 +12,8 @@ import orjson
 from serving.shares import BEGUN, Budget
 
 SLICE_S = 0.004
-READ_SLICE_S = 0.002  # while long reads run, each hop of a message between validators waits for one such slice
+# The time slice of a long read. A message between validators can be delayed by one slice at each hop.
+READ_SLICE_S = 0.002
 _PAUSE_S = 0.000_05
 AT_ONCE_S = 0.0005  # how long a short read may run before it needs a turn
 
@@ -35,7 +36,7 @@ class Pace:
 
 
 class SingleThread:
-    """A thread for work that cannot yield to the event loop. Runs one job at a time, clients in turn, within a budget.
+    """A thread for blocking work. It runs one job at a time within a time budget, and serves clients round-robin.
 
     More threads would only compete with the event loop for the interpreter lock (GIL).
     """
@@ -54,7 +55,7 @@ class SingleThread:
 
 
 def give_way_until(deadline_s: float) -> Callable[[], None]:
-    """Returns a function that a long computation in a thread calls often, to let the event loop go first.
+    """Return a function that briefly releases the GIL to the event loop. Worker threads should call it often.
 
     The function raises TimeoutError after `deadline_s`, a time of `time.monotonic`.
     """
@@ -68,7 +69,7 @@ def give_way_until(deadline_s: float) -> Callable[[], None]:
 
 
 class Turn:
-    """A read's turn on the event loop. With `at_once`, a read waits for a turn only if it is long."""
+    """A read's turn on the event loop. Without `is_held`, the read runs for AT_ONCE_S before it queues for a turn."""
 
     __slots__ = ("_lock", "_resume_s", "_slice_s", "is_held")
 
@@ -100,7 +101,7 @@ class Turn:
 
 
 class Turns:
-    """Lets long reads take turns of one slice. Nobody else waits for more than one slice, however many reads there are.
+    """Runs long reads one time slice at a time, so that they never delay other work by more than one slice.
 
     Turns rotate between clients, so that one client's many reads do not hold up another's.
 
@@ -114,14 +115,16 @@ class Turns:
         self._budget = budget or self._lock
 
     async def pass_by(self) -> None:
-        """Let others run, and wait until a turn is free, but do not hold it: the caller's work takes its own turns."""
+        """Yield to the event loop, and wait until a turn is free. For callers whose work acquires its own turns."""
         await asyncio.sleep(0)
         async with self._budget:
             BEGUN.set(True)
 
     @asynccontextmanager
     async def taken(self, *, at_once: bool = False) -> AsyncIterator[Turn]:
-        """Wait for a turn, and hold it within the block. With `at_once`, only a long read waits for a turn.
+        """Wait for a turn, and hold it for the duration of the `async with` block.
+
+        With `at_once`, the read starts immediately, and queues for a turn only if it runs longer than AT_ONCE_S.
 
         A caller that holds a turn must not take another one: it could wait for itself forever.
         """

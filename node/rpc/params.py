@@ -11,9 +11,9 @@ from node.rpc.methods import BadValue, JsonSchema, JsonType, shown
 
 TAGS: Final = ("latest", "safe", "finalized", "earliest", "pending")
 TOPICS_MAX: Final = 4
-ALTERNATIVES_MAX: Final = 1_000  # limit of a filter's addresses, and of its topics at one position
+ALTERNATIVES_MAX: Final = 1_000  # maximum addresses per filter, and maximum topics per position
 PERCENTILES_MAX: Final = 100
-OVERRIDES_MAX: Final = 1_000  # limit of the accounts, and of each account's slots
+OVERRIDES_MAX: Final = 1_000  # maximum accounts in a state override, and maximum slots per account
 _OVERRIDE_FIELDS: Final = ("balance", "nonce", "code", "state", "stateDiff")
 
 
@@ -54,7 +54,7 @@ class Slot(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class LogQuery:
-    """A filter of event logs. Without addresses, it matches any; an empty position of `topics` matches any topic."""
+    """A filter of event logs. An empty set, in `addresses` or at a position of `topics`, matches anything."""
 
     first: BlockRef
     last: BlockRef

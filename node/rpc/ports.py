@@ -22,7 +22,7 @@ class Syncing:
 
 
 class Watcher(Protocol):
-    """Is told of the node's events as they happen. Its methods must be quick, and must not raise."""
+    """Receives the node's events as they happen. Its methods must be quick, and must not raise."""
 
     def head_advanced(self) -> None:
         """A block has become final, and callers can read it."""

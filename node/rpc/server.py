@@ -1,4 +1,4 @@
-"""The JSON-RPC listeners of a node: the operators', and the public one, which also answers GET /health and /ready."""
+"""A node's public and operator JSON-RPC listeners. The public listener also serves GET /health and /ready."""
 
 import logging
 from collections.abc import Collection
@@ -35,12 +35,12 @@ class RpcServer:
         bind: host and port; port 0 lets the system choose.
         limits: the limits on each caller's requests.
         hosts: host names that requests may use, besides addresses and localhost; "*" for any.
-        origins: the origins whose web pages may open a WebSocket. Programs other than web pages always may.
+        origins: the origins whose web pages may open a WebSocket. Non-browser clients are not restricted.
         dev_accounts: whether to sign for callers with the development mnemonic's accounts; only if all listeners are on
             loopback.
         operators: the listener that also answers `admin`, `debug` and `txpool`; None if no listener does.
         calls: records how long each call took.
-        stop: after this signal, each connection ends with its next answer.
+        stop: after this signal, each connection is closed after its next response.
     """
 
     def __init__(
@@ -109,7 +109,7 @@ class RpcServer:
 
 
 def _accounts(node: NodePort, bind: tuple[str, int], operators: Operators | None) -> DevAccounts:
-    """Keys to sign with for callers; none if any listener can be reached from another machine."""
+    """The development accounts. Empty if any listener can be reached from another machine."""
     hosts = [bind[0], *([operators.bind[0]] if operators else ())]
     elsewhere = [host for host in hosts if not is_loopback(host)]
     if not elsewhere:

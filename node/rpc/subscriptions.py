@@ -61,7 +61,8 @@ class _Follower:
         self._blocks = blocks
         self._lag_max = limits.subscription_lag_blocks_max
         self._next_height = next_height
-        self._has_caught_up = next_height > blocks.head_height  # else it began at an old block, and may lag far behind
+        # A subscription that starts at an old block is exempt from the lag limit until it has caught up.
+        self._has_caught_up = next_height > blocks.head_height
 
     async def pump(self, tell: Tell) -> bool:
         """Send the new results of the next block, or of several blocks."""
@@ -179,7 +180,7 @@ _OPTION = JsonType({"oneOf": [LOG_FILTER.schema, BOOLEAN.schema], "title": "filt
 class Subscriptions:
     """The subscriptions of one connection, and the methods that make and end them.
 
-    A subscription sends nothing until the client has the answer with its id: `start` lets it begin.
+    A new subscription is inactive until `start` is called, so that the client gets the id before any notification.
     """
 
     def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
@@ -189,7 +190,7 @@ class Subscriptions:
         self._running: dict[str, Subscription] = {}
         self._made: dict[str, tuple[Subscription, object]] = {}  # not started yet, each with the task that made it
         self._news = asyncio.Event()
-        self._paid_s = 0.0  # how long this connection may still send notifications before it must wait for a turn
+        self._paid_s = 0.0  # prepaid sending time; when it runs out, this connection waits for another turn
 
     @rpc(
         "eth_subscribe",

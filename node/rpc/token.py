@@ -42,7 +42,7 @@ def check_token(header: str | None, secret: bytes, *, now_s: float) -> None:
 
 
 def _moment(claim: object) -> float | None:
-    """A claim as Unix time; None if it is invalid. The JSON parser accepts NaN, which would never be too old."""
+    """Parse a claim as Unix time; None if it is invalid. NaN is rejected, since it would pass the age checks."""
     if isinstance(claim, bool) or not isinstance(claim, (int, float)):
         return None
     try:

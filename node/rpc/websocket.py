@@ -17,7 +17,7 @@ CLOSING_S = 5.0  # how long a client may take to read why its connection is clos
 
 
 class WebSocketCaller:
-    """One client. Answers and notifications are not queued: each waits for the socket, within limits."""
+    """One client. Answers and notifications are written directly to the socket, with a timeout, and not queued."""
 
     def __init__(self, dispatcher: Dispatcher, subscriptions: Subscriptions, limits: Limits) -> None:
         self._dispatcher = dispatcher
@@ -53,7 +53,7 @@ class WebSocketCaller:
         async for message in self._socket:
             if message.type not in (WSMsgType.TEXT, WSMsgType.BINARY):
                 return
-            await self._free.acquire()  # until one of this client's calls is done, nothing more is read from it
+            await self._free.acquire()  # back-pressure: stop reading while this client has too many calls running
             body = message.data if isinstance(message.data, bytes) else message.data.encode()
             call = asyncio.create_task(self._answer(body))
             self._calls.add(call)

@@ -31,7 +31,7 @@ class GuardFile:
     """An open guard. `state` is what the file holds; every record that `state` makes must go through `append`."""
 
     def __init__(self, path: Path, domain: Domain, address: bytes) -> None:
-        """Open, lock and replay the file, and rewrite it without a torn tail. If it is missing, create one marked lost.
+        """Open, lock and replay the file, and remove any torn tail. A missing file is created and marked as lost.
 
         Raises GuardError if the file is damaged in the middle, belongs to another validator, or is in use.
         """
@@ -44,7 +44,7 @@ class GuardFile:
         except OSError:
             os.close(self._descriptor)
             raise GuardError(f"another process uses the guard {path}; a validator must never run twice") from None
-        if not os.path.samestat(os.fstat(self._descriptor), path.stat()):  # compacted after we opened the old file
+        if not os.path.samestat(os.fstat(self._descriptor), path.stat()):  # another process has compacted the file
             os.close(self._descriptor)
             raise GuardError(f"another process replaced the guard {path} just now; a validator must never run twice")
         data = path.read_bytes()
@@ -55,9 +55,9 @@ class GuardFile:
             raise GuardError(
                 f"{path}: {error}; move it away and start again: the node then signs nothing until that is safe"
             ) from None
-        # If the last sync failed or was cut short, the bytes just read may be in the page cache only, and later syncs
-        # may not write them either. But the node may sign the statements in them again, without a new record. So the
-        # whole file is rewritten first, which also removes a torn tail.
+        # Rewrite the whole file before signing anything. If the last sync failed or was interrupted, the bytes just
+        # read may exist only in the page cache, and a later sync may skip them. They must be durable, since the node
+        # may re-sign their statements without writing a new record. The rewrite also removes a torn tail.
         self._bytes_count = whole_bytes
         try:
             self.compact()
@@ -98,7 +98,7 @@ class GuardFile:
         self._told = now
 
     def compact(self) -> None:
-        """Replace the file by one with only the current state; a crash leaves one of the two intact. Raises OSError."""
+        """Atomically replace the file with a snapshot of the current state. Raises OSError."""
         records = self.state.snapshot_records()
         temporary = self._path.with_name(self._path.name + ".new")
         _write(temporary, records, os.O_TRUNC)

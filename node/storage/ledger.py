@@ -23,9 +23,10 @@ from node.storage.recordindex import RUN_KEYS, RecordIndex
 from node.storage.store import Database, Store, block_writes
 
 EXECUTED_MAX = 8  # executed blocks kept for one height; each round has one, and rounds are few
-KNOWN_MAX = 8_192  # limit of the accounts, and of the slots, cached for the next execution or read of the state
+KNOWN_MAX = 8_192  # the cache of the head's state is cleared above this many accounts or storage slots
 RECENT_MAX = 64  # final blocks kept decoded, for clients that follow the head
-RECENT_BYTES_MAX = 8 << 20  # limit of their encoded size; small transactions take ten times as much when decoded
+# Maximum encoded size of these recent blocks. Decoded, small transactions take ten times as much memory.
+RECENT_BYTES_MAX = 8 << 20
 
 
 class Ledger:
@@ -34,7 +35,7 @@ class Ledger:
     Args:
         database: where the blocks are stored; if it is empty, block 0 is written.
         genesis: the network's parameters.
-        overrides: the operator's overrides; see `node.consensus.override`.
+        overrides: the operator's overrides; see `chain.override`.
         run_keys: how many ids make a run in `RecordIndex`; it must never change for a database.
 
     Raises:
@@ -79,7 +80,7 @@ class Ledger:
         self.override: Override | None = None  # the override of the next height
         self.next_validators: tuple[bytes, ...] = ()
         self._choose_next(self._store.validators(head.number + 1))
-        self._changes = -1  # the count of changes to the members when the rules were last read
+        self._changes = -1  # the value of `members.changes` when the rules were last read
         self.rules: Rules  # the rules for the next block's transactions
         self.upgrade: Upgrade | None  # the upgrade that the validators have decided on, and that is not in force yet
         self._read_rules()
@@ -116,11 +117,11 @@ class Ledger:
         return built
 
     def executed(self, block_hash: bytes) -> Executed | None:
-        """The result of `build` or `execute` for the block with this hash on this head, if it is recent."""
+        """The cached result of `build` or `execute` for this block, if any. Each new head clears the cache."""
         return self._executed.get(block_hash)
 
     def execute(self, block: Block) -> Executed:
-        """Check the block against the head and execute it, but only once. Raises InvalidBlock or InvalidTransaction."""
+        """Validate and execute a block on the head, and cache the result. Raises InvalidBlock or InvalidTransaction."""
         executed = self._executed.get(block.hash)
         if executed is None:
             executed = apply_block(
@@ -144,7 +145,7 @@ class Ledger:
         return self._index.pack(executed.block.number, writes)
 
     def warm(self) -> Iterator[None]:
-        """Load data that makes later look-ups cheap, in small steps with a yield after each. This is optional."""
+        """Rebuild the index's Bloom filters, yielding after each small step. Optional: it only speeds up look-ups."""
         return self._index.fill()
 
     def advance(self, executed: Executed) -> None:
@@ -170,7 +171,7 @@ class Ledger:
             self.upgrade = decided(state, self.rules.version)
 
     def _choose_next(self, named: tuple[bytes, ...]) -> None:
-        """Choose the validators of the next height: those that the head names, unless an override names others."""
+        """Set the validators for the next height. An override takes precedence over `named`, the head's own list."""
         self.override = override_after(self.head, self._overrides)
         self.next_validators = self.override.validators if self.override else named
 
@@ -274,5 +275,5 @@ class Ledger:
         return self.next_validators if height > self.head.number else self._store.validators(height)
 
     def validator_changes(self, first: int, last: int) -> list[int]:
-        """The heights from `first` to `last` whose blocks name other validators for the next height, ascending."""
+        """The heights of the blocks from `first` to `last` that change the validator set, in ascending order."""
         return self._store.validator_changes(first, min(last, self.head.number))

@@ -22,8 +22,8 @@ MB more memory.
 CACHE_BYTES = 32 << 20
 BLOOM_BITS_PER_KEY = 10
 COMPRESSION = None
-"""Hashes, signatures and ciphertexts cannot be compressed. Snappy saved 1 % of a million ballots, and took more than
-half of the 20 µs that LevelDB's thread spent on each.
+"""Hashes, signatures and ciphertexts cannot be compressed. With a million ballots, Snappy saved 1 % of the space. It
+took more than half of the 20 µs per ballot that LevelDB's thread used.
 """
 
 
@@ -56,7 +56,7 @@ class LevelDB:
         return value
 
     def write(self, puts: Mapping[bytes, bytes], *, synced: bool = True) -> None:
-        """Write all of `puts` in one batch. With `synced`, which all but temporary data needs, it is then on disk.
+        """Write all of `puts` in one atomic batch, and sync it to disk. Use `synced=False` only for temporary data.
 
         Raises DatabaseError.
         """
@@ -140,7 +140,7 @@ def _damaged(path: Path, error: plyvel.Error) -> DatabaseError:
 
 
 def _open(path: Path) -> plyvel.DB:
-    """Open the database. If that fails, cut off a last batch torn by a power loss, and try once more."""
+    """Open the database. If a power loss left an incomplete last batch, truncate that batch and retry."""
     open_ = partial(
         plyvel.DB,
         str(path),

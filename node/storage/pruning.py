@@ -1,4 +1,4 @@
-"""Forgets the states of old blocks: deletes the trie nodes that no kept state reaches, while nothing else writes.
+"""Prunes old states: deletes trie nodes that no kept state can reach. Nothing else may write in the meantime.
 
 This is mark and sweep, not reference counting, since a trie node is stored once, under its hash, for many states.
 Everything that the kept roots reach is marked, and the rest is deleted. A database still opens after a crash in the

@@ -1,13 +1,13 @@
-"""An index from the ids of log entries to their places, in sorted runs. Filters save most look-ups of new ids.
+"""An index that maps a log entry's id to its position in the log. The index is stored in sorted runs.
 
-Ids are random. When each id was its own key, LevelDB merged them again and again: with two million ballots, this cost
-5 to 8 µs of CPU for each new ballot. So an id is stored once, in its entry (`chain.contracts.flatlog`). A database that
-is read through this index answers as if each id were a key.
+Ids are random, which makes them expensive LevelDB keys: with two million ballots, compaction cost 5 to 8 µs of CPU per
+new ballot. So the full id is stored only in its log entry (`chain.contracts.flatlog`). Readers can still look up an id
+through this index as if it were a database key.
 
-Once there are RUN_KEYS ids since the last run, the next block's batch sorts them into a new run. A run consists of
-pages of PAGE_KEYS ids. Each page is stored under the run's number and the page's first id. It holds four bytes of each
-id, and the id's index. A run is written once, and is never merged with other ids. Ids that are in no run yet are in
-memory. At a start, they are read from the logs again; a small stored value names their ranges.
+New ids are held in memory. Once there are RUN_KEYS of them, they are sorted and written as a new run, together with the
+next block. A run is never changed or merged. It consists of pages of PAGE_KEYS ids. A page's key is the run's number
+and the page's first id. Its value holds the last four bytes and the position of each id. After a restart, the in-memory
+ids are reloaded from the logs, using the ranges stored under `_STATE`.
 
 Bloom filters tell which runs may hold a key. Each run and each group of RUNS_A_GROUP runs has one. So 999 of
 1,000 new ids need no search of any run. The filters use Python's hash, which depends on a secret of the process, so
@@ -30,15 +30,19 @@ PAGE_KEYS = 64
 KEY_BYTES = 38  # prefix, the log's number (u32), "n" (id) or "r" (record id), and the id itself (32)
 VALUE_BYTES = 6
 _PAIR_BYTES = KEY_BYTES - 1 + VALUE_BYTES  # without the prefix, which all keys share
-_KIND_BYTES = 5  # the first bytes of a pair: log, and "n" or "r"; all keys of a page share them
-_MARK_BYTES = 4  # the last bytes of an id; a page that lacks them does not hold the id
+# A pair begins with the log's number and "n" or "r". These bytes are the same for all keys of a page.
+_KIND_BYTES = 5
+_MARK_BYTES = 4  # a page stores only the last bytes of each id, as a fingerprint
 _ITEM_BYTES = _MARK_BYTES + VALUE_BYTES
 _PREFIX = keyspace.RECORD[0]
-_STATE = keyspace.META + b"index"  # value: the number of runs (u32) ‖ the ranges of log entries that are in no run
-_RUN_SPANS = keyspace.META + b"run"  # key: this ‖ a run's number (u32); value: the log entries whose ids the run holds
+# This key's value is the number of runs (u32), followed by the ranges of log entries that are not in a run yet.
+_STATE = keyspace.META + b"index"
+# A key prefix, followed by a run's number (u32). The value lists the ranges of log entries that the run covers.
+_RUN_SPANS = keyspace.META + b"run"
 _SPAN = Struct(">IQQ")  # a log, and a range of its indexes
 RUNS_A_GROUP = 64
-_FALSE_POSITIVES = 0.001  # share of new ids that a filter (14 bits a key) takes for known; more in groups of long runs
+# The filters' false-positive rate, which takes 14 bits per key. A group's rate is higher if its runs are oversized.
+_FALSE_POSITIVES = 0.001
 _PAGES_A_SLICE = 8
 _ROWS_A_SLICE = 2
 _BEHIND_ALL = b"\xff" * KEY_BYTES
@@ -79,7 +83,10 @@ class _Group:
 
 
 class _Packed(NamedTuple):
-    """The ids that the block at `height` adds, and the ranges of log entries whose ids are then still in no run."""
+    """The result of `pack` for one block, held until `add` applies it.
+
+    `pairs` holds the block's new ids. `spans` holds the ranges of log entries that are not in a run yet.
+    """
 
     height: int
     pairs: dict[bytes, bytes]
@@ -124,7 +131,7 @@ class RecordIndex:
         return None
 
     def pack(self, height: int, writes: dict[bytes, bytes]) -> dict[bytes, bytes]:
-        """Change a block's `writes`, in place, to those that the database needs. Call `add` once they are stored.
+        """Replace the id keys in a block's `writes` with index data, in place. Call `add` after storing the writes.
 
         Raises ValueError for an id whose value does not have VALUE_BYTES bytes.
         """
@@ -147,7 +154,7 @@ class RecordIndex:
         return writes
 
     def add(self, height: int) -> None:
-        """Take in the ids of the block packed last, once it is stored. Raises ValueError for another height."""
+        """Add the ids from the last `pack` call, once its block is stored. Raises ValueError if `height` differs."""
         packed, self._packed = self._packed, None
         if packed is None or packed.height != height:
             raise ValueError(f"block {height} was not packed last")

@@ -40,12 +40,15 @@ _GENESIS = keyspace.META + b"genesis"
 _FORMAT = keyspace.META + b"format"
 FORMAT_VERSION = 6  # version of the database's format; raise it when the meaning of a stored value changes
 FORMAT_OLDEST = 5  # the oldest format that is still read; the next block updates the database to the newest
-"""How older formats differ. 1: a ballot's flat record repeated its content; since 2, it names the content's place in
-the block. 2: the stored receipts included their blooms. 3: every id was a key, and a ballot's place in its block was
-stored under its nullifier. 4: the index held every id a second time, and leaf hashes were stored apart from their
-entries. 5: a transaction's place was stored under its whole hash.
+"""How the older formats differ:
+1: A ballot's flat record held a copy of its content, instead of the content's position in the block.
+2: Stored receipts included their Bloom filters.
+3: Every id was a database key. A ballot's position in its block was stored under its nullifier.
+4: The index held a second copy of every id. Leaf hashes were stored separately from their entries.
+5: A transaction's position was stored under its full hash.
 """
-_INDEXES = 1 << 20  # a place is stored as height × this + index; no block has so many transactions
+# A transaction's position is stored as height × _INDEXES + index. No block has this many transactions.
+_INDEXES = 1 << 20
 _HEADER_PREFIX_BYTES = 1 + 3 + HEADER_BYTES_MAX  # sizes of msgpack's list mark, its bytes mark, and the header
 
 
@@ -63,7 +66,7 @@ def _at(prefix: bytes, height: int) -> bytes:
 
 
 def _transaction_key(transaction_hash: bytes) -> bytes:
-    """The key under which a transaction's place is stored. To save space, it has only 20 bytes of the hash."""
+    """The database key for a transaction's position. To save space, it uses only 20 bytes of the hash."""
     return keyspace.TRANSACTION + transaction_hash[:20]
 
 
@@ -81,9 +84,10 @@ def block_writes(
 ) -> dict[bytes, bytes]:
     """Everything that one final block adds to the database, including the state's writes. The head's height comes last.
 
-    `certificate` is None for block 0 alone. `validators_changed`: the next height has other validators.
-    `overridden`: this block put an override in place, so the override's validators decided this height, not those that
-    the parent named.
+    Args:
+        certificate: None only for block 0.
+        validators_changed: whether the validator set changes at the next height.
+        overridden: whether this block installs an override. If so, the new validators already decided this block.
     """
     block = executed.block
     height = block.number
@@ -214,7 +218,7 @@ class Store:
         raise LedgerError(f"the database knows no validators for height {height}")
 
     def validator_changes(self, first: int, last: int) -> list[int]:
-        """The heights from `first` to `last`, above 0, after which the set of validators changes, ascending."""
+        """The heights of the blocks from `first` to `last` that change the validator set, ascending. Omits block 0."""
         keys = self.database.scan(_at(keyspace.VALIDATORS, max(first, 1) + 1), _at(keyspace.VALIDATORS, last + 2))
         return [int.from_bytes(key[1:], "big") - 1 for key, _ in keys]
 

@@ -41,10 +41,12 @@ def _masked_crc(data: bytes) -> int:
 def cut_torn_tail(path: Path) -> int:
     """Cut off a half-written last batch of the log `path`. Returns how many bytes were cut, 0 when the log is sound.
 
-    The bytes are kept beside the log, in a file named `*.torn`. Nothing is cut when a batch begins after the damage:
-    that is no torn tail. A MANIFEST is not cut either if the rest of it names a log that no longer exists. LevelDB
-    deletes a log only after it has synced the batch that names the next log. So the damaged batch was complete once:
-    without it, the deleted log's data would be missing, and no error would show this. Raises OSError.
+    The removed bytes are saved beside the log, in a file named `*.torn`. Raises OSError.
+
+    Nothing is cut if another batch follows the damage, since that is corruption and not a torn write.
+
+    A MANIFEST is also left alone if its intact part refers to a deleted log. LevelDB deletes a log only after syncing
+    the batch that names the next log, so the damaged batch was once complete. Cutting it would silently lose data.
     """
     data = path.read_bytes()
     end = torn_from(data)
@@ -88,7 +90,7 @@ def _has_log(folder: Path, manifest: bytes) -> bool:
 
 
 def _records(data: bytes) -> Iterator[bytes]:
-    """The records of a log that is sound."""
+    """Yield the records of an undamaged log."""
     position, record = 0, b""
     while (kind := _kind_at(data, position)) is not None:
         end = position + _HEADER_BYTES + int.from_bytes(data[position + 4 : position + 6], "little")
@@ -101,7 +103,7 @@ def _records(data: bytes) -> Iterator[bytes]:
 
 
 def _log_number(edit: bytes, known: int) -> int:
-    """The number of the log that a version edit names; `known` where it names none."""
+    """The log number in a version edit, or `known` if the edit has none."""
     position = 0
     if edit[:1] == bytes((_COMPARATOR,)):
         length, position = _varint(edit, 1)
@@ -110,7 +112,7 @@ def _log_number(edit: bytes, known: int) -> int:
 
 
 def _varint(data: bytes, position: int) -> tuple[int, int]:
-    """A base-128 number, and where it ends."""
+    """Decode a base-128 varint. Returns its value and the position after it."""
     value = shift = 0
     while position < len(data):
         byte = data[position]
@@ -132,7 +134,7 @@ def _kind_at(data: bytes, position: int) -> int | None:
 
 
 def _batch_begins_after(data: bytes, damaged: int) -> bool:
-    """Whether a batch begins after `damaged`, the position of a record whose own length cannot be trusted."""
+    """Whether a batch begins after the record at offset `damaged`. That record's length field is not trusted."""
     block_end = damaged - damaged % _BLOCK_BYTES + _BLOCK_BYTES
     for position in range(damaged + 1, min(block_end, len(data)) - _HEADER_BYTES + 1):
         if data[position + 6] in (_FULL, _FIRST) and _kind_at(data, position) is not None:

@@ -118,8 +118,8 @@ def _begin_anew(state: State, found: Ceremony, kept: Kept, place: int, dealer: i
 def _forget(newest: Ceremony | None, needed: set[int], kept: Kept) -> Duty | None:
     """Erase the secrets of ceremonies that are over, and the shares of keys that are not `needed` any more.
 
-    Secrets of ceremonies that the state does not know yet are kept: after a back-up was restored, their blocks are
-    still to come.
+    Secrets of ceremonies newer than the state are kept. After a restore from backup, the node may not have fetched
+    those blocks yet.
     """
     last = 0 if newest is None else newest.number
     over = last if newest is None or newest.phase >= Phase.CONFIRMED else last - 1

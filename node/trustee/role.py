@@ -39,7 +39,9 @@ class Trustee:
         submit: Submit,
         is_behind: Callable[[], bool],
     ) -> None:
-        """`path`: the file of its secrets. `submit` takes raw transactions. `is_behind`: whether the node lacks blocks.
+        """Load the trustee's secrets from `path`.
+
+        `submit` sends raw transactions to the mempool. `is_behind` says whether the node is still catching up.
 
         Raises SecretError.
         """
