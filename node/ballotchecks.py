@@ -35,7 +35,7 @@ class BallotChecks:
             if task is None and transaction.is_sender_known:
                 found = unchecked_ballots(state, self._domain, transaction)
                 if found is not None:
-                    task = self._begin(transaction, found)
+                    task = self._start_check(transaction, found)
             if task is not None:
                 waiting.append((transaction.hash, task))
         refusals = {}
@@ -46,12 +46,12 @@ class BallotChecks:
                 refusals[hash_] = refusal
         return refusals
 
-    def _begin(self, transaction: Transaction, found: SecretBallots) -> asyncio.Task[None]:
+    def _start_check(self, transaction: Transaction, found: SecretBallots) -> asyncio.Task[None]:
         task = self._running[transaction.hash] = asyncio.create_task(_check(transaction, found))
-        task.add_done_callback(partial(self._end, transaction.hash))
+        task.add_done_callback(partial(self._on_check_done, transaction.hash))
         return task
 
-    def _end(self, hash_: bytes, task: asyncio.Task[None]) -> None:
+    def _on_check_done(self, hash_: bytes, task: asyncio.Task[None]) -> None:
         del self._running[hash_]
         if not task.cancelled():
             task.exception()  # marks the error as seen, even if nobody waits for it any more

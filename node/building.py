@@ -26,7 +26,7 @@ class CodeTurns:
         self._next_ms = now_ms()  # when code may run again
         self._alone_ms = now_ms()  # when the limit on code is lifted, unless other transactions arrive
 
-    def put_last(self, transactions: Iterable[Transaction], state: State, round_: int) -> Iterator[Transaction]:
+    def put_code_last(self, transactions: Iterable[Transaction], state: State, round_: int) -> Iterator[Transaction]:
         """Yield the transactions with the contract calls last. Each sender's nonce order is preserved.
 
         The proposer executes them in this order until its build time is up. `state` is the parent block's state.

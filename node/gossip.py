@@ -25,7 +25,7 @@ class Waiting(Protocol):
 
     def __contains__(self, transaction_hash: object) -> bool: ...
 
-    def is_worth_telling(self, transaction_hash: bytes) -> bool:
+    def should_announce(self, transaction_hash: bytes) -> bool:
         """Whether this transaction is in the mempool and should be announced to peers."""
 
 
@@ -61,12 +61,12 @@ class Gossip:
     def send(self) -> Messages:
         """The messages that forward clients' transactions to peers now."""
         transactions, self._to_send = self._to_send, []
-        return payloads.pack_gossip([each for each in transactions if self._mempool.is_worth_telling(each.hash)])
+        return payloads.pack_gossip([each for each in transactions if self._mempool.should_announce(each.hash)])
 
     def announce(self) -> Messages:
         """The messages that announce gateways' transactions to peers now."""
         hashes, self._to_announce = self._to_announce, []
-        return announcement([digest for digest in hashes if self._mempool.is_worth_telling(digest)])
+        return announcement([digest for digest in hashes if self._mempool.should_announce(digest)])
 
 
 class Offers:
@@ -109,7 +109,7 @@ class Offers:
                 continue
             hashes, self._levels[level] = self._levels[level], []
             for digest in hashes:
-                if not self._mempool.is_worth_telling(digest):
+                if not self._mempool.should_announce(digest):
                     if digest in self._mempool:
                         self._levels[0].append(digest)  # the transaction still waits for an earlier nonce
                 elif len(offered) < OFFER_MAX:

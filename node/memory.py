@@ -9,11 +9,11 @@ _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # of <malloc.h>
 
 def settle() -> None:
     """Apply the memory settings. Call this once, after creating everything that lives as long as the process."""
-    _calm_collector()
-    _give_back_buffers()
+    _tune_garbage_collector()
+    _tune_malloc()
 
 
-def _calm_collector() -> None:
+def _tune_garbage_collector() -> None:
     """Run the cyclic garbage collector rarely, and never over objects that live as long as the process.
 
     The node creates almost no reference cycles. With default settings, the collector repeatedly scanned thousands of
@@ -25,7 +25,7 @@ def _calm_collector() -> None:
     gc.set_threshold(50_000, 20, 50)
 
 
-def _give_back_buffers() -> None:
+def _tune_malloc() -> None:
     """Make glibc return large buffers to the system as soon as they are freed. Does nothing without mallopt(3).
 
     By default, once glibc has freed a large buffer, it takes later ones of that size (up to 32 MiB) from its heap, and

@@ -150,7 +150,7 @@ class Mempool:
         """The waiting transaction with this hash."""
         return self._by_hash.get(transaction_hash)
 
-    def is_worth_telling(self, transaction_hash: bytes) -> bool:
+    def should_announce(self, transaction_hash: bytes) -> bool:
         """Whether to announce a waiting transaction now: only if it can run, or if a member sent it."""
         return transaction_hash in self._by_hash and not any(transaction_hash in each for each in self._parkings)
 
@@ -195,7 +195,7 @@ class Mempool:
             sender = _Sender(next_nonce, self._rank_of(address, next_nonce, state))
         old = sender.queue.get(nonce)
         tip = transaction.effective_tip(0) if transaction.max_priority_fee_per_gas else 0
-        replaced = () if old is None else _replaced(old, transaction, tip, state.balance(address))
+        replaced = () if old is None else _check_replacement(old, transaction, tip, state.balance(address))
         cost = cost_max(transaction)
         queued = sender.cost - (old.cost if old else 0)
         if cost and cost + queued > (balance := state.balance(address)):
@@ -232,8 +232,8 @@ class Mempool:
             yield from self._fill(room, next_nonce)
 
     def _fill(self, room: "_Room", next_nonce: Callable[[bytes], int]) -> Iterator[Transaction]:
-        greedy = self._first_greedy(room, next_nonce)
-        if greedy is not None and room.takes(*greedy):
+        greedy = self._find_high_gas(room, next_nonce)
+        if greedy is not None and room.reserve(*greedy):
             yield greedy[0]
         turns = {
             rank: _take_turns(line, rank, room, next_nonce)
@@ -252,7 +252,7 @@ class Mempool:
         for rest in turns.values():
             yield from rest
 
-    def _first_greedy(self, room: "_Room", next_nonce: Callable[[bytes], int]) -> tuple[Transaction, Rank] | None:
+    def _find_high_gas(self, room: "_Room", next_nonce: Callable[[bytes], int]) -> tuple[Transaction, Rank] | None:
         """Find a transaction with a gas limit so high that it fits only at the start of a block.
 
         Only the first sender of each line is considered.
@@ -293,7 +293,7 @@ class Mempool:
             for later in range(nonce + 1, sender.ready_end):
                 self._park(sender, sender.queue[later].transaction)
             sender.ready_end = nonce
-        self._file(address, sender)
+        self._reindex_sender(address, sender)
 
     def pending_nonce(self, sender: bytes, account_nonce: int) -> int:
         """The sender's next nonce, counting executable pending transactions. `account_nonce` is the on-chain nonce."""
@@ -328,7 +328,7 @@ class Mempool:
             if nonce > sender.ready_end:
                 self._parkings[before].pop(entry.transaction.hash)
                 self._park(sender, entry.transaction)
-        self._file(address, sender)
+        self._reindex_sender(address, sender)
 
     def _put(self, address: bytes, sender: _Sender, entry: _Entry) -> None:
         transaction = entry.transaction
@@ -342,7 +342,7 @@ class Mempool:
         if transaction.nonce > sender.ready_end:
             self._park(sender, transaction)
         elif transaction.nonce == sender.ready_end:
-            self._file(address, sender)
+            self._reindex_sender(address, sender)
 
     def _forget(self, sender: _Sender, entry: _Entry) -> None:
         transaction = entry.transaction
@@ -366,9 +366,9 @@ class Mempool:
                 self._forget(sender, entry)
         sender.nonce = nonce
         sender.ready_end = max(sender.ready_end, nonce)
-        self._file(address, sender)
+        self._reindex_sender(address, sender)
 
-    def _file(self, address: bytes, sender: _Sender) -> None:
+    def _reindex_sender(self, address: bytes, sender: _Sender) -> None:
         """Advance `ready_end` over consecutive nonces. Keep the sender in its line only if a transaction can run."""
         end, queue, parking = sender.ready_end, sender.queue, self._parkings[sender.rank]
         while (entry := queue.get(end)) is not None:
@@ -425,7 +425,7 @@ class _Room:
         """Whether the block still has room for a transaction of this size from a sender of this rank."""
         return self.large_left > 0 or len(transaction.raw) <= LARGE_BYTES or rank is Rank.MEMBER
 
-    def takes(self, transaction: Transaction, rank: Rank) -> bool:
+    def reserve(self, transaction: Transaction, rank: Rank) -> bool:
         """Reserve room for a transaction; False if it does not fit."""
         gas, size = transaction.intrinsic_gas, len(transaction.raw)
         if gas > self.gas_left or size > self.bytes_left or not self.is_open_to(transaction, rank):
@@ -455,7 +455,7 @@ def _take_turns(
         for sender in waiting:
             nonce = sender.nonce + offset
             transaction = sender.queue[nonce].transaction
-            if transaction.gas_limit > room.ask_max or not room.takes(transaction, rank):
+            if transaction.gas_limit > room.ask_max or not room.reserve(transaction, rank):
                 if room.gas_left < _TRANSACTION_GAS_MIN:
                     return
                 continue
@@ -468,7 +468,7 @@ def _take_turns(
         offset += 1
 
 
-def _replaced(old: _Entry, transaction: Transaction, tip: int, balance: int) -> tuple[bytes, ...]:
+def _check_replacement(old: _Entry, transaction: Transaction, tip: int, balance: int) -> tuple[bytes, ...]:
     """Raise InvalidTransaction unless `transaction` may replace `old`. Returns the new `_Entry.replaced`."""
     if tip > old.tip:
         return ()

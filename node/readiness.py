@@ -34,18 +34,18 @@ class Readiness:
         return len(validators) - len(self.unready(validators, version)) >= quorum(len(validators))
 
 
-class RulesNews:
+class RulesLogger:
     """Logs each supported rules upgrade twice: when the validators decide on it, and when it takes effect."""
 
     def __init__(self, rules: Rules) -> None:
-        self._told: tuple[int, Upgrade | None] = (rules.version, None)
+        self._logged: tuple[int, Upgrade | None] = (rules.version, None)
 
-    def tell(self, rules: Rules, upgrade: Upgrade | None) -> None:
+    def log_changes(self, rules: Rules, upgrade: Upgrade | None) -> None:
         """Log changes since the last call. `rules` are in force at the head; `upgrade` is decided but not in force."""
-        if (rules.version, upgrade) == self._told:
+        if (rules.version, upgrade) == self._logged:
             return
-        version, _ = self._told
-        self._told = (rules.version, upgrade)
+        version, _ = self._logged
+        self._logged = (rules.version, upgrade)
         if rules.version != version:
             log.info("version %d of the rules is in force", rules.version)
         if upgrade is not None and upgrade.version <= NEWEST:  # `Service.concerns` reports rules unknown to this node

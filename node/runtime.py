@@ -43,7 +43,7 @@ from node.storage.ledger import Ledger
 log = logging.getLogger(__name__)
 
 STATUS_AFTER_MS = 100  # the STATUS to validators is delayed this long after a block, to cover several blocks at once
-MEANWHILE_MAX = 16  # maximum number of queued statements that are added to one step of the engine
+QUEUED_MAX = 16  # maximum number of queued statements that are added to one step of the engine
 BUILD_SHARE = 0.25  # share of round 0's timeout for building a block; the other validators need as long to check it
 
 
@@ -124,7 +124,7 @@ class Runtime:
         self._next_statement = next_statement
         self._check_ballots = check_ballots
         self._on_final = on_final
-        self._tell_added = on_added
+        self._notify_added = on_added
         self._on_evidence = on_evidence
         self._on_progress = on_progress
         self.readiness = Readiness(key.address)
@@ -156,7 +156,7 @@ class Runtime:
         """Take in one event and do everything that follows from it. An error caused by a peer only drops that peer."""
         match event:
             case Woken():
-                await self._look_around()
+                await self._handle_wakeup()
             case Connected(peer=peer, info=info):
                 self.readiness.connected(peer, info.newest_rules)
                 await self._step(consensus.PeerConnected(peer))
@@ -182,7 +182,7 @@ class Runtime:
         peer, payload = event.peer, event.payload
         match event.kind:
             case FrameKind.CONSENSUS:
-                await self._step(*self._statements_of(event), *self._statements_meanwhile())
+                await self._step(*self._statements_of(event), *self._queued_statements())
             case FrameKind.STATUS:
                 height, _ = payloads.unpack_status(payload)
                 await self._step(consensus.PeerStatus(peer, height))
@@ -211,9 +211,9 @@ class Runtime:
             raise payloads.BadPayload(f"a statement signed by 0x{sender.hex()}, not by this peer")
         yield consensus.MessageReceived(message, sender)
 
-    def _statements_meanwhile(self) -> Iterator[consensus.MessageReceived]:
-        """The statements that wait in the queue now, at most MEANWHILE_MAX."""
-        for _ in range(MEANWHILE_MAX):
+    def _queued_statements(self) -> Iterator[consensus.MessageReceived]:
+        """The statements that wait in the queue now, at most QUEUED_MAX."""
+        for _ in range(QUEUED_MAX):
             event = self._next_statement()
             if event is None:
                 return
@@ -222,7 +222,7 @@ class Runtime:
             except PeerError as error:
                 self._drop(event.peer, error)
 
-    async def _look_around(self) -> None:
+    async def _handle_wakeup(self) -> None:
         """Handle deadlines that have passed, and new work in the mempool."""
         now_ms = self._now_ms()
         self.mempool.tick(now_ms)
@@ -230,7 +230,7 @@ class Runtime:
             self._peers.broadcast(kind, payload)
         if self._status_due_ms is not None and now_ms >= self._status_due_ms:
             self._status_due_ms = None
-            self._tell_head(lambda _: True)
+            self._send_status(lambda _: True)
         has_work = self.mempool.has_work(self.intake.state().nonce)
         event = consensus.Tick() if has_work == self._has_work else consensus.WorkChanged(has_work)
         self._has_work = has_work
@@ -264,7 +264,7 @@ class Runtime:
                 unsent.append(encode_message(message))
                 pending.append(consensus.MessageReceived(message, self._key.address))
             if unsent and not pending:
-                pending.extend(self._statements_meanwhile())
+                pending.extend(self._queued_statements())
             if not (pending and ready.only_signs):
                 if unsynced:
                     await self._disk.append_guard(tuple(unsynced))
@@ -277,7 +277,7 @@ class Runtime:
                 pending.append(self._build(ready.build))
             for validate in ready.validate:
                 verdict = await self._validate(validate)
-                pending += [*self._statements_meanwhile(), verdict]
+                pending += [*self._queued_statements(), verdict]
             if ready.decided is not None and ready.decided.block.number > self._ledger.head.number:  # not yet applied
                 await self._finalise(ready.decided.block, ready.decided.certificate, pending)
             self._report(ready)
@@ -311,7 +311,7 @@ class Runtime:
             next_nonce=self.intake.state().nonce,
         )
         if genesis.evm is not None:
-            selected = self._code_turns.put_last(selected, self.intake.state(), request.round)
+            selected = self._code_turns.put_code_last(selected, self.intake.state(), request.round)
         ready = partial(self.readiness.is_quorum_ready, self._ledger.next_validators)
         time = BuildTime(self._now_ms, self._build_ms_max)
         built = self._ledger.build(
@@ -384,7 +384,7 @@ class Runtime:
         pending.append(consensus.WorkChanged(self._has_work))
         pending.append(head)
         # Validators learn of the block from consensus. The other peers would not, so they are told at once.
-        self._tell_head(lambda peer: peer not in head.head.validators)
+        self._send_status(lambda peer: peer not in head.head.validators)
         if self._status_due_ms is None:
             self._status_due_ms = self._now_ms() + STATUS_AFTER_MS
 
@@ -433,7 +433,7 @@ class Runtime:
     def _head(self) -> consensus.Head:
         return consensus.Head(self._ledger.head, self._ledger.next_validators, self._ledger.override)
 
-    def _tell_head(self, is_told: Callable[[bytes], bool]) -> None:
+    def _send_status(self, is_told: Callable[[bytes], bool]) -> None:
         for peer in filter(is_told, self._greeted):
             self._peers.send(peer, FrameKind.STATUS, self._status())
 
@@ -462,7 +462,7 @@ class Runtime:
 
     def _on_added(self, transactions: list[Transaction], from_client: bool) -> None:
         self._offers.put(transactions, now_ms=self._now_ms())
-        self._tell_added(transactions, from_client)
+        self._notify_added(transactions, from_client)
 
     def _follow_state(self) -> None:
         """Tell the mempool the state's validators, gateways and highest gas limit, if they have changed."""
@@ -478,7 +478,7 @@ class Runtime:
 
     def _announce_mempool(self, peer: bytes) -> None:
         """Announce all executable transactions to a new peer. Schedule a repeat in case its queue is full."""
-        hashes = [transaction.hash for transaction in self.mempool if self.mempool.is_worth_telling(transaction.hash)]
+        hashes = [transaction.hash for transaction in self.mempool if self.mempool.should_announce(transaction.hash)]
         for kind, payload in announcement(hashes):
             self._peers.send(peer, kind, payload)
         self._offers.restart()

@@ -33,7 +33,7 @@ from node.metrics import METRICS, NodeMetrics
 from node.p2p.events import FrameReceived, PeerEvent, PeerInfo
 from node.p2p.kinds import FrameKind
 from node.p2p.network import PeerNetwork
-from node.readiness import RulesNews, describe_upgrade
+from node.readiness import RulesLogger, describe_upgrade
 from node.rpc.pacing import Pace
 from node.rpc.ports import Syncing, Watcher
 from node.rpc.server import Operators, RpcServer
@@ -129,7 +129,7 @@ class Service:
             peers_file=config.p2p.peers_file,
             rpc_url=f"http://{config.rpc.bind}",
         )
-        recovery = Recovery(lambda: self.mempool.do_members_wait, self._is_members)
+        recovery = Recovery(lambda: self.mempool.do_members_wait, self._is_pending_from_member)
         self._runtime = Runtime(
             ledger=self.chain,
             key=key,
@@ -158,7 +158,7 @@ class Service:
         self._trustee = self._make_trustee(key)
         self._watchers: set[Watcher] = set()
         self._concerns = Concerns()
-        self._rules_news = RulesNews(self.chain.rules)
+        self._rules_logger = RulesLogger(self.chain.rules)
 
     def _make_trustee(self, key: SigningKey) -> Trustee | None:
         kept = self._config.trustee.secrets
@@ -174,7 +174,7 @@ class Service:
         server = self._rpc_server()
         metrics: MetricsServer | None = None
         if (bind := self._config.metrics.bind) is not None:
-            metrics = MetricsServer(parse_bind(bind), METRICS, self._fill, self._config.metrics.url_file)
+            metrics = MetricsServer(parse_bind(bind), METRICS, self._fill_metrics, self._config.metrics.url_file)
         try:
             await self._network.start()
             await server.start()
@@ -185,9 +185,9 @@ class Service:
                 self.address.hex(), self._members.describe(), self.chain.head.number, self._config.rpc.bind,
                 self._config.p2p.bind,
             )  # fmt: skip
-            self._rules_news.tell(self.chain.rules, self.chain.upgrade)
+            self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
             if server.operators_address is not None:
-                self._tell_operators(*server.operators_address)
+                self._write_operators_url(*server.operators_address)
             return await self._work_until(self._stop.over)
         finally:
             if metrics is not None:
@@ -197,7 +197,7 @@ class Service:
             self._disk.close()
             log.info("stopped at height %d", self.chain.head.number)
 
-    def _tell_operators(self, host: str, port: int) -> None:
+    def _write_operators_url(self, host: str, port: int) -> None:
         """Write the URL of the operators' listener to its file, since the port may change at each start."""
         url = f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
         self._config.rpc.operators.url_file.write_text(url + "\n")
@@ -279,7 +279,7 @@ class Service:
             else:
                 self._inbox.put(event)
                 if not isinstance(event, FrameReceived):
-                    self._look_at_reach()
+                    self._log_quorum_change()
                     self.concerns()
         except InboxFull as error:
             self._metrics.inbox_dropped += 1
@@ -287,11 +287,11 @@ class Service:
 
     def _on_final(self, executed: Executed, certificate: Certificate) -> None:
         block = executed.block
-        self._tell_of_block(executed, certificate)
+        self._record_block(executed, certificate)
         self.concerns()
         if self._members.change(self.chain.next_validators, block.number + 1):
             self._network.members_changed()
-        self._rules_news.tell(self.chain.rules, self.chain.upgrade)
+        self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
         self._advanced.set()
         self._advanced = asyncio.Event()
         if self._trustee is not None:
@@ -299,7 +299,7 @@ class Service:
         for watcher in self._watchers:
             watcher.head_advanced()
 
-    def _tell_of_block(self, executed: Executed, certificate: Certificate) -> None:
+    def _record_block(self, executed: Executed, certificate: Certificate) -> None:
         """Update the metrics for a final block, and log it. Empty blocks of round 0 are logged at debug level."""
         block = executed.block
         validators, sealers = self.chain.validators(block.number), self._runtime.sealers(certificate)
@@ -349,9 +349,9 @@ class Service:
         self._concerns.update(sentences)
         return list(sentences.values())
 
-    def _look_at_reach(self) -> None:
+    def _log_quorum_change(self) -> None:
         """Log when a quorum of validators comes within reach, and when it is lost."""
-        count, needed = self._within_reach(), self.chain.quorum(self.chain.head.number + 1)
+        count, needed = self._count_reachable(), self.chain.quorum(self.chain.head.number + 1)
         if (count >= needed) == bool(self._is_quorum_in_reach):
             return
         self._is_quorum_in_reach = count >= needed
@@ -362,7 +362,7 @@ class Service:
             extra=fields(event="quorum", within_reach=count, quorum=needed),
         )  # fmt: skip
 
-    async def _fill(self, page: Page) -> None:
+    async def _fill_metrics(self, page: Page) -> None:
         self.concerns()
         await self._metrics.fill(page, self, self._network.peers(), self._database)
 
@@ -385,15 +385,15 @@ class Service:
         loop = asyncio.get_running_loop()
         is_to_send, is_to_announce = self._gossip.put(transactions)
         if is_to_send:
-            loop.call_later(GOSSIP_AFTER_S, lambda: self._tell_peers(self._gossip.send()))
+            loop.call_later(GOSSIP_AFTER_S, lambda: self._broadcast(self._gossip.send()))
         if is_to_announce:
-            loop.call_later(ANNOUNCE_AFTER_S, lambda: self._tell_peers(self._gossip.announce()))
+            loop.call_later(ANNOUNCE_AFTER_S, lambda: self._broadcast(self._gossip.announce()))
 
-    def _tell_peers(self, messages: Messages) -> None:
+    def _broadcast(self, messages: Messages) -> None:
         for kind, payload in messages:
             self._network.broadcast(kind, payload)
 
-    def _is_members(self, transaction: Transaction) -> bool:
+    def _is_pending_from_member(self, transaction: Transaction) -> bool:
         """Whether a validator or gateway signed this transaction, and its nonce is still unused.
 
         The nonce matters because anybody can replay a member's final transactions.
@@ -448,7 +448,7 @@ class Service:
             return False, "stopping"
         if (syncing := self.syncing()) is not None:
             return False, f"catching up: at height {syncing.current} of {syncing.highest}"
-        count, needed = self._within_reach(), self.chain.quorum(self.chain.head.number + 1)
+        count, needed = self._count_reachable(), self.chain.quorum(self.chain.head.number + 1)
         total = len(self.chain.next_validators)
         if count < needed:
             return False, f"{count} of {total} validators within reach, and a quorum is {needed}"
@@ -461,7 +461,7 @@ class Service:
             )
         return True, f"at height {self.chain.head.number} with {count} of {total} validators within reach"
 
-    def _within_reach(self) -> int:
+    def _count_reachable(self) -> int:
         """How many of the validators that decide the next height are connected, this node included."""
         within_reach = {peer.address for peer in self.peers()} | {self.address}
         return len(within_reach.intersection(self.chain.next_validators))

@@ -125,7 +125,7 @@ class Agreement:
             if statement.round != self.round:
                 continue
             if statement.kind is MessageKind.ROUND_CHANGE:
-                self._signer.sign(out, [Unsigned(statement, _carrying(guard.carried))])
+                self._signer.sign(out, [Unsigned(statement, _attachments_of(guard.carried))])
             elif statement.kind is not MessageKind.PROPOSAL:
                 self._signer.sign(out, [Unsigned(statement)])
             elif self.round == 0 and self.prepared is not None:
@@ -173,7 +173,7 @@ class Agreement:
         """Apply the rules until none applies any more."""
         while not self.decided and (
             self._decide(out)
-            or self._jump(now_ms, out)
+            or self._join_higher_round(now_ms, out)
             or self._expire(now_ms, out)
             or self._start_proposing(now_ms, out)
             or self._prepare(out)
@@ -199,12 +199,12 @@ class Agreement:
             # This round is over, but COMMITs may still make its block final: keep the block of its first PROPOSAL.
             if self._pool.get(MessageKind.PROPOSAL, statement.round, sender) == message.signed:
                 check_block(block, statement.block_hash, statement.round, self.committee)
-                self._blocks.add(block, self._kept())
+                self._blocks.add(block, self._pinned_hashes())
             return
         if statement.round == self.round and self._now.proposal is not None:
             return
         justified = check_proposal(message, self.committee)
-        block = self._blocks.add(block, self._kept())
+        block = self._blocks.add(block, self._pinned_hashes())
         for changer in justified.round_changers:
             self._pool.note_reached(changer, statement.round)
         if statement.round > self.round:
@@ -256,7 +256,7 @@ class Agreement:
                 return True
         return False
 
-    def _jump(self, now_ms: int, out: ReadyBuilder) -> bool:
+    def _join_higher_round(self, now_ms: int, out: ReadyBuilder) -> bool:
         """f + 1 validators are in higher rounds: follow them (Algorithm 3; EEA: UponRoundChange).
 
         The target is the highest round that f + 1 validators have reached; at least one of them is correct. Any signed
@@ -307,7 +307,7 @@ class Agreement:
         attached = next(each.attachments for each in justification if each.statement == claims[0])
         if attached.block is None:
             raise AssertionError("a justified ROUND-CHANGE carries the block that it claims")
-        block = self._blocks.add(attached.block, self._kept())
+        block = self._blocks.add(attached.block, self._pinned_hashes())
         return self._propose(Attachments(block, basis, attached.prepares), out)
 
     def _prepare(self, out: ReadyBuilder) -> bool:
@@ -316,7 +316,7 @@ class Agreement:
             return False
         valid = self._blocks.is_valid(self._now.block, out, fresh=self._now.fresh)
         statement = Statement(MessageKind.PREPARE, self.height, self.round, self._now.block.hash)
-        if not valid or not self.signing or self._promised(statement):
+        if not valid or not self.signing or self._is_promised(statement):
             return False
         return self._signer.sign(out, [Unsigned(statement)])
 
@@ -355,7 +355,7 @@ class Agreement:
         else:
             block_hash = self.prepared.block.hash
             statement = Statement(MessageKind.ROUND_CHANGE, self.height, round_, block_hash, self.prepared.round)
-        self._signer.sign(out, [Unsigned(statement, _carrying(self.prepared))])
+        self._signer.sign(out, [Unsigned(statement, _attachments_of(self.prepared))])
 
     def _propose(self, attachments: Attachments, out: ReadyBuilder) -> bool:
         """Sign a PROPOSAL. If its block is known to be valid, also sign the PREPARE, which saves a disk sync."""
@@ -367,7 +367,7 @@ class Agreement:
             unsigned.append(Unsigned(Statement(MessageKind.PREPARE, self.height, self.round, block_hash)))
         return self._signer.sign(out, unsigned)
 
-    def _promised(self, statement: Statement) -> bool:
+    def _is_promised(self, statement: Statement) -> bool:
         """Whether the guard holds this statement: it is signed, or about to be."""
         return self._signer.promised(statement.kind, self.height) == statement
 
@@ -376,7 +376,7 @@ class Agreement:
         known = self._round_changes
         return [known[sender] for sender in sorted(known) if known[sender].statement.round == self.round]
 
-    def _kept(self) -> tuple[bytes, ...]:
+    def _pinned_hashes(self) -> tuple[bytes, ...]:
         """The hashes of blocks that must not be evicted."""
         blocks = (self._now.block, None if self.prepared is None else self.prepared.block)
         return tuple(block.hash for block in blocks if block is not None)
@@ -384,7 +384,7 @@ class Agreement:
     def _ask_for_final_block(self, out: ReadyBuilder) -> None:
         """Ask a peer for this height's block, which is final elsewhere but never arrived here."""
         for signer in self._pool.reached:
-            if signer != self._signer.address and self._peers.is_news(signer, self.height + 1):
+            if signer != self._signer.address and self._peers.note_new_height(signer, self.height + 1):
                 out.behind(signer, self.height + 1)
                 return
 
@@ -453,7 +453,7 @@ class Agreement:
         self._now.sent_ms, self._now.sent_times = now_ms, self._now.sent_times + 1
 
 
-def _carrying(prepared: Prepared | None) -> Attachments:
+def _attachments_of(prepared: Prepared | None) -> Attachments:
     return NOTHING_ATTACHED if prepared is None else Attachments(prepared.block, (), prepared.prepares)
 
 

@@ -62,7 +62,7 @@ class Engine:
         self._final_ms = {head.header.number: now_ms}  # when the newest heights became final here
         self._patient_until_ms: int | None = now_ms + policy.round_timeout_ms  # end of the wait for silent validators
         self._begin_override()
-        self._agreement = self._agree(now_ms)
+        self._agreement = self._new_agreement(now_ms)
 
     @property
     def guard(self) -> GuardState | None:
@@ -160,7 +160,7 @@ class Engine:
             case Tick():
                 pass
 
-    def _agree(self, now_ms: int) -> Agreement:
+    def _new_agreement(self, now_ms: int) -> Agreement:
         head = self._head
         committee = Committee(self._domain, head.header, head.validators, self._recover, head.override)
         agreement = Agreement(committee, self._policy, self._signer, self._peers, now_ms)
@@ -176,7 +176,7 @@ class Engine:
         self._final_ms[head.header.number] = now_ms
         self._peers.retain(head.validators)
         self._begin_override()
-        self._agreement = self._agree(now_ms)
+        self._agreement = self._new_agreement(now_ms)
         self._agreement.resume(out)
         for message, sender in self._future.take(self.height):
             self._receive(message, sender, now_ms, out)
@@ -199,7 +199,7 @@ class Engine:
         elif not self._peers.is_connected(sender):
             return
         if statement.height < self.height:
-            self._answer_final(message, sender, now_ms, out)
+            self._help_lagging_peer(message, sender, now_ms, out)
         elif statement.height > self.height:
             self._keep_future(message, sender, out)  # a block before that height may make the sender a validator
         elif sender not in self._head.validators:
@@ -223,12 +223,12 @@ class Engine:
             guard.note_lost()
         return False
 
-    def _answer_final(self, message: Message, sender: bytes, now_ms: int, out: ReadyBuilder) -> None:
+    def _help_lagging_peer(self, message: Message, sender: bytes, now_ms: int, out: ReadyBuilder) -> None:
         """Send a final block and its certificate to a peer that still sends messages of that height (Algorithm 3)."""
         height = message.statement.height
         if sender == self._signer.address or self._is_late(message.statement, now_ms):
             return
-        if self._peers.may_tell(sender, height, now_ms, self._policy.lagging_grace_ms):
+        if self._peers.may_send_block(sender, height, now_ms, self._policy.lagging_grace_ms):
             out.lagging(sender, height)
 
     def _is_late(self, statement: Statement, now_ms: int) -> bool:
@@ -242,7 +242,7 @@ class Engine:
         if height <= self.height + self._policy.future_heights_max:
             self._future.add(message, sender)
         expected = self._agreement.decided and height == self.height + 1  # this height's block is still being synced
-        if not expected and self._peers.is_news(sender, height):
+        if not expected and self._peers.note_new_height(sender, height):
             out.behind(sender, height)
 
     def _begin_override(self) -> None:

@@ -112,7 +112,7 @@ class GuardState:
         if self.has_signed(statement):
             return True
         prepared = newly_prepared or (self.prepared if statement.height == self.height else None)
-        if statement.kind is MessageKind.COMMIT and not _is(prepared, statement.round, statement.block_hash):
+        if statement.kind is MessageKind.COMMIT and not _is_prepared(prepared, statement.round, statement.block_hash):
             return False
         if statement.kind is MessageKind.ROUND_CHANGE and not _carries(statement, prepared):
             return False
@@ -353,13 +353,13 @@ def _record_after(data: bytes, position: int, state: GuardState) -> bool:
     position = data.find(state.mark, position + 1)
     while position >= 0:
         payload = _payload_at(data, position, state.mark)
-        if payload is not None and _later(payload, state.sequence):
+        if payload is not None and _has_later_sequence(payload, state.sequence):
             return True
         position = data.find(state.mark, position + 1)
     return False
 
 
-def _later(payload: bytes, sequence: int) -> bool:
+def _has_later_sequence(payload: bytes, sequence: int) -> bool:
     try:
         return _unpack_payload(payload)[0] > sequence
     except (PeerError, GuardCorrupt):
@@ -380,14 +380,14 @@ def _pack_prepared(height: int, prepared: Prepared) -> list[object]:
     return [_PREPARED, height, prepared.round, pack_block(prepared.block), prepares]
 
 
-def _is(prepared: Prepared | None, round_: int, block_hash: bytes | None) -> bool:
+def _is_prepared(prepared: Prepared | None, round_: int, block_hash: bytes | None) -> bool:
     return prepared is not None and prepared.round == round_ and prepared.block.hash == block_hash
 
 
 def _carries(round_change: Statement, prepared: Prepared | None) -> bool:
     if prepared is None:
         return round_change.prepared_round is None
-    return round_change.prepared_round is not None and _is(
+    return round_change.prepared_round is not None and _is_prepared(
         prepared, round_change.prepared_round, round_change.block_hash
     )
 

@@ -88,14 +88,14 @@ class PeerTable:
         reported = [self.heads[other] for other in others if other in self.heads]
         return max(reported) if len(reported) >= needed else None
 
-    def is_news(self, peer: bytes, height: int) -> bool:
+    def note_new_height(self, peer: bytes, height: int) -> bool:
         """Record that the peer has reached `height`. Returns False if that was already known."""
         if height <= self._behind.get(peer, -1):
             return False
         self._behind[peer] = height
         return True
 
-    def may_tell(self, peer: bytes, height: int, now_ms: int, interval_ms: int) -> bool:
+    def may_send_block(self, peer: bytes, height: int, now_ms: int, interval_ms: int) -> bool:
         """Whether to send the final block at `height` to a lagging peer now.
 
         A higher block than the last one sent is always allowed. Other blocks are limited to one per `interval_ms`.

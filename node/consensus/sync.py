@@ -114,11 +114,11 @@ class Syncer:
         """Take in one event. Returns which blocks to fetch from which peers, and which peers to drop."""
         match event:
             case PeerStatus(peer, height):
-                self._learn(peer, height)
+                self._note_peer_height(peer, height)
             case PeerGone(peer):
                 self._peers.pop(peer, None)
             case Fetched(peer, items):
-                self._take(peer, items)
+                self._receive_blocks(peer, items)
             case FetchFailed(peer, reason):
                 self._expel(peer, reason)
             case HeadAdvanced(head):
@@ -158,14 +158,14 @@ class Syncer:
         deadlines.extend(at for at in (self._patient_until_ms, self._impatient_ms) if at is not None)
         return min(deadlines, default=None)
 
-    def _learn(self, peer: bytes, height: int) -> None:
+    def _note_peer_height(self, peer: bytes, height: int) -> None:
         known = self._peers.get(peer)
         if known is not None:
             known.height = height
         elif len(self._peers) < self._policy.peers_max:
             self._peers[peer] = _Peer(height)
 
-    def _take(self, peer: bytes, items: Sequence[tuple[Block, Certificate]]) -> None:
+    def _receive_blocks(self, peer: bytes, items: Sequence[tuple[Block, Certificate]]) -> None:
         known = self._peers.get(peer)
         asked = known.asked if known else None
         solicited = known is not None and asked is not None and (not items or items[0][0].number == asked.from_height)
@@ -199,20 +199,20 @@ class Syncer:
         if held is not None:
             self._held_bytes -= held[1].bytes_count
 
-    def _blame(self, peer: bytes) -> None:
+    def _count_fault(self, peer: bytes) -> None:
         if peer in self._faults or len(self._faults) < self._policy.peers_max:
             self._faults[peer] = self._faults.get(peer, 0) + 1
 
     def _expel(self, peer: bytes, reason: str) -> None:
         self._peers.pop(peer, None)
-        self._blame(peer)
+        self._count_fault(peer)
         for height in [height for height, held in self._held.items() if held[0] == peer]:
             self._release(height)
         self._drops.append(Drop(peer, reason))
 
     def _strike(self, peer: bytes, known: _Peer, reason: str) -> None:
         known.strikes += 1
-        self._blame(peer)
+        self._count_fault(peer)
         if known.strikes >= self._policy.strikes_max:
             self._expel(peer, f"{reason}, {known.strikes} times in a row")
 
@@ -246,15 +246,15 @@ class Syncer:
         # Peers with the fewest faults come first. The address breaks ties, so that a simulation can be repeated.
         for peer in sorted(self._peers, key=lambda each: (self._faults.get(each, 0), each)):
             known = self._peers[peer]
-            if known.asked is None and not self._is_spared(peer):
+            if known.asked is None and not self._should_skip(peer):
                 fetch = self._next_range(peer, known.height, now_ms)
                 if fetch is not None:
                     known.asked, known.asked_ms = fetch, now_ms
                     fetches.append(fetch)
-        self._impatient_ms = self._impatient_at(now_ms)
+        self._impatient_ms = self._next_block_retry_ms(now_ms)
         return fetches
 
-    def _is_spared(self, peer: bytes) -> bool:
+    def _should_skip(self, peer: bytes) -> bool:
         """Whether to skip this peer: it has too many faults, and a more reliable peer has the next block."""
         if self._faults.get(peer, 0) <= self._policy.faults_max:
             return False
@@ -263,7 +263,7 @@ class Syncer:
             for each, known in self._peers.items()
         )
 
-    def _impatient_at(self, now_ms: int) -> int | None:
+    def _next_block_retry_ms(self, now_ms: int) -> int | None:
         """When to ask another peer for the next block; None if that is due already, or if no peer was asked yet."""
         asked_ms = [known.asked_ms for known in self._peers.values() if self._awaits_next(known)]
         at_ms = max(asked_ms, default=now_ms) + self._policy.impatience_ms
@@ -279,7 +279,7 @@ class Syncer:
         last = min(self._head_height + window, peer_height)
         asked = [known.asked for known in self._peers.values() if known.asked is not None]
         taken = {height for each in asked for height in range(each.from_height, each.from_height + each.count)}
-        if self._impatient_at(now_ms) is None:
+        if self._next_block_retry_ms(now_ms) is None:
             taken.discard(self._head_height + 1)  # the answer is slow, so a second peer may be asked for this block
         missing = (h for h in range(self._head_height + 1, last + 1) if h not in taken and h not in self._held)
         start = next(missing, None)

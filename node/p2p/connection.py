@@ -121,7 +121,7 @@ class PeerConnection(asyncio.Protocol):
             self.end(str(error))
             return
         if incoming.wait_ms:
-            self._rest(incoming.wait_ms)
+            self._pause_reading(incoming.wait_ms)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.end(f"connection lost: {exc}" if exc else "closed by the peer")
@@ -175,7 +175,7 @@ class PeerConnection(asyncio.Protocol):
         if ping:
             self._queue(ping, urgent=True)
 
-    def is_of(self, address: bytes) -> bool:
+    def has_address(self, address: bytes) -> bool:
         """Whether the peer has proven this address."""
         return self.identity is not None and self.identity.address == address
 
@@ -222,15 +222,15 @@ class PeerConnection(asyncio.Protocol):
             self.bytes_sent += len(data)
             transport.write(data)
 
-    def _rest(self, wait_ms: int) -> None:
+    def _pause_reading(self, wait_ms: int) -> None:
         """Stop reading for `wait_ms`, so that TCP back-pressure slows the peer down."""
         if self._transport is None or self.is_over() or self._resting:
             return
         self._resting = True
         self._transport.pause_reading()
-        asyncio.get_running_loop().call_later(wait_ms / 1000, self._read_on)
+        asyncio.get_running_loop().call_later(wait_ms / 1000, self._resume_reading)
 
-    def _read_on(self) -> None:
+    def _resume_reading(self) -> None:
         self._resting = False
         if self._transport is not None and not self.is_over() and not self._transport.is_closing():
             self._transport.resume_reading()

@@ -99,7 +99,7 @@ class PeerNetwork:
             peers_file=peers_file,
         )
         self._discovery = Discovery(
-            key, domain, self.policy, name=name, rpc_url=rpc_url, bootnodes=bootnodes, learn=self._learn
+            key, domain, self.policy, name=name, rpc_url=rpc_url, bootnodes=bootnodes, learn=self._on_peer_record
         )
 
     async def start(self) -> None:
@@ -199,9 +199,9 @@ class PeerNetwork:
             standing.end("replaced by another connection between these two nodes")
         self._peers[peer] = connection
         self._dialer.opened(peer, info.endpoint)
-        self._tell_gone()
+        self._emit_disconnects()
         _log.info("connected to %s 0x%s, %s, head %d", info.name, peer.hex(), info.direction, info.head_height)
-        self._tell(Connected(peer, info))
+        self._emit(Connected(peer, info))
 
     def _is_preferred(self, new: PeerConnection, standing: PeerConnection) -> bool:
         """Whether a new connection to a peer replaces the existing one. Both sides come to the same answer.
@@ -227,7 +227,7 @@ class PeerNetwork:
     def received(self, connection: PeerConnection, kind: FrameKind, payload: bytes) -> None:
         """Pass a message to the runtime."""
         assert connection.identity is not None
-        self._tell(FrameReceived(connection.identity.address, kind, payload))
+        self._emit(FrameReceived(connection.identity.address, kind, payload))
 
     def ended(self, connection: PeerConnection, reason: str) -> None:
         """Forget a connection. Report the peer as gone if this was its session."""
@@ -245,7 +245,7 @@ class PeerNetwork:
         self._discovery.hurry()
         _log.info("disconnected from 0x%s: %s", peer.hex(), reason)
         self._gone.append(Disconnected(peer, reason))
-        asyncio.get_running_loop().call_soon(self._tell_gone)
+        asyncio.get_running_loop().call_soon(self._emit_disconnects)
 
     def released(self, connection: PeerConnection) -> None:
         """The socket is closed."""
@@ -253,14 +253,14 @@ class PeerNetwork:
         if not self._connections:
             self._all_released.set()
 
-    def _tell(self, event: PeerEvent) -> None:
+    def _emit(self, event: PeerEvent) -> None:
         if self._running:
             self._on_event(event)
 
-    def _tell_gone(self) -> None:
+    def _emit_disconnects(self) -> None:
         gone, self._gone = self._gone, []
         for event in gone:
-            self._tell(event)
+            self._emit(event)
 
     # Internal methods
 
@@ -271,7 +271,7 @@ class PeerNetwork:
                 connection.tick()
             await asyncio.sleep(self.policy.tick_ms / 1000)
 
-    def _learn(self, record: PeerRecord) -> None:
+    def _on_peer_record(self, record: PeerRecord) -> None:
         if record.address == self._key.address:
             self._twins[record.address] = time.monotonic()
             return
@@ -288,4 +288,4 @@ class PeerNetwork:
 
 
 def _waits_for_hello(connection: PeerConnection, address: bytes) -> bool:
-    return not connection.is_over() and not connection.settled.done() and connection.is_of(address)
+    return not connection.is_over() and not connection.settled.done() and connection.has_address(address)

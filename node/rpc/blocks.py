@@ -151,7 +151,7 @@ class Blocks:
             yield FoundLogs(index, first, logs, keccak256(raw) if logs else b"")
             first += len(logs)
 
-    async def read_apart(self, read: Callable[[], T]) -> T:
+    async def read_in_thread(self, read: Callable[[], T]) -> T:
         """Run a blocking `read` in a thread. Its time is charged to the budget for long reads."""
         return await self._thread.run(read)
 

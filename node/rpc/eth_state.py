@@ -122,7 +122,7 @@ class StateMethods:
     async def proof(self, address: bytes, slots: list[Slot], ref: BlockRef) -> Fragment:
         """An account and some of its storage slots, present or absent, with Merkle proofs (EIP-1186)."""
         prove = partial(self._prove, self._blocks.state_header(ref), address, slots)
-        return prove() if len(slots) <= AT_ONCE_SLOTS else await self._blocks.read_apart(prove)
+        return prove() if len(slots) <= AT_ONCE_SLOTS else await self._blocks.read_in_thread(prove)
 
     def _prove(self, header: Header, address: bytes, slots: Sequence[Slot]) -> Fragment:
         proved = prove_account(self._chain, header.state_root, address, [slot.number for slot in slots])
@@ -186,7 +186,7 @@ class StateMethods:
                     # Without output, the call may just have lacked gas. It is then repeated below with all its gas.
                     if refusal.output or message.gas <= little:
                         raise
-            return await self._blocks.read_apart(partial(simulate, message, lambda: None))
+            return await self._blocks.read_in_thread(partial(simulate, message, lambda: None))
         except CallRefused as refusal:
             raise _refusal(message, refusal) from None
 
@@ -304,9 +304,9 @@ def describe_revert(output: bytes, abi: Abi | None) -> str:
         text = f"execution reverted: {reason}" if (reason := solidity_reason(output)) else "execution reverted"
     else:
         name, arguments = error
-        text = f"execution reverted: {name}({', '.join(map(_shown, arguments))})"
+        text = f"execution reverted: {name}({', '.join(map(_format_argument, arguments))})"
     return text if len(text) <= _TEXT_CHARS_MAX else text[: _TEXT_CHARS_MAX - 3] + "..."
 
 
-def _shown(value: object) -> str:
+def _format_argument(value: object) -> str:
     return "0x" + value.hex() if isinstance(value, bytes) else str(value)

@@ -118,7 +118,7 @@ class MempoolMethods:
     def status(self) -> View:
         """How many transactions wait."""
         counts = {"pending": 0, "queued": 0}
-        for group, _ in self._placed():
+        for group, _ in self._classify_transactions():
             counts[group] += 1
         return {group: quantity(count) for group, count in counts.items()}
 
@@ -127,7 +127,7 @@ class MempoolMethods:
         """All waiting transactions, by sender and nonce."""
         pace = Pace()
         content: View = {"pending": {}, "queued": {}}
-        for group, transaction in self._placed():
+        for group, transaction in self._classify_transactions():
             of_sender = content[group].setdefault(data(transaction.sender), {})
             of_sender[str(transaction.nonce)] = transaction_view(transaction)
             await pace.yield_to_loop()
@@ -141,7 +141,7 @@ class MempoolMethods:
     def content_from(self, address: bytes) -> View:
         """The waiting transactions of one sender, by nonce."""
         content: View = {"pending": {}, "queued": {}}
-        for group, transaction in self._placed():
+        for group, transaction in self._classify_transactions():
             if transaction.sender == address:
                 content[group][str(transaction.nonce)] = transaction_view(transaction)
         return content
@@ -151,14 +151,14 @@ class MempoolMethods:
         """One line of text about each waiting transaction, by sender and nonce, in geth's format."""
         pace = Pace()
         texts: View = {"pending": {}, "queued": {}}
-        for group, transaction in self._placed():
+        for group, transaction in self._classify_transactions():
             to = data(transaction.to) if transaction.to else "contract creation"
             line = f"{to}: {transaction.value} wei + {transaction.gas_limit} gas × {transaction.max_fee_per_gas} wei"
             texts[group].setdefault(data(transaction.sender), {})[str(transaction.nonce)] = line
             await pace.yield_to_loop()
         return texts
 
-    def _placed(self) -> Iterator[Placed]:
+    def _classify_transactions(self) -> Iterator[Placed]:
         """Yield each transaction with its group. Iterates over a copy, since the mempool may change between items."""
         chain, mempool = self._node.chain, self._node.mempool
         state = State(chain, chain.head.state_root)

@@ -226,12 +226,12 @@ class RecordCounts:
         pace = Pace()
         if self._height < 0:
             header = self._chain.head
-            total = await self._stored(State(self._chain, header.state_root), pace)
+            total = await self._count_stored_ballots(State(self._chain, header.state_root), pace)
             if self._height < 0:  # no concurrent caller has counted them meanwhile
                 self._height, self._ballots = header.number, total
         while self._height < self._chain.head.number:
             # No await between these two lines, or concurrent callers would count a block twice.
-            self._ballots += self._cast_in(self._height + 1)
+            self._ballots += self._count_block_ballots(self._height + 1)
             self._height += 1
             await pace.yield_to_loop()
         return self._ballots
@@ -240,7 +240,7 @@ class RecordCounts:
         """The number of anchors at the head."""
         return State(self._chain, self._chain.head.state_root).storage(ANCHORS, anchors.SIZE_SLOT)
 
-    async def _stored(self, state: State, pace: Pace) -> int:
+    async def _count_stored_ballots(self, state: State, pace: Pace) -> int:
         total = 0
         first = data_slot(elections.IDS_SLOT)
         for position in range(state.storage(ELECTIONS, elections.IDS_SLOT)):
@@ -249,7 +249,7 @@ class RecordCounts:
             await pace.yield_to_loop()
         return total
 
-    def _cast_in(self, height: int) -> int:
+    def _count_block_ballots(self, height: int) -> int:
         header = self._chain.header(height)
         if header is None or header.logs_bloom == EMPTY_BLOOM:
             return 0

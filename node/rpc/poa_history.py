@@ -130,7 +130,7 @@ class HistoryMethods:
         span = self._span(first_ref, last_ref)
         # Evidence may be of the height that is being decided, which is above the head.
         last = span.stop if last_ref.tag else span.stop - 1
-        return await self._blocks.read_apart(partial(self._evidence, span.start, last))
+        return await self._blocks.read_in_thread(partial(self._evidence, span.start, last))
 
     def _evidence(self, first: int, last: int) -> list[View]:
         return [_evidence_view(evidence, self._chain.domain) for evidence in self._chain.evidence(first, last)]

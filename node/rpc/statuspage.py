@@ -30,7 +30,7 @@ def _peer(peer: Mapping[str, Any]) -> str:
     return str(peer["name"]) if peer["height"] is None else f"{peer['name']} (block {int(peer['height'], 16):,})"
 
 
-def _words(status: Mapping[str, Any], validators: Mapping[str, Any]) -> tuple[str, str]:
+def _describe_state(status: Mapping[str, Any], validators: Mapping[str, Any]) -> tuple[str, str]:
     """The tone ("good" or "warn") and a sentence on the node's state."""
     deciding = validators["next"]
     needed = quorum(len(deciding))
@@ -49,7 +49,7 @@ def status_page(status: Mapping[str, Any], validators: Mapping[str, Any]) -> str
     """The page that shows the results of `poa_status` and `poa_getValidators`."""
     peers = status["peers"]
     name = html.escape(str(status["name"]))
-    tone, words = _words(status, validators)
+    tone, words = _describe_state(status, validators)
     facts = {
         "Last final block": f"{int(status['height'], 16):,}",
         "Its hash": status["blockHash"],

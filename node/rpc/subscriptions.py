@@ -72,10 +72,10 @@ class _Follower:
             return False
         if self._has_caught_up and lag > self._lag_max:
             raise TooSlow(f"too slow: {lag} blocks behind the head, at most {self._lag_max}")
-        self._next_height = await self._tell_from(self._next_height, tell)
+        self._next_height = await self._send_from(self._next_height, tell)
         return True
 
-    async def _tell_from(self, height: int, tell: Tell) -> int:
+    async def _send_from(self, height: int, tell: Tell) -> int:
         """Send the new results of one or more blocks from `height` on. Returns the height at which to continue."""
         header = self._blocks.header(BlockRef(height=height))
         if header is not None:
@@ -98,7 +98,7 @@ class NewLogs(_Follower):
         self._search = LogSearch(blocks, limits)
         self._matcher = LogMatcher(query)
 
-    async def _tell_from(self, height: int, tell: Tell) -> int:
+    async def _send_from(self, height: int, tell: Tell) -> int:
         found, next_height = await self._search.some(self._matcher, height, self._blocks.head_height)
         for log in found:
             await tell(log)
@@ -188,7 +188,7 @@ class Subscriptions:
         self._blocks = blocks
         self._limits = limits
         self._running: dict[str, Subscription] = {}
-        self._made: dict[str, tuple[Subscription, object]] = {}  # not started yet, each with the task that made it
+        self._unstarted: dict[str, tuple[Subscription, object]] = {}  # not started yet, each with the task that made it
         self._news = asyncio.Event()
         self._paid_s = 0.0  # prepaid sending time; when it runs out, this connection waits for another turn
 
@@ -203,12 +203,12 @@ class Subscriptions:
 
         If the filter of `logs` has a `fromBlock`, the event logs since that block are sent first.
         """
-        if len(self._running) + len(self._made) >= self._limits.subscriptions_max:
+        if len(self._running) + len(self._unstarted) >= self._limits.subscriptions_max:
             at_most = self._limits.subscriptions_max
             raise RpcError(LIMIT_EXCEEDED, f"too many subscriptions: at most {at_most} on one connection")
         subscription = self._make(kind, option)
         identifier = quantity(secrets.randbits(127) | 1 << 127)
-        self._made[identifier] = (subscription, asyncio.current_task())
+        self._unstarted[identifier] = (subscription, asyncio.current_task())
         return identifier
 
     @rpc(
@@ -219,7 +219,7 @@ class Subscriptions:
     def unsubscribe(self, identifier: int) -> bool:
         """End a subscription of this connection; true if it existed."""
         key = quantity(identifier)
-        return self._running.pop(key, None) is not None or self._made.pop(key, None) is not None
+        return self._running.pop(key, None) is not None or self._unstarted.pop(key, None) is not None
 
     def _make(self, kind: str, option: LogQuery | bool | None) -> Subscription:
         next_height = self._blocks.head_height + 1
@@ -243,8 +243,8 @@ class Subscriptions:
     def start(self) -> None:
         """Start the subscriptions that this task has made. Call this once the answer with their ids is sent."""
         task = asyncio.current_task()
-        for identifier in [key for key, (_, maker) in self._made.items() if maker is task]:
-            self._running[identifier] = self._made.pop(identifier)[0]
+        for identifier in [key for key, (_, maker) in self._unstarted.items() if maker is task]:
+            self._running[identifier] = self._unstarted.pop(identifier)[0]
             self._news.set()
 
     def head_advanced(self) -> None:
@@ -255,7 +255,7 @@ class Subscriptions:
         """Tell each subscription of transactions that have just entered the mempool."""
         for subscription in self._running.values():
             subscription.added(transactions)
-        for subscription, _ in self._made.values():
+        for subscription, _ in self._unstarted.values():
             subscription.added(transactions)
         self._news.set()
 
@@ -269,10 +269,10 @@ class Subscriptions:
                 behind = [
                     (identifier, subscription)
                     for identifier, subscription in behind
-                    if identifier in self._running and await subscription.pump(self._teller(identifier, notify))
+                    if identifier in self._running and await subscription.pump(self._make_sender(identifier, notify))
                 ]
 
-    def _teller(self, identifier: str, notify: Notify) -> Tell:
+    def _make_sender(self, identifier: str, notify: Notify) -> Tell:
         async def tell(result: object) -> None:
             if self._paid_s <= 0:
                 async with self._blocks.budget:  # connections take turns: else all would send in one pass of the loop

@@ -30,7 +30,7 @@ def check_token(header: str | None, secret: bytes, *, now_s: float) -> None:
         )
     except jwt.PyJWTError as error:
         raise BadToken(f"invalid token: {error}") from None
-    issued, expires = _moment(claims.get("iat")), _moment(claims.get("exp"))
+    issued, expires = _parse_time(claims.get("iat")), _parse_time(claims.get("exp"))
     if issued is None:
         raise BadToken("missing issued-at")
     if now_s - issued > AGE_MAX_S:
@@ -41,7 +41,7 @@ def check_token(header: str | None, secret: bytes, *, now_s: float) -> None:
         raise BadToken("token is expired")
 
 
-def _moment(claim: object) -> float | None:
+def _parse_time(claim: object) -> float | None:
     """Parse a claim as Unix time; None if it is invalid. NaN is rejected, since it would pass the age checks."""
     if isinstance(claim, bool) or not isinstance(claim, (int, float)):
         return None

@@ -102,15 +102,15 @@ class _Encoder:
         """keccak256 of the type's text, followed by the texts of the types that it refers to, sorted by name."""
         found = self._hashes.get(name)
         if found is None:
-            others = sorted(self._reached(name, set()) - {name})
+            others = sorted(self._referenced_types(name, set()) - {name})
             found = self._hashes[name] = keccak256("".join(map(self._text, (name, *others))).encode())
         return found
 
-    def _reached(self, name: str, seen: set[str]) -> set[str]:
+    def _referenced_types(self, name: str, seen: set[str]) -> set[str]:
         if name in self._types and name not in seen:
             seen.add(name)
             for _, kind in self._types[name]:
-                self._reached(kind.partition("[")[0], seen)
+                self._referenced_types(kind.partition("[")[0], seen)
         return seen
 
     def _text(self, name: str) -> str:

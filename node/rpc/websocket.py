@@ -34,7 +34,7 @@ class WebSocketCaller:
         """Upgrade the request to a WebSocket, and serve it until either side ends the connection."""
         await self._socket.prepare(request)
         reader = asyncio.create_task(self._read())
-        teller = asyncio.create_task(self._tell())
+        teller = asyncio.create_task(self._run_subscriptions())
         try:
             await asyncio.wait((reader, teller, self._end), return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -57,9 +57,9 @@ class WebSocketCaller:
             body = message.data if isinstance(message.data, bytes) else message.data.encode()
             call = asyncio.create_task(self._answer(body))
             self._calls.add(call)
-            call.add_done_callback(self._done)
+            call.add_done_callback(self._on_call_done)
 
-    def _done(self, call: asyncio.Task[None]) -> None:
+    def _on_call_done(self, call: asyncio.Task[None]) -> None:
         self._calls.discard(call)
         self._free.release()
         if not call.cancelled() and (error := call.exception()) is not None:
@@ -72,7 +72,7 @@ class WebSocketCaller:
             await self._send(answer)
         self._subscriptions.start()
 
-    async def _tell(self) -> None:
+    async def _run_subscriptions(self) -> None:
         try:
             await self._subscriptions.run(self._notify)
         except TooSlow as reason:

@@ -64,8 +64,8 @@ class GuardFile:
         except OSError as error:
             os.close(self._descriptor)
             raise GuardError(f"cannot rewrite the guard {path}: {error}") from None
-        self._told = (False, self.state.floor)
-        self._tell()
+        self._logged = (False, self.state.floor)
+        self._log_state_change()
 
     @property
     def needs_compaction(self) -> bool:
@@ -80,12 +80,12 @@ class GuardFile:
             written += os.write(self._descriptor, data[written:])
         os.fsync(self._descriptor)
         self._bytes_count += len(data)
-        self._tell()
+        self._log_state_change()
 
-    def _tell(self) -> None:
+    def _log_state_change(self) -> None:
         """Log when the guard is lost, and when this validator may sign again above some height."""
         now = (self.state.lost, self.state.floor)
-        if now == self._told:
+        if now == self._logged:
             return
         if self.state.lost:
             log.warning(
@@ -93,9 +93,9 @@ class GuardFile:
                 "a safe height (docs/OPERATIONS.md, The sign guard)",
                 self._path,
             )
-        elif self._told[0]:
+        elif self._logged[0]:
             log.warning("the guard is whole again: this validator signs above height %d", self.state.floor)
-        self._told = now
+        self._logged = now
 
     def compact(self) -> None:
         """Atomically replace the file with a snapshot of the current state. Raises OSError."""

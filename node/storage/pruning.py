@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 KEEP_MIN = 128  # fewest states to keep; gateways and other clients that follow the head are never further behind
 DELETED_AT_ONCE = 10_000
-TOLD_EVERY_S = 5.0
+LOG_EVERY_S = 5.0
 _OLDEST = keyspace.META + b"oldest state"
 _SWEEPING = keyspace.META + b"sweeping"
 _NODES = (keyspace.TRIE_NODE, bytes((keyspace.TRIE_NODE[0] + 1,)))
@@ -51,7 +51,7 @@ def oldest_state(database: Reader) -> int:
 
 def kept_nodes(database: Reader, chain: Chain) -> int:
     """How many trie nodes the kept states have. Raises LedgerError when one of these states is incomplete."""
-    return len(_reached(database, _roots(chain, oldest_state(database))))
+    return len(_reachable_nodes(database, _roots(chain, oldest_state(database))))
 
 
 def prune(database: PrunableDatabase, chain: Chain, keep_states: int) -> int:
@@ -63,7 +63,7 @@ def prune(database: PrunableDatabase, chain: Chain, keep_states: int) -> int:
     oldest = max(before, chain.head.number + 1 - keep_states) if keep_states else before
     if oldest == before and not database.get(_SWEEPING):
         return before
-    kept = _reached(database, _roots(chain, oldest))
+    kept = _reachable_nodes(database, _roots(chain, oldest))
     database.write({_OLDEST: oldest.to_bytes(8, "big"), _SWEEPING: b"\1"})
     deleted = _sweep(database, kept)
     database.write({_SWEEPING: b""})
@@ -72,18 +72,18 @@ def prune(database: PrunableDatabase, chain: Chain, keep_states: int) -> int:
 
 
 def _roots(chain: Chain, oldest: int) -> Iterator[bytes]:
-    told_s = time.monotonic()
+    logged_s = time.monotonic()
     for height in range(oldest, chain.head.number + 1):
         header = chain.header(height)
         if header is None:
             raise LedgerError(f"the database lacks block {height}, which lies below its head")
-        if time.monotonic() - told_s > TOLD_EVERY_S:
-            told_s = time.monotonic()
+        if time.monotonic() - logged_s > LOG_EVERY_S:
+            logged_s = time.monotonic()
             log.info("pruning: marking the state of block %d; the last is block %d", height, chain.head.number)
         yield header.state_root
 
 
-def _reached(database: Reader, roots: Iterable[bytes]) -> set[bytes]:
+def _reachable_nodes(database: Reader, roots: Iterable[bytes]) -> set[bytes]:
     """The hashes of all nodes of the state tries under `roots`, and of the storage tries of their accounts."""
     reached: set[bytes] = set()
     for root in roots:
@@ -116,7 +116,7 @@ def _walk(database: Reader, root: bytes, reached: set[bytes]) -> list[bytes]:
 
 
 def _sweep(database: PrunableDatabase, kept: set[bytes]) -> int:
-    deleted, told_s = 0, time.monotonic()
+    deleted, logged_s = 0, time.monotonic()
     doomed: list[bytes] = []
     for key, _ in database.scan(*_NODES):
         if key[1:] not in kept:
@@ -125,8 +125,8 @@ def _sweep(database: PrunableDatabase, kept: set[bytes]) -> int:
             database.delete(doomed)
             deleted += len(doomed)
             doomed = []
-            if time.monotonic() - told_s > TOLD_EVERY_S:
-                told_s = time.monotonic()
+            if time.monotonic() - logged_s > LOG_EVERY_S:
+                logged_s = time.monotonic()
                 log.info("pruning: %d trie nodes deleted", deleted)
     database.delete(doomed)
     return deleted + len(doomed)

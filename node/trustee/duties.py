@@ -63,7 +63,7 @@ def next_duty(
     """
     newest = trustees.read_ceremony(state, trustees.newest(state))
     if newest is not None and address in newest.awaited:
-        return _speak(state, newest, address, kept, draw)
+        return _next_ceremony_duty(state, newest, address, kept, draw)
     needed = {trustees.key_in_force(state)}
     for id_ in watched:
         secret = secrecy.require_secret(state, id_)
@@ -78,7 +78,7 @@ def next_duty(
 # --- the ceremony ------------------------------------------------------------------------------------------------
 
 
-def _speak(state: State, found: Ceremony, address: bytes, kept: Kept, draw: Draw) -> Duty | None:
+def _next_ceremony_duty(state: State, found: Ceremony, address: bytes, kept: Kept, draw: Draw) -> Duty | None:
     number, place = found.number, found.members.index(address)
     secrets = kept.secrets.get(number)
     if found.phase is Phase.COMMIT:
@@ -86,28 +86,28 @@ def _speak(state: State, found: Ceremony, address: bytes, kept: Kept, draw: Draw
             secrets = ceremony.new_secrets(place + 1, len(found.members), found.threshold, draw)
             kept = replace(kept, secrets={**kept.secrets, number: secrets})
         part = ceremony.certificate(secrets, draw).encode(), ceremony.commitment(secrets)
-        return _say(kept, number, "commit", "commits to its part of a new key", *part)
+        return _ceremony_call(kept, number, "commit", "commits to its part of a new key", *part)
     if secrets is None or ceremony.commitment(secrets) != trustees.commitment(state, found, place):
-        return _begin_anew(state, found, kept, place, place, "its secrets are lost")  # only a new ceremony helps
+        return _file_complaint(state, found, kept, place, place, "its secrets are lost")  # only a new ceremony helps
     certificates = trustees.certificates(state, found)
     if found.phase is Phase.DEAL:
         dealing = ceremony.deal(secrets, certificates, draw)
         part = dealing.points.encode(), b"".join(dealing.shares)
-        return _say(kept, number, "deal", "deals shares of a new key", *part)
+        return _ceremony_call(kept, number, "deal", "deals shares of a new key", *part)
     try:
         share = ceremony.receive(secrets, trustees.dealings(state, found))
     except BadShare as error:
-        return _begin_anew(state, found, kept, place, error.dealer - 1, str(error))
+        return _file_complaint(state, found, kept, place, error.dealer - 1, str(error))
     kept = replace(kept, shares={**kept.shares, number: share})
     confirmation = ceremony.confirm(secrets, share, certificates, draw).encode()
-    return _say(kept, number, "confirm", "confirms its share of a new key", confirmation)
+    return _ceremony_call(kept, number, "confirm", "confirms its share of a new key", confirmation)
 
 
-def _say(kept: Kept, number: int, name: str, words: str, *part: object) -> Duty:
+def _ceremony_call(kept: Kept, number: int, name: str, words: str, *part: object) -> Duty:
     return Duty(kept, f"{words}, ceremony {number}", TRUSTEES, trustees.ABI.encode_call(name, number, *part))
 
 
-def _begin_anew(state: State, found: Ceremony, kept: Kept, place: int, dealer: int, reason: str) -> Duty | None:
+def _file_complaint(state: State, found: Ceremony, kept: Kept, place: int, dealer: int, reason: str) -> Duty | None:
     """File a complaint to get a new ceremony. After too many complaints, validators must vote for other trustees."""
     if trustees.complaints(state, found)[0][place] >= trustees.COMPLAINTS_MAX:
         return None

@@ -85,7 +85,7 @@ class Trustee:
         duty = await asyncio.to_thread(
             next_duty, state, self._ledger.domain, timestamp, self._key.address, self._kept, self._watched, _draw
         )
-        duty = duty or self._end_unseen(state, timestamp)
+        duty = duty or self._request_closing_block(state, timestamp)
         if duty is None or (duty.words == self._last[0] and time.monotonic() < self._last[1] + AGAIN_AFTER_S):
             return False
         if duty.kept != self._kept:
@@ -97,7 +97,7 @@ class Trustee:
         await self._send(state, duty)
         return False
 
-    def _end_unseen(self, state: State, timestamp: int) -> Duty | None:
+    def _request_closing_block(self, state: State, timestamp: int) -> Duty | None:
         """Ask for a block if an election has ended since the last block: the chain learns the time only from blocks."""
         now = int(time.time())
         for id_ in self._watched:

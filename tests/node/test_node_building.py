@@ -16,25 +16,25 @@ def test_contracts_code_runs_behind_the_rest_and_beside_it_for_a_share_of_the_ti
     other = chain.sign(POOR, STRANGER.address)
     waiting, state = [code, behind_code, other], chain.state()
     turns = CodeTurns(lambda: now_ms)
-    assert list(turns.put_last(waiting, state, 1)) == [other], "another round has failed"
-    assert list(turns.put_last(waiting, state, 0)) == [other, code, behind_code]
+    assert list(turns.put_code_last(waiting, state, 1)) == [other], "another round has failed"
+    assert list(turns.put_code_last(waiting, state, 0)) == [other, code, behind_code]
     now_ms += 10  # the time that the contracts' code took
     turns.end(proposers=3)
     now_ms += 30 * PAUSE - 1
-    assert list(turns.put_last(waiting, state, 0)) == [other]
+    assert list(turns.put_code_last(waiting, state, 0)) == [other]
     turns.end(proposers=3)
     now_ms += 1
-    assert list(turns.put_last(waiting, state, 0)) == [other, code, behind_code]
+    assert list(turns.put_code_last(waiting, state, 0)) == [other, code, behind_code]
     turns.end()
     turns.begin([other], state)
     now_ms += 10
     turns.end()
-    assert list(turns.put_last(waiting, state, 0)) == [other, code, behind_code], "no code was in that block"
+    assert list(turns.put_code_last(waiting, state, 0)) == [other, code, behind_code], "no code was in that block"
     turns.end()
     turns.begin([other, code], state)
     now_ms += ALONE_AFTER_MS
     turns.end()
-    assert list(turns.put_last(waiting, state, 0)) == [other]
-    assert list(turns.put_last(waiting[:2], state, 0)) == []
+    assert list(turns.put_code_last(waiting, state, 0)) == [other]
+    assert list(turns.put_code_last(waiting[:2], state, 0)) == []
     now_ms += ALONE_AFTER_MS
-    assert list(turns.put_last(waiting[:2], state, 0)) == [code, behind_code], "nothing else comes"
+    assert list(turns.put_code_last(waiting[:2], state, 0)) == [code, behind_code], "nothing else comes"

@@ -26,7 +26,7 @@ class Pool(set[bytes]):
     def __init__(self) -> None:
         self.early: set[bytes] = set()
 
-    def is_worth_telling(self, transaction_hash: bytes) -> bool:
+    def should_announce(self, transaction_hash: bytes) -> bool:
         return transaction_hash in self and transaction_hash not in self.early
 
 

@@ -192,7 +192,7 @@ def test_new_accounts_crowd_out_nobody(nonce: int) -> None:
     mempool.follow(members={GATEWAY.address}, gas_max=GAS_MAX)
     flood = [make(key, nonce) for key in strangers(200, accounts)]
     assert fill(mempool, accounts, flood) == (5 if nonce else 20)
-    assert mempool.is_worth_telling(flood[0].hash) == (nonce == 0)
+    assert mempool.should_announce(flood[0].hash) == (nonce == 0)
     votes = [make(GATEWAY, each) for each in range(16)]
     ordinary = make(RICH), make(RICH, 2), make(RICH, 1)
     for transaction in (*votes, *ordinary):
@@ -422,7 +422,7 @@ class Model:
         assert len(mempool) == len(waiting)
         assert mempool.bytes_count == sum(len(transaction.raw) for transaction in waiting.values())
         assert mempool.ready_count == sum(self.end_of(each) - accounts.nonce(each) for each in self.line)
-        assert all(mempool.is_worth_telling(each.hash) == (each.hash not in parked) for each in waiting.values())
+        assert all(mempool.should_announce(each.hash) == (each.hash not in parked) for each in waiting.values())
         chosen = select(mempool, accounts)
         assert chosen == self.choose()
         assert mempool.has_work(accounts.nonce) == bool(chosen)

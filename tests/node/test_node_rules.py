@@ -11,7 +11,7 @@ from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.contracts.upgrade import NOTICE_BLOCKS, Upgrade, marker
 from chain.rules import NEWEST, UnknownRules, rules
 from node.inbox import InboxEvent
-from node.readiness import RulesNews, describe_upgrade
+from node.readiness import RulesLogger, describe_upgrade
 from tests.support.runtime_network import KEYS, Node, RuntimeNetwork, network
 
 
@@ -110,9 +110,9 @@ async def test_a_validator_that_is_too_old_stops_at_the_height_and_says_why() ->
 
 def test_the_log_tells_of_a_decision_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    news, known, unknown = RulesNews(rules(1)), Upgrade(2, 100), Upgrade(NEWEST + 1, 200)
+    news, known, unknown = RulesLogger(rules(1)), Upgrade(2, 100), Upgrade(NEWEST + 1, 200)
     for version, upgrade in ((1, None), (1, known), (1, known), (2, None), (2, unknown), (2, unknown)):
-        news.tell(rules(version), upgrade)
+        news.log_changes(rules(version), upgrade)
     assert [(record.levelname, record.getMessage()) for record in caplog.records] == [
         ("INFO", describe_upgrade(known)),
         ("INFO", "version 2 of the rules is in force"),
