@@ -1,4 +1,4 @@
-"""Addresses as people type them: 0x and 40 hex digits, whose capitals are a checksum (EIP-55)."""
+"""Parses and formats addresses: 0x and 40 hex digits. The case of the letters encodes a checksum (EIP-55)."""
 
 import re
 
@@ -10,8 +10,8 @@ _ADDRESS = re.compile(r"0x[0-9a-fA-F]{40}", re.ASCII)
 def parse_address(text: str) -> bytes:
     """The 20 bytes of an address. Raises ValueError.
 
-    A mixed-case address must have a valid EIP-55 checksum: one mistyped digit would name an account that nobody has.
-    An address only in small letters or only in capitals has no checksum, as in all of Ethereum's tools.
+    A mixed-case address must have a valid EIP-55 checksum: one mistyped digit would name an account that nobody has. An
+    all-lowercase or all-uppercase address has no checksum, as in all of Ethereum's tools.
     """
     if not _ADDRESS.fullmatch(text):
         raise ValueError(f"expected an address, 0x and 40 hex digits, not '{text}'")
@@ -22,7 +22,10 @@ def parse_address(text: str) -> bytes:
 
 
 def with_checksum(address: bytes) -> str:
-    """The address in EIP-55 form: a letter is a capital where the same digit of the address's hash is 8 or more."""
+    """The address in EIP-55 form.
+
+    A letter is upper case if the hash of the address has a digit of 8 or more at the same position.
+    """
     digits = address.hex()
     marks = keccak256(digits.encode()).hex()
     return "0x" + "".join(digit.upper() if mark >= "8" else digit for digit, mark in zip(digits, marks, strict=False))

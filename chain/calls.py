@@ -18,7 +18,7 @@ from chain.transaction import AccessList, intrinsic_gas_of, usable_gas
 
 CODE_GAS_MAX = 50_000_000  # gas that a call may use to run contracts' code
 _STIPEND = 2_300  # the gas limit must cover the stipend of a call with value, even if the call does not use it
-_CLOSE_ENOUGH = 64  # an estimate may be too high by 1/64 of itself
+_CLOSE_ENOUGH = 64  # an estimate may be up to 1/64 too high
 
 
 class CallRefused(PeerError):
@@ -35,9 +35,9 @@ class CallRefused(PeerError):
 
 @dataclass(frozen=True, slots=True)
 class AccountOverride:
-    """Values of an account that a call uses instead of those in the state; None keeps the state's value.
+    """Replacement values for an account during one call. A field that is None keeps its value from the state.
 
-    `storage` replaces all slots of the account, `slots` only the slots that it contains.
+    `storage` replaces the account's entire storage. `slots` replaces only the listed slots.
     """
 
     balance: int | None = None
@@ -75,7 +75,8 @@ def call(
 ) -> CallResult:
     """Run a message on the state after `header`'s block, as if inside that block, and discard its changes.
 
-    Every fraction of a millisecond, the EVM calls `breathe`: it lets urgent work go first, or raises to end the call.
+    Every fraction of a millisecond, the EVM calls `breathe`. This callback can yield to urgent work, or raise to abort
+    the call.
 
     Raises InvalidTransaction when the message cannot start: it has no recipient, too little gas, or more value than the
     sender owns.
@@ -86,9 +87,9 @@ def call(
 def estimate_gas(
     reader: Reader, header: Header, message: CallMessage, domain: Domain, breathe: Callable[[], None] = lambda: None
 ) -> int:
-    """The lowest gas limit with which a transaction succeeds on this state; slightly more if contracts' code runs.
+    """Find the lowest gas limit with which a transaction succeeds on this state.
 
-    The result is at most `message.gas` and a block's usable gas.
+    If EVM code runs, the estimate may be slightly too high. It never exceeds `message.gas` or a block's usable gas.
 
     Raises CallRefused, or InvalidTransaction as `call` does.
     """
@@ -102,7 +103,8 @@ def estimate_gas(
         raise CallRefused(result.output, result.reason)
     if not result.ran_code:
         return result.gas_used  # exact: without contracts' code, no gas is refunded or held back
-    # Contracts pass on at most 63/64 of their gas (EIP-150), and can read the gas left, so only trials find the limit.
+    # The limit cannot be derived from the gas used: contracts pass on at most 63/64 of their gas (EIP-150), and can
+    # read how much gas is left. So find the limit by binary search.
     high, low = min(high, GAS_LIMIT_MAX), result.gas_used - 1
     guess = (result.gas_needed + _STIPEND) * 64 // 63
     while high - low > 1 and (high - low) * _CLOSE_ENOUGH > high:

@@ -1,4 +1,4 @@
-"""The network to which a signature or a log leaf belongs. Neither is valid on any other network."""
+"""Identifies a network. Signatures and log leaves include the domain, so they are invalid on other networks."""
 
 from dataclasses import dataclass
 

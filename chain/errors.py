@@ -6,7 +6,7 @@ class PeerError(ValueError):
 
 
 class InvalidTransaction(PeerError):
-    """A transaction that no block may contain, or that does not fit the state it is checked against.
+    """A transaction is invalid, either in itself or for the current state.
 
     `reason` is worded as in geth, if geth has the error: "nonce too low", "insufficient funds for gas * price + value".
     """
@@ -29,4 +29,4 @@ class OperatorError(RuntimeError):
 
 
 class LedgerError(OperatorError):
-    """The database lacks or contradicts what the ledger wrote. Nothing that a peer sends may raise this error."""
+    """Stored ledger data is missing or inconsistent. Input from a peer must never cause this error."""

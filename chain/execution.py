@@ -35,12 +35,12 @@ __all__ = [
 
 # A transaction refused for one of these reasons stays in the mempool for a later block.
 _LATER = ("nonce too high", "gas limit reached")
-HEADER_BYTES_MAX = 700  # limit for an encoded header, whose sixteen fields always take less
+HEADER_BYTES_MAX = 700  # an upper bound on the size of an encoded header
 _MISFITS_MAX = 64
 
 
 class NeedsNewerRules(InvalidBlock):
-    """An empty block that may activate rules that this program does not know.
+    """Raised for an empty block that may be activating an unsupported rules version.
 
     If a quorum has sealed the block, it is valid, and this program is too old. `reason` names the version needed.
     """
@@ -88,14 +88,13 @@ def apply_block(
     override: Sequence[bytes] | None = None,
     known: Values | None = None,
 ) -> Executed:
-    """Execute a block on its parent, which is the head of `reader`'s database, and check all except its certificate.
+    """Execute a block and check everything except its certificate. `parent` must be the head of `reader`'s database.
 
-    `validators` decide this height. Which of them may propose the block depends on the certificate's round; consensus
-    checks that. `override` is set if an operators' override, not the parent, names the validators. Then the block must
-    be empty, and puts the override in place. `known` has values of the parent's state that were read before.
+    `validators` decide this height. Consensus checks whose turn it was to propose, since that depends on the round.
+    `override` is set if the validators come from an operator override. The block must then be empty.
+    `known` caches values of the parent's state.
 
-    From the height of a decided upgrade on, any empty block may activate the new rules. Its state root shows
-    whether it does.
+    Once an upgrade is due, any empty block may activate the new rules. Only the state root shows whether it did.
 
     Raises InvalidBlock or its subclass NeedsNewerRules, but never InvalidTransaction.
     """
@@ -147,14 +146,14 @@ def build_block(
     upgrade_ready: Callable[[int], bool] = lambda _: True,
     breathe: Callable[[], None] = lambda: None,
 ) -> BuiltBlock:
-    """Build a block on `parent`, the head of `reader`, from the `transactions` that are valid in this order and fit.
+    """Build a block on `parent`, the head of `reader`. Takes `transactions` in order, if they are valid and fit.
 
-    `timestamp` is in seconds; the parent's is used if it is later. Missing senders are recovered from the signatures.
+    `timestamp` is in seconds, and is raised to the parent's timestamp if necessary.
     `override` and `known` are as in `apply_block`. With an override, the block is empty and no transaction is dropped.
-
-    `upgrade_ready` says whether a quorum knows a version of the rules. If so, an empty block activates that version
-    when it is due. `breathe` is called every fraction of a millisecond while contracts' code runs. It may raise
-    InvalidTransaction to drop the transaction.
+    `upgrade_ready` says whether a quorum supports a rules version. If an upgrade is due and supported, the result is an
+    empty block that activates the upgrade.
+    `breathe` is called every fraction of a millisecond while EVM code runs. It may raise InvalidTransaction to drop the
+    transaction.
     """
     state = State(reader, parent.state_root, known)
     due = None if override is not None else _due_upgrade(state, parent.number + 1)
@@ -200,9 +199,10 @@ def replay(
     tracer: Tracer,
     breathe: Callable[[], None],
 ) -> TransactionReceipt:
-    """Run a final block's transactions again, up to the one at `position`, and trace that one. Returns its receipt.
+    """Trace the transaction at `position` of a final block, and return its receipt.
 
-    `reader` has the state after `parent`, the previous block. `breathe` is as in `chain.calls.call`.
+    The block's earlier transactions are replayed first. `reader` has the state after `parent`, the previous block.
+    `breathe` is as in `chain.calls.call`.
     """
     header = block.header
     run = _start(State(reader, parent.state_root), parent, header.timestamp, header.miner, domain, None)
@@ -218,7 +218,7 @@ def replay(
 
 
 def _due_upgrade(state: State, height: int) -> Upgrade | None:
-    """The decided rules that the block at `height` may activate."""
+    """The upgrade that the block at `height` may activate; None if no upgrade is due."""
     decided = upgrade.decided(state, rules_of(state).version)
     return decided if decided is not None and decided.height <= height else None
 
@@ -276,7 +276,7 @@ def _finish(run: BlockRun, parent: Header, transactions_root: bytes, timestamp: 
 
 
 def _executed(block: Block, consequences: _Consequences) -> Executed:
-    """The complete result. Its `writes` include the block, the only place where the contents of ballots are stored."""
+    """Assemble the result. The block itself is added to `writes`, since ballot contents are stored nowhere else."""
     receipts, encoded_receipts, writes, next_validators, changed = consequences
     writes[block_key(block.number)] = pack_stored(block.header.encoded, block.transactions)
     return Executed(block, receipts, encoded_receipts, writes, next_validators, changed)

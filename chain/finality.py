@@ -64,9 +64,10 @@ class MessageKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """The signed part of a message. `block_hash` has 32 bytes; in a ROUND-CHANGE, it is the prepared block's, or None.
+    """The signed part of a consensus message. `block_hash` has 32 bytes.
 
-    `prepared_round` is the round in which the sender of a ROUND-CHANGE prepared `block_hash`, otherwise None.
+    In a ROUND-CHANGE, `block_hash` and `prepared_round` identify the block that the sender has prepared. Both are None
+    if there is no such block. In all other messages, `prepared_round` is None.
     """
 
     kind: MessageKind
@@ -129,10 +130,11 @@ def verify_certificate(
     domain: Domain,
     recover: Recover = signing.recover,
 ) -> None:
-    """Raise InvalidCertificate unless `certificate` proves the block of `header` final; `validators` decide its height.
+    """Check that `certificate` proves that `header` is final. Raises InvalidCertificate.
 
-    The certificate must contain the header's height and hash, and valid seals of a quorum of distinct validators and of
-    nobody else. The header's miner must have been the proposer of some round up to the certificate's.
+    `validators` is the validator set at the header's height. The certificate must match the header's height and hash.
+    Each seal must come from a different validator, and the seals must form a quorum. The header's miner must have been
+    the proposer in the certificate's round or in an earlier round.
     """
     if (certificate.height, certificate.block_hash) != (header.number, header.hash):
         raise InvalidCertificate(

@@ -1,4 +1,4 @@
-"""Genesis: the constants of a network, as a JSON document, as values and as block 0.
+"""Parses and writes the genesis document, which holds a network's constants, and builds block 0 from it.
 
 The hash of block 0 commits to everything that decides whether a block is valid. Its header contains the gas limit, the
 timestamp and the validators; its state root covers the chain id, the block size, the gateways, the balances and so on.
@@ -70,14 +70,15 @@ class _NoDatabase:
 class Genesis:
     """The constants of a network. Addresses have 20 bytes; tuples of them are ascending and without repeats.
 
-    `timestamp` is in seconds, `alloc` in wei. A block uses at most half of `gas_limit`, and has at most
-    `block_bytes_max` bytes including its header. Besides validators, gateways and trustees, only
-    `accounts` may send transactions; if it is None, everybody may. `names` are hints for people, and not part of
-    block 0. `rules` is the version of the rules for block 1.
-
-    `trustees` make the first key of secret elections, and `trustees_threshold` of them can decrypt sums; if there are
-    none, the validators vote for trustees later. Secret elections with fewer than `ballots_min` ballots are never
-    decrypted. `evm` has the terms for running contracts' code; if it is None, the network runs none.
+    `timestamp` is in seconds, and `alloc` is in wei.
+    A block may use half of `gas_limit`. Its size, including the header, is limited to `block_bytes_max`.
+    `accounts` lists who may send transactions besides validators, gateways and trustees. None allows everybody.
+    `names` are display names, and are not part of block 0.
+    `rules` is the rules version for block 1.
+    `trustees` generate the first key for secret elections. If the list is empty, the validators elect trustees later.
+    `trustees_threshold` is the number of trustees needed to decrypt.
+    Secret elections with fewer than `ballots_min` ballots are never decrypted.
+    `evm` holds the EVM settings. None disables the EVM.
     """
 
     chain_id: int
@@ -248,7 +249,7 @@ def _rules(value: object) -> int:
 
 
 def _secrecy(document: Mapping[str, object], rules: int) -> dict[str, Any]:
-    """The fields of secret elections, which version 1 of the rules does not know."""
+    """Parse the genesis fields for secret elections. These fields require rules version 2 or later."""
     for name in ("trustees", "ballotsMin"):
         if name in document and rules < 2:
             raise GenesisError(f"genesis field '{name}' needs 'rules' 2 or later: change 'rules' or omit this field")
@@ -266,7 +267,7 @@ def _secrecy(document: Mapping[str, object], rules: int) -> dict[str, Any]:
 
 
 def _evm(value: object, rules: int) -> ContractTerms:
-    """The field `evm`, the terms for contracts' code: an object whose fields are all optional."""
+    """Parse the genesis field `evm`, an object with the optional fields `gas` and `deployers`."""
     if not isinstance(value, dict) or not value.keys() <= {"gas", "deployers"}:
         raise GenesisError(
             f"genesis field 'evm' is {value!r:.100}; expected an object of 'gas' and 'deployers', both optional"

@@ -2,8 +2,10 @@
 
 Executing a block writes trie nodes, code, records and the block itself; the node's store writes the rest.
 
-The last letters are for the largest data: the index of ids, the blocks, and the rows of logs. New data get higher keys
-than old data, and almost no other keys lie between them, so LevelDB merges new data with little old data.
+The largest data (the id index, blocks and log rows) use the prefixes that sort last. Their keys grow over time, and
+almost no other keys lie between them. So LevelDB rewrites little old data when it compacts new data.
+
+Each comment below has the form "‖ rest of the key → value".
 """
 
 TRIE_NODE = b"n"  # ‖ hash → RLP of a node of the state trie or of a contract's storage trie

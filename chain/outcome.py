@@ -28,7 +28,7 @@ class Executed:
 
 @dataclass(frozen=True)
 class BuiltBlock:
-    """A block that was built here. `dropped`: the transactions that no block on this head can contain, and the reasons.
+    """A locally built block. `dropped` lists the transactions that are invalid on this head, each with its error.
 
     A transaction that merely did not fit, or waits for an earlier nonce, is neither in the block nor dropped.
     """

@@ -1,8 +1,8 @@
-"""Overrides: operators declare a quorum lost for good, and name other validators for the next height.
+"""Overrides let operators appoint new validators after a quorum has been lost permanently.
 
-An override breaks the chain of certificates on purpose: validators whom nobody elected decide the block above `height`.
-So an override proves nothing by itself. A verifier accepts it only if its own operator has given it the file. Every
-validator that the override names has signed it, which only shows that these validators exist and agree to it.
+An override deliberately breaks the chain of certificates: the block after `height` is decided by unelected validators.
+So an override proves nothing by itself, and a verifier accepts only override files from its own operator. All the new
+validators sign the override. Their signatures show only that they exist and agree.
 
 The signed digest is keccak256(0x19 ‖ "psephos-override" ‖ rlp([chain id, genesis hash, height, parent hash,
 [validators, ascending]])). No consensus message or transaction has the same digest.
@@ -32,9 +32,9 @@ class OverrideError(OperatorError):
 
 @dataclass(frozen=True, slots=True)
 class Override:
-    """`validators` (ascending) decide the block after the final block at `height`, whose hash is `parent_hash`.
+    """Appoints `validators` (sorted) to decide block `height + 1`.
 
-    `signatures` (65 bytes each) are in no particular order.
+    `parent_hash` is the hash of the final block at `height`. `signatures` (65 bytes each) are in no particular order.
     """
 
     domain: Domain
@@ -57,11 +57,11 @@ class Override:
 
     @property
     def committed(self) -> bytes:
-        """The `extra_data` of the block that puts the override in place."""
+        """The `extra_data` of the block that activates the override."""
         return validators_hash(self.validators)
 
     def follows(self, header: Header) -> bool:
-        """Whether the override names the validators of the block after `header`."""
+        """Whether this override takes effect directly after `header`."""
         return header.number == self.height and header.hash == self.parent_hash
 
     def signed(self, key: signing.SigningKey) -> "Override":
@@ -94,7 +94,7 @@ def verify_override(override: Override, recover: Recover = signing.recover) -> N
 
 
 def override_after(header: Header, overrides: Iterable[Override]) -> Override | None:
-    """The override that names the validators of the block after `header`; None if there is none."""
+    """Find the override that takes effect directly after `header`. Returns None if there is none."""
     return next((override for override in overrides if override.follows(header)), None)
 
 

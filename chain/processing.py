@@ -29,7 +29,7 @@ _BLOOM_PREFIX = b"\xb9\x01\x00"
 _EMPTY_TAIL = _BLOOM_PREFIX + EMPTY_BLOOM + b"\xc0"
 _BYTES = [bytes((value,)) for value in range(64)]
 _LENGTHS = [bytes((0x80 + size,)) for size in range(33)]  # RLP prefixes of strings of 0 to 32 bytes
-# For 0 to 4 topics of an event log: the RLP that comes before the 32 bytes of the first topic.
+# The RLP bytes that precede an event log's first topic, indexed by the number of topics (0 to 4).
 _TOPICS_HEADS = [b"\xc0"] + [rlp.encode([bytes(32)] * count)[: 1 - 33 * count] for count in range(1, 5)]
 
 
@@ -50,9 +50,9 @@ class BlockRun:
     contracts: Mapping[bytes, NativeContract]
     miner: bytes
     gas_max: int  # gas that the block may use
-    asked_gas_max: int  # limit for the gas used so far plus the next transaction's gas limit
+    asked_gas_max: int  # `gas_used` plus the next transaction's gas limit must not exceed this
     is_closed: bool  # whether only known accounts may send transactions; fixed by genesis
-    room: ContractRoom | None = None  # the room for contracts' code; None if the network runs no such code
+    room: ContractRoom | None = None  # the gas budget for EVM code; None if the network has no EVM
     gas_used: int = 0
     bloom_bits: int = 0
     receipts: list[TransactionReceipt] = field(default_factory=list)
@@ -95,7 +95,7 @@ def check_sender(state: StorageReader, sender: bytes) -> None:
 
 
 def cost_max(transaction: Transaction) -> int:
-    """Wei that the sender must own: value, and the whole gas limit at the highest price."""
+    """The balance that the sender needs, in wei: the value plus the gas limit times the maximum gas price."""
     return transaction.gas_limit * transaction.max_fee_per_gas + transaction.value
 
 

@@ -32,11 +32,12 @@ class Rules:
 
     version: int
     sealed_bytes_max: int
-    """The highest length of a sealed ballot's content."""
+    """The maximum length of a sealed ballot's content."""
     counts_gas_asked: bool
-    """Whether a transaction's whole gas limit must fit into the half of the block's gas limit that a block may use.
+    """Whether a transaction's whole gas limit must fit into the block's usable gas (half of the block's gas limit).
 
-    If not, a transaction may ask for the block's whole gas limit, but can use only what is left of that half."""
+    If False, a transaction may ask for up to the block's gas limit. Only the gas that it actually uses must fit.
+    """
     secret_ballot_gas: int = 20_000_000
     """Gas for each secret ballot. 50 ballots fill a block; checking them one by one takes some 0.3 s."""
     secret_byte_gas: int = 0
@@ -69,7 +70,7 @@ def rules(version: int) -> Rules:
 
 
 def rules_of(state: StorageReader) -> Rules:
-    """The rules for the transactions of the next block; `state` is the state after its parent.
+    """The rules for the next block that is executed on `state`.
 
     Raises UnknownRules.
     """

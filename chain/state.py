@@ -1,4 +1,4 @@
-"""The ledger's state: Ethereum accounts and storage in tries, flat records beside them, a journal to undo changes."""
+"""The ledger's state: Ethereum's account and storage tries, flat records outside the tries, and an undo journal."""
 
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
@@ -12,8 +12,8 @@ from merkle.keccak import keccak256
 
 EMPTY_CODE_HASH = keccak256(b"")
 _WORD_MAX = (1 << 256) - 1
-_ABSENT: Any = object()  # stands in the journal for the old value of a key that did not exist
-_ADDED: Any = object()  # stands in the journal for the old values of several keys, none of which existed
+_ABSENT: Any = object()  # journal marker: the key did not exist before the change
+_ADDED: Any = object()  # journal marker: the entry covers several keys, and all of them are new
 
 
 class Reader(Protocol):
@@ -79,7 +79,7 @@ class State:
     def __init__(self, reader: Reader, root: bytes, known: Values | None = None) -> None:
         """`root`: the state root (32 bytes) of a block whose state is in `reader`.
 
-        `known`: values under that root that were read before. Every value read here is added to them.
+        `known`: a cache of values under that root. This State adds every value that it reads to the cache.
         """
         self._reader = reader
         self._root = root
@@ -177,12 +177,18 @@ class State:
         self.change(self._storage, (address, slot), value)
 
     def clear_storage(self, address: bytes) -> None:
-        """Delete the slots that this State has written. These are all slots if it also created the account."""
+        """Delete the account's slots that were written through this State.
+
+        If the account was also created through this State, that is its entire storage.
+        """
         for key in [key for key in self._storage if key[0] == address]:
             self.set_storage(*key, 0)
 
     def forget_storage(self, address: bytes) -> None:
-        """Treat all stored slots as 0, for an `eth_call` that replaces them. This changes `known`: do not share it."""
+        """Treat all stored slots of an account as 0, for an `eth_call` that overrides the account's storage.
+
+        This modifies the `known` cache, so the cache must not be shared with another State.
+        """
         account = self._account_read(address)
         self._accounts_read[address] = account._replace(storage_root=patricia.EMPTY_ROOT)
         self._storage_read.clear()

@@ -25,7 +25,10 @@ def block_key(height: int) -> bytes:
 
 
 def pack_stored(header: bytes, transactions: Sequence[Transaction]) -> bytes:
-    """The stored value of a block: header RLP, raw transactions, and senders, so all signatures must be valid."""
+    """Encode a block for storage: header RLP, raw transactions and senders.
+
+    The senders are recovered from the signatures, so all signatures must be valid.
+    """
     raws = [transaction.raw for transaction in transactions]
     return bytes(msgpack.packb([header, raws, b"".join([transaction.sender for transaction in transactions])]))
 
@@ -77,7 +80,7 @@ def unpack_event_logs(data: bytes, count: int) -> Iterator[tuple[EventLog, ...]]
 
 
 def _bloom_at(receipt: bytes) -> int:
-    """The position in a receipt's encoding at which the bloom begins, or would begin if it was left out."""
+    """The offset of the bloom in an encoded receipt. Also works if the bloom has been cut out."""
     at = 1 if receipt[0] < 0x80 else 0  # skip the transaction's type, if there is one
     at += receipt[at] - 0xF7 + 2  # skip the list's prefix, the bytes of its length, and the status
     gas = receipt[at]

@@ -1,6 +1,6 @@
 """The Anchors contract: Merkle roots of batches, each recorded once, in one RFC 6962 log.
 
-Storage, in Solidity's layout (both written once a block):
+Storage, in Solidity's layout (the root is written once per block):
 
     slot 0  uint256 size of the log
     slot 1  bytes32 root of the log
@@ -116,7 +116,10 @@ def _anchor(call: Call) -> bytes:
 
 
 def _anchor_of(call: Call, batch_id: bytes) -> tuple[object, ...]:
-    """The anchor of a batch, even one from the same block: Solidity contracts may ask for it before it is stored."""
+    """Look up the anchor of a batch.
+
+    A Solidity contract may ask for an anchor that was added earlier in the same block and is not stored yet.
+    """
     state, appended = call.block.state, call.block.appended.get(ANCHORS_LOG)
     index = flatlog.index_of(state, ANCHORS_LOG, batch_id, state.storage(ANCHORS, SIZE_SLOT))
     if index is None:

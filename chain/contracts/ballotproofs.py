@@ -1,4 +1,4 @@
-"""The proofs of secret ballots. Every validator checks them before it executes the transaction with the ballots."""
+"""Checks the proofs of secret ballots. Every validator does this before it executes the ballots' transaction."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -33,7 +33,7 @@ class SecretBallots(NamedTuple):
 
 
 def unchecked_ballots(state: State, domain: Domain, transaction: Transaction) -> SecretBallots | None:
-    """The secret ballots of a transaction whose proofs have not been checked yet; None if there are none.
+    """Extract the secret ballots that still need a proof check. Returns None if the transaction needs no check.
 
     Ballots that the contract will refuse anyway are left out. The caller has already recovered `transaction.sender`.
     """

@@ -3,9 +3,9 @@
 A packed record is nullifier (32) ‖ record id (32) ‖ kind (1) ‖ length of the content (u32 big-endian) ‖ content. The
 ballot's leaf in the election's log ends with the same bytes.
 
-An entry of the log (see `flatlog`) has the nullifier as its id. Its body is: record id (32) ‖ block number (6) ‖
-position of the transaction in the block (u24) ‖ position of the packed record in the transaction's calldata (u24), 0
-for `cast`. So the content is stored only once, in the block.
+Each log entry (see `flatlog`) uses the nullifier as its id. Its body is: record id (32) ‖ block number (6) ‖
+transaction index (u24) ‖ offset of the packed record in the calldata (u24). The offset is 0 for `cast`. The entry only
+points to the ballot's content, so the content is stored just once, in the block.
 
 Ballots are encoded and decoded without an ABI library, since this is the hottest path of the ledger.
 """
@@ -54,7 +54,8 @@ RECORD_HEAD_BYTES = 69
 RECORDS_MAX = 2048
 PAGE_MAX = 1024
 PAGE_BYTES_MAX = 4 * 1024 * 1024
-PAGE_READ_BYTES_MAX = 8 * 1024 * 1024  # bytes of blocks read for one page: each block is read as a whole
+# The maximum amount of block data to read for one page. Reading a ballot loads its whole block.
+PAGE_READ_BYTES_MAX = 8 * 1024 * 1024
 CAST_GAS = 30_000
 RECORD_GAS = 2_000
 _VIEW_GAS = 5_000
@@ -173,7 +174,7 @@ def ballot_by_record_id(state: State, election: Election, record_id: bytes) -> B
 
 
 def end_block(block: BlockContext) -> None:
-    """Write the nodes and the root of each election's log to which this block appended ballots."""
+    """Write the new tree nodes and the root of every election log that grew in this block."""
     state = block.state
     for number in sorted(block.appended):
         if number == flatlog.ANCHORS_LOG:
@@ -184,7 +185,10 @@ def end_block(block: BlockContext) -> None:
 
 
 class _Box:
-    """A ballot box for one call: `put` checks records and keeps the accepted ones, `empty` hands them to the block."""
+    """Collects the ballots of one call.
+
+    `put` checks records and buffers the accepted ballots. `empty` then adds these ballots to the block.
+    """
 
     def __init__(self, call: Call, election: Election) -> None:
         state = call.block.state
@@ -203,8 +207,9 @@ class _Box:
         self._first = state.storage(ELECTIONS, election.base + LOG_SIZE)
         self._entries: list[bytes] = []  # the new entries of the log
         self._leaf_hashes: list[bytes] = []
-        self._choices: list[int] = []  # the option of each open ballot, -1 for a sealed one
-        self.standing = 0  # log index of the ballot that the last refused record conflicts with
+        self._choices: list[int] = []  # the option of each open ballot; -1 for a sealed or secret ballot
+        # After a conflict, this is the log index of the existing ballot.
+        self.standing = 0
 
     def put(self, data: bytes, places: Iterable[tuple[int, int]], offset: int | None) -> bytes:
         """Check the packed records at `places` in `data`, and collect the accepted ones. Returns the Outcome of each.
@@ -214,7 +219,7 @@ class _Box:
         The code is one loop over local variables, since function calls and attribute lookups would double its run time.
         """
         record, by_nullifier, by_record_id = self._state.record, self._by_nullifier, self._by_record_id
-        new: dict[bytes, bytes] = {}  # log indexes of this call's ballots, by the keys of their ids
+        new: dict[bytes, bytes] = {}  # maps the lookup keys of this call's ballots to their log indexes
         is_before, options, leaf_prefix = self._is_before, self._options, self._leaf_prefix
         closed_kind, closed_sizes, is_secret = self._closed_kind, self._closed_sizes, self._secret is not None
         entries, leaf_hashes, choices = self._entries, self._leaf_hashes, self._choices
@@ -266,7 +271,7 @@ class _Box:
         return bytes(outcomes)
 
     def take_secret(self, bytes_count: int) -> None:
-        """From now on, accept only secret ballots of this length, whose nullifiers are public credentials."""
+        """Accept only secret ballots of `bytes_count` bytes from now on. Their nullifiers are public credentials."""
         self._secret = require_secret(self._state, self._election.id)
         self._closed_kind, self._closed_sizes = KIND_SECRET, range(bytes_count, bytes_count + 1)
 
@@ -277,7 +282,10 @@ class _Box:
         return self._secret is not None and nullifier == credential and is_listed(self._state, self._secret, credential)
 
     def _is_before(self, stored: bytes, index: int) -> bool:
-        """Whether a stored index is below the log's size: calls on past states also find ballots that came later."""
+        """Whether a stored log index is below `index`, the log's current size. Saves the stored index in `standing`.
+
+        This check matters for calls on a past state, because the lookup by id also finds ballots that were cast later.
+        """
         self.standing = int.from_bytes(stored, "big")
         return self.standing < index
 
@@ -316,7 +324,7 @@ class _Box:
 
 
 def _open_box(call: Call) -> _Box:
-    """A box for the election in the call's first argument, if the caller may cast in it now; reverts otherwise."""
+    """Open a ballot box for the election in the call's first argument. Reverts if the caller may not cast now."""
     state, id_ = call.block.state, int.from_bytes(call.data[4:36], "big")
     election = require_election(state, id_)
     now = election.state_at(call.block.timestamp)

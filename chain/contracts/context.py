@@ -33,10 +33,8 @@ class Appended:
 class BlockContext:
     """The block under execution. `timestamp` is in seconds; `position` is the running transaction's index in the block.
 
-    `rules` are the rules for its transactions.
-
-    `appended` gathers log entries by log number until the block ends. A contract appends at the end of a
-    call, when nothing can fail any more: these lists have no journal, so the entries of a failed call would stay.
+    `rules` apply to the block's transactions. `appended` buffers new log entries, by log number, until the block ends.
+    Changes to `appended` cannot be rolled back, so a contract must append only when its call can no longer fail.
     """
 
     state: State

@@ -14,7 +14,8 @@ from chain.receipt import EventLog
 from merkle.keccak import keccak256
 
 Handler = Callable[[Call], bytes]
-CALLDATA_BYTES_MAX = 32_768  # limits the work of decoding: many items of an array may point to the same bytes
+# This limit bounds the cost of decoding, which can be high if many array items point to the same bytes.
+CALLDATA_BYTES_MAX = 32_768
 
 
 class Signature(NamedTuple):
@@ -132,10 +133,10 @@ class Abi:
         return handler
 
     def tail_bytes(self, data: bytes, words: int) -> tuple[int, int]:
-        """The start and end, in calldata, of the last of `words` arguments, which is a bytes or string value.
+        """Locate the last argument, a bytes or string value, in calldata. Returns its start and end offsets.
 
-        Decoded by hand, since a library is too slow for frequent calls. Reverts unless the value directly follows the
-        arguments, where every encoder puts it.
+        `words` is the number of arguments. The calldata is decoded by hand, since a library is too slow for frequent
+        calls. Reverts unless the value directly follows the arguments, where every encoder puts it.
         """
         begin = 4 + 32 * words + 32
         if len(data) < begin or int.from_bytes(data[begin - 64 : begin - 32], "big") != 32 * words:

@@ -11,7 +11,7 @@ Ballots are in `ballots`. Storage, in Solidity's layout:
         uint64 opensAt; uint64 closesAt;            // +2, from the lowest byte on; seconds
         uint32 deliveryGrace;                       //     seconds
         uint8 kinds; bool cancelled;
-        address creator; uint32 number;             // +3; number: place in `ids` from 1, also its log's number
+        address creator; uint32 number;             // +3; number: 1-based position in `ids`, used as the log number
         bytes32 keyCheck;                           // +4
         string title;                               // +5
         string[] options;                           // +6
@@ -49,7 +49,7 @@ _REGISTRARS, _REGISTRAR, COUNTS, SEALED = range(7, 11)
 
 KIND_OPEN = 0
 KIND_SEALED = 1
-KIND_SECRET = 2  # such an election has no other kind, and is created by SecretElections
+KIND_SECRET = 2  # a secret election allows no other kind, and is created by SecretElections
 KIND_NAMES = {KIND_OPEN: "open", KIND_SEALED: "sealed", KIND_SECRET: "secret"}
 KINDS_ALL = 3
 OPTIONS_RANGE = (2, 64)
@@ -74,7 +74,7 @@ class ElectionState(IntEnum):
     UNKNOWN = 0
     SCHEDULED = 1
     OPEN = 2
-    DELIVERING = 3  # closed, but registrars may still deliver ballots that they received before
+    DELIVERING = 3  # closed, but registrars may still deliver ballots that arrived before closing
     CLOSED = 4  # the tally is final
     CANCELLED = 5
 
@@ -160,12 +160,15 @@ def may_cast(state: State, election: Election, sender: bytes) -> bool:
 
 
 def may_change(state: State, election: Election, sender: bytes) -> bool:
-    """Whether `sender` may close or cancel the election or list its voters: it is the creator, or may cast."""
+    """Whether `sender` may close the election, cancel it or list its voters.
+
+    This is allowed for the creator and for every account that may cast ballots.
+    """
     return sender == election.creator or may_cast(state, election, sender)
 
 
 def registrars_of(state: State, election: Election) -> tuple[bytes, ...]:
-    """The election's own registrars, not sorted; empty if the gateways cast."""
+    """The election's registrars, unsorted. If there are none, the network's gateways cast the ballots."""
     return read_addresses(state, ELECTIONS, election.base + _REGISTRARS)
 
 
@@ -188,9 +191,9 @@ def tally_slots(id_: int, options: int) -> tuple[list[int], int]:
 
 
 def list_check(options_argument: int, registrars_argument: int) -> Callable[[bytes], None]:
-    """A check of a new election's calldata: refuse lists and options that are too long, before a library decodes them.
+    """Build a check that rejects oversized lists and options in the calldata of `create`, before ABI decoding.
 
-    Many offsets in calldata may point to the same long text, and decoding each takes longer than its gas pays for.
+    Many offsets may point to the same long text. Decoding it repeatedly would take more time than the gas pays for.
     `options_argument` and `registrars_argument` are the positions of the two lists among the arguments of `create`.
     """
 
@@ -346,7 +349,7 @@ def _may_create(state: State, sender: bytes) -> bool:
 
 
 def _fault(title: str, options: tuple[str, ...], kinds: int, registrars: tuple[bytes, ...], is_secret: bool) -> str:
-    """The fault in the texts and lists of a new election; empty when there is none."""
+    """Validate a new election's texts and lists. Returns an error message, or "" if they are valid."""
     low, high = OPTIONS_RANGE
     if not 1 <= len(title.encode()) <= TITLE_BYTES_MAX:
         return f"title must have 1 to {TITLE_BYTES_MAX} bytes"

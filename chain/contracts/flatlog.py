@@ -1,7 +1,7 @@
 """RFC 6962 logs, stored as flat records beside the state trie: their entries, indexes and tree nodes.
 
-A log has a number: 0 for the anchors; for an election, its place in the order of creation, from 1. A key is the
-key space's prefix, the log's number as a u32, and one of these (all integers are big-endian):
+Each log has a number. The anchor log is number 0, and elections are numbered from 1 in order of creation. A database
+key consists of `keyspace.RECORD`, the log number (u32) and one of these suffixes (all integers are big-endian):
 
     "n" ‖ id (32)                     → index (6)
     "r" ‖ record id (32)              → index (6); elections only
@@ -15,10 +15,12 @@ An entry is its id (32), its record id (32; elections only), the contract's own 
 are never changed or removed. So the log at a past height consists of its first entries, up to the size that the
 contract's storage had at that height.
 
-The keys "n" and "r" are not stored: ids are random, so a database would have to sort them again and again. Instead,
-`node.storage.recordindex` finds ids through the rows. With rows and tiles (as in tiled Certificate Transparency), a
-ballot costs a 64th of a database record; with a record for each node and position, it would cost five records. The
-rows' keys come last in a log, after all small values, so that LevelDB rarely has to move rows.
+The "n" and "r" keys are not written to the database, because random ids would cause constant compaction. Instead,
+`node.storage.recordindex` looks up ids with the help of the rows.
+
+Rows and tiles work as in tiled Certificate Transparency. They let 64 ballots share one database record. Storing each
+node and position separately would take five records per ballot. Row keys sort after a log's other keys, so that LevelDB
+rarely has to move the large rows.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -55,7 +57,7 @@ def record_id_prefix(log: int) -> bytes:
 
 
 def codes_prefix(log: int) -> bytes:
-    """The prefix of the keys for the public credentials of an election with codes, which are stored in chunks."""
+    """The key prefix for an election's public credentials. The credentials are stored in chunks."""
     return _key(log, b"codes")
 
 
@@ -74,7 +76,7 @@ def entry_at(state: State, log: int, index: int) -> bytes:
 
 
 def node_reader(state: State, log: int) -> Callable[[int, int], bytes]:
-    """The function `get_node(level, index)` for `merkle.log`'s proofs, which reads or computes a node's hash.
+    """Build the `get_node(level, index)` callback for `merkle.log`. The callback reads or computes a node's hash.
 
     Computing a node's hash takes at most 31 hash operations. `get_node` raises LedgerError if the stored log does not
     have all leaves of the node's subtree.
@@ -114,7 +116,10 @@ def stored_size(get: Get, log: int) -> int:
 
 
 def stored_ids(get: Get, log: int, first: int, end: int) -> Iterator[dict[bytes, bytes]]:
-    """The index records (key: index) of the entries with first ≤ index < end, a row at a time. Raises LedgerError."""
+    """Yield one mapping per row, from lookup key to log index, for the entries with first ≤ index < end.
+
+    Raises LedgerError.
+    """
     kinds = (_ID,) if log == ANCHORS_LOG else (_ID, _RECORD_ID)
     prefixes = [_key(log, kind) for kind in kinds]
     while first < end:
@@ -130,7 +135,7 @@ def stored_ids(get: Get, log: int, first: int, end: int) -> Iterator[dict[bytes,
 
 
 def is_stored_at(get: Get, key: bytes, index: int) -> bool:
-    """Whether `key`, the key of an id, belongs to the entry at `index` of its log. Raises LedgerError."""
+    """Whether the log entry at `index` has the id that the lookup key `key` contains. Raises LedgerError."""
     log = int.from_bytes(key[1:5], "big")
     entry = _entry(get(_row_key(log, index // ROW_ENTRIES)), log, index)
     begin = HASH_BYTES if key[5:6] == _RECORD_ID else 0

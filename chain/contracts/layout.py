@@ -28,7 +28,7 @@ def mapping_slot(key: int, slot: int) -> int:
 
 @lru_cache(maxsize=4096)
 def data_slot(slot: int) -> int:
-    """The first slot of the contents of a dynamic array or a long string whose length is at `slot`."""
+    """The slot where the contents of a dynamic array or long string begin. `slot` holds the length."""
     return int.from_bytes(keccak256(slot.to_bytes(32, "big")), "big")
 
 
@@ -44,7 +44,7 @@ def read_bytes(state: StorageReader, contract: bytes, slot: int) -> bytes:
 
 
 def write_bytes(state: Slots, contract: bytes, slot: int, data: bytes) -> None:
-    """Store bytes in unused slots. If the slots held a longer value, its end would stay there."""
+    """Store bytes at `slot`, which must be unused: leftovers of a longer value are not cleared."""
     if len(data) < 32:
         state.set_storage(contract, slot, int.from_bytes(data.ljust(32, b"\0"), "big") | len(data) * 2)
         return

@@ -1,4 +1,4 @@
-"""The members of the network: the validators of this height and of the next, the gateways, and their changes.
+"""Stores and changes the network's members: the current validators, the next validators and the gateways.
 
 Storage of the Validators contract, in Solidity's layout (the rest is in `proposals`):
 
@@ -9,8 +9,8 @@ Storage of the Validators contract, in Solidity's layout (the rest is in `propos
     slot 4  uint256 chainId
     slot 5  uint256 blockBytesMax
     slot 6  bool anyoneCreatesElections
-    slot 7  mapping(address => Membership) validatorMembership   of nextValidators
-    slot 8  uint64 changes            how many changes there have been, of either set
+    slot 7  mapping(address => Membership) validatorMembership   membership in nextValidators
+    slot 8  uint64 changes            the total number of changes to validators and gateways
     slot 9  bool changing             nextValidators differs from validators
     slot 12 bool closed               only members and `accounts` may send transactions
     slot 13 mapping(address => bool) accounts
@@ -34,7 +34,7 @@ GATEWAYS_MAX = 64
 
 
 class Role(IntEnum):
-    """The two sets whose members the validators' votes change."""
+    """The two member sets. The validators vote on changes to both."""
 
     VALIDATOR = 0
     GATEWAY = 1
@@ -127,8 +127,11 @@ def is_closed(state: StorageReader) -> bool:
 
 
 def may_send(state: StorageReader, address: bytes) -> bool:
-    """Whether `address` may send transactions. On an open network, everybody may; on a closed one, only the accounts
-    that genesis lists and the current validators and gateways."""
+    """Whether `address` may send transactions.
+
+    An open network allows every address. A closed network allows the accounts listed in genesis, the validators and the
+    gateways. (`chain.processing.check_sender` also admits trustees.)
+    """
     if not is_closed(state):
         return True
     return any(_is_set(state, mapping, address) for mapping in (_ACCOUNTS, *_MEMBERSHIP.values()))
@@ -140,7 +143,7 @@ def chain_id(state: Slots) -> int:
 
 
 def changes(state: Slots) -> int:
-    """How many changes there have been, of either set."""
+    """The total number of changes to the validator set and the gateway set."""
     return state.storage(VALIDATORS, _CHANGES)
 
 
@@ -152,7 +155,7 @@ def begin_block(state: Slots) -> None:
 
 
 def override_validators(state: Slots, validators: Sequence[bytes]) -> None:
-    """Like `begin_block`, but with the validators of the operators' override instead of the elected ones."""
+    """Activate the validators from an operator override instead of the elected validators. Replaces `begin_block`."""
     chosen = tuple(sorted(validators))
     standing = next_validators(state)
     _replace(state, Role.VALIDATOR, set(standing) - set(chosen), set(chosen) - set(standing), chosen)
@@ -179,7 +182,7 @@ def _replace(state: Slots, role: Role, removed: set[bytes], added: set[bytes], c
 
 
 def _is_set(state: StorageReader, mapping: int, address: bytes) -> bool:
-    """The lowest bit of an address's value in a mapping: the bool in `accounts`, or `member` in a Membership."""
+    """Read the flag for `address` from a mapping: the bool in `accounts`, or `Membership.member`."""
     return state.storage(VALIDATORS, mapping_slot(int.from_bytes(address, "big"), mapping)) & 1 == 1
 
 

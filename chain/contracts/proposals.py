@@ -1,4 +1,4 @@
-"""Proposals to change the validators or the gateways, and the votes on them, in the Validators contract's storage.
+"""Stores membership proposals and their votes in the Validators contract.
 
     slot 10  Proposal[] proposals
     slot 11  mapping(bytes32 => uint256) latest   keccak256(kind ‖ account ‖ replacement) => index + 1 of the newest
@@ -11,8 +11,8 @@
     }
     struct Vote { address voter; uint64 changes; }
 
-A vote counts if its voter has been a validator from the vote until now: `ProposalVote.changes` is not below the voter's
-`Membership.changed`. Likewise, a proposal becomes stale when a later change adds or removes an address that it names.
+A vote counts only if the voter has remained a validator since voting, that is, if `ProposalVote.changes` is at least
+the voter's `Membership.changed`. A proposal becomes stale when another change adds or removes one of its addresses.
 """
 
 from dataclasses import dataclass
@@ -29,7 +29,7 @@ _SLOTS_EACH = 4
 _UINT64 = (1 << 64) - 1
 _ADDRESS = (1 << 160) - 1
 
-LIFETIME_S = 7 * 86_400  # after this time, a proposal expires, so that no late vote can decide it years later
+LIFETIME_S = 7 * 86_400  # proposals expire, so that a vote cannot decide one years later
 NOBODY = bytes(20)
 
 
@@ -70,7 +70,7 @@ class ProposalStatus(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class ProposalVote:
-    """One validator's vote. `changes` is how many changes of both sets there had been before the vote."""
+    """One validator's vote. `changes` is the value of the counter `members.changes` at the time of the vote."""
 
     voter: bytes
     changes: int
@@ -182,7 +182,7 @@ def counted_voters(state: Slots, index: int) -> list[bytes]:
 
 
 def add_vote(state: Slots, index: int, voter: bytes) -> None:
-    """Store a vote. The caller has checked that the voter has no vote that counts yet."""
+    """Store a vote. The caller has checked that this voter is not already counted."""
     length_slot = _slot(index) + 3
     length = state.storage(VALIDATORS, length_slot)
     state.set_storage(VALIDATORS, length_slot, length + 1)

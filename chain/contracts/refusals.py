@@ -1,4 +1,4 @@
-"""Says in words why a native contract refuses a call."""
+"""Turns the errors of native contracts into readable messages."""
 
 from collections.abc import Sequence
 
@@ -57,7 +57,8 @@ def in_words(name: str, arguments: Sequence[object]) -> str:
     shown = [f"0x{one.hex()}" if isinstance(one, bytes) else str(one) for one in arguments]
     if name == "ElectionNotOpen":
         return f"election {shown[0]} {_ELECTION_STATES.get(arguments[1], 'is not open')}"
-    if name == "NotNow":  # for an election, the second argument is a reason; for a ceremony, a phase
+    # The second argument is a reason (for an election) or a phase (for a ceremony).
+    if name == "NotNow":
         is_election = isinstance(arguments[1], str)
         return f"election {shown[0]}: {shown[1]}" if is_election else f"ceremony {shown[0]} is in phase {shown[1]}"
     if name == "ProposalClosed":

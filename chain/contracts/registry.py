@@ -1,4 +1,4 @@
-"""The native contracts by address under each version of the rules, and what they do when a block begins and ends."""
+"""Lists the native contracts of each rules version, and runs their hooks at the start and end of a block."""
 
 from collections.abc import Mapping, Sequence
 
@@ -34,9 +34,9 @@ _CONTRACTS = _contracts()
 
 
 def place_contracts(state: State, before: int, version: int) -> None:
-    """Upgrade the accounts of native contracts from version `before` (0: none): create new ones, replace changed code.
+    """Install the native contracts that were added or replaced between the rules versions `before` and `version`.
 
-    An address keeps the balance that it had before.
+    `before` is 0 at genesis. Existing balances at the contracts' addresses are kept.
     """
     known = _CONTRACTS[before]
     for address, contract in _CONTRACTS[version].items():
@@ -49,7 +49,7 @@ def place_contracts(state: State, before: int, version: int) -> None:
 
 
 def begin_block(block: BlockContext, override: Sequence[bytes] | None, upgraded: Upgrade | None) -> None:
-    """Activate this height's validators: the elected set, or the one that an operators' override names.
+    """Activate this height's validators: `override` if it is given, otherwise the elected set.
 
     `upgraded`: newer rules that this block activates. They apply to transactions from the next block on.
     """
@@ -64,7 +64,7 @@ def begin_block(block: BlockContext, override: Sequence[bytes] | None, upgraded:
 
 
 def end_block(block: BlockContext) -> None:
-    """Write the nodes and the root of each log to which the block appended entries, once for the whole block."""
+    """Write the new tree nodes and the root of every log that grew in this block."""
     if block.appended:
         anchors.end_block(block)
         ballots.end_block(block)

@@ -8,12 +8,12 @@ Storage of the SecretElections contract, in Solidity's layout:
 
     struct Secret {
         uint8 min; uint8 max; uint8 flags;          // +0, from the lowest byte on; flags: see `Flag`
-        uint32 ballotsMin; uint64 ceremony;         //     ceremony 0: the one that makes the network's first key
+        uint32 ballotsMin; uint64 ceremony;         //     ceremony 0 means: use the network's first key
         uint64 credentialCount;                     //     how many credentials are listed, if the election has codes
         bytes32[] sums;                             // +1, alpha and beta of each ciphertext, added up
         uint256 decrypted;                          // +2, a bit for each trustee who has decrypted
-        string[] decryptions;                       // +3, by the trustee's place
-        uint64[] counts;                            // +4, once they are known
+        string[] decryptions;                       // +3, indexed by the trustee's position
+        uint256[] counts;                           // +4, once they are known
         mapping(address => bool) delivered;         // +5
         bytes32 lastCredential;                     // +6
         bytes32 credentialsHash;                    // +7, SHA-256(previous hash ‖ added credentials)
@@ -52,7 +52,7 @@ class Flag(IntFlag):
     BLANK = 1  # a ballot may be blank
     CODES = 2  # only listed credentials vote
     LISTED = 4  # the list of credentials is complete
-    DELIVERED = 8  # no registrar has anything left to deliver
+    DELIVERED = 8  # all registrars have delivered their ballots
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +110,7 @@ def read_secret(state: Slots, id_: int) -> Secret | None:
 
 
 def ids_from(state: Slots, first: int) -> list[int]:
-    """The ids of the secret elections from place `first` on, in the order of creation."""
+    """The ids of the secret elections from position `first` on, in the order of creation."""
     end = state.storage(SECRET_ELECTIONS, IDS_SLOT)
     return [state.storage(SECRET_ELECTIONS, data_slot(IDS_SLOT) + place) for place in range(first, end)]
 
@@ -125,7 +125,7 @@ def uuid_of(domain: Domain, id_: int) -> str:
 
 
 def election_text(state: Slots, domain: Domain, secret: Secret) -> str | None:
-    """The election as Belenios' JSON, to which every ballot's proofs commit; None as long as there is no key."""
+    """The election in Belenios' JSON format; None until there is a key. Every ballot's proofs commit to this text."""
     key = trustees.read_ceremony(state, secret.ceremony)
     found = elections.definition(state, secret.id)
     if key is None or found is None:
@@ -175,13 +175,13 @@ def is_listed(state: State, secret: Secret, credential: bytes) -> bool:
 
 
 def credentials(state: State, secret: Secret) -> list[bytes]:
-    """The public credentials that may vote, in the order of their texts; empty if the election has no codes."""
+    """The public credentials that may vote, sorted by hex encoding; empty if the election has no codes."""
     chunks = (state.record(chunk_key(state, secret, chunk)) or b"" for chunk in range(_chunk_count(secret)))
     return [point[::-1] for point in cut(b"".join(chunks))]
 
 
 def read_credentials_hash(state: Slots, id_: int) -> tuple[int, bytes]:
-    """How many credentials are listed, and the commitment to them, as `credentials_hash` makes it."""
+    """The number of listed credentials, and the hash that commits to them (see `credentials_hash`)."""
     secret = read_secret(state, id_)
     if secret is None:
         return 0, bytes(32)
@@ -189,7 +189,7 @@ def read_credentials_hash(state: Slots, id_: int) -> tuple[int, bytes]:
 
 
 def credentials_hash(before: bytes, texts: bytes) -> bytes:
-    """The commitment to a longer list of credentials, from the commitment `before` and the new `texts` (big-endian)."""
+    """Extend the hash `before` of a credential list. `texts` holds the added credentials, as big-endian bytes."""
     return sha256(before + texts).digest()
 
 
@@ -208,20 +208,20 @@ def cut(words: bytes) -> list[bytes]:
 
 
 def read_sums(state: Slots, secret: Secret) -> list[Ciphertext]:
-    """The sum of each ciphertext over all ballots, which the trustees decrypt."""
+    """The encrypted totals that the trustees decrypt: the element-wise sum of all ballots' ciphertexts."""
     points = _read_words(state, secret.base + SUMS)
     return [Ciphertext(*points[at : at + 2]) for at in range(0, len(points), 2)]
 
 
 def read_decryptions(state: Slots, secret: Secret) -> dict[int, str]:
-    """The trustees' partial decryptions by trustee number, from 1: each is the text that an archive contains."""
+    """Map each trustee's number (from 1) to its partial decryption, in the text format of archives."""
     said, first = state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED), data_slot(secret.base + DECRYPTIONS)
     places = [place for place in range(said.bit_length()) if said >> place & 1]
     return {place + 1: read_string(state, SECRET_ELECTIONS, first + place) for place in places}
 
 
 def read_counts(state: Slots, secret: Secret) -> tuple[int, ...] | None:
-    """The final counts; None until they are known. The first is the number of blank ballots, if these are allowed."""
+    """The final counts; None until they are known. If blank ballots are allowed, their count comes first."""
     slot = secret.base + COUNTS
     size = state.storage(SECRET_ELECTIONS, slot)
     first = data_slot(slot)

@@ -1,4 +1,4 @@
-"""The SecretElections contract: elections with encrypted, provably valid ballots, of which only the sum is decrypted.
+"""The SecretElections contract. Ballots are encrypted and carry validity proofs. Only their sum is decrypted.
 
 The Elections contract keeps the schedule, the registrars and the log of ballots, under the same id; `secrecy` keeps the
 state that only secret elections have. `castBatch` casts a ballot of kind 2 like any other: its content is a packed
@@ -112,7 +112,7 @@ def _create(
 
 
 def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> tuple[object, ...]:
-    """Add public credentials, in the order of their texts. After the last credentials, the election can open."""
+    """Add public credentials, which must be sorted by hex encoding. The election can open once the list is complete."""
     state = call.block.state
     secret = require_secret(state, id_)
     if not elections.may_change(state, elections.require_election(state, id_), call.sender):
@@ -150,7 +150,7 @@ def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> tupl
 
 
 def _delivered(call: Call, id_: int) -> tuple[object, ...]:
-    """A registrar declares that it has delivered all its ballots. When all have done so, counting can begin at once."""
+    """Record that a registrar has delivered all its ballots. Counting can begin once every registrar has delivered."""
     state, sender = call.block.state, call.sender
     secret, found = require_secret(state, id_), elections.require_election(state, id_)
     if not elections.may_cast(state, found, sender):
@@ -171,7 +171,7 @@ def _delivered_slot(secret: Secret, registrar: bytes) -> int:
 
 
 def _key_of(call: Call, id_: int) -> tuple[Secret, Ceremony, BallotForm]:
-    """The election with its trustees, if its sum may be decrypted now; reverts otherwise."""
+    """Return the election's state, key ceremony and ballot form. Reverts unless the sum may be decrypted now."""
     state, domain = call.block.state, call.block.domain
     secret = require_secret(state, id_)
     key, found = trustees.read_ceremony(state, secret.ceremony), encrypted_election(state, domain, id_)
@@ -185,7 +185,10 @@ def _key_of(call: Call, id_: int) -> tuple[Secret, Ceremony, BallotForm]:
 
 
 def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> tuple[object, ...]:
-    """Check and store a trustee's part of the decryption. A wrong part can pass Belenios' proofs, but not `proof`."""
+    """Check and store a trustee's partial decryption.
+
+    The additional `proof` is needed because a trustee can forge Belenios' own proofs for a wrong decryption.
+    """
     state = call.block.state
     secret, key, found = _key_of(call, id_)
     if call.sender not in key.members:
@@ -218,7 +221,7 @@ def _read_proof(data: bytes) -> Proof:
 
 
 def _count(call: Call, id_: int, counts: tuple[int, ...]) -> tuple[object, ...]:
-    """Accept the counts from any sender, if they match the sums that the trustees' parts decrypt."""
+    """Store the final counts if they match the decrypted sums. Any account may submit the counts."""
     state = call.block.state
     secret, key, _ = _key_of(call, id_)
     parts = {number: parse_decryption(text) for number, text in read_decryptions(state, secret).items()}
@@ -253,7 +256,7 @@ def _text(call: Call, id_: int) -> tuple[object, ...]:
 
 
 def _credentials(call: Call, id_: int, chunk: int) -> tuple[object, ...]:
-    """A part of the listed credentials, each in big-endian form; empty after the last part."""
+    """One chunk of the credential list, as big-endian points. The result is empty beyond the last chunk."""
     state = call.block.state
     return (state.record(chunk_key(state, require_secret(state, id_), min(chunk, 1 << 31))) or b"",)
 

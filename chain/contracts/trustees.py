@@ -1,8 +1,8 @@
 """The Trustees contract: the trustees who decrypt the sums of secret elections, and the ceremonies for their keys.
 
-Validators vote for a whole set of trustees and its threshold. The decision begins a ceremony (`chain.secret.ceremony`)
-of three rounds, in each of which every trustee sends one message. A round waits for missing trustees, and the old key
-serves until the new one is confirmed. Storage, in Solidity's layout:
+Validators vote for a whole set of trustees and its threshold. Their decision starts a key ceremony with three rounds
+(see `chain.secret.ceremony`). A round ends when every trustee has sent one message. The old key stays in use until the
+new key is confirmed. Storage, in Solidity's layout:
 
     slot 0  uint256 ceremonyCount
     slot 1  uint256 keyInForce              number of the newest ceremony whose key is confirmed, 0 for none
@@ -11,13 +11,13 @@ serves until the new one is confirmed. Storage, in Solidity's layout:
     slot 4  mapping(uint256 => Ceremony) ceremonies    from 1
 
     struct Ceremony {
-        uint8 phase; uint8 threshold; uint256 said;    // +0; a bit for each trustee who has spoken in this round
+        uint8 phase; uint8 threshold; uint240 said;    // +0; one bit per trustee, set by its message in this round
         address[] members;                             // +1
         bytes32 key;                                   // +2
-        bytes[] certificates; bytes32[] commitments;   // +3, +4, by the member's place
+        bytes[] certificates; bytes32[] commitments;   // +3, +4, indexed by the member's position
         bytes[] points; bytes[] shares;                // +5, +6
         bytes[] confirmations; bytes32[] shareKeys;    // +7, +8
-        uint256 complaints;                            // +9, 4-bit counts: complaints by each member, then against each
+        uint256 complaints;                            // +9, 4 bits per member: complaints made, then those received
     }
 """
 
@@ -51,11 +51,12 @@ _HEAD, _MEMBERS, _KEY, _CERTIFICATES, _COMMITMENTS, _POINTS, _SHARES, _CONFIRMAT
     10
 )
 MEMBERS_MAX = 32
-COMPLAINTS_MAX = 3  # the complaints that one trustee may make until validators vote again
-RECENT = 16  # the trustees of this many newest ceremonies may connect and send transactions
-PART_BYTES_MAX = 8_192  # the longest certificate, confirmation, or text with a polynomial's points
+COMPLAINTS_MAX = 3  # complaints allowed per trustee; the count is reset when validators elect trustees
+# A trustee may connect and send transactions if it belongs to one of the last RECENT ceremonies.
+RECENT = 16
+PART_BYTES_MAX = 8_192  # size limit for a certificate, a confirmation or a polynomial's points
 _VIEW_GAS = 5_000
-_SAY_GAS = 2_000_000  # for checking a message: at most some hundred multiplications of curve points
+_SAY_GAS = 2_000_000  # pays for checking a message: at most a few hundred point multiplications
 _BYTE_GAS = 700  # for each stored byte; on Ethereum, storing 32 bytes costs 20,000 gas
 
 ABI = load_abi("Trustees")
@@ -75,7 +76,7 @@ class Phase(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Ceremony:
-    """The state of a ceremony. `said` has bit n set if the member at place n has sent this round's message."""
+    """The state of a ceremony. `said` has bit n set if the member at position n has sent this round's message."""
 
     number: int
     phase: Phase
@@ -86,7 +87,7 @@ class Ceremony:
 
     @property
     def awaited(self) -> tuple[bytes, ...]:
-        """The members whose message of this round is missing."""
+        """The members that have not yet sent their message for this round."""
         if self.phase not in (Phase.COMMIT, Phase.DEAL, Phase.CONFIRM):
             return ()
         return tuple(member for place, member in enumerate(self.members) if not self.said >> place & 1)
@@ -101,7 +102,7 @@ def newest(state: StorageReader) -> int:
 
 
 def key_in_force(state: Slots) -> int:
-    """The ceremony whose key new elections get; 0 as long as there is no key."""
+    """The number of the ceremony that made the current key; 0 if there is no key yet. New elections use this key."""
     return state.storage(TRUSTEES, _IN_FORCE)
 
 
@@ -162,7 +163,7 @@ def is_trustee(state: StorageReader, address: bytes) -> bool:
 
 
 def complaints(state: Slots, found: Ceremony) -> tuple[list[int], list[int]]:
-    """The complaints since validators last voted: how many each member has made, and how many were against it."""
+    """Count the complaints since the trustees were elected. Returns two lists by member: made and received."""
     said = state.storage(TRUSTEES, _base(found.number) + _COMPLAINTS)
     made, met = (
         [said >> 4 * (first + place) & 15 for place in range(len(found.members))] for first in (0, MEMBERS_MAX)
@@ -193,7 +194,7 @@ def begin(state: Slots, members: Sequence[bytes], threshold: int) -> int:
 
 
 def check_set(members: Sequence[bytes], threshold: int) -> str:
-    """The fault in a set of trustees; empty when there is none."""
+    """Validate a set of trustees and its threshold. Returns an error message, or "" if they are valid."""
     if not 1 <= len(members) <= MEMBERS_MAX or len(set(members)) != len(members):
         return f"trustees must be 1 to {MEMBERS_MAX} different addresses"
     least = min(2, len(members))  # with a threshold of 1, any trustee could decrypt ballots alone
@@ -205,7 +206,7 @@ def check_set(members: Sequence[bytes], threshold: int) -> str:
 def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[object, ...]:
     """Vote for a set of trustees. Once more than half of the validators have done so, a ceremony begins.
 
-    A vote is for the next ceremony, so proposing the present set again makes a new key.
+    Votes always apply to the next ceremony. So validators can rotate the key by proposing the current set again.
     """
     state = call.block.state
     if not validators.is_validator(state, call.sender):
@@ -237,7 +238,7 @@ def _begin_anew(call: Call, members: tuple[bytes, ...], threshold: int, complain
 
 
 def _speaker(call: Call, number: int, phase: Phase) -> tuple[Ceremony, int]:
-    """The ceremony and the sender's place in it, if the sender's message is due now; reverts otherwise."""
+    """Return the ceremony and the sender's position in it. Reverts unless the sender's message is expected now."""
     found = read_ceremony(call.block.state, number)
     if found is None or found.phase is not phase:
         raise ABI.revert("NotNow", number, int(found.phase if found else Phase.UNKNOWN))
@@ -256,7 +257,7 @@ def _keep(call: Call, found: Ceremony, place: int, which: int, part: bytes) -> N
 
 
 def _said(call: Call, found: Ceremony, place: int) -> bool:
-    """Record that a member has sent its message. Returns whether that was the last one, which begins the next round."""
+    """Record that a member has sent its message. If this completes the round, advance the phase and return True."""
     said = found.said | 1 << place
     is_last = said == (1 << len(found.members)) - 1
     phase, bits = (found.phase + 1, 0) if is_last else (found.phase, said)
@@ -307,10 +308,12 @@ def _confirm(call: Call, number: int, confirmation: bytes) -> tuple[object, ...]
 
 
 def _complain(call: Call, number: int, dealer: int) -> tuple[object, ...]:
-    """Restart the ceremony, since a share does not fit its dealer's points, or the sender has lost its own secrets.
+    """Restart the ceremony because of a trustee's complaint.
 
-    The event names both trustees, since nobody else can tell which one lies. A trustee may complain COMPLAINTS_MAX
-    times. After that, the ceremony waits for this trustee until validators vote for another set.
+    A trustee complains if it has lost its secrets, or if its share does not match the dealer's points.
+
+    The event names the sender and the dealer, since nobody else can tell which of them is lying. A trustee may complain
+    COMPLAINTS_MAX times. After that, the ceremony waits for this trustee until validators vote for another set.
     """
     found = read_ceremony(call.block.state, number)
     if found is None or not found.awaited:

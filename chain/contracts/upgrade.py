@@ -1,10 +1,11 @@
-"""The validators' decisions on newer rules: votes to add special gateways, which every version of the rules allows.
+"""Reads the validators' decisions to upgrade the rules.
 
-The decision "version V from height H" is stored as an address (see `marker`) that the validators add to the gateways.
-Nobody can sign as that address, so older programs can ignore it; newer programs read the decision from it.
+A decision ("version V from height H") is encoded as a special address, called a marker. The validators vote to add the
+marker to the gateway list, which is possible under every rules version. Nobody can sign as a marker, so older programs
+can safely ignore it. Newer programs read the decision from it.
 
-Rules change in an empty block: the first one at or above H whose proposer finds a quorum ready. docs/adr/0008 explains
-why.
+The rules change in an empty block at or above height H, as soon as a proposer sees that a quorum supports the new
+version. docs/adr/0008 explains why.
 """
 
 from typing import NamedTuple
@@ -40,7 +41,7 @@ def read_marker(address: bytes) -> Upgrade | None:
 
 
 def without_markers(gateways: tuple[bytes, ...]) -> tuple[bytes, ...]:
-    """The gateways without the markers of decisions, for lists that people and programs read."""
+    """Filter the upgrade markers out of a gateway list, leaving only real gateways."""
     return tuple(address for address in gateways if not address.startswith(_PREFIX))
 
 
@@ -58,6 +59,9 @@ def decided(state: Slots, version: int) -> Upgrade | None:
 
 
 def clear_markers(state: Slots, version: int) -> None:
-    """Remove the markers of rules up to `version` from the gateways: these decisions are carried out or superseded."""
+    """Remove obsolete upgrade markers from the gateway list.
+
+    Once `version` is active, the markers for that version and for older versions are no longer needed.
+    """
     done = [each for each in members.gateways(state) if (read := read_marker(each)) and read.version <= version]
     members.change_members(state, Role.GATEWAY, done, ())

@@ -85,7 +85,8 @@ def _vote(call: Call, index: int) -> tuple[object, ...]:
 def _cast(call: Call, proposal: Proposal) -> None:
     """Count the sender's vote, and decide the proposal if there are enough votes.
 
-    After a validator was removed, the existing votes can be enough. Then any of the voters decides by voting again.
+    Removing a validator can lower the majority, so that the existing votes become sufficient. In that case, any of the
+    voters can trigger the decision by voting again.
     """
     state = call.block.state
     voters = proposals.counted_voters(state, proposal.index)
@@ -105,7 +106,8 @@ def _decide(call: Call, proposal: Proposal) -> None:
     role = proposal.kind.role
     _check_size(state, role, len(proposal.added) - len(proposal.removed))
     for added in proposal.added:
-        if _is_contract(state, added):  # proposed before version 3
+        # Only a proposal that was opened before rules version 3 can fail this check.
+        if _is_contract(state, added):
             raise ABI.revert("InvalidAccount", added, _NOBODY_SIGNS)
     proposals.mark_decided(state, proposal, height)
     members.change_members(state, role, proposal.removed, proposal.added)

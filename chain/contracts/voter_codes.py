@@ -1,4 +1,4 @@
-"""The VoterCodes contract: the number of voter codes of each election that is not secret, and texts for voters.
+"""The VoterCodes contract counts the codes issued for non-secret elections, and stores texts to show to voters.
 
 The codes themselves are derived from the election's key, so they are not stored. Storage, in Solidity's layout:
 
@@ -35,7 +35,10 @@ def texts(state: StorageReader, election: int) -> str:
 
 
 def _create(call: Call, texts: str, creation: bytes) -> tuple[object, ...]:
-    """Create an election with texts for its voters. `creation` is the calldata that creates it without texts."""
+    """Create an election and store its texts for voters.
+
+    `creation` is the calldata for `create` of the Elections or SecretElections contract.
+    """
     makers = {one.abi.functions["create"].id: one for one in (ballots.CONTRACT, secret_elections.CONTRACT)}
     maker = makers.get(creation[:4])
     if maker is None:

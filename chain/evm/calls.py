@@ -16,7 +16,8 @@ INITCODE_BYTES_MAX = 49_152  # EIP-3860
 DEPTH_MAX = 1_024
 CREATE_GAS = 32_000
 CODE_BYTE_GAS = 200
-VIEWED_BYTES_MIN = 4_096  # from this length on, call data is not copied, since no gas pays for copying
+# Call data of at least this size is passed as a memoryview, because no gas is charged for copying it.
+VIEWED_BYTES_MIN = 4_096
 _NONCE_MAX = (1 << 64) - 1
 
 

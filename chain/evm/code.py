@@ -11,7 +11,7 @@ from chain.evm.frame import NOT_STORED, Halt, Piece, Step
 from chain.evm.opcodes import INSTRUCTIONS, JUMP, JUMPDEST, JUMPI, PC, PUSH0, PUSH32, jumpi_to
 
 STACK_MAX = 1_024
-CODE_BYTES_KEPT = 2 << 20  # prepared code takes up to 32 times as much memory
+CODE_BYTES_KEPT = 2 << 20  # cache limit in bytes of code; prepared code needs up to 32 times as much memory
 _ENDS = bytes(instruction.ends for instruction in INSTRUCTIONS)
 _GAS = tuple(instruction.gas for instruction in INSTRUCTIONS)
 _POPS = tuple(instruction.pops for instruction in INSTRUCTIONS)
@@ -36,8 +36,8 @@ def find_destinations(code: bytes) -> bytes:
 class Program:
     """One contract's code. Pieces are made when they first run.
 
-    `destinations` is the result of `find_destinations`; if None, the first jump finds them. With `is_traced`, each
-    piece is one instruction, so that a tracer sees each of them.
+    `destinations` is the result of `find_destinations`. If it is None, it is computed at the first jump. With
+    `is_traced`, each piece holds a single instruction, so that the tracer sees every step.
     """
 
     __slots__ = ("_destinations", "_is_traced", "code", "pieces", "targets")
@@ -69,7 +69,8 @@ class Program:
         while pc < size and code[pc] == JUMPDEST:
             pc += 1
             gas += 1
-        # A row of JUMPDESTs is its own piece, so that a jump to each of them does not copy the code after the row.
+        # Consecutive JUMPDESTs form a separate piece. Otherwise, the code after them would be prepared again for each
+        # JUMPDEST that is jumped to.
         if gas > 1 or (gas and self._is_traced):
             return self._keep(start, Piece(gas, 0, STACK_MAX, (), pc))
         steps: list[Step] = []

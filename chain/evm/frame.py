@@ -11,7 +11,7 @@ from chain.state import State
 MEMORY_BYTES_MAX = 1 << 32  # more than any gas limit pays for
 ENDED = -1  # `pc` has this value when the frame has ended
 CALLING = -2  # `pc` has this value while the frame waits for the call in `child`
-NOT_STORED = b""  # the `code_hash` of code that no account stores: init code, which runs only once
+NOT_STORED = b""  # placeholder `code_hash` for init code, which runs once and is never stored
 
 
 class Halt(Exception):
@@ -86,7 +86,7 @@ class Tracer(Protocol):
         """The instruction at `pc` comes next."""
 
     def after(self, frame: "Frame", error: str) -> None:
-        """The instruction has run, or it has halted the frame; then `error` says why."""
+        """Called after each instruction. If the instruction halted the frame, `error` gives the reason."""
 
     def leave(self, frame: "Frame") -> None:
         """The frame has ended."""
@@ -94,11 +94,13 @@ class Tracer(Protocol):
 
 @dataclass(slots=True)
 class Execution:
-    """The state that all frames of a transaction share. Its mappings change only through the state's journal, so that a
-    revert can undo the changes.
+    """The state that all frames of a transaction share.
 
-    Storing code uses up `code_gas` before a frame's own gas, so that large contracts can be created with little gas for
-    computing. `code_gas_used` is all gas used for storing code. `breathe` is as in `chain.calls.call`.
+    Instructions update the mappings (except `original`) through the state's journal, so that a revert undoes them.
+
+    `code_gas` is a separate budget for storing code, and is spent before a frame's own gas. It allows large contracts
+    to be deployed despite the low gas limit for computation. `code_gas_used` is the total gas spent on storing code.
+    For `breathe`, see `chain.calls.call`.
     """
 
     state: State
@@ -120,7 +122,7 @@ class Execution:
     event_logs: list[EventLog] = field(default_factory=list)
     missing: str = ""  # name of a precompiled contract that was called, but is not available
 
-    values: tuple[int, ...] = ()  # values that instructions push and that all frames share
+    values: tuple[int, ...] = ()  # the entries of `Frame.values` that are the same for all frames
 
     def __post_init__(self) -> None:
         block = self.block

@@ -1,4 +1,4 @@
-"""Runs frames. A frame runs until it ends or makes a call; its caller resumes once it has ended."""
+"""The interpreter loop. A frame runs until it ends or makes a call. The caller resumes when the callee ends."""
 
 from itertools import count
 
@@ -7,8 +7,8 @@ from chain.evm import calls
 from chain.evm.code import Program, Programs, find_destinations
 from chain.evm.frame import CALLING, ENDED, Ending, Frame, Halt, Tracer
 
-PIECES_A_BREATH = 256  # pieces between two calls of `breathe`, some 0.2 ms
-TURNS_A_BREATH = 32  # frames that begin or resume between two calls of `breathe`
+PIECES_A_BREATH = 256  # call `breathe` after this many pieces, about every 0.2 ms
+TURNS_A_BREATH = 32  # also call `breathe` after this many switches between frames
 _PROGRAMS = Programs()
 
 
@@ -49,7 +49,10 @@ def run(first: Frame) -> None:
 
 
 def _keep_destinations(frame: Frame) -> None:
-    """Store the jump destinations of new code: finding them for each call would take longer than its gas pays for."""
+    """Store the jump destinations of newly deployed code.
+
+    Scanning the code again on every call would take more time than the call's gas pays for.
+    """
     state = frame.execution.state
     state.set_record(destinations_key(state.account(frame.address).code_hash), find_destinations(frame.output))
 

@@ -1,4 +1,4 @@
-"""The native contracts' functions that other contracts can call: a few cheap views, none of which changes the state."""
+"""Lets EVM contracts call a few cheap, read-only functions of the native contracts."""
 
 from collections.abc import Mapping
 from functools import partial
@@ -8,7 +8,8 @@ from chain.contracts.contract import Abi, NativeContract
 from chain.evm.access import COLD_SLOT_GAS
 from chain.evm.frame import Builtin, BuiltinAnswer, Ending, Frame
 
-VIEWS: Mapping[str, tuple[str, ...]] = {  # views whose answers are correct even in mid-block, and that read little
+# These views read little data, and their results are correct even in the middle of a block.
+VIEWS: Mapping[str, tuple[str, ...]] = {
     "Elections": ("election", "tally", "electionCount"),
     "Anchors": ("anchorOf",),
     "Validators": ("isValidator", "isGateway", "chainId"),
@@ -19,7 +20,10 @@ VIEWS: Mapping[str, tuple[str, ...]] = {  # views whose answers are correct even
 
 
 def without_texts(abi: Abi, error: bytes) -> bytes:
-    """The same ABI-encoded error with empty texts. Contracts may store it, so it must not change with our wording."""
+    """Replace every string in an ABI-encoded error with the empty string.
+
+    A contract may store the error. With the strings in it, rewording a message would change the state root.
+    """
     decoded = abi.decode_error(error)
     if decoded is None:
         return error

@@ -70,7 +70,8 @@ def _jumpdest(_f: Frame, _s: Stack, _a: object) -> None:
 
 
 _a = arithmetic
-_PLAIN: dict[int, tuple[str, int, int, Handler]] = {  # name, gas, pops; each pushes one item
+# Instructions that push one item, as (name, gas, pops, handler).
+_PLAIN: dict[int, tuple[str, int, int, Handler]] = {
     0x01: ("ADD", 3, 2, _a.add),
     0x02: ("MUL", 5, 2, _a.mul),
     0x03: ("SUB", 3, 2, _a.sub),
@@ -108,7 +109,8 @@ _PLAIN: dict[int, tuple[str, int, int, Handler]] = {  # name, gas, pops; each pu
     0x54: ("SLOAD", 0, 1, access.sload),
     0x5C: ("TLOAD", 100, 1, access.tload),
 }
-_SILENT: dict[int, tuple[str, int, int, Handler]] = {  # name, gas, pops; these push nothing
+# Instructions that push nothing, as (name, gas, pops, handler).
+_SILENT: dict[int, tuple[str, int, int, Handler]] = {
     0x37: ("CALLDATACOPY", 3, 3, memory.calldatacopy),
     0x39: ("CODECOPY", 3, 3, memory.codecopy),
     0x3C: ("EXTCODECOPY", 0, 4, access.extcodecopy),

@@ -1,10 +1,13 @@
-"""Precompiled contracts 1 to 5 and 256. Calls of all others fail: Python would take longer than their gas pays for."""
+"""Precompiled contracts 1 to 5 and 256.
+
+Calls to the other precompiles fail, because a Python implementation would be too slow for their gas prices.
+"""
 
 import hashlib
 from collections.abc import Callable
 from functools import partial
 
-from Crypto.Hash import RIPEMD160  # nosec B413 # pycryptodome, the kept successor of pyCrypto
+from Crypto.Hash import RIPEMD160  # nosec B413 # pycryptodome, the maintained successor of pyCrypto
 from cryptography import exceptions
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_dss_signature

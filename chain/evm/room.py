@@ -1,4 +1,4 @@
-"""Limits for contracts' code in a block: the gas that is left for it, and the accounts that may create contracts."""
+"""Enforces the limits on EVM code: the gas budget of each block, and which accounts may create contracts."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -31,10 +31,10 @@ class CodeReader(StorageReader, Protocol):
 
 @dataclass(slots=True)
 class ContractRoom:
-    """The gas that a block has left for contracts' code: to compute, and to store code.
+    """A block's remaining gas budgets for EVM code: one for computation and one for storing code.
 
-    Every validator runs this code before the ballots in the same block are final. So the gas for computing is small,
-    independent of the block's gas limit. `gas_max` is the limit for a block, and so for a single transaction too.
+    Running EVM code delays the ballots in the same block. So the computation budget is small, whatever the block's gas
+    limit is. `gas_max` is the budget of a whole block, and therefore also the limit for a single transaction.
     """
 
     block: BlockValues
@@ -60,7 +60,9 @@ class ContractRoom:
         """Run a transaction that has passed `check`. The caller has increased the sender's nonce already."""
         outcome = self.execute(state, message_of(transaction))
         self.gas_left -= outcome.computing_gas
-        self.code_gas_left -= outcome.code_gas  # below 0 if frames paid with their own gas: `check` then refuses more
+        # This can become negative if frames used their own gas to store code. `check` then rejects all further EVM
+        # transactions in this block.
+        self.code_gas_left -= outcome.code_gas
         return outcome
 
     def execute(self, state: State, message: ContractMessage) -> ContractOutcome:
@@ -81,7 +83,7 @@ class ContractRoom:
 def contract_room(
     context: BlockContext, miner: bytes, gas_limit: int, breathe: Callable[[], None] = lambda: None
 ) -> ContractRoom | None:
-    """The room for contracts' code in a block; None if the network runs no such code."""
+    """Create a block's gas budget for EVM code. Returns None if the network has no EVM."""
     state = context.state
     gas = terms.contract_gas(state)
     if not gas:
@@ -119,7 +121,7 @@ def message_of(transaction: Transaction) -> ContractMessage:
 
 
 def check_contract_transaction(state: StorageReader, transaction: Transaction) -> None:
-    """Check that a block may contain this transaction, which runs code. Raises InvalidTransaction in geth's words."""
+    """Check the rules that apply only to EVM transactions. Raises InvalidTransaction, worded as in geth."""
     if transaction.gas_limit > GAS_LIMIT_MAX:
         raise InvalidTransaction(
             "transaction gas limit too high",

@@ -1,6 +1,6 @@
-"""Genesis' terms for contracts: the gas for their code in each block, and optionally the accounts that may create them.
+"""The EVM settings from genesis: the gas budget per block, and an optional list of allowed deployers.
 
-The storage is part of the Validators contract, after that of `contracts.members` and the rules' version:
+They are stored in the Validators contract, in the slots after the rules version:
 
     slot 15  uint256 contractGas      gas for running code in a block; 0: this network runs no contracts' code
     slot 16  bool deployersListed     only transactions from `deployers` may create contracts
@@ -22,8 +22,8 @@ _HISTORY_CODE = bytes.fromhex(
     "3373fffffffffffffffffffffffffffffffffffffffe14604657602036036042575f35600143038111604257611fff81430311604257611fff"
     "9006545f5260205ff35b5f5ffd5b5f35611fff60014303065500"
 )
-# This contract deploys the code that it is sent, by CREATE2. Tools expect the contract at this address, but cannot
-# create it here themselves: their transaction for that has no chain id (EIP-155).
+# The standard CREATE2 deployment proxy. Tools expect it at this address, but cannot deploy it here, because its
+# deployment transaction has no chain id (EIP-155).
 DEPLOYER_PROXY = bytes.fromhex("4e59b44847b379578588920ca78fbf26c0b4956c")
 _DEPLOYER_PROXY_CODE = bytes.fromhex(
     "7fffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffe03601600081602082378035828234f58015156039578182fd"
@@ -34,7 +34,7 @@ _GAS_SLOT, _LISTED_SLOT, _DEPLOYERS_SLOT = 15, 16, 17
 
 @dataclass(frozen=True, slots=True)
 class ContractTerms:
-    """`gas` is `contractGas` above. `deployers` are ascending addresses; if None, everybody may create contracts."""
+    """The EVM settings. `gas` is the budget per block. `deployers` is sorted; None means that anyone may deploy."""
 
     gas: int = CONTRACT_GAS
     deployers: tuple[bytes, ...] | None = None

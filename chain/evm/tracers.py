@@ -7,7 +7,7 @@ from chain.evm.frame import Ending, Frame
 from chain.evm.opcodes import INSTRUCTIONS
 from chain.receipt import EventLog
 
-ITEMS_MAX = 500_000  # words of stacks, memory, storage and data in one trace
+ITEMS_MAX = 500_000  # size limit of a trace, in words of stack, memory, storage and call data
 CALLS_DEPTH_MAX = 100  # deeper calls are left out, since JSON cannot be written with more nesting
 
 
@@ -16,7 +16,10 @@ class TraceTooLong(Exception):
 
 
 class TracedStep(NamedTuple):
-    """An instruction. `gas` is the gas left before it; `cost` is the gas it uses, including gas passed on to a call."""
+    """One executed instruction.
+
+    `gas` is the gas left before the instruction. `cost` includes any gas that the instruction passes on to a call.
+    """
 
     pc: int
     name: str

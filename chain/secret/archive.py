@@ -1,7 +1,8 @@
 """Belenios' archive of an election: an append-only file of events, each of which contains the previous one's hash.
 
 The file is a tar file with old-style headers, and its events determine every byte (Belenios specification, "Archive").
-The texts of an event precede it in the file. The last text is its payload, which may contain the others' hashes.
+The texts of an event precede it in the file. An event's last text is its payload, and may refer to the earlier texts by
+hash.
 """
 
 import hashlib
@@ -17,7 +18,7 @@ KINDS = ("Setup", "Ballot", "EndBallots", "EncryptedTally", "PartialDecryption",
 
 
 class InvalidArchive(PeerError):
-    """Bytes that are not an archive, or an archive whose election fails a check."""
+    """The archive is malformed, or its election fails a check."""
 
 
 class Event(NamedTuple):
@@ -46,7 +47,7 @@ def write_archive(timestamp: int, events: Iterable[Event]) -> Iterator[bytes]:
 
 
 def setup_event(election: str, trustees: str, credentials: Iterable[bytes]) -> Event:
-    """The first event: the election, the proof of its trustees' key, and the credentials that may vote, ascending."""
+    """The first event. It holds the election, the proof of the trustees' key and the sorted voter credentials."""
     texts = (election, trustees, compact_json(sorted(map(point_text, credentials))))
     names = dict(zip(("election", "trustees", "credentials"), map(text_hash, texts), strict=True))
     return Event("Setup", (*texts, compact_json(names)))
@@ -77,7 +78,10 @@ def _entry(name: str, text: str, timestamp: int) -> bytes:
 
 
 def read_archive(data: bytes) -> tuple[int, list[Event]]:
-    """The timestamp and the events of an archive. Raises InvalidArchive unless they reproduce `data` byte for byte."""
+    """Parse an archive into its timestamp and events.
+
+    Raises InvalidArchive unless writing the events again reproduces `data` byte for byte.
+    """
     events: list[Event] = []
     texts: list[str] = []
     timestamp, at = 0, 0

@@ -1,7 +1,7 @@
 """Checks a whole archived election: keys, credentials, every ballot, the encrypted sum, its decryption, the counts.
 
-It checks more than `belenios-tool election verify`, version 2.5.1: also the order of events, the number of ballots, the
-exact text of the encrypted sum, and that nothing is missing.
+This audit is stricter than `belenios-tool election verify` 2.5.1. It also checks the order of events, the number of
+ballots and the exact text of the encrypted sum, and it detects missing events.
 """
 
 import json
@@ -37,8 +37,11 @@ CheckBallots = Callable[[BallotForm, Sequence[EncryptedBallot]], None]
 
 
 class Audited(NamedTuple):
-    """An election that passed every check. `counts` begins with the number of blank ballots if these are
-    allowed, then has one number for each option; it is None before the result. The sum contains `counted` ballots."""
+    """An election that passed every check.
+
+    `counted` is the number of ballots in the sum. `counts` has one number per option, or is None if there is no result
+    yet. If blank ballots are allowed, their count comes first.
+    """
 
     election: BallotForm
     ballots: int
@@ -93,7 +96,7 @@ def _audit(events: Sequence[Event], check: CheckBallots) -> Audited:
 
 
 def _check_order(kinds: Sequence[str]) -> None:
-    """Check that the events are in the order of KINDS, each once except ballots and decryptions."""
+    """Check that the events follow the order of KINDS. Only ballots and decryptions may occur more than once."""
     places = [KINDS.index(kind) if kind in KINDS else -1 for kind in kinds]
     once = [kind for kind in kinds if kind not in ("Ballot", "PartialDecryption")]
     complete = all(kind in kinds for kind in KINDS[: max(places, default=-1)] if kind not in ("Ballot",))

@@ -2,8 +2,8 @@
 
 The scheme is Pedersen's (1991) with Belenios' documents, so that `read_trustees` can check the result:
 
-1. Every trustee publishes a certificate with fresh keys, and the hash of its polynomial's points. The hash keeps it
-   from choosing the polynomial after it has seen the others', which would bias the key.
+1. Every trustee publishes a certificate with fresh keys, and the hash of its polynomial's points. This commitment stops
+   a trustee from biasing the key by choosing its polynomial after seeing the other polynomials.
 2. Every trustee publishes the points, and sends each trustee a share, encrypted to the key in its certificate.
 3. Every trustee checks its shares against the points, adds them up, and confirms with the public key of the sum.
 
@@ -83,13 +83,13 @@ def new_secrets(number: int, count: int, threshold: int, draw: Draw) -> Secrets:
 
 
 def certificate(secrets: Secrets, draw: Draw) -> str:
-    """First round: this trustee's public keys, one to check its signatures, one to encrypt shares for it."""
+    """First round: publish this trustee's two public keys, for verifying signatures and for encrypting shares."""
     keys = point_text(multiply_base(secrets.signer)), point_text(multiply_base(secrets.decrypter))
     return _signed(secrets, _keys_message(secrets.number, secrets.size, len(secrets.polynomial), *keys), draw)
 
 
 def commitment(secrets: Secrets) -> bytes:
-    """First round: the hash that commits this trustee to its polynomial before it sees the others'."""
+    """First round: the hash that commits this trustee to its polynomial before any points are published."""
     return commitment_of(list(map(multiply_base, secrets.polynomial)))
 
 
@@ -99,7 +99,9 @@ def commitment_of(points: Sequence[bytes]) -> bytes:
 
 
 def deal(secrets: Secrets, certificates: Sequence[str], draw: Draw) -> Dealing:
-    """Second round: the polynomial's points, and its value at each trustee's number, encrypted to that trustee.
+    """Second round: publish the polynomial's points, and encrypt a share for each trustee.
+
+    The share for trustee n is the value of the polynomial at n.
 
     Raises InvalidTrustees if a certificate is invalid.
     """
@@ -124,7 +126,7 @@ def receive(secrets: Secrets, dealings: Sequence[Dealing]) -> int:
 
 
 def confirm(secrets: Secrets, share: int, certificates: Sequence[str], draw: Draw) -> str:
-    """Third round: consent to the certificates, and the public key of `share`, with a proof of knowing `share`."""
+    """Third round: sign all certificates, publish the public key of `share`, and prove knowledge of `share`."""
     points = [point_text(multiply_base(coefficient)) for coefficient in secrets.polynomial]
     agreed = compact_json({"certs": list(map(json.loads, certificates)), "coefexps": points})
     key = point_text(multiply_base(share))
@@ -147,7 +149,7 @@ def check_certificate(text: str, number: int, count: int, threshold: int) -> Non
 
 
 def check_dealing(dealing: Dealing, certificate_: str, number: int, committed: bytes) -> None:
-    """Check what trustee `number` sent in the second round, except the shares, which only their receivers can check.
+    """Check the second-round message of trustee `number`. Only the recipients can verify the encrypted shares.
 
     Raises InvalidTrustees if the signature or a point is invalid, or the points do not match the commitment.
     """
@@ -216,7 +218,10 @@ def _points_message(points: Sequence[bytes]) -> str:
 
 
 def _check_form(document: dict[str, Any], message: str) -> None:
-    """Refuse extra fields: Belenios re-encodes documents before checks, so such a field makes an archive invalid."""
+    """Reject documents with extra fields.
+
+    Belenios re-encodes a document before checking it, so an extra field would make the archive invalid.
+    """
     if list(document) != ["message", "signature"] or document["message"] != message:
         raise ValueError("its fields, or their order, are not those of Belenios")
 
@@ -261,7 +266,7 @@ def _place(dealer: int, receiver: int) -> bytes:
 
 
 def _encrypt(share: int, key: bytes, place: bytes, random: int) -> bytes:
-    """ECIES: an ephemeral point, and the share, encrypted with a key that only the receiver can derive from it."""
+    """Encrypt a share to the receiver's `key` with ECIES. Returns the ephemeral point followed by the ciphertext."""
     box = sodium.crypto_secretbox(share.to_bytes(32, "little"), _NONCE, _box_key(multiply(random, key), place))
     return multiply_base(random) + box
 

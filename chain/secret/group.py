@@ -122,7 +122,7 @@ def prove_knowledge(prefix: str, secret: int, draw: Draw, bases: Sequence[bytes]
 
 
 def holds(prefix: str, proof: Proof, points: Sequence[bytes], bases: Sequence[bytes] = (GENERATOR,)) -> bool:
-    """Whether `proof` proves knowledge of one scalar by which each base was multiplied to get its point."""
+    """Whether `proof` proves knowledge of a single scalar x with `points[i]` = x × `bases[i]` for every i."""
     commitments = (
         add(multiply(proof.response, base), multiply(proof.challenge, point))
         for base, point in zip(bases, points, strict=True)

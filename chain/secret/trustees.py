@@ -1,9 +1,10 @@
-"""The trustees' common key: the proofs of its correctness, and the shares with which some of the trustees can decrypt.
+"""Verifies the trustees' common key, and implements threshold decryption with their key shares.
 
-An election's key is the sum of the keys of single trustees and of groups of trustees. A single trustee is always
-needed; of a group, `threshold` trustees are enough (Pedersen 1991). Each trustee of a group makes a random polynomial,
-and gives each trustee of the group a share of it. The sum of these polynomials determines the group's key. The
-documents have the formats of Belenios ("Trustees", "Threshold decryption support").
+An election's key is the sum of several keys. Each belongs either to a single trustee or to a group of trustees.
+Decryption needs all the single trustees, and `threshold` members of each group (Pedersen 1991).
+
+Each member of a group picks a random polynomial, and gives every member a share of it. The sum of these polynomials
+determines the group's key. The documents use Belenios' formats ("Trustees", "Threshold decryption support").
 """
 
 import json
@@ -38,7 +39,7 @@ TRUSTEES_MAX = 100
 
 
 class InvalidTrustees(PeerError):
-    """A document of trustees without valid proofs of its keys, or with another key than the election's."""
+    """The trustees' document has invalid proofs, or its key differs from the election's key."""
 
 
 class InvalidDecryption(PeerError):
@@ -46,9 +47,9 @@ class InvalidDecryption(PeerError):
 
 
 class TrusteeGroup(NamedTuple):
-    """Trustees, any `threshold` of whom can decrypt. `key` is the group's public key, `shares` the shares' public keys.
+    """A group of trustees. Any `threshold` members together can decrypt.
 
-    A single trustee is a group of one.
+    `key` is the group's public key. `shares` holds each member's public key. A single trustee is a group of one.
     """
 
     threshold: int
@@ -65,7 +66,7 @@ class Decryption(NamedTuple):
 
 @contextmanager
 def refusing(refusal: type[PeerError], what: str) -> Iterator[None]:
-    """Turn any error that malformed JSON or invalid points can raise into a `refusal` that names `what`."""
+    """Re-raise errors from malformed JSON or invalid points as `refusal`. `what` names the input in the message."""
     try:
         yield
     except refusal:
@@ -182,7 +183,7 @@ def check_consent(signature: Any, signer: bytes, certificates: Any, points: Sequ
 
 
 def check_signed(signer: bytes, message: str, signature: Any, name: str) -> None:
-    """Check a trustee's signature of a message, which errors call `name`. Raises InvalidTrustees."""
+    """Check a trustee's signature on `message`. Raises InvalidTrustees, with `name` in the error text."""
     if not holds(f"sigmsg|{message}|", read_proof(signature), [signer]):
         raise InvalidTrustees(f"the signature of {name} is invalid")
 
