@@ -1,4 +1,4 @@
-"""Makes the archive of a secret election from the chain, in Belenios' format. All gateways make the same one."""
+"""Builds a secret election's Belenios archive from the chain. All gateways produce identical archives."""
 
 import asyncio
 import os
@@ -40,7 +40,7 @@ class Archive:
         self._file.close()
 
     def parts(self) -> Iterator[bytes]:
-        """Yield the whole archive in parts, for one of its readers."""
+        """Yield the whole archive in chunks. Several readers may iterate at the same time."""
         at = 0
         while part := os.pread(self._file.fileno(), PART_BYTES, at):
             yield part
@@ -48,7 +48,10 @@ class Archive:
 
 
 class Archives:
-    """Writes archives. Large ones have hundreds of megabytes, so they are written one at a time, and shared."""
+    """Writes archives.
+
+    A full archive can take hundreds of megabytes, so only one is written at a time, and concurrent readers share it.
+    """
 
     def __init__(self, chain: ChainReader, logs: Logs, domain: Domain) -> None:
         self._chain, self._logs, self._domain = chain, logs, domain
@@ -62,7 +65,8 @@ class Archives:
         NoValidator.
         """
         is_over = election.state == ElectionState.CLOSED or secret.counts is not None
-        async with self._turns[is_over]:  # large archives have a lock of their own, so that voters never wait for one
+        # Full archives use a separate lock, so that they never delay the small archives that voters need.
+        async with self._turns[is_over]:
             archive = self._read.get(election)
             if archive is None:
                 archive = self._read[election] = await self._write(election, secret, is_over)

@@ -22,13 +22,16 @@ Prove = Callable[[bytes, Sequence[int]], Awaitable[list[int]]]
 class Secrecy:
     """The proven state that only secret elections have, besides their definition.
 
-    `text` is the election as Belenios' JSON, to which every ballot's proofs commit; it is empty until there is a key.
-    With `has_codes`, only voters with listed credentials may vote. `credential_count` credentials are listed so far,
-    and `is_listed` says whether the list is complete. `credentials_hash` is the chain's commitment to the list, in hex.
+    `text` is the election in Belenios' JSON format, or empty until there is a key. Every ballot's proofs commit to it.
 
-    `counts` has the number of blank ballots, if these are allowed, and then a number for each option; None until the
-    trustees have decrypted the sum. `trustees_needed` of the `trustees` are enough for that. `trustees_done` have
-    done their part of the decryption or, while there is no key, their part in making the key.
+    With `has_codes`, only voters with listed credentials may vote. `credential_count` is the current length of the
+    list, and `is_listed` says whether the list is complete. `credentials_hash` is the list's on-chain hash, in hex.
+
+    `counts` has one number per option, or is None until the sum is decrypted. If blank ballots are allowed, their count
+    comes first.
+
+    `trustees_needed` is the decryption threshold. `trustees_done` counts the trustees that have decrypted. While there
+    is no key yet, it counts the trustees that have completed the current round of the key ceremony.
     """
 
     uuid: str
@@ -50,7 +53,9 @@ class Secrecy:
 
 @dataclass(frozen=True, slots=True)
 class ElectionDefinition:
-    """An election's proven definition, and its state at the block where it was read. Times are Unix times; 0: not set.
+    """An election's proven definition, and its state at the block where it was read.
+
+    Times are Unix timestamps, and 0 means that a time is not set.
 
     `codes` is the number of issued voter codes; for a secret election, see `secret` instead. `texts` has the creator's
     texts for the voters, as the chain stores them.
@@ -81,7 +86,7 @@ class ElectionDefinition:
 def option_number(options: Sequence[str], choice: int | str) -> int | None:
     """The number of the chosen option. `choice` is its number, from 0, or its name. None if there is no such option.
 
-    If the name of any option consists of digits, digits are read as a name, otherwise as a number.
+    A string of digits is treated as an option number, unless one of the options has a numeric name.
     """
     if isinstance(choice, str):
         if choice in options:
@@ -114,7 +119,10 @@ class ProvenSlots:
         raise TypeError("proven slots are read-only")
 
     async def read(self, prove: Prove, reading: Callable[["ProvenSlots"], T]) -> T:
-        """Repeat `reading`, a contract's own code, until all slots that it reads are proven. Returns its result."""
+        """Run the contract code `reading` on proven slots, and return its result.
+
+        If the code reads unproven slots, their proofs are fetched and the code runs again.
+        """
         while True:
             found = reading(self)
             if not self.missing:
@@ -126,7 +134,10 @@ class ProvenSlots:
 
 
 async def read_election(id_: int, timestamp: int, domain: Domain, prove: Prove) -> ElectionDefinition | None:
-    """The election at the block that `prove` reads; None if it is proven not to exist. `timestamp` is the block's."""
+    """Read an election through `prove`. Returns None if the election is proven not to exist.
+
+    `timestamp` is the time of the block whose state `prove` reads.
+    """
     slots = ProvenSlots()
     slots.missing = {ELECTIONS: elections.definition_slots(id_)}
     found = await slots.read(prove, lambda proven: elections.definition(proven, id_))
@@ -185,7 +196,7 @@ async def _read_secrecy(slots: ProvenSlots, id_: int, kinds: int, domain: Domain
 
 
 def _read_trustees(proven: ProvenSlots, secret: secrecy.Secret) -> tuple[int, int, int]:
-    """Count the trustees: all, the needed ones, and those that have done their part of the key or the decryption."""
+    """Return the fields `trustees`, `trustees_needed` and `trustees_done` of `Secrecy`."""
     found = trustees.read_ceremony(proven, secret.ceremony or trustees.newest(proven))
     if found is None:
         return 0, 0, 0
@@ -196,7 +207,7 @@ def _read_trustees(proven: ProvenSlots, secret: secrecy.Secret) -> tuple[int, in
 async def refresh_election(
     known: ElectionDefinition, timestamp: int, domain: Domain, prove: Prove
 ) -> ElectionDefinition:
-    """The same election at another block, where it may be closed, cancelled or counted.
+    """Re-read the mutable fields of an election. It may have been closed, cancelled or counted in the meantime.
 
     Raises NoValidator, or ValueError if the election has vanished, which shows that this is another chain.
     """

@@ -21,10 +21,11 @@ log = logging.getLogger(__name__)
 BLOCKS_MAX = 64
 JUMP_HEIGHTS = 2_000
 PAUSE_S = 0.2
-CHANGES_MAX = 4_096  # the most changes of the validator set that one jump may skip over
-CLOCK_S_MAX = 10.0  # a clock that differs from the validators' by more than this is wrong
-PATIENCE_S = 0.3  # if records wait for a block, another validator is asked for it after this time
-HELD_BACK_S = 1.0  # how long a validator may hold back a block that another one has
+CHANGES_MAX = 4_096  # the maximum number of validator set changes in one jump
+CLOCK_S_MAX = 10.0  # the local clock is ignored if it differs this much from the validators' time
+# While records are pending, the follower switches to another validator if no block arrives within this time.
+PATIENCE_S = 0.3
+HELD_BACK_S = 1.0  # once any validator has a block, the polled validator must serve it within this time
 
 
 class HeldBack(PeerError):
@@ -34,10 +35,10 @@ class HeldBack(PeerError):
 class Follower:
     """Keeps `head`, the last block that this gateway has verified, and hands each verified block to `on_block`.
 
-    After a jump over unseen blocks, `on_jump` is called instead: the caller must ask what became of pending records.
-    While `wants_blocks` returns False, the contents of blocks are not decoded, checked or handed on: the header alone
-    proves that a block is final. If blocks have only other people's transfers, this saves three quarters of the
-    gateway's work.
+    If the follower skips blocks, it calls `on_jump` instead. The caller must then look up its pending records.
+
+    While `wants_blocks` returns False, only headers and certificates are checked, and `on_block` is not called. This
+    saves three quarters of the gateway's work when blocks contain only unrelated transfers.
     """
 
     def __init__(
@@ -54,7 +55,7 @@ class Follower:
         wants_blocks: Callable[[], bool] = lambda: True,
         jump_heights: int = JUMP_HEIGHTS,
     ) -> None:
-        """`jump_heights`: a follower that is behind by more blocks than this jumps to the validators' newest one."""
+        """If the follower is more than `jump_heights` blocks behind, it skips to the newest block."""
         self._jump_heights = jump_heights
         self._pool = pool
         self.domain = domain
@@ -70,8 +71,10 @@ class Follower:
         self.first_header = first_header  # the header of block 0
         self.caught_up = False
         self.watchers: list[Callable[[FinalBlock], None]] = []  # called with each new block, maybe without its contents
-        self._fresh_at: float | None = None  # when the head arrived (time.monotonic); None if a newer one existed
-        self._left: Validator | None = None  # the validator that was too slow last time: others are asked first
+        # The time.monotonic() at which the head arrived. None if the validators already had a newer block then.
+        self._fresh_at: float | None = None
+        # The validator that most recently failed or was too slow. `_choose` prefers the other validators.
+        self._left: Validator | None = None
         pool.note_head(self.head.header.number, self.head.validators)
 
     async def start(self) -> None:
@@ -83,7 +86,11 @@ class Follower:
             await asyncio.gather(self._task, return_exceptions=True)
 
     def now_s(self) -> float:
-        """Unix time by which elections open and close, from this machine's clock, or the validators' if it is wrong."""
+        """The Unix time for deciding whether an election is open.
+
+        This is normally the local time. If the local clock is off by CLOCK_S_MAX or more, the time is estimated from
+        the newest block's timestamp.
+        """
         clock_s = time.time()
         if self._fresh_at is None:
             return clock_s
@@ -151,7 +158,7 @@ class Follower:
                     await asyncio.sleep(PAUSE_S)
 
     def _choose(self) -> Validator:
-        """The validator that is furthest ahead, among those that take part and had the fewest faults."""
+        """Choose the validator to poll. Prefer active validators, then the fewest faults, then the greatest height."""
         mine, left = self.head.header.number, self._left
 
         def rank(one: Validator) -> tuple[bool, bool, int, bool, int]:
@@ -178,7 +185,7 @@ class Follower:
             await self._advance(block, validator)
             if wanted:
                 self._on_block(block)
-            elif self._wants_blocks():  # a record has arrived meanwhile, which this unread block may already hold
+            elif self._wants_blocks():  # a record became pending meanwhile, and may be in this undecoded block
                 self._on_jump()
             await asyncio.sleep(0)
         return bool(items)
@@ -186,7 +193,8 @@ class Follower:
     async def _follow(self, validator: Validator, height: int) -> list[Any] | None:
         """Wait until the validator serves blocks from `height` on. Returns them unchecked. Raises HeldBack, RpcFailure.
 
-        Returns None if the wait takes long while records wait for a block: then another validator is asked.
+        Returns None if records are pending and no block arrives within PATIENCE_S. The next poll then tries another
+        validator.
         """
         loop = asyncio.get_running_loop()
         poll = asyncio.create_task(self._get_items(validator, height, BLOCKS_MAX, self._poll_s))
@@ -220,7 +228,7 @@ class Follower:
                 await asyncio.gather(poll, return_exceptions=True)
 
     async def _jump(self, validator: Validator) -> bool:
-        """Jump to the validator's head, proven by its certificate and those of all changes of the validator set."""
+        """Skip to the validator's newest block. Verifies that block and every validator set change on the way."""
         blocks = await self.blocks(validator, validator.height, 1)
         if not blocks:
             raise HeldBack(f"says that it has block {validator.height}, but does not serve it")
@@ -241,7 +249,7 @@ class Follower:
         return True
 
     async def _prove_changes(self, sets: ValidatorSets, validator: Validator, last: int) -> None:
-        """Add all changes up to block `last` to `sets`. The validators before each change must have sealed it."""
+        """Add the validator set changes up to block `last` to `sets`. Each must be sealed by the preceding set."""
         height = self.head.header.number + 1
         taken = 0
         while height <= last:

@@ -65,14 +65,18 @@ def election_id_of_text(text: str) -> int:
 
 
 def number_of_text(text: str) -> int | None:
-    """The whole number in decimal digits, or in 0x hex as JSON-RPC writes it; None for another text."""
+    """Parse a decimal or 0x-hex integer. Returns None for any other text."""
     if _DECIMAL.fullmatch(text):
         return int(text)
     return int(text, 16) if _HEX.fullmatch(text) else None
 
 
 def show_election_id(id_: int) -> int | str:
-    """An election id for JSON: a number up to 2^53 - 1, else a UUID if the bits form one (RFC 9562, 4), else digits."""
+    """Format an election id for JSON.
+
+    An id up to 2^53 - 1 stays a number. A larger id becomes a UUID string if it is a valid UUID (RFC 9562, section 4),
+    and a decimal string otherwise.
+    """
     if id_ <= JSON_SAFE_MAX:
         return id_
     is_uuid = id_ < 1 << 128 and id_ >> 62 & 3 == 2 and 1 <= id_ >> 76 & 15 <= 8
@@ -134,5 +138,5 @@ def parse_hash(text: str) -> bytes:
 
 
 def spelled_alike(name: str) -> str:
-    """The normal form of a name, which is equal for names that look the same: `é` may be one code point or two."""
+    """Normalise a name (Unicode NFC) for comparison. For example, `é` can be written as one code point or as two."""
     return unicodedata.normalize("NFC", name)

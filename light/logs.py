@@ -67,7 +67,7 @@ class Consistency:
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """A leaf as one validator serves it, unchecked: readers of a whole log compare its leaves with the root."""
+    """An unverified leaf from one validator. To verify leaves, read the whole log and compare its root."""
 
     index: int
     block_number: int
@@ -104,7 +104,8 @@ class Logs:
     async def receipt(self, standing: ChainRecord, *, checkpoint: bytes | None = None) -> Receipt:
         """The receipt of a record on the chain, as of the record's own block.
 
-        With `checkpoint`, the hash of a block, the receipt is made so that this block confirms it. Raises UnknownBlock.
+        `checkpoint` is the hash of a block that the client trusts. If it is given, the receipt can be verified against
+        that block. Raises UnknownBlock.
         """
         named = None if checkpoint is None else await self.block_by_hash(checkpoint)
         at = standing.place.block_number
@@ -129,7 +130,7 @@ class Logs:
         return await self._pool.first_proof("the receipt", ask)
 
     async def inclusion(self, election: int | None, index: int, size: int | None = None) -> Inclusion:
-        """The proof of one entry in the log's first `size` entries, or in all. Raises OutOfRange."""
+        """Prove that entry `index` is among the log's first `size` entries (default: all). Raises OutOfRange."""
         state = await self._state(election)
         wanted = _within("size", state.size if size is None else size, state.size)
         if index >= wanted:
@@ -226,7 +227,10 @@ class Logs:
         )
 
     async def _sets(self, validator: Validator, last: int, named: FinalBlock | None) -> tuple[ValidatorSet, ...]:
-        """The validator sets up to a height. Includes one for the block `named`, even if it changed no validators."""
+        """The validator sets up to height `last`.
+
+        The checkpoint block `named` always gets an entry, even if it did not change the validators.
+        """
         sets = [await self._first_set(validator)]
         while len(sets) < SETS_MAX:
             first = sets[-1].header.number + 1
@@ -312,7 +316,10 @@ class Logs:
         raise UnknownBlock
 
     async def _heights(self, method: str, parameters: tuple[object, ...], name: str) -> list[int]:
-        """The heights that a quorum of validators reports, without those above our head. The caller must check each."""
+        """Ask at least a quorum of validators, and collect the block heights in the field `name` of their answers.
+
+        Heights above the verified head are dropped. The remaining heights are unproven, so the caller must check them.
+        """
         answers = await self._pool.ask_quorum(method, parameters)
         head = self._follower.head.header.number
         heights = set()
@@ -324,7 +331,7 @@ class Logs:
 
 
 def ballot_in(block: FinalBlock, election: int, transaction_hash: bytes, index: int) -> ChainRecord | None:
-    """The ballot that a transaction of a checked block put at an index of its election's log."""
+    """Find the ballot with log index `index` in the given transaction of a verified block; None if it is not there."""
     for position, raw in enumerate(block.transactions):
         if keccak256(raw) != transaction_hash:
             continue

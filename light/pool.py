@@ -17,13 +17,14 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-KEEP_UP_S = 2.0  # a validator takes part only if it has each block this long after the block became final
+KEEP_UP_S = 2.0  # a validator counts as behind if it lacks a block that was verified this long ago
 SLOW_MS = 1_000.0
 REVERTED = 3  # JSON-RPC error code of a call that a contract refused
 HEIGHT_MAX = (1 << 53) - 1
 ADDRESS_BYTES = 20
 PROBE_S_MAX = 1.0
-FAILURES_KEPT = 8  # the number of last probes that count: a validator is degraded if some of them failed
+# The number of recent probe results to keep. A validator is degraded if at least a quarter of them are failures.
+FAILURES_KEPT = 8
 
 
 class ValidatorStatus(Enum):
@@ -55,7 +56,7 @@ class NoValidator(RuntimeError):
 
 @dataclass(eq=False)
 class Validator:
-    """One validator, and its state in the last probes and calls. `latency_ms` is that of the last answered probe."""
+    """A validator's last observed state. `latency_ms` is the duration of the last successful probe."""
 
     node: ValidatorNode
     status: ValidatorStatus = ValidatorStatus.UNREACHABLE
@@ -66,7 +67,7 @@ class Validator:
     last_seen_at: float | None = None  # seconds since 1970
     probed: bool = False
     reachable: bool = False  # the last probe or call got a valid answer
-    apart: str | None = None  # why it cannot take part in deciding blocks, though it answers
+    apart: str | None = None  # why the validator cannot take part in consensus despite being reachable
     busy: int = 0  # calls under way
     recent: list[bool] = field(default_factory=list)  # whether each of the last probes was answered
     faults: int = 0  # blocks that failed a check, or were held back
@@ -95,7 +96,7 @@ class Pool:
         self._changed = asyncio.Event()
         self._summary = ""
         self._members: frozenset[bytes] = frozenset()  # addresses that decide the next height, once they are known
-        self._heads: deque[tuple[float, int]] = deque()  # verified heads and their times, from KEEP_UP_S ago on
+        self._heads: deque[tuple[float, int]] = deque()  # (time, height) of recently verified heads, oldest first
         self._taking_part = 0
         self._all_take_part = False
 
@@ -116,7 +117,7 @@ class Pool:
         return len(self._members) or len(self.validators)
 
     def note_head(self, height: int, members: Iterable[bytes]) -> None:
-        """Store a verified height and the addresses that decide the next one: validators' status depends on both."""
+        """Record a verified height and the next validator set. Both are used to judge each validator's status."""
         self._heads.append((time.monotonic(), height))
         self._due_height()
         if self._members != (deciding := frozenset(members)):
@@ -131,7 +132,10 @@ class Pool:
         return self._heads[0][1] if self._heads and self._heads[0][0] <= due_s else 0
 
     def _why_apart(self, height: int, connected: set[bytes]) -> str | None:
-        """Why a validator at this height cannot take part, or None. `connected`: its own and its peers' addresses."""
+        """Explain why a validator at `height` cannot take part in consensus. Returns None if it can.
+
+        `connected` holds the addresses of the validator and of its peers.
+        """
         if height < (due := self._due_height()):
             return f"is behind: at height {height} of {due}"
         within_reach = len(connected & self._members)
@@ -140,7 +144,7 @@ class Pool:
         return None
 
     def taking_part(self) -> int:
-        """How many of the validators that decide the next height take part, as far as this gateway sees."""
+        """The number of current validators that take part in consensus, as seen from this gateway."""
         return self._taking_part
 
     def _count(self) -> None:
@@ -159,7 +163,7 @@ class Pool:
         return 1 if self._all_take_part else 2
 
     def best_height(self) -> int:
-        """The highest height that a reachable validator reports, among those with the fewest faults."""
+        """The greatest reported height. Only the reachable validators with the fewest faults are considered."""
         reachable = [validator for validator in self.validators if validator.reachable]
         least = min((validator.faults for validator in reachable), default=0)
         return max((validator.height for validator in reachable if validator.faults == least), default=-1)
@@ -206,10 +210,11 @@ class Pool:
     async def ask(
         self, method: str, parameters: Sequence[object], *, read: Callable[[Any], T] = lambda answer: answer
     ) -> T:
-        """Ask validators in turn. Returns the first result of `read`, which raises RpcFailure to refuse an answer.
+        """Ask the validators in turn, and return `read(answer)` for the first usable answer.
 
-        Raises NoValidator, or a ValidatorRefusal if all refuse. A contract's refusal (code 3) is raised at once; after
-        any other, the next validator is asked.
+        `read` rejects an answer by raising RpcFailure. A contract revert (code 3) is raised immediately. After any
+        other error, the next validator is asked. If no answer is usable, this raises the last ValidatorRefusal, or
+        NoValidator if there was no refusal.
         """
         faults = []
         refusal: ValidatorRefusal | None = None
@@ -244,7 +249,7 @@ class Pool:
         raise NoValidator(f"no validator proves {what}: " + "; ".join(faults))
 
     async def ask_checked(self, method: str, parameters: Sequence[object], check: Callable[[Any], T]) -> T:
-        """Ask validators in turn. Returns the first result of `check`, which raises if an answer proves nothing."""
+        """Ask the validators in turn, and return `check(answer)` for the first answer that `check` accepts."""
 
         async def ask(validator: Validator) -> T:
             return check(await self.call(validator, method, parameters))
@@ -254,7 +259,7 @@ class Pool:
     async def ask_all(self, method: str, parameters: Sequence[object]) -> list[Any]:
         """The answers of all validators; a refusal is a ValidatorRefusal. Raises NoValidator if none answers.
 
-        Validators that did not answer lately are asked only if fewer than a quorum of the others answer.
+        Reachable validators are asked first. If fewer than a quorum answer, the unreachable validators are tried too.
         """
         rest = [one for one in self.validators if one.probed and not one.reachable]
         answers = await self._answers([one for one in self.validators if one not in rest], method, parameters)
@@ -328,7 +333,7 @@ class Pool:
         pause_s = self._probe_interval_s
         while True:
             await self.probe(validator)
-            # The pauses between probes of a dead validator grow to eight times the interval, but at most to 2 s.
+            # Back off exponentially while the validator is down, up to 8 probe intervals or 2 s, whichever is less.
             down = not validator.reachable
             pause_s = min(pause_s * 2, self._probe_interval_s * 8, 2.0) if down else self._probe_interval_s
             await asyncio.sleep(pause_s)

@@ -1,4 +1,4 @@
-"""Product receipts: the Merkle proof of a product in its batch, and the receipt of the anchor with the batch's root."""
+"""Product receipts. Each combines a product's Merkle proof with the receipt for its batch's anchor."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -22,7 +22,10 @@ _INDEX_MAX = (1 << 53) - 1
 
 @dataclass(frozen=True, slots=True)
 class TreeProof:
-    """The Merkle proof of a leaf in a batch of `size` leaves. `leaf`: the leaf's text; None: only its hash is known."""
+    """The Merkle proof of a leaf in a batch of `size` leaves.
+
+    `leaf` is the leaf's text, or None if only its hash is known.
+    """
 
     algorithm: str
     leaf: str | None
@@ -35,7 +38,7 @@ class TreeProof:
 
 @dataclass(frozen=True, slots=True)
 class ProductReceipt:
-    """A tree proof and the receipt of the anchor with its root."""
+    """A product's tree proof, and the receipt proving that the tree's root is anchored."""
 
     proof: TreeProof
     anchor: Receipt
@@ -140,9 +143,10 @@ def check_match(proof: TreeProof, anchor: Receipt) -> Step:
 
 
 def mismatch(anchor: object, root: bytes, size: int | None, algorithm: str | None) -> str | None:
-    """Why an anchor does not belong to a batch; None when it does. Unknown values of the batch are not compared.
+    """Explain why an anchor does not match a batch. Returns None if it matches.
 
-    An anchor's algorithm with an unknown name is not compared either, since version 0.1.0 accepted any name.
+    `size` and `algorithm` are not compared if they are None. The algorithm is also ignored if the anchor names an
+    unknown algorithm, because version 0.1.0 accepted any name.
     """
     if not isinstance(anchor, Anchor):
         return "there is no anchor"

@@ -1,6 +1,6 @@
 """The gateway's checks of validators' answers, before it reports anything as final. No single validator is trusted.
 
-The limit of the checks: a quorum of the validators from which a check starts can forge all later blocks.
+Limitation: each check starts from a known validator set, and a quorum of that set could forge all later blocks.
 """
 
 from collections.abc import Sequence
@@ -55,8 +55,10 @@ def _check_contents(block: FinalBlock) -> None:
 
 
 def check_next(head: VerifiedHead, block: FinalBlock, domain: Domain, *, contents: bool = True) -> None:
-    """Raise PeerError unless the block is final and follows `head` directly. `contents`: whether to check its contents,
-    too; the certificate covers only the header."""
+    """Raise PeerError unless the block is final and directly follows `head`.
+
+    The certificate covers only the header. With `contents`, the transactions and receipts are checked too.
+    """
     if block.header.number != head.header.number + 1 or block.header.parent_hash != head.header.hash:
         raise NotProven(f"block {block.header.number} does not follow block {head.header.number}")
     verify_certificate(block.certificate, block.header, head.validators, domain)

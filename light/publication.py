@@ -1,4 +1,4 @@
-"""Publications of our blocks in public chains: the 88 bytes that name a block, and the document that is the proof.
+"""Verifies publications: proofs that the hash of a Psephos block was written to a public chain.
 
 The check works offline. Afterwards, the reader only has to look up the public block, at any explorer or node of
 its chain, and compare the block's hash.
@@ -27,7 +27,7 @@ _STATEMENT_BYTES = 88
 # Indexes of fields in a header, the same on all chains like Ethereum (yellow paper, 4.3; EIP-1559).
 _TRANSACTIONS_ROOT, _NUMBER, _TIMESTAMP, _BASE_FEE, _FIELDS_MIN = 4, 8, 11, 15, 15
 
-NETWORKS = {  # by chain id: the name in answers, and where people look blocks up
+NETWORKS = {  # chain id → (name used in API responses, URL of a block explorer)
     1: ("ethereum", "https://etherscan.io/block/"),
     10: ("optimism", "https://optimistic.etherscan.io/block/"),
     56: ("bsc", "https://bscscan.com/block/"),
@@ -117,7 +117,7 @@ def publication_document(publication: Publication) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class Published:
-    """The content of a publication, which is true if the public block `block_number` has the hash `block_hash`.
+    """The facts that a publication proves, provided that the public block `block_number` has the hash `block_hash`.
 
     The time is in seconds since 1970, the price in wei for a unit of gas.
     """
@@ -133,9 +133,10 @@ class Published:
     gas_used: int
 
     def steps(self, made_at: int) -> Iterator[Step]:
-        """Yield the steps from our block, which was made at `made_at`, to the public one. Raises InvalidReceipt.
+        """Yield the verification steps that link the Psephos block to the public block. Raises InvalidReceipt.
 
-        The two times must be close: a quorum that forges past blocks cannot have published them at that time.
+        `made_at` is the Psephos block's timestamp, and must be close to the time of publication. A quorum could forge
+        an old block, but could not backdate its publication.
         """
         name, explorer = NETWORKS.get(self.network, (network_name(self.network), ""))
         late_s = self.timestamp - made_at

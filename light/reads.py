@@ -102,8 +102,8 @@ class ChainReader:
     async def election(self, id_: int, known: ElectionDefinition | None = None) -> ElectionDefinition | None:
         """The proven definition of an election at the verified head; None if it is proven not to exist.
 
-        `known` is the definition, if it was proven before. Then only the parts that can change are read. Raises
-        NoValidator, also if a validator says that the election exists, but no block seen here has it.
+        If `known` holds a previously proven definition, only the mutable fields are read.
+        Raises NoValidator if a validator reports the election, but no verified block contains it within SETTLE_S.
         """
         loop = asyncio.get_running_loop()
         end_s = loop.time() + SETTLE_S
@@ -133,9 +133,10 @@ class ChainReader:
     async def ballot(
         self, election: int, *, nullifier: bytes = b"", record_id: bytes = b"", sure: bool = False
     ) -> ChainRecord | None:
-        """The ballot under a nullifier or a record id, checked; None if no validator that answers knows one.
+        """Look up a ballot by nullifier or record id, and verify it. Returns None if no responding validator has it.
 
-        With `sure`, None means that a quorum of validators knows none; raises NoValidator if too few can be asked.
+        With `sure`, a quorum of validators must report that the ballot is missing. If fewer do, this raises
+        NoValidator.
         """
         name, key = ("ballotByNullifier", nullifier) if nullifier else (_BY_RECORD, record_id)
 
@@ -192,19 +193,25 @@ class ChainReader:
     async def election_page(
         self, first: int, count: int, known: Mapping[int, ElectionDefinition]
     ) -> tuple[int, list[ElectionDefinition]]:
-        """How many elections there are, and those from place `first` on in the order of creation; all proven."""
+        """Return the total number of elections and one page of them, in order of creation. Both are proven."""
         total, ids = await self.election_ids(lambda total: range(first, min(first + count, total)))
         found = await asyncio.gather(*(self.election(id_, known.get(id_)) for id_ in ids))
         return total, [election for election in found if election is not None]
 
     async def election_ids(self, places: Callable[[int], Sequence[int]]) -> tuple[int, list[int]]:
-        """The number n of elections, and the ids of those at `places(n)` in the order of creation; all proven."""
+        """Return the total number of elections and the ids of selected elections. Both are proven.
+
+        `places` receives the total, and returns the positions to read. Positions follow the order of creation.
+        """
         header = self._follower.head.header
         (total,) = await self._slots(header, ELECTIONS, [IDS_SLOT])
         return total, await self._slots(header, ELECTIONS, [data_slot(IDS_SLOT) + place for place in places(total)])
 
     async def elections_with(self, record_ids: Mapping[int, bytes]) -> list[int]:
-        """The elections in which one validator finds a ballot under the given record id. Not proven."""
+        """Ask one validator which elections contain a given ballot. The answer is not proven.
+
+        `record_ids` maps each election id to the record id to look for.
+        """
         requests = [
             ("eth_call", ({"to": _hex(ELECTIONS), "data": _hex(ELECTIONS_ABI.encode_call(_BY_RECORD, *one))}, "latest"))
             for one in record_ids.items()
@@ -220,9 +227,9 @@ class ChainReader:
         return [election for election, is_there in zip(record_ids, told, strict=True) if is_there]
 
     async def located(self, transaction_hash: bytes) -> tuple[FinalBlock, int] | None:
-        """The checked block that includes a transaction, and its place there; None if a quorum does not know it.
+        """Find a transaction. Returns its verified block and its position, or None if a quorum reports it as unknown.
 
-        Raises NoValidator if too few can be asked.
+        Raises NoValidator if too few validators answer.
         """
         denials, faults = 0, []
         for found in await self._pool.ask_all("eth_getTransactionReceipt", ("0x" + transaction_hash.hex(),)):
@@ -273,7 +280,7 @@ class ChainReader:
         return await ProvenSlots().read(partial(self._slots, header), reading)
 
     async def trustees(self, ceremony: int, key: bytes) -> str:
-        """The document that proves the trustees' key of a ceremony, checked. Raises NoValidator."""
+        """Fetch the trustees' document for a ceremony, and check that it proves `key`. Raises NoValidator."""
         call = TRUSTEES_ABI.encode_call("document", ceremony)
         try:
             (text,) = TRUSTEES_ABI.decode_result("document", await self._view(TRUSTEES, call))
@@ -284,7 +291,7 @@ class ChainReader:
         return str(text)
 
     async def check_count(self, id_: int, known: Secrecy) -> None:
-        """Check the trustees' proofs for the counts of a secret election, which only validators have checked so far.
+        """Verify a secret election's counts against the trustees' proofs, instead of trusting the validators' check.
 
         Raises NoValidator if no validator serves the proofs, InvalidDecryption if they are invalid.
         """
@@ -302,7 +309,7 @@ class ChainReader:
         await compute(check_counts, form, groups, sums, decryptions, known.counts or ())
 
     async def credentials(self, election: int) -> list[bytes]:
-        """The proven public credentials of an election with codes, sorted by their texts. Raises NoValidator."""
+        """The proven public credentials of an election with codes, sorted by hex encoding. Raises NoValidator."""
         count, commitment = await self.proven(lambda slots: read_credentials_hash(slots, election))
         found, hash_ = b"", bytes(32)
         for chunk in range(-(-count // CREDENTIALS_AT_ONCE)):
@@ -357,7 +364,10 @@ class ChainReader:
     async def _stored(
         self, to: bytes, name: str, data: bytes, find: Callable[[FinalBlock, Any], ChainRecord], sure: bool
     ) -> ChainRecord | None:
-        """The record that a contract's view function finds, read from the block that a validator names; or None."""
+        """Look up a record with a contract's view function. Returns None if there is no such record.
+
+        The validator's answer only says where to look. `find` reads the record itself from the verified block.
+        """
         parameters = ({"to": "0x" + to.hex(), "data": "0x" + data.hex()}, "latest")
 
         async def witnessed(answer: Any) -> ChainRecord | None:
@@ -379,7 +389,7 @@ class ChainReader:
                 denials += 1
             except (RpcFailure, NoValidator) as fault:
                 faults.append(str(fault))
-        # The answer of a validator that names a block without the record is ignored: the others may be enough.
+        # If a validator pointed to the wrong block, its answer is ignored. The remaining answers may still suffice.
         needed = quorum(self._pool.set_size) if sure else 1
         if denials < needed:
             raise NoValidator(f"{denials} validators report no such record, {needed} are needed: " + "; ".join(faults))

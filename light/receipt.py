@@ -1,9 +1,14 @@
 """The receipt document, version 1: its contents, and strict parsing and writing as plain JSON values.
 
-A receipt proves that a record is in a final block, to a reader who trusts only the hash of the network's block 0. It
-has all sets of validators since block 0 with the proof of each change, the block with its certificate, the log's size
-and root with their proof in the block's state, and the record's inclusion proof in that log. A log head is the same
-without a record. `docs/RECEIPTS.md` describes every field; `light/schemas/receipt-v1.schema.json` is the JSON Schema.
+A receipt proves that a record is in a final block. The verifier has to trust only the hash of block 0. A receipt holds:
+
+- every validator set since block 0, with a proof of each change;
+- the block's header and certificate;
+- the log's size and root, with a proof against the block's state;
+- the record's inclusion proof in that log.
+
+A log head is a receipt without the record and its inclusion proof. `docs/RECEIPTS.md` describes every field, and
+`light/schemas/receipt-v1.schema.json` is the JSON Schema.
 """
 
 import json
@@ -40,7 +45,7 @@ class InvalidReceipt(PeerError):
 
 @dataclass(frozen=True, slots=True)
 class ValidatorSet:
-    """The sorted validators from the height after `header` on. The `extraData` of `header` commits to them.
+    """The validators (sorted) that take over after `header`. The header's `extraData` commits to them.
 
     `certificate` proves that `header` is final; None for block 0, which is trusted.
     """

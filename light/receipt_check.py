@@ -1,8 +1,8 @@
 """Checks a receipt step by step, offline. The reader only has to trust the hash of block 0.
 
-The limit of the check: a quorum of any past set of validators can forge all later blocks. A checkpoint prevents this.
-It is the hash of a later block, which the reader knows from another source. With a checkpoint, the check accepts only
-what this block commits to, and later blocks that are sealed by the validators that this block names.
+Limitation: a quorum of any past validator set could forge all later blocks. A checkpoint prevents this. It is the hash
+of a later block that the reader knows from another source. With a checkpoint, the receipt must either use that block,
+or prove its validators starting from that block.
 """
 
 from collections.abc import Generator, Iterator, Sequence
@@ -127,7 +127,7 @@ def verify_head(
 
 
 def _walk(head: LogHead, trusted: Domain, overrides: Sequence[Override]) -> Generator[Step, None, tuple[bytes, ...]]:
-    """Check each change of the validators from block 0 on. Returns those that decide the receipt's block."""
+    """Verify every validator set change since block 0. Returns the validators for the receipt's block."""
     first, *changes = head.sets
     if first.header.hash != trusted.genesis_hash or first.certificate is not None:
         raise InvalidReceipt("the first validators", "the header that names them is not the network's block 0")
@@ -250,7 +250,7 @@ def _hex(value: bytes) -> str:
 
 @contextmanager
 def _step(name: str) -> Iterator[None]:
-    """Name this part of the receipt in errors that the `with` block raises."""
+    """Re-raise a ValueError from the `with` block as an InvalidReceipt for the step `name`."""
     try:
         yield
     except InvalidReceipt:

@@ -15,7 +15,7 @@ from chain.receipt import TransactionReceipt
 
 
 class Place(NamedTuple):
-    """The place of a record on the chain: block number and hash, and the hash of the transaction that carried it."""
+    """A record's location on the chain: its block's number and hash, and its transaction's hash."""
 
     block_number: int
     block_hash: bytes
@@ -75,7 +75,8 @@ Record = Ballot | Anchor | CallRecord
 def same_ballot(record: Record, ballot: Ballot) -> bool:
     """Whether a record is the same ballot.
 
-    Equal choices encrypt differently, so secret ballots with the same record id count as the same, too.
+    Encrypting the same choice twice gives different ciphertexts. So two secret ballots also count as the same if their
+    record ids match.
     """
     if not isinstance(record, Ballot) or record.kind != ballot.kind:
         return False
@@ -152,12 +153,15 @@ def cast_batch(election: int, packed: Sequence[bytes]) -> bytes:
 
 
 def cast_batch_gas(calldata: bytes, count: int, secret_gas: int = 0) -> int:
-    """A gas limit just above the gas of a batch of `count` ballots. `secret_gas`: the additional gas of secret ones."""
+    """A gas limit slightly above the cost of `count` ballots. `secret_gas` is the surcharge for secret ballots."""
     return _BASE_GAS + _BYTES_GAS * len(calldata) + CAST_GAS + RECORD_GAS * count + secret_gas + 10_000
 
 
 def call_gas(calldata: bytes, byte_gas: int = 650) -> int:
-    """A gas limit that covers any other call of the gateway. `byte_gas`: for storing one byte (32 cost 20,000)."""
+    """A gas limit for the gateway's calls other than `castBatch`.
+
+    `byte_gas` is the cost of storing one byte. The default is based on 20,000 gas per 32-byte slot.
+    """
     return _BASE_GAS + (_BYTES_GAS + byte_gas) * len(calldata) + _SPARE_GAS
 
 
@@ -179,7 +183,7 @@ def read_cast_event(receipt: TransactionReceipt) -> CastOutcome | None:
 
 
 def anchored_index(receipt: bytes, batch_id: bytes) -> int | None:
-    """A batch's index in the log, from the encoded receipt of the transaction that anchored it; None if that failed.
+    """Read an anchor's log index from its encoded transaction receipt. Returns None if the transaction failed.
 
     The receipt is certified, so searching its bytes is enough; decoding it would take fourteen times as long. The
     searched bytes are the beginning of the receipt's only event log, and occur nowhere else in the receipt.
@@ -192,7 +196,7 @@ def anchored_index(receipt: bytes, batch_id: bytes) -> int | None:
 
 
 def ballots_of(to: bytes, calldata: bytes) -> list[Ballot]:
-    """The ballots that any account's transaction casts, in order; empty if it is not a well-formed cast."""
+    """Decode the ballots of a `cast` or `castBatch` call, in order. Returns [] for any other or malformed calldata."""
     election = int.from_bytes(calldata[4:36], "big")
     try:
         if to == ELECTIONS and calldata[:4] == _CAST_BATCH:
@@ -213,7 +217,7 @@ def accepted_index(cast: CastOutcome, position: int) -> int:
 
 
 def read_revert(data: bytes) -> tuple[str, tuple[object, ...]] | None:
-    """The name and the arguments of the error in revert data; None if no contract that gateways call defines it."""
+    """Decode revert data into the error's name and arguments. Returns None if no ABI in `_CALLED` defines the error."""
     return next((error for abi in _CALLED if (error := abi.decode_error(data))), None)
 
 

@@ -1,4 +1,4 @@
-"""Checks the chain for an election: every block's link, certificate and roots, and the tally by a recount."""
+"""Audits an election: verifies every block's parent hash, certificate and roots, and recounts the ballots."""
 
 import asyncio
 import logging
@@ -76,9 +76,9 @@ class Audit:
 
     id: str
     election: int
-    target: int  # height
+    target: int  # the height of the last block to check
     height: int = 0
-    status: str = "running"  # running, complete, or failed: the check could not be finished
+    status: str = "running"  # "running", "complete", or "failed" if the audit could not finish
     checks: dict[str, bool] = field(default_factory=dict)
     fault: str | None = None
     validators: list[str] = field(default_factory=list)  # validators whose blocks were checked
@@ -99,7 +99,7 @@ class Audit:
 
 
 class Auditor:
-    """Runs a few checks at a time, and keeps the latest ones."""
+    """Runs up to JOBS_MAX audits at a time, and keeps the most recent results."""
 
     def __init__(self, pool: Pool, follower: Follower, domain: Domain) -> None:
         self._pool, self._follower, self._domain = pool, follower, domain
@@ -115,7 +115,7 @@ class Auditor:
         return self._audits.get(id_)
 
     def start(self, election: ElectionDefinition, tally: ProvenTally) -> Audit:
-        """Begin to check everything up to the block of a proven tally, or return the election's running check.
+        """Start an audit up to the block of `tally`. If the election is already being audited, return that audit.
 
         Raises Busy.
         """

@@ -31,8 +31,8 @@ class ValidatorRefusal(RuntimeError):
         self.data = data
 
 
-ANSWER_BYTES_MAX = 256 << 20  # enough for 64 of the largest blocks in hex
-MESSAGE_CHARS_MAX = 500  # the most characters kept of a refusal's message, which is logged and shown
+ANSWER_BYTES_MAX = 256 << 20  # limits the memory that an untrusted server's response can take
+MESSAGE_CHARS_MAX = 500  # error messages are truncated to this length before they are logged or shown
 Request = tuple[str, Sequence[object]]
 
 log = logging.getLogger(__name__)
@@ -51,7 +51,7 @@ class RpcClient:
         user_agent: str | None = None,
         answer_bytes_max: int = ANSWER_BYTES_MAX,
     ) -> None:
-        """`connections_max` is divided among `hosts`, so that a host that does not answer cannot use them all.
+        """`connections_max` is divided among `hosts`, so that one unresponsive host cannot exhaust the pool.
 
         Public endpoints often refuse clients without a `user_agent`; validators need none.
         """
@@ -94,7 +94,7 @@ class RpcClient:
 
     async def _post(self, url: str, body: object, timeout_s: float) -> Any:
         session = self._session or self._open()
-        # Calls for a client's request carry that request's id to the validators; all others get a new id.
+        # A call made on behalf of a client reuses the client's request id. Any other call gets a new id.
         request_id = REQUEST_ID.get() or f"{self._name}-{next(self._numbers)}"
         headers = {"Content-Type": "application/json", REQUEST_ID_HEADER: request_id}
         try:
@@ -109,7 +109,7 @@ class RpcClient:
             connector=aiohttp.TCPConnector(limit=self._connections_max, limit_per_host=self._per_host_max),
             headers=self._headers,
             cookie_jar=aiohttp.DummyCookieJar(),
-            auto_decompress=False,  # no compression was asked for, and a few bytes could unpack to very many
+            auto_decompress=False,  # guards against decompression bombs; compression is never requested
             skip_auto_headers=("Accept-Encoding", "User-Agent"),
         )
         return self._session

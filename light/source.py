@@ -21,7 +21,7 @@ JUMP_HEIGHTS = 4  # if the client is behind by more blocks than this, it skips t
 
 
 class Source:
-    """Knows the last final block of a network and the validators of each height up to it, proven from block 0 on."""
+    """Tracks a network's last final block and its history of validator sets. Both are verified from block 0."""
 
     def __init__(self, genesis: Genesis, nodes: Sequence[ValidatorNode], overrides: tuple[Override, ...] = ()) -> None:
         self.domain = domain_of(genesis)

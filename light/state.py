@@ -1,4 +1,4 @@
-"""Keeps a file with the last verified head and data read at that head, from which a gateway can start and answer."""
+"""Saves the last verified head and proven data in a file, so that a restarted gateway can resume from there."""
 
 import asyncio
 import contextlib
@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 class VerifiedState:
-    """Head, validator sets, election definitions and tallies. Losing the file costs time, never a record."""
+    """The head, validator sets, election definitions and tallies. The file is a cache: no record is lost with it."""
 
     def __init__(self, path: Path | None, domain: Domain, head: VerifiedHead, sets: ValidatorSets, rules: int) -> None:
         """If `path` is None, the state is only in memory. `rules`: the rules version in the genesis document."""
@@ -58,7 +58,10 @@ class VerifiedState:
         return tally
 
     async def save(self) -> None:
-        """Write the present state durably. All callers during one write share the next write. Raises OSError."""
+        """Write the current state durably. Raises OSError.
+
+        Calls that arrive during a write are combined into a single follow-up write.
+        """
         if self._next is None:
             self._next = asyncio.create_task(self._save())
         await asyncio.shield(self._next)

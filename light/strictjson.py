@@ -28,8 +28,11 @@ def quantity(value: int) -> str:
 
 
 def loads(text: bytes, *, bytes_max: int) -> Any:
-    """Parse a JSON text. Raises Malformed if it is not JSON, too long or nested too deep, or if it has the same name
-    twice in an object or a number that parsing would change."""
+    """Parse a JSON text strictly.
+
+    Raises Malformed if the text is invalid, too long or too deeply nested. Duplicate keys and numbers that would lose
+    precision are rejected too.
+    """
     if len(text) > bytes_max:
         raise Malformed(f"the document has {len(text)} bytes, at most {bytes_max} are read")
     _check_depth(text)
@@ -44,8 +47,11 @@ def loads(text: bytes, *, bytes_max: int) -> Any:
 
 
 def _check_depth(text: bytes) -> None:
-    """Refuse deep nesting. The standard parser recurses in C up to the interpreter's limit, which a library may have
-    raised beyond what the stack holds: then the process would crash, without a RecursionError."""
+    """Reject deeply nested JSON before parsing it.
+
+    The standard parser recurses in C until it reaches Python's recursion limit. If a library has raised that limit, the
+    stack may overflow first and crash the process.
+    """
     if text.count(b"[") + text.count(b"{") <= DEPTH_MAX:
         return
     depth = 0
@@ -72,7 +78,7 @@ def _constant(name: str) -> Any:
 
 
 def _double(text: str) -> float:
-    """Parse a number with a point or an exponent. Raises Malformed if a double would change it."""
+    """Parse a number with a point or an exponent. Raises Malformed if it does not fit a double."""
     value = float(text)
     digits = text.lower().partition("e")[0].replace(".", "").strip("-0")
     if value - value != 0 or len(digits) > _DIGITS_MAX or (value == 0 and digits):

@@ -24,7 +24,10 @@ def check_overrides(overrides: Iterable[Override], genesis_hash: bytes) -> None:
 def deciders(
     header: Header, validators: tuple[bytes, ...], overrides: Iterable[Override]
 ) -> tuple[tuple[bytes, ...], Override | None]:
-    """The validators that decide the block of `header`, and the override that names them, or None."""
+    """Return the validators that decide `header`, and the override that applies to it.
+
+    If no override applies, the result is `(validators, None)`.
+    """
     for override in overrides:
         if (override.height + 1, override.parent_hash) == (header.number, header.parent_hash):
             return override.validators, override
@@ -35,7 +38,7 @@ class ValidatorSets:
     """All sets from height 1 up to the height after the verified head. Each entry follows from a verified header."""
 
     def __init__(self, entries: Sequence[tuple[int, tuple[bytes, ...]]], overrides: tuple[Override, ...] = ()) -> None:
-        """`entries`: (first height, sorted validators), ascending; the first is that of height 1. Raises ValueError."""
+        """`entries` are (first height, sorted validators) pairs, ascending from height 1. Raises ValueError."""
         self.overrides = overrides
         heights = [height for height, _ in entries]
         if not heights or heights[0] != 1 or heights != sorted(set(heights)) or not all(one for _, one in entries):
@@ -53,7 +56,7 @@ class ValidatorSets:
         return self._sets[max(bisect_right(self._heights, height) - 1, 0)]
 
     def note(self, header: Header, validators: tuple[bytes, ...]) -> None:
-        """Add the validators of the next height. Raises NotProven if the verified header names others.
+        """Add the validators of the next height. Raises NotProven if they do not match the verified header.
 
         If an override follows that header, the override's validators decide instead.
         """
@@ -85,7 +88,10 @@ class ValidatorSets:
             self._sets.append(validators)
 
     def decide(self, header: Header) -> tuple[bytes, ...]:
-        """The validators that decide a block, maybe by an override. No known change may come after this block."""
+        """Return the validators that decide `header`. If an override applies, record its validators as the newest set.
+
+        `header` must come after all known changes of the validator set.
+        """
         deciding, override = deciders(header, self._sets[-1], self.overrides)
         if override is not None:
             self._enter(header.number, deciding)

@@ -1,4 +1,4 @@
-"""Walks the chain without leaving out a block: fetches runs of blocks from validators in turn, and checks each."""
+"""Verifies every block of the chain in order. Blocks are fetched in batches, from the validators in turn."""
 
 import asyncio
 
@@ -29,7 +29,7 @@ class Walk:
     async def next(self, target: int) -> list[FinalBlock]:
         """The next checked blocks, at least one and none above the height `target`.
 
-        Raises NoValidator when the validator whose turn it is does not serve them; the next call asks another one.
+        Raises NoValidator when the chosen validator does not serve the blocks. The next call tries the next validator.
         Raises NotProven when the blocks of every validator fail a check.
         """
         while True:
