@@ -27,7 +27,9 @@ def leaf_of(value: object) -> bytes:
 
 
 def older_leaf_of(value: object) -> bytes:
-    """The leaf's data as in version 0.1.0, to check old roots: 5.0 differs from 5, and names are in code point order.
+    """Encode a leaf as version 0.1.0 did, for checking old roots.
+
+    Unlike `leaf_of`, this encoding distinguishes 5.0 from 5, and sorts object keys by code point.
 
     Raises ValueError for anything that is not JSON.
     """
@@ -42,14 +44,14 @@ def older_leaf_of(value: object) -> bytes:
 
 
 def leaf_forms(value: object) -> tuple[bytes, ...]:
-    """All forms that a value's leaf can have in an existing tree: that of `leaf_of`, and that of version 0.1.0.
+    """The encodings that a leaf may have in an existing tree: the results of `leaf_of` and `older_leaf_of`.
 
     Raises ValueError for anything that is not JSON.
     """
     older = older_leaf_of(value)
     try:
         leaf = leaf_of(value)
-    except ValueError:  # a whole number that only old leaves may have
+    except ValueError:  # the value contains a large integer, which only the old encoding allows
         return (older,)
     return (leaf,) if leaf == older else (leaf, older)
 

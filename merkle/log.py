@@ -1,8 +1,8 @@
 """RFC 6962 logs (RFC 9162, section 2.1): hashing, a compact frontier, inclusion proofs and consistency proofs.
 
-A log of any size consists of complete subtrees. `(level, index)` is the subtree over the 2^level leaves from leaf index
-× 2^level on; at level 0, it is a leaf. A complete subtree never changes, so its stored hash serves every size of
-the log that contains it. Building a proof needs stored nodes; verifying a proof does not.
+A log of any size consists of complete subtrees. The subtree `(level, index)` covers 2^level leaves, and starts at leaf
+number `index * 2^level`. A subtree at level 0 is a single leaf. Complete subtrees never change, so their stored hashes
+stay valid as the log grows. Building a proof needs stored nodes; verifying a proof does not.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -164,7 +164,8 @@ def consistency_proof(old_size: int, new_size: int, get_node: GetNode) -> list[b
         else:
             proof.append(_subtree(begin, middle, get_node))
             begin = middle
-    if begin:  # if it is 0, the old log is a complete subtree, and the verifier knows its hash: the old root
+    # If `begin` is 0, the old log is a complete subtree. Its hash is the old root, which the verifier already has.
+    if begin:
         proof.append(_subtree(begin, end, get_node))
     proof.reverse()
     return proof
@@ -177,7 +178,7 @@ def verify_inclusion(*, index: int, size: int, leaf_hash: bytes, proof: Sequence
 
 
 def root_from_inclusion_proof(*, index: int, size: int, leaf_hash: bytes, proof: Sequence[bytes]) -> bytes:
-    """The root that the log must have if the proof is right. Raises InvalidProof when no log gives such a proof."""
+    """Compute the root that an inclusion proof leads to. Raises InvalidProof if the proof is malformed."""
     if not 0 <= index < size:
         raise InvalidProof(f"a log of {size} leaves has no leaf {index}")
     _check_hashes("the leaf hash", [leaf_hash])
@@ -193,7 +194,7 @@ def root_from_inclusion_proof(*, index: int, size: int, leaf_hash: bytes, proof:
 def verify_consistency(
     *, old_size: int, new_size: int, proof: Sequence[bytes], old_root: bytes, new_root: bytes
 ) -> None:
-    """Check that the log of the new size and root begins with that of the old size and root. Raises InvalidProof."""
+    """Check that the old log is a prefix of the new log, given their sizes and roots. Raises InvalidProof."""
     if not 0 <= old_size <= new_size:
         raise InvalidProof(f"a log of {new_size} leaves cannot have had {old_size} before")
     _check_hashes("the consistency proof", proof)

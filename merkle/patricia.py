@@ -125,7 +125,7 @@ def prove(nodes: Nodes, root: bytes, key: bytes) -> list[bytes]:
 
 
 def references(data: bytes) -> tuple[list[bytes], list[bytes]]:
-    """The hashes to which a node and the nodes inside it refer, and the values that these nodes hold.
+    """Return the child hashes and the values found in a node, including its inlined children.
 
     Raises rlp.RlpError if `data` is not a node.
     """
@@ -187,7 +187,7 @@ def _leaf_ref(value: bytes) -> bytes:
 
 @lru_cache(maxsize=1024)
 def _leaf_head(length: int) -> bytes:
-    """The bytes before the value in the encoding of a leaf with an empty path and a value of `length` bytes."""
+    """The RLP bytes that precede a value of `length` bytes in a leaf node. The leaf's path must be empty."""
     return rlp.encode_list((b"\x20", rlp.encode(bytes(length))))[:-length]
 
 
@@ -240,7 +240,10 @@ def _groups(entries: list[tuple[str, _T]], depth: int) -> Iterator[tuple[int, li
 
 
 def _build(entries: list[_Entry], depth: int, sink: dict[bytes, bytes] | None) -> Node:
-    """The trie of sorted entries with distinct keys that agree up to `depth`; all nodes below the top are sealed."""
+    """Build a trie from sorted entries. The keys must be distinct, and share their first `depth` nibbles.
+
+    All nodes except the returned top node are sealed.
+    """
     if len(entries) == 1:
         path, value = entries[0]
         return Short(path[depth:], True, value)
@@ -262,7 +265,10 @@ def _build(entries: list[_Entry], depth: int, sink: dict[bytes, bytes] | None) -
 
 
 def _join(parts: list[_Part], depth: int) -> Node:
-    """The trie over nodes at sorted paths that agree up to `depth`. No path is a prefix of another."""
+    """Join (path, node) pairs into one trie.
+
+    The paths must be sorted, and share their first `depth` nibbles. No path may be a prefix of another.
+    """
     path, node = parts[0]
     if len(parts) == 1:
         return _behind(path[depth:], node, None)
@@ -283,8 +289,11 @@ def _behind(path: str, node: Node, sink: dict[bytes, bytes] | None) -> Node:
 
 
 class _Batch:
-    """One pass of changes over a trie; `sink` gets the new nodes. A node is sealed (encoded and hashed) only once its
-    parent's shape is known: a branch that keeps only one child merges with it, and the child alone is not stored."""
+    """Applies a batch of changes to a trie in one pass, and collects the new nodes in `sink`.
+
+    A node is sealed (encoded and hashed) only when its parent's shape is known. If a branch is left with one child, the
+    two may merge, and the original child must then not be stored.
+    """
 
     __slots__ = ("nodes", "sink")
 

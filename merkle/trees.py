@@ -174,10 +174,11 @@ def steps_of(index: int, size: int, hashes: Sequence[bytes]) -> list[ProofStep]:
 
 
 def leaf_index(how: Algorithm, steps: Sequence[ProofStep], size: int) -> int | None:
-    """The index of the leaf from which these steps lead to the root of a tree of `size` leaves.
+    """Compute which leaf a proof belongs to, in a tree of `size` leaves. Returns the leaf's index.
 
-    None if the algorithm ignores sides. Raises InvalidProof when the steps begin at no leaf of such a tree: an interior
-    node has a shorter way to the root, and the copy of a repeated last node has an index beyond the end.
+    Returns None if the algorithm does not distinguish left from right. Raises InvalidProof if the proof does not start
+    at a real leaf. This catches interior nodes, whose proofs are too short. It also catches duplicates of the last
+    node, whose index is out of range.
     """
     if size < 1:
         raise InvalidProof(f"a tree of {size} leaves has no leaf")

@@ -1,8 +1,9 @@
 """The nodes of Ethereum's Merkle-Patricia trie and their encoding (yellow paper, appendix D).
 
-Inside this package, a nibble path is a string of hex digits, since strings are sliced, compared and
-packed by C code. A `ref` is what a parent's encoding contains for a child: the RLP of a 32-byte hash, or the
-RLP of the node itself if that has less than 32 bytes, or the RLP of the empty string.
+In this package, a nibble path is a string of hex digits, because Python's string operations are fast.
+
+A `ref` is a parent's reference to a child. It is normally the RLP of the child's 32-byte hash. A child shorter than 32
+bytes is inlined, so its ref is its own RLP. The ref of a missing child is the RLP of the empty string.
 """
 
 from typing import NamedTuple, TypeAlias
@@ -13,11 +14,12 @@ from merkle.keccak import keccak256
 EMPTY = b"\x80"  # the RLP of the empty string: no child, no value
 EMPTY_ROOT = keccak256(EMPTY)
 HASH_REF = b"\xa0"  # the RLP prefix of a 32-byte hash
-VALUE = 16  # the index, in a branch, of the value for the key that ends there
+VALUE = 16  # a branch holds its own value at this index, after its 16 children
 NIBBLES = {digit: index for index, digit in enumerate("0123456789abcdef")}
 DIGITS = "0123456789abcdef"
 
-# A branch of sixteen hashes without a value: each byte of `data[3::33]`, after the list's prefix, begins an item.
+# A full branch has sixteen hashed children and no value. Its encoding is a 3-byte list prefix followed by an item every
+# 33 bytes, so `data[3::33] == FULL_BRANCH` recognises it.
 FULL_BRANCH = HASH_REF * 16 + EMPTY
 _STARTS = range(3, 3 + 16 * 33, 33)
 
