@@ -127,7 +127,7 @@ def parse_genesis(document: Mapping[str, object]) -> Genesis:
         names=_names(document.get("names", {})),
         rules=rules,
         evm=_evm(document["evm"], rules) if "evm" in document else None,
-        **_secrecy(document, rules),
+        **_parse_secrecy(document, rules),
     )
 
 
@@ -248,7 +248,7 @@ def _rules(value: object) -> int:
     )
 
 
-def _secrecy(document: Mapping[str, object], rules: int) -> dict[str, Any]:
+def _parse_secrecy(document: Mapping[str, object], rules: int) -> dict[str, Any]:
     """Parse the genesis fields for secret elections. These fields require rules version 2 or later."""
     for name in ("trustees", "ballotsMin"):
         if name in document and rules < 2:

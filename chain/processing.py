@@ -115,7 +115,7 @@ def run_transaction(run: BlockRun, transaction: Transaction) -> None:
         raise InvalidTransaction("gas limit reached", f"tx gas {gas_limit}, left {run.asked_gas_max - run.gas_used}")
     gas_left = run.gas_max - run.gas_used
     if gas > gas_left:
-        raise _no_room(run)
+        raise _block_gas_error(run)
     sender = transaction.sender
     if run.is_closed:
         check_sender(state, sender)
@@ -151,10 +151,10 @@ def run_transaction(run: BlockRun, transaction: Transaction) -> None:
     elif contract is not None:
         context.position = len(run.receipts)
         call = Call(context, sender, value, transaction.data, min(gas_limit, gas_left), True, gas)
-        succeeded, _, gas, event_logs = _answer(contract, call)
+        succeeded, _, gas, event_logs = _call_native(contract, call)
         if gas_left < gas_limit and call.gas_used > gas_left:  # the call needs more gas than the block has left
             state.set_account(sender, account)
-            raise _no_room(run)
+            raise _block_gas_error(run)
     elif paid:
         state.add_balance(to, paid)
     if transaction.max_priority_fee_per_gas and (tip := transaction.effective_tip(0)):
@@ -177,7 +177,7 @@ def _keep_receipt(run: BlockRun, type_: int, succeeded: bool, event_logs: Sequen
     run.encoded_receipts.append(encode_receipt(receipt))
 
 
-def _no_room(run: BlockRun) -> InvalidTransaction:
+def _block_gas_error(run: BlockRun) -> InvalidTransaction:
     """The error for a transaction that uses more gas than the block has left, or more than any block has."""
     reason = "gas limit reached" if run.gas_used else "exceeds block gas limit"
     return InvalidTransaction(reason, f"the transaction uses more than the {run.gas_max - run.gas_used} gas left")
@@ -202,7 +202,7 @@ def run_message(
     contract = registry.contracts_of(context.rules.version).get(to)
     if contract is not None:
         call = Call(context, sender, value, data, gas_limit, in_transaction, intrinsic_gas)
-        return CallResult(*_answer(contract, call)[:3])
+        return CallResult(*_call_native(contract, call)[:3])
     state = context.state
     if room is not None:
         nonce = state.nonce(sender)
@@ -214,7 +214,7 @@ def run_message(
     return CallResult(True, b"", intrinsic_gas)
 
 
-def _answer(contract: NativeContract, call: Call) -> MessageOutcome:
+def _call_native(contract: NativeContract, call: Call) -> MessageOutcome:
     """Transfer the call's value and run the call. If the contract refuses, undo all changes of the state."""
     state = call.block.state
     snapshot = state.snapshot()

@@ -184,10 +184,10 @@ def end_block(block: BlockContext) -> None:
         state.set_storage(ELECTIONS, election.base + LOG_ROOT, int.from_bytes(root, "big"))
 
 
-class _Box:
+class _BallotBox:
     """Collects the ballots of one call.
 
-    `put` checks records and buffers the accepted ballots. `empty` then adds these ballots to the block.
+    `put` checks records and buffers the accepted ballots. `flush` then adds these ballots to the block.
     """
 
     def __init__(self, call: Call, election: Election) -> None:
@@ -251,7 +251,7 @@ class _Box:
             stored = new.get(key) or record(key)
             if stored is not None and is_before(stored, index):
                 # A repeated ballot may have a new record id, so hash it with the stored id and compare the leaf hashes.
-                standing, leaf_hash = self._standing_entry()
+                standing, leaf_hash = self._read_existing_entry()
                 again = leaf_prefix + standing[:64] + data[begin + 64 : end]
                 outcomes.append(1 if sha256(again).digest() == leaf_hash else 2)
                 continue
@@ -270,7 +270,7 @@ class _Box:
         self._state.add_records(new)
         return bytes(outcomes)
 
-    def take_secret(self, bytes_count: int) -> None:
+    def accept_only_secret(self, bytes_count: int) -> None:
         """Accept only secret ballots of `bytes_count` bytes from now on. Their nullifiers are public credentials."""
         self._secret = require_secret(self._state, self._election.id)
         self._closed_kind, self._closed_sizes = KIND_SECRET, range(bytes_count, bytes_count + 1)
@@ -289,7 +289,7 @@ class _Box:
         self.standing = int.from_bytes(stored, "big")
         return self.standing < index
 
-    def _standing_entry(self) -> tuple[bytes, bytes]:
+    def _read_existing_entry(self) -> tuple[bytes, bytes]:
         """The log entry and leaf hash of the ballot at index `standing`, from this call, this block or the database."""
         index, log = self.standing, self._election.number
         if index >= self._first:
@@ -303,7 +303,7 @@ class _Box:
             flatlog.node_reader(self._state, log)(0, index),
         )
 
-    def empty(self, outcomes: bytes) -> None:
+    def flush(self, outcomes: bytes) -> None:
         """Count the accepted ballots, add them to the block and emit the event. The call must not fail after this."""
         state, base, count = self._state, self._election.base, len(self._entries)
         if count:
@@ -323,7 +323,7 @@ class _Box:
         self._call.event_logs.append(EventLog(ELECTIONS, topics, words + padded))
 
 
-def _open_box(call: Call) -> _Box:
+def _open_box(call: Call) -> _BallotBox:
     """Open a ballot box for the election in the call's first argument. Reverts if the caller may not cast now."""
     state, id_ = call.block.state, int.from_bytes(call.data[4:36], "big")
     election = require_election(state, id_)
@@ -332,7 +332,7 @@ def _open_box(call: Call) -> _Box:
         raise ABI.revert("ElectionNotOpen", id_, int(now))
     if not may_cast(state, election, call.sender):
         raise ABI.revert("NotRegistrar", call.sender)
-    return _Box(call, election)
+    return _BallotBox(call, election)
 
 
 def _cast_batch(call: Call) -> bytes:
@@ -348,12 +348,12 @@ def _cast_batch(call: Call) -> bytes:
         bytes_count = content_bytes(call.block.state, call.block.domain, box.election.id)
         if not bytes_count:
             raise ABI.revert("ElectionNotOpen", box.election.id, int(ElectionState.SCHEDULED))
-        box.take_secret(bytes_count)
+        box.accept_only_secret(bytes_count)
     outcomes = box.put(packed, records, begin)
     if secret:
         accepted = [place for place, outcome in zip(records, outcomes, strict=True) if not outcome]
         add_ballots(call.block.state, box.election.id, (packed[at + RECORD_HEAD_BYTES : end] for at, end in accepted))
-    box.empty(outcomes)
+    box.flush(outcomes)
     return b""
 
 
@@ -374,7 +374,7 @@ def _cast(call: Call) -> bytes:
         raise ABI.revert("InvalidChoice", content[0], options_count(call.block.state, election))
     if outcome == Outcome.NOT_ALLOWED:
         raise _not_allowed(call, kind)
-    box.empty(b"\0")
+    box.flush(b"\0")
     return b""
 
 

@@ -190,7 +190,7 @@ def tally_slots(id_: int, options: int) -> tuple[list[int], int]:
     return [first + option for option in range(options)], base + SEALED
 
 
-def list_check(options_argument: int, registrars_argument: int) -> Callable[[bytes], None]:
+def make_list_check(options_argument: int, registrars_argument: int) -> Callable[[bytes], None]:
     """Build a check that rejects oversized lists and options in the calldata of `create`, before ABI decoding.
 
     Many offsets may point to the same long text. Decoding it repeatedly would take more time than the gas pays for.
@@ -214,7 +214,7 @@ def list_check(options_argument: int, registrars_argument: int) -> Callable[[byt
     return check
 
 
-check_lists = list_check(_OPTIONS_ARGUMENT, _REGISTRARS_ARGUMENT)
+check_lists = make_list_check(_OPTIONS_ARGUMENT, _REGISTRARS_ARGUMENT)
 
 
 def create(
@@ -238,7 +238,7 @@ def create(
         raise ABI.revert("NotAllowedToCreate", sender)
     if read_election(state, id_) is not None:
         raise ABI.revert("ElectionExists", id_)
-    fault = _fault(title, options, kinds, registrars, is_secret) or _schedule_fault(now, opens_at, closes_at)
+    fault = _definition_error(title, options, kinds, registrars, is_secret) or _schedule_error(now, opens_at, closes_at)
     number = state.storage(ELECTIONS, IDS_SLOT) + 1
     if number > ELECTIONS_MAX:
         fault = f"the chain already has {ELECTIONS_MAX} elections, which is the maximum"
@@ -266,7 +266,7 @@ def create(
 
 def close(call: Call, id_: int) -> tuple[object, ...]:
     """Close an election now. Registrars may still deliver earlier ballots until the delivery grace is over."""
-    election = _changeable(call, id_, (ElectionState.SCHEDULED, ElectionState.OPEN))
+    election = _require_changeable(call, id_, (ElectionState.SCHEDULED, ElectionState.OPEN))
     slot = election.base + _SCHEDULE
     schedule = call.block.state.storage(ELECTIONS, slot) & ~(0xFFFFFFFFFFFFFFFF << 64)
     # A closing time of 0 would mean "never closes", so store 1 if the block's timestamp is 0.
@@ -278,7 +278,7 @@ def close(call: Call, id_: int) -> tuple[object, ...]:
 def cancel(call: Call, id_: int) -> tuple[object, ...]:
     """Cancel an election whose tally is not final. Its ballots stay in the log; nothing can be cast any more."""
     states = (ElectionState.SCHEDULED, ElectionState.OPEN, ElectionState.DELIVERING)
-    election = _changeable(call, id_, states)
+    election = _require_changeable(call, id_, states)
     slot = election.base + _SCHEDULE
     call.block.state.set_storage(ELECTIONS, slot, call.block.state.storage(ELECTIONS, slot) | 1 << 168)
     call.event_logs.append(ABI.encode_event(ELECTIONS, "ElectionCancelled", id_))
@@ -328,7 +328,7 @@ def definition_slots(id_: int) -> list[int]:
     return [base + offset for offset in (_SCHEDULE, _ORIGIN, _KEY_CHECK, _TITLE, _OPTIONS, _REGISTRARS)]
 
 
-def _changeable(call: Call, id_: int, states: tuple[ElectionState, ...]) -> Election:
+def _require_changeable(call: Call, id_: int, states: tuple[ElectionState, ...]) -> Election:
     """The election, if the caller may change it and its state is one of `states`; reverts otherwise."""
     state = call.block.state
     election = require_election(state, id_)
@@ -348,7 +348,9 @@ def _may_create(state: State, sender: bytes) -> bool:
     )
 
 
-def _fault(title: str, options: tuple[str, ...], kinds: int, registrars: tuple[bytes, ...], is_secret: bool) -> str:
+def _definition_error(
+    title: str, options: tuple[str, ...], kinds: int, registrars: tuple[bytes, ...], is_secret: bool
+) -> str:
     """Validate a new election's texts and lists. Returns an error message, or "" if they are valid."""
     low, high = OPTIONS_RANGE
     if not 1 <= len(title.encode()) <= TITLE_BYTES_MAX:
@@ -366,7 +368,7 @@ def _fault(title: str, options: tuple[str, ...], kinds: int, registrars: tuple[b
     return ""
 
 
-def _schedule_fault(now: int, opens_at: int, closes_at: int) -> str:
+def _schedule_error(now: int, opens_at: int, closes_at: int) -> str:
     if closes_at and closes_at <= now:
         return f"closesAt {closes_at} is not after this block's time {now}"
     if closes_at and closes_at <= opens_at:

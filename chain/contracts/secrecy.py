@@ -170,14 +170,14 @@ def is_listed(state: State, secret: Secret, credential: bytes) -> bool:
         elif wanted > chunk[-32:]:
             low = middle + 1
         else:
-            return wanted in cut(chunk)
+            return wanted in split_words(chunk)
     return False
 
 
 def credentials(state: State, secret: Secret) -> list[bytes]:
     """The public credentials that may vote, sorted by hex encoding; empty if the election has no codes."""
     chunks = (state.record(chunk_key(state, secret, chunk)) or b"" for chunk in range(_chunk_count(secret)))
-    return [point[::-1] for point in cut(b"".join(chunks))]
+    return [point[::-1] for point in split_words(b"".join(chunks))]
 
 
 def read_credentials_hash(state: Slots, id_: int) -> tuple[int, bytes]:
@@ -203,7 +203,7 @@ def chunk_key(state: State, secret: Secret, chunk: int) -> bytes:
     return flatlog.codes_prefix(found.number) + chunk.to_bytes(4, "big")
 
 
-def cut(words: bytes) -> list[bytes]:
+def split_words(words: bytes) -> list[bytes]:
     return [words[at : at + 32] for at in range(0, len(words), 32)]
 
 
@@ -259,7 +259,7 @@ def is_finished(state: State, secret: Secret, timestamp: int) -> bool:
     return is_over(state, secret, timestamp) and elections.ballot_count(state, secret.id) < secret.ballots_min
 
 
-def keep(state: State, secret: Secret) -> None:
+def write_secret(state: State, secret: Secret) -> None:
     state.set_storage(SECRET_ELECTIONS, secret.base + HEAD, secret.head())
 
 

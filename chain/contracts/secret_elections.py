@@ -30,16 +30,16 @@ from chain.contracts.secrecy import (
     Secret,
     chunk_key,
     credentials_hash,
-    cut,
     election_text,
     encrypted_election,
     is_open,
     is_over,
-    keep,
     read_counts,
     read_decryptions,
     read_sums,
     require_secret,
+    split_words,
+    write_secret,
     write_words,
 )
 from chain.contracts.trustees import Ceremony
@@ -102,7 +102,7 @@ def _create(
     elections.create(call, id_, title, options, 1 << KIND_SECRET, *schedule, is_secret=True)
     flags = Flag.BLANK * blank | Flag.CODES * codes
     base, ceremony = mapping_slot(id_, ELECTIONS_SLOT), trustees.key_in_force(state)
-    keep(state, Secret(id_, base, min_, max_, Flag(flags), ballots_min, ceremony, 0))
+    write_secret(state, Secret(id_, base, min_, max_, Flag(flags), ballots_min, ceremony, 0))
     number = state.storage(SECRET_ELECTIONS, IDS_SLOT)
     state.set_storage(SECRET_ELECTIONS, IDS_SLOT, number + 1)
     state.set_storage(SECRET_ELECTIONS, data_slot(IDS_SLOT) + number, id_)
@@ -129,11 +129,11 @@ def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> tupl
         )
     if secret.credential_count + count > CREDENTIALS_MAX:
         raise ABI.revert("InvalidCredentials", f"an election can have at most {CREDENTIALS_MAX} credentials")
-    texts = [point[::-1] for point in cut(points)]
+    texts = [point[::-1] for point in split_words(points)]
     before = state.storage(SECRET_ELECTIONS, secret.base + LAST_CREDENTIAL).to_bytes(32, "big")
     if any(left >= right for left, right in zip([before, *texts], texts, strict=False)):
         raise ABI.revert("InvalidCredentials", "credentials must be in ascending order, without repeats")
-    if not all(map(is_valid_point, cut(points))):
+    if not all(map(is_valid_point, split_words(points))):
         raise ABI.revert("InvalidCredentials", "a credential is not a point of the group")
     state.set_record(chunk_key(state, secret, secret.credential_count // CREDENTIALS_AT_ONCE), b"".join(texts))
     state.set_storage(SECRET_ELECTIONS, secret.base + LAST_CREDENTIAL, int.from_bytes(texts[-1], "big"))
@@ -141,7 +141,7 @@ def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> tupl
     hash_ = credentials_hash(state.storage(SECRET_ELECTIONS, slot).to_bytes(32, "big"), b"".join(texts))
     state.set_storage(SECRET_ELECTIONS, slot, int.from_bytes(hash_, "big"))
     flags = secret.flags | (Flag.LISTED if is_last else 0)
-    keep(state, replace(secret, flags=flags, credential_count=secret.credential_count + count))
+    write_secret(state, replace(secret, flags=flags, credential_count=secret.credential_count + count))
     _emit(call, "CredentialsAdded", id_, secret.credential_count + count, is_last)
     return ()
 
@@ -161,7 +161,7 @@ def _delivered(call: Call, id_: int) -> tuple[object, ...]:
     listed = elections.registrars_of(state, found) or upgrade.without_markers(validators.gateways(state))
     is_last = all(state.storage(SECRET_ELECTIONS, _delivered_slot(secret, each)) for each in listed)
     if is_last:
-        keep(state, replace(secret, flags=secret.flags | Flag.DELIVERED))
+        write_secret(state, replace(secret, flags=secret.flags | Flag.DELIVERED))
     _emit(call, "Delivered", id_, sender, is_last)
     return ()
 
@@ -170,7 +170,7 @@ def _delivered_slot(secret: Secret, registrar: bytes) -> int:
     return mapping_slot(int.from_bytes(registrar, "big"), secret.base + DELIVERED)
 
 
-def _key_of(call: Call, id_: int) -> tuple[Secret, Ceremony, BallotForm]:
+def _require_decryptable(call: Call, id_: int) -> tuple[Secret, Ceremony, BallotForm]:
     """Return the election's state, key ceremony and ballot form. Reverts unless the sum may be decrypted now."""
     state, domain = call.block.state, call.block.domain
     secret = require_secret(state, id_)
@@ -190,7 +190,7 @@ def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> tuple[obj
     The additional `proof` is needed because a trustee can forge Belenios' own proofs for a wrong decryption.
     """
     state = call.block.state
-    secret, key, found = _key_of(call, id_)
+    secret, key, found = _require_decryptable(call, id_)
     if call.sender not in key.members:
         raise ABI.revert("NotTrustee", call.sender)
     place, said = key.members.index(call.sender), state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED)
@@ -214,7 +214,7 @@ def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> tuple[obj
 
 
 def _read_proof(data: bytes) -> Proof:
-    scalars = [int.from_bytes(word, "big") for word in cut(data)]
+    scalars = [int.from_bytes(word, "big") for word in split_words(data)]
     if len(data) != 64 or max(scalars) >= ORDER:
         raise InvalidDecryption("the argument 'proof' must be a challenge and a response of 32 bytes each")
     return Proof(*scalars)
@@ -223,7 +223,7 @@ def _read_proof(data: bytes) -> Proof:
 def _count(call: Call, id_: int, counts: tuple[int, ...]) -> tuple[object, ...]:
     """Store the final counts if they match the decrypted sums. Any account may submit the counts."""
     state = call.block.state
-    secret, key, _ = _key_of(call, id_)
+    secret, key, _ = _require_decryptable(call, id_)
     parts = {number: parse_decryption(text) for number, text in read_decryptions(state, secret).items()}
     group = TrusteeGroup(key.threshold, key.key, trustees.share_keys(state, key))
     try:
@@ -280,7 +280,7 @@ CONTRACT = NativeContract(
     SECRET_ELECTIONS,
     {
         "create": ABI.bind(
-            "create", _CREATE_GAS, _create, elections.list_check(_OPTIONS_ARGUMENT, _REGISTRARS_ARGUMENT)
+            "create", _CREATE_GAS, _create, elections.make_list_check(_OPTIONS_ARGUMENT, _REGISTRARS_ARGUMENT)
         ),
         "addCredentials": ABI.bind("addCredentials", _CHANGE_GAS, _add_credentials),
         "delivered": ABI.bind("delivered", _CHANGE_GAS, _delivered),

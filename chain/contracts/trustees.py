@@ -224,11 +224,11 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
     _emit(call, "Proposed", call.sender, chosen, threshold, len(counted), needed)
     if len(counted) < needed:
         return (0,)
-    _begin_anew(call, chosen, threshold)
+    _start_ceremony(call, chosen, threshold)
     return (number,)
 
 
-def _begin_anew(call: Call, members: tuple[bytes, ...], threshold: int, complaints: int = 0) -> None:
+def _start_ceremony(call: Call, members: tuple[bytes, ...], threshold: int, complaints: int = 0) -> None:
     number = begin(call.block.state, members, threshold)
     call.block.state.set_storage(TRUSTEES, _base(number) + _COMPLAINTS, complaints)
     _emit(call, "CeremonyBegun", number, members, threshold)
@@ -237,7 +237,7 @@ def _begin_anew(call: Call, members: tuple[bytes, ...], threshold: int, complain
 # --- the rounds --------------------------------------------------------------------------------------------------
 
 
-def _speaker(call: Call, number: int, phase: Phase) -> tuple[Ceremony, int]:
+def _require_awaited_sender(call: Call, number: int, phase: Phase) -> tuple[Ceremony, int]:
     """Return the ceremony and the sender's position in it. Reverts unless the sender's message is expected now."""
     found = read_ceremony(call.block.state, number)
     if found is None or found.phase is not phase:
@@ -249,14 +249,14 @@ def _speaker(call: Call, number: int, phase: Phase) -> tuple[Ceremony, int]:
     return found, found.members.index(call.sender)
 
 
-def _keep(call: Call, found: Ceremony, place: int, which: int, part: bytes) -> None:
+def _store_part(call: Call, found: Ceremony, place: int, which: int, part: bytes) -> None:
     if len(part) > PART_BYTES_MAX:
         raise ABI.revert("InvalidPart", f"{len(part)} bytes, expected at most {PART_BYTES_MAX}")
     call.charge(_BYTE_GAS * len(part))
     write_bytes(call.block.state, TRUSTEES, data_slot(_base(found.number) + which) + place, part)
 
 
-def _said(call: Call, found: Ceremony, place: int) -> bool:
+def _mark_sent(call: Call, found: Ceremony, place: int) -> bool:
     """Record that a member has sent its message. If this completes the round, advance the phase and return True."""
     said = found.said | 1 << place
     is_last = said == (1 << len(found.members)) - 1
@@ -266,38 +266,38 @@ def _said(call: Call, found: Ceremony, place: int) -> bool:
 
 
 def _commit(call: Call, number: int, certificate: bytes, committed: bytes) -> tuple[object, ...]:
-    found, place = _speaker(call, number, Phase.COMMIT)
+    found, place = _require_awaited_sender(call, number, Phase.COMMIT)
     _check(ceremony.check_certificate, _text(certificate), place + 1, len(found.members), found.threshold)
-    _keep(call, found, place, _CERTIFICATES, certificate)
+    _store_part(call, found, place, _CERTIFICATES, certificate)
     slot = data_slot(_base(number) + _COMMITMENTS) + place
     call.block.state.set_storage(TRUSTEES, slot, int.from_bytes(committed, "big"))
-    _said(call, found, place)
+    _mark_sent(call, found, place)
     return ()
 
 
 def _deal(call: Call, number: int, points: bytes, shares: bytes) -> tuple[object, ...]:
     state = call.block.state
-    found, place = _speaker(call, number, Phase.DEAL)
+    found, place = _require_awaited_sender(call, number, Phase.DEAL)
     committed = commitment(state, found, place)
     cut = tuple(shares[at : at + SHARE_BYTES] for at in range(0, len(shares), SHARE_BYTES))
     certificate = certificates(state, found)[place]
     _check(ceremony.check_dealing, Dealing(_text(points), cut), certificate, place + 1, committed)
-    _keep(call, found, place, _POINTS, points)
-    _keep(call, found, place, _SHARES, shares)
-    _said(call, found, place)
+    _store_part(call, found, place, _POINTS, points)
+    _store_part(call, found, place, _SHARES, shares)
+    _mark_sent(call, found, place)
     return ()
 
 
 def _confirm(call: Call, number: int, confirmation: bytes) -> tuple[object, ...]:
     """Store a trustee's confirmation. The last one activates the new key."""
     state = call.block.state
-    found, place = _speaker(call, number, Phase.CONFIRM)
+    found, place = _require_awaited_sender(call, number, Phase.CONFIRM)
     points = [part.decode() for part in _parts(state, found, _POINTS)]
     share_key = _check(ceremony.check_confirmation, _text(confirmation), place + 1, certificates(state, found), points)
-    _keep(call, found, place, _CONFIRMATIONS, confirmation)
+    _store_part(call, found, place, _CONFIRMATIONS, confirmation)
     base = _base(number)
     state.set_storage(TRUSTEES, data_slot(base + _SHARE_KEYS) + place, int.from_bytes(share_key, "big"))
-    if _said(call, found, place):
+    if _mark_sent(call, found, place):
         key = ceremony.common_key_of(points)
         state.set_storage(TRUSTEES, base + _KEY, int.from_bytes(key, "big"))
         state.set_storage(TRUSTEES, _IN_FORCE, number)
@@ -331,7 +331,7 @@ def _complain(call: Call, number: int, dealer: int) -> tuple[object, ...]:
     said = sum(count << 4 * at for at, count in enumerate(made))
     said += sum(count << 4 * at for at, count in enumerate(met, MEMBERS_MAX))
     _emit(call, "ShareRejected", number, call.sender, found.members[dealer - 1])
-    _begin_anew(call, found.members, found.threshold, said)
+    _start_ceremony(call, found.members, found.threshold, said)
     return ()
 
 

@@ -186,10 +186,10 @@ def _proposal_count(call: Call) -> tuple[object, ...]:
 def _proposals(call: Call, first: int, count: int) -> tuple[object, ...]:
     state = call.block.state
     end = min(proposals.count(state), first + min(count, PAGE_MAX))
-    return ([_shown(call, index) for index in range(first, end)],)
+    return ([_proposal_view(call, index) for index in range(first, end)],)
 
 
-def _shown(call: Call, index: int) -> tuple[object, ...]:
+def _proposal_view(call: Call, index: int) -> tuple[object, ...]:
     state = call.block.state
     proposal = proposals.read(state, index)
     assert proposal is not None, "the index was below the count"

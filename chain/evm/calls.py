@@ -33,8 +33,8 @@ def call(f: Frame, s: Stack, kind: str) -> None:
     at, size, to, room = s.pop(), s.pop(), s.pop(), s.pop()
     if value and kind == "CALL":
         f.refuse_static()
-    f.reach(at, size)
-    f.reach(to, room)
+    f.ensure_memory(at, size)
+    f.ensure_memory(to, room)
     state = f.execution.state
     code_address = touch(f, number)
     if value:

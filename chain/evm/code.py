@@ -72,7 +72,7 @@ class Program:
         # Consecutive JUMPDESTs form a separate piece. Otherwise, the code after them would be prepared again for each
         # JUMPDEST that is jumped to.
         if gas > 1 or (gas and self._is_traced):
-            return self._keep(start, Piece(gas, 0, STACK_MAX, (), pc))
+            return self._cache_piece(start, Piece(gas, 0, STACK_MAX, (), pc))
         steps: list[Step] = []
         height = lowest = highest = 0
         while True:
@@ -95,11 +95,11 @@ class Program:
             else:
                 steps.append(_STEPS[opcode])
             if _ENDS[opcode] or self._is_traced:
-                pc = self._jump_ahead(opcode, steps, pc)
+                pc = self._fold_constant_jump(opcode, steps, pc)
                 break
-        return self._keep(start, Piece(gas, -lowest, STACK_MAX - highest, tuple(steps), pc))
+        return self._cache_piece(start, Piece(gas, -lowest, STACK_MAX - highest, tuple(steps), pc))
 
-    def _jump_ahead(self, opcode: int, steps: list[Step], pc: int) -> int:
+    def _fold_constant_jump(self, opcode: int, steps: list[Step], pc: int) -> int:
         """Return the start of the next piece. If the jump directly follows a PUSH of its destination, merge the two."""
         if opcode not in (JUMP, JUMPI) or len(steps) < 2 or steps[-2][0] is not push:
             return pc
@@ -112,7 +112,7 @@ class Program:
         steps.append((jumpi_to, to))
         return pc
 
-    def _keep(self, start: int, piece: Piece) -> Piece:
+    def _cache_piece(self, start: int, piece: Piece) -> Piece:
         self.pieces[start] = piece
         return piece
 

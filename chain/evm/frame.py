@@ -234,7 +234,7 @@ class Frame:
         self.charge(3 * (new - old) + (new * new >> 9) - (old * old >> 9))
         self.memory.extend(bytes((new - old) << 5))
 
-    def reach(self, at: int, size: int) -> None:
+    def ensure_memory(self, at: int, size: int) -> None:
         """Make sure that memory has `size` bytes from `at` on. A size of 0 never grows the memory."""
         if size and at + size > len(self.memory):
             self.grow(at + size)
@@ -243,14 +243,14 @@ class Frame:
         """A piece of memory."""
         if not size:
             return b""
-        self.reach(at, size)
+        self.ensure_memory(at, size)
         return bytes(self.memory[at : at + size])
 
     def copy(self, source: bytes | memoryview, to: int, at: int, size: int) -> None:
         """Copy a piece of `source` into memory, with zeros beyond its end."""
         if size:
             self.charge(3 * ((size + 31) >> 5))
-            self.reach(to, size)
+            self.ensure_memory(to, size)
             self.memory[to : to + size] = bytes(source[at : at + size]).ljust(size, b"\0")
 
     def refuse_static(self) -> None:

@@ -27,7 +27,7 @@ def run(first: Frame) -> None:
         frame = frames[-1]
         if frame.pc != ENDED:
             try:
-                _proceed(frame)
+                _interpret(frame)
             except Halt as halt:
                 frame.gas = 0
                 frame.end(Ending.HALTED)
@@ -80,11 +80,11 @@ def _begin(frame: Frame) -> None:
         frame.program = program
 
 
-def _proceed(frame: Frame) -> None:
+def _interpret(frame: Frame) -> None:
     """Run until the frame ends or waits for another frame. Raises Halt."""
     execution, stack, program = frame.execution, frame.stack, frame.program
     if execution.tracer is not None:
-        _proceed_traced(frame, execution.tracer)
+        _interpret_traced(frame, execution.tracer)
         return
     pieces = program.pieces
     while True:
@@ -105,8 +105,8 @@ def _proceed(frame: Frame) -> None:
         execution.breathe()
 
 
-def _proceed_traced(frame: Frame, tracer: Tracer) -> None:
-    """Like `_proceed`, but call the tracer before and after each instruction."""
+def _interpret_traced(frame: Frame, tracer: Tracer) -> None:
+    """Like `_interpret`, but call the tracer before and after each instruction."""
     program, stack = frame.program, frame.stack
     while frame.pc >= 0:
         piece = program.pieces.get(frame.pc) or program.make_piece(frame.pc)

@@ -22,7 +22,7 @@ def mstore(f: Frame, s: Stack, _a: object) -> None:
 
 def mstore8(f: Frame, s: Stack, _a: object) -> None:
     at = s.pop()
-    f.reach(at, 1)
+    f.ensure_memory(at, 1)
     f.memory[at] = s.pop() & 255
 
 
@@ -30,7 +30,7 @@ def mcopy(f: Frame, s: Stack, _a: object) -> None:
     to, at, size = s.pop(), s.pop(), s.pop()
     if size:
         f.charge(3 * ((size + 31) >> 5))
-        f.reach(max(to, at), size)
+        f.ensure_memory(max(to, at), size)
         f.memory[to : to + size] = f.memory[at : at + size]
 
 

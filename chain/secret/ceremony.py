@@ -40,7 +40,7 @@ from chain.secret.trustees import (
     read_polynomial,
     read_share_key,
     read_trustees,
-    refusing,
+    reraise_as,
     share_key,
 )
 
@@ -141,7 +141,7 @@ def confirm(secrets: Secrets, share: int, certificates: Sequence[str], draw: Dra
 
 def check_certificate(text: str, number: int, count: int, threshold: int) -> None:
     """Check what trustee `number` sent in the first round. Raises InvalidTrustees."""
-    with refusing(InvalidTrustees, "certificate"):
+    with reraise_as(InvalidTrustees, "certificate"):
         document = _read(text)
         read_certificate(document, number, count, threshold)
         keys = json.loads(document["message"])
@@ -153,7 +153,7 @@ def check_dealing(dealing: Dealing, certificate_: str, number: int, committed: b
 
     Raises InvalidTrustees if the signature or a point is invalid, or the points do not match the commitment.
     """
-    with refusing(InvalidTrustees, "polynomial"):
+    with reraise_as(InvalidTrustees, "polynomial"):
         signer, context = _signer(certificate_)
         document = _read(dealing.points)
         points = read_polynomial(document, signer, number, context["threshold"])
@@ -169,7 +169,7 @@ def check_confirmation(text: str, number: int, certificates: Sequence[str], poin
 
     `certificates` and `points` are those of all trustees, checked in the earlier rounds. Raises InvalidTrustees.
     """
-    with refusing(InvalidTrustees, "confirmation"):
+    with reraise_as(InvalidTrustees, "confirmation"):
         document, signer = _read(text), _signer(certificates[number - 1])[0]
         polynomials = list(map(_points, points))
         if list(document) != ["consent", "key"] or list(document["key"]) != ["pok", "public_key", "signature"]:

@@ -65,7 +65,7 @@ class Decryption(NamedTuple):
 
 
 @contextmanager
-def refusing(refusal: type[PeerError], what: str) -> Iterator[None]:
+def reraise_as(refusal: type[PeerError], what: str) -> Iterator[None]:
     """Re-raise errors from malformed JSON or invalid points as `refusal`. `what` names the input in the message."""
     try:
         yield
@@ -83,7 +83,7 @@ def read_trustees(text: str) -> tuple[TrusteeGroup, ...]:
 
     The trustees of all groups are numbered consecutively, from 1.
     """
-    with refusing(InvalidTrustees, "document of trustees"):
+    with reraise_as(InvalidTrustees, "document of trustees"):
         document = json.loads(text)
         if not isinstance(document, list) or not document or compact_json(document) != text:
             raise ValueError("expected a list of trustees in compact JSON")
@@ -255,7 +255,7 @@ def decryption_document(decryption: Decryption) -> dict[str, object]:
 
 def parse_decryption(text: str) -> Decryption:
     """Parse the JSON of a `decryption_document`. Does not check the proofs. Raises InvalidDecryption."""
-    with refusing(InvalidDecryption, "decryption"):
+    with reraise_as(InvalidDecryption, "decryption"):
         document = json.loads(text)
         (factors,), (proofs,) = document["decryption_factors"], document["decryption_proofs"]
         return Decryption(tuple(map(read_point, factors)), tuple(map(read_proof, proofs)))

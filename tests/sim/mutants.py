@@ -129,7 +129,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         Change("node.mempool:Mempool.has_work", "return any(", "return False and any("),
     ),
     "a nullifier may be used twice": (
-        Change("chain.contracts.ballots:_Box.put", "stored = new.get(key) or record(key)", "stored = None"),
+        Change("chain.contracts.ballots:_BallotBox.put", "stored = new.get(key) or record(key)", "stored = None"),
     ),
     "a nonce may be used twice": (
         Change("chain.processing:run_transaction", "if transaction.nonce != nonce:", "if transaction.nonce > nonce:"),
@@ -217,7 +217,7 @@ SECRET: dict[str, tuple[Change, ...]] = {  # only runs with a secret election ca
         Change("chain.contracts.ballotproofs:check_ballots", "check_all_packed(election, ballots)", "{}"),
     ),
     "a copied ballot counts under another nullifier": (
-        Change("chain.contracts.ballots:_Box._is_entitled", "nullifier == credential and ", ""),
+        Change("chain.contracts.ballots:_BallotBox._is_entitled", "nullifier == credential and ", ""),
     ),
     "a trustee opens sums before the end": (
         Change(
