@@ -132,7 +132,7 @@ class Logs:
     async def inclusion(self, election: int | None, index: int, size: int | None = None) -> Inclusion:
         """Prove that entry `index` is among the log's first `size` entries (default: all). Raises OutOfRange."""
         state = await self._state(election)
-        wanted = _within("size", state.size if size is None else size, state.size)
+        wanted = _require_at_most("size", state.size if size is None else size, state.size)
         if index >= wanted:
             raise OutOfRange(f"a log of {wanted} entries has no entry {index}")
 
@@ -146,8 +146,8 @@ class Logs:
     async def consistency(self, election: int | None, old_size: int, new_size: int | None = None) -> Consistency:
         """The proof that the log's first `new_size` entries begin with its first `old_size`. Raises OutOfRange."""
         state = await self._state(election)
-        wanted = _within("to", state.size if new_size is None else new_size, state.size)
-        _within("from", old_size, wanted)
+        wanted = _require_at_most("to", state.size if new_size is None else new_size, state.size)
+        _require_at_most("from", old_size, wanted)
 
         async def ask(validator: Validator) -> Consistency:
             old_root, new_root = [await self._root_at(validator, election, size, state) for size in (old_size, wanted)]
@@ -347,7 +347,7 @@ def ballot_in(block: FinalBlock, election: int, transaction_hash: bytes, index: 
     return None
 
 
-def _within(name: str, value: int, most: int) -> int:
+def _require_at_most(name: str, value: int, most: int) -> int:
     if value > most:
         raise OutOfRange(f"'{name}' is {value}, but may be at most {most} here")
     return value

@@ -131,7 +131,7 @@ class Pool:
             self._heads.popleft()
         return self._heads[0][1] if self._heads and self._heads[0][0] <= due_s else 0
 
-    def _why_apart(self, height: int, connected: set[bytes]) -> str | None:
+    def _explain_inactivity(self, height: int, connected: set[bytes]) -> str | None:
         """Explain why a validator at `height` cannot take part in consensus. Returns None if it can.
 
         `connected` holds the addresses of the validator and of its peers.
@@ -319,9 +319,9 @@ class Pool:
             return
         validator.latency_ms = (time.monotonic() - begin) * 1000
         validator.last_seen_at = self._now_s()
-        _note(validator, True)
+        _record_probe(validator, True)
         validator.reachable = True
-        validator.apart = self._why_apart(height, connected)
+        validator.apart = self._explain_inactivity(height, connected)
         partly = validator.recent.count(False) * 4 >= FAILURES_KEPT
         slow = validator.latency_ms > SLOW_MS
         degraded = validator.apart is not None or partly or slow
@@ -340,7 +340,7 @@ class Pool:
 
     def _failed(self, validator: Validator, failure: RpcFailure) -> None:
         validator.last_error = str(failure)
-        _note(validator, False)
+        _record_probe(validator, False)
         validator.reachable = False
         # An HTTP error shows that the validator's host still answers, so the validator counts as degraded.
         status = ValidatorStatus.DEGRADED if failure.status else ValidatorStatus.UNREACHABLE
@@ -368,6 +368,6 @@ class Pool:
             log.info("Validator health check: %s healthy", summary)
 
 
-def _note(validator: Validator, answered: bool) -> None:
+def _record_probe(validator: Validator, answered: bool) -> None:
     validator.recent.append(answered)
     del validator.recent[:-FAILURES_KEPT]

@@ -116,13 +116,13 @@ class ChainReader:
             if known is not None:
                 return await refresh_election(known, header.timestamp, self._follower.domain, prove)
             found = await read_election(id_, header.timestamp, self._follower.domain, prove)
-            if found is not None or not await self._election_is_told(id_):
+            if found is not None or not await self._is_election_reported(id_):
                 return found
             # Another gateway may have made the election in a block that has not arrived here yet.
             if not await self._follower.wait_for(header.number + 1, end_s - loop.time()):
                 raise NoValidator(f"election {id_} is in no block that has been seen here yet")
 
-    async def _election_is_told(self, id_: int) -> bool:
+    async def _is_election_reported(self, id_: int) -> bool:
         """Whether a validator says that the election exists. Not proven."""
         try:
             result = await self._view(ELECTIONS, ELECTIONS_ABI.encode_call("election", id_))
@@ -144,7 +144,7 @@ class ChainReader:
             # Use the caller's nullifier if there is one: the validator's answer may have a wrong one.
             return self._find_ballot(block, election, nullifier or bytes(stored[1]), record_id)
 
-        return await self._stored(ELECTIONS, name, ELECTIONS_ABI.encode_call(name, election, key), find, sure)
+        return await self._look_up(ELECTIONS, name, ELECTIONS_ABI.encode_call(name, election, key), find, sure)
 
     async def anchor(self, batch_id: bytes, *, sure: bool = False) -> ChainRecord | None:
         """The checked anchor of a batch. None and `sure` have the same meaning as in `ballot`."""
@@ -152,7 +152,7 @@ class ChainReader:
         def find(block: FinalBlock, stored: Any) -> ChainRecord:
             return self._find_anchor(block, batch_id)
 
-        return await self._stored(ANCHORS, "anchorOf", ANCHORS_ABI.encode_call("anchorOf", batch_id), find, sure)
+        return await self._look_up(ANCHORS, "anchorOf", ANCHORS_ABI.encode_call("anchorOf", batch_id), find, sure)
 
     async def anchor_count(self) -> int:
         """How many anchors there are at the verified head, proven."""
@@ -169,11 +169,11 @@ class ChainReader:
 
         async def ask(validator: Validator) -> list[ChainRecord]:
             answer = await self._pool.call(validator, "eth_call", parameters)
-            return await self._listed(first, count, hex_bytes(answer))
+            return await self._check_anchor_list(first, count, hex_bytes(answer))
 
         return await self._pool.first_proof("these anchors", ask)
 
-    async def _listed(self, first: int, count: int, result: bytes) -> list[ChainRecord]:
+    async def _check_anchor_list(self, first: int, count: int, result: bytes) -> list[ChainRecord]:
         """Check a validator's list of these anchors. Raises NoValidator if it is not complete."""
         (stored,) = _decoded("anchors", result)
         if [int(one[0]) for one in stored] != list(range(first, first + count)):
@@ -361,7 +361,7 @@ class ChainReader:
             raise NoValidator(f"a validator says that the contract refuses the call, but {failure}") from None
         raise Reverted(data)
 
-    async def _stored(
+    async def _look_up(
         self, to: bytes, name: str, data: bytes, find: Callable[[FinalBlock, Any], ChainRecord], sure: bool
     ) -> ChainRecord | None:
         """Look up a record with a contract's view function. Returns None if there is no such record.
@@ -370,7 +370,7 @@ class ChainReader:
         """
         parameters = ({"to": "0x" + to.hex(), "data": "0x" + data.hex()}, "latest")
 
-        async def witnessed(answer: Any) -> ChainRecord | None:
+        async def verify_answer(answer: Any) -> ChainRecord | None:
             if isinstance(answer, ValidatorRefusal):
                 if answer.code == REVERTED:  # no such election
                     return None
@@ -379,12 +379,12 @@ class ChainReader:
             return find(await self.block(int(stored[5])), stored) if found else None
 
         with contextlib.suppress(NoValidator, ValidatorRefusal, RpcFailure):  # one validator's proof is enough
-            if (standing := await witnessed(await self._pool.ask("eth_call", parameters))) is not None:
+            if (standing := await verify_answer(await self._pool.ask("eth_call", parameters))) is not None:
                 return standing
         denials, faults = 0, []
         for answer in await self._pool.ask_all("eth_call", parameters):
             try:
-                if (standing := await witnessed(answer)) is not None:
+                if (standing := await verify_answer(answer)) is not None:
                     return standing
                 denials += 1
             except (RpcFailure, NoValidator) as fault:

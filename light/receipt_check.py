@@ -94,7 +94,7 @@ def check_head(
     yield Step(
         f"The network is the one that you named: chain {head.chain_id}.", (("genesis", _hex(head.genesis_hash)),)
     )
-    validators = yield from _walk(head, trusted, overrides)
+    validators = yield from _check_validator_sets(head, trusted, overrides)
     yield from _check_seals(head.header, head.certificate, validators, trusted, "the block", overrides)
     if checkpoint is not None:
         yield _check_checkpoint(head, checkpoint)
@@ -126,7 +126,9 @@ def verify_head(
     return list(check_head(head, trusted, checkpoint=checkpoint, overrides=overrides))
 
 
-def _walk(head: LogHead, trusted: Domain, overrides: Sequence[Override]) -> Generator[Step, None, tuple[bytes, ...]]:
+def _check_validator_sets(
+    head: LogHead, trusted: Domain, overrides: Sequence[Override]
+) -> Generator[Step, None, tuple[bytes, ...]]:
     """Verify every validator set change since block 0. Returns the validators for the receipt's block."""
     first, *changes = head.sets
     if first.header.hash != trusted.genesis_hash or first.certificate is not None:

@@ -134,4 +134,4 @@ async def test_a_refusal_that_cannot_be_read_is_no_answer() -> None:
     with pytest.raises(NoValidator, match="is not hex data"):
         await chain.refusal(bytes(20), bytes(20), b"", 1)
     with pytest.raises(NoValidator, match="is not hex data"):
-        await chain._election_is_told(1)
+        await chain._is_election_reported(1)
