@@ -218,7 +218,7 @@ def _walk(fetch: Callable[[bytes], bytes], root: bytes, key: bytes) -> bytes | N
     return None
 
 
-def _common(first: str, second: str, start: int) -> int:
+def _find_fork(first: str, second: str, start: int) -> int:
     """The first position from `start` on at which two paths differ."""
     end = min(len(first), len(second))
     while start < end and first[start] == second[start]:
@@ -248,7 +248,7 @@ def _build(entries: list[_Entry], depth: int, sink: dict[bytes, bytes] | None) -
         path, value = entries[0]
         return Short(path[depth:], True, value)
     first = entries[0][0]
-    fork = _common(first, entries[-1][0], depth)
+    fork = _find_fork(first, entries[-1][0], depth)
     branch: Branch = [EMPTY] * 17
     below = fork + 1
     for index, group in _groups(entries, fork):
@@ -271,15 +271,15 @@ def _join(parts: list[_Part], depth: int) -> Node:
     """
     path, node = parts[0]
     if len(parts) == 1:
-        return _behind(path[depth:], node, None)
-    fork = _common(path, parts[-1][0], depth)
+        return _prepend_path(path[depth:], node, None)
+    fork = _find_fork(path, parts[-1][0], depth)
     branch: Branch = [EMPTY] * 17
     for index, group in _groups(parts, fork):
         branch[index] = seal(_join(group, fork + 1), None)
-    return _behind(path[depth:fork], branch, None)
+    return _prepend_path(path[depth:fork], branch, None)
 
 
-def _behind(path: str, node: Node, sink: dict[bytes, bytes] | None) -> Node:
+def _prepend_path(path: str, node: Node, sink: dict[bytes, bytes] | None) -> Node:
     """A node that leads to `node` by `path`."""
     if not path:
         return node
@@ -332,7 +332,7 @@ class _Batch:
             return self.apply(None, entries, depth)
         # An extension stays whole if all changes lie below it. Otherwise, a branch begins where the paths differ.
         whole = entries[0][0][:depth] + path
-        fork = min(_common(whole, entries[0][0], depth), _common(whole, entries[-1][0], depth))
+        fork = min(_find_fork(whole, entries[0][0], depth), _find_fork(whole, entries[-1][0], depth))
         if fork == len(whole):
             return self._extend(path, self.apply(self.load(node.payload), entries, fork))
         children: list[bytes | Node] = [EMPTY] * 17
@@ -360,4 +360,4 @@ class _Batch:
         return self._extend(DIGITS[index], self.load(only))
 
     def _extend(self, path: str, node: Node | None) -> Node | None:
-        return None if node is None else _behind(path, node, self.sink)
+        return None if node is None else _prepend_path(path, node, self.sink)

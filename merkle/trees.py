@@ -112,7 +112,7 @@ def root(how: Algorithm, leaf_hashes: Iterable[bytes]) -> bytes:
     if how.name == RFC6962:
         return log.root(level)
     while len(level) > 1:
-        level = _above(how, level)
+        level = _parent_level(how, level)
     return level[0]
 
 
@@ -134,7 +134,7 @@ def _levels(how: Algorithm, leaf_hashes: Sequence[bytes]) -> list[list[bytes]]:
     levels, level = [], list(leaf_hashes)
     while len(level) > 1:
         levels.append(level)
-        level = _above(how, level)
+        level = _parent_level(how, level)
     return levels
 
 
@@ -229,7 +229,7 @@ def verify(how: Algorithm, leaf_hash: bytes, steps: Sequence[ProofStep], expecte
         raise InvalidProof(f"the proof leads to the root {found.hex()}, not to {expected_root.hex()}")
 
 
-def _above(how: Algorithm, level: list[bytes]) -> list[bytes]:
+def _parent_level(how: Algorithm, level: list[bytes]) -> list[bytes]:
     node_hash = how.node_hash
     above = [node_hash(left, right) for left, right in zip(level[::2], level[1::2], strict=False)]
     if len(level) & 1:
