@@ -24,14 +24,14 @@ class InvalidRecord(PeerError):
 
 @dataclass(frozen=True, slots=True)
 class PeerRecord:
-    """A node's record about itself. It is valid on only one network. After its expiry, the node may be elsewhere."""
+    """A node's signed statement of where it can be reached. The record is valid on only one network."""
 
     address: bytes
     """The address of the key that signed (20 bytes)."""
     endpoints: tuple[str, ...]
-    """`host:port`, the best first; at least one."""
+    """One or more `host:port` endpoints, in order of preference."""
     sequence: int
-    """Among the records of one address, the highest sequence counts. Nodes use the Unix time in milliseconds."""
+    """If an address has several records, the highest sequence wins. Nodes use the Unix time in milliseconds."""
     expires_at_s: int
     """Unix time after which the record is only a hint about where to dial."""
     name: str

@@ -33,7 +33,8 @@ LISTINGS = Metric("psephos_bootnode_listings_total", "counter", "Requests for th
 METRICS = (*COMMON, RECORDS, ANNOUNCEMENTS, LISTINGS)
 BODY_S_MAX = 4.0  # time limit for reading a record
 HEAD_S_MAX = 4.0  # time limit for reading a request's head, and for the client to read the answer
-LINGERING_S = 1.0  # how long the rest of a refused body is read, so that its sender sees the answer
+# After refusing a request, the server keeps reading its body for this long, so that the sender can see the answer.
+LINGERING_S = 1.0
 IDLE_S_MAX = 15.0  # time limit between two requests of a connection
 CONNECTIONS_MAX = 512
 CONNECTIONS_PER_ADDRESS_MAX = 64  # several nodes may share an address
@@ -65,7 +66,7 @@ class Bootnode:
             sender_s=HEAD_S_MAX,
             idle_s=IDLE_S_MAX,
         )
-        self._listing: bytes | None = None  # the encoded table, kept until it changes
+        self._listing: bytes | None = None  # caches the encoded table until the table changes
         self._saved = self._encoded()
 
     def application(self) -> web.Application:
@@ -201,7 +202,10 @@ async def _problems(request: web.Request, handler: Handler) -> web.StreamRespons
 
 
 def _source(remote: str | None) -> str:
-    """The part of a client's address that the client cannot choose. An IPv6 host chooses the last 64 bits itself."""
+    """Identify a client's host by its IP address.
+
+    Only the first 64 bits of an IPv6 address are used, because a host can choose the other 64 bits freely.
+    """
     try:
         address = ip_address(remote or "")
     except ValueError:
@@ -222,7 +226,7 @@ async def _serve_until_signal(bootnode: Bootnode) -> None:
 def run(config_path: Path, log_format: Format | None = None) -> int:
     """Run one bootnode until SIGTERM or SIGINT. Returns the exit code: 0 after a clean stop, 1 if it cannot start.
 
-    `log_format` overrides the configuration's.
+    `log_format` overrides the format in the configuration.
     """
     try:
         config = load_config(config_path)
@@ -234,6 +238,6 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
     try:
         asyncio.run(_serve_until_signal(Bootnode(config)))
     except (ConfigError, OSError, ValueError) as error:  # an invalid genesis, or a port that cannot be bound
-        print(f"bootnode: {config_path}: {error}", file=sys.stderr)  # noqa: T201 -- tells whoever started it why
+        print(f"bootnode: {config_path}: {error}", file=sys.stderr)  # noqa: T201 -- the operator must see the reason
         return 1
     return 0

@@ -1,4 +1,4 @@
-"""The table of peer records: the newest record of each address, up to a limit, with reserved seats for members."""
+"""A bounded table with the newest peer record of each address. Members of the network have reserved seats."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -16,7 +16,7 @@ class RecordRefused(PeerError):
 
 
 class Outdated(RecordRefused):
-    """The table holds a record of this address with a higher sequence, or a different one with the same sequence."""
+    """The record is not newer than the stored record of the same address. `standing` is the stored sequence."""
 
     def __init__(self, standing: int) -> None:
         super().__init__(f"sequence: a record with sequence {standing} is stored already")
@@ -30,16 +30,19 @@ class ForeignTable(ValueError):
 @dataclass(slots=True)
 class _Seat:
     record: PeerRecord
-    taken_at: int  # the table's count of changes when the record was stored; the lowest count marks the stalest record
+    # The table's change counter at the time when the record was stored. The oldest record has the lowest value.
+    taken_at: int
     source: str  # the network address that the record came from; empty after a restart
 
 
 class RecordTable:
-    """Records of one network. Members keep their reserved seats, whatever strangers send.
+    """The peer records of one network. Members have reserved seats, and their records are never evicted.
 
-    Strangers share the open seats. When these are full, a new record replaces an old one: the stalest record from the
-    host that has sent the most, including the new one. So no host gets more seats by making more keys. Expired records
-    stay, since a peer's last address is still a hint where to dial.
+    All other nodes share the open seats. When the open seats are full, the table finds the host with the most records
+    in them, counting the new record too. It evicts that host's oldest record. So a host cannot crowd out other hosts by
+    generating more keys.
+
+    Expired records are kept, since a peer's last endpoint is still worth trying.
     """
 
     def __init__(self, domain: Domain, *, reserved: Iterable[bytes], open_seats: int, record_life_s_max: int) -> None:
@@ -107,7 +110,7 @@ class RecordTable:
         }
 
     def load(self, document: object) -> None:
-        """Load a table that `document` returned, with its expired records. Raises ForeignTable."""
+        """Load the output of the method `document`, including expired records. Raises ForeignTable."""
         if not isinstance(document, dict) or document.get("version") != FORMAT_VERSION:
             raise ForeignTable(f"expected a table of version {FORMAT_VERSION}")
         genesis_hash = "0x" + self._domain.genesis_hash.hex()
