@@ -28,7 +28,7 @@ class Panel:
 
 @dataclass(frozen=True, slots=True)
 class Band:
-    """A disturbance of one process, with its begin and its end."""
+    """A disturbance of one process, with its start and end times."""
 
     lane: str
     begins_s: float
@@ -37,7 +37,7 @@ class Band:
 
 
 def require_library() -> None:
-    """Raise ClusterError if matplotlib is missing. Call it before a long run, which would otherwise fail at its end."""
+    """Raise ClusterError if matplotlib is missing. Call this before a long run, so that it fails early."""
     try:
         import matplotlib  # noqa: F401
     except ImportError:

@@ -32,7 +32,7 @@ peers_file = "peers.json"     # remembers peers, in case the bootnode fails
 
 [rpc]
 bind = {rpc_bind}             # JSON-RPC over HTTP and WebSocket, GET /health, GET /ready
-dev_accounts = {dev_accounts}         # sign for callers with the development mnemonic's accounts; on loopback only
+dev_accounts = {dev_accounts}         # let callers send from the development accounts; on loopback only
 hosts = {hosts}                    # host names that callers may use, besides IP addresses and localhost
 # [rpc.limits] has the limits for each caller; docs/RPC.md lists them
 
@@ -41,7 +41,7 @@ bind = "127.0.0.1:0"          # use only loopback. Port 0: any free port, writte
 jwt_secret = "jwt.hex"        # signs the tokens (HS256); 32 bytes of hex, mode 0600, created if missing
 
 [consensus]                   # the pace of blocks, which does not affect their validity
-block_interval_min_ms = {interval}    # least time from a full block to the next one; shorter after smaller blocks
+block_interval_min_ms = {interval}    # minimum pause after a full block; smaller blocks get a shorter pause
 block_interval_empty_s = 5    # time between blocks when no transactions wait
 round_timeout_ms = 1000       # how long round 0 may take; doubles with each round, up to 8 times this value
 
@@ -49,7 +49,7 @@ round_timeout_ms = 1000       # how long round 0 may take; doubles with each rou
 {trustee}
 
 [chain]
-keep_states = 0               # 0: keep all states; N >= 128: at each start, delete all but those of the newest N blocks
+keep_states = 0               # 0 keeps all states. N >= 128 prunes at each start, keeping the newest N blocks' states
 
 [log]
 level = "INFO"                # DEBUG, INFO, WARNING or ERROR
@@ -81,8 +81,8 @@ key = {key}           # its account's private key, 0x-hex or a keystore V3, mode
 master_secret = {secret}   # turns voter ids into nullifiers; shared by all gateways of a network. Losing it
                               # permits double votes, leaking it unmasks voters
 journal = "journal"           # accepted records that are not final yet; synced before any is acknowledged
-spool = "spool"               # replaces the journal if its disk fails; use another disk
-state = "verified.json"       # the last verified head and tallies, for answers while no validator can be reached
+spool = "spool"               # takes over if the journal's disk fails; put it on another disk
+state = "verified.json"       # caches the last verified head and tallies, for use while no validator is reachable
 bind = {bind}                 # the HTTP API
 hosts = {hosts}                    # host names that callers without an API key may use, in addition to IP addresses,
                               # localhost and names without a dot (containers)
@@ -128,7 +128,10 @@ def _listen(process: Process, port: int) -> str:
 
 
 def _metrics(network: Network, process: Process) -> str:
-    """The address of the metrics, on loopback except in containers. Local networks use any free port (port 0)."""
+    """The address at which a process serves metrics.
+
+    The host is loopback, except in containers. Local networks use port 0, which picks any free port.
+    """
     host = process.bind if network.containers else LOCAL
     neighbours = [other for other in network if other.host == process.host]
     return _text(f"{host}:{0 if process.host == LOCAL else METRICS_PORT + neighbours.index(process)}")
@@ -168,7 +171,7 @@ def _bootnode(network: Network, process: Process) -> str:
 
 
 def secrets_folder(network: Network, process: Process) -> str:
-    """The path prefix from the gateway's folder to the folder of its key and secret; empty if they are the same.
+    """The folder of the gateway's key and secret, relative to the gateway's own folder; empty outside containers.
 
     A container's data volume is writable and copied for backups, so the secrets are in a separate, read-only volume.
     """

@@ -77,7 +77,7 @@ def _client_key(data_dir: Path, network: Network) -> str:
 
 
 def _trustees(network: Network) -> dict[str, Any]:
-    """Trustees for development: all validators. Any majority of them can decrypt, even if there is only one ballot."""
+    """Make all validators trustees, for development. Any majority can decrypt, even a sum of only one ballot."""
     members = tuple(sorted(bytes.fromhex(validator.address[2:]) for validator in network.of_kind("validator")))
     return {"trustees": members, "trustees_threshold": len(members) // 2 + 1, "ballots_min": 1}
 
@@ -101,7 +101,8 @@ def _genesis(network: Network, client: str, accounts: tuple[bytes, ...] | None, 
         names=names | ({bytes.fromhex(client[2:]): "client"} if client else {}),
         rules=NEWEST,
         evm=evm,
-        # Other networks vote for their trustees. Validators that can open every ballot are acceptable only in trials.
+        # Only development networks start with trustees, because their validators could decrypt every ballot. Other
+        # networks appoint their trustees by vote.
         **(_trustees(network) if network.dev else {}),
     )
     try:
@@ -120,10 +121,12 @@ def create(
 ) -> Network:
     """Write all files of `network` below `data_dir`. Returns the network with its accounts and its genesis hash.
 
-    `keys`: make all keys. If it is False, `network` has the addresses of keys that were made on the hosts.
-    `accounts` may send transactions besides the members; None allows everybody. `evm` is written into genesis.
-    cluster.json is written last, so a folder that has one holds a complete network. The caller must check first
-    that `data_dir` holds no network (`cluster.network.load`).
+    If `keys` is True, all keys are generated here. Otherwise, `network` must already have the members' addresses.
+    `accounts` lists who may send transactions besides the members; None allows everybody.
+    `evm` is written into the genesis.
+
+    cluster.json is written last, so its presence shows that the network is complete. The caller must first check that
+    `data_dir` holds no network (`cluster.network.load`).
     """
     data_dir.mkdir(parents=True, exist_ok=True)
     unfinished = data_dir / f"{FILE}.new"
@@ -187,7 +190,8 @@ def _change_values(path: Path, old: str, new: str) -> str:
     found = {_setting(line) for line in lines}
     if edited := changes.keys() - found:
         if found.issuperset(changes.values()):
-            return "".join(lines)  # nothing is left to do: an earlier call, which was killed, changed this file
+            # An earlier, interrupted call has already updated this file.
+            return "".join(lines)
         raise ClusterError(f"{path} was edited by hand and has no `{min(edited)}`: change ports and interval there")
     return "".join(line.replace(_setting(line), changes.get(_setting(line), _setting(line)), 1) for line in lines)
 

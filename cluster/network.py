@@ -68,9 +68,10 @@ class Ports:
 class Process:
     """One process of the network.
 
-    It listens on the local address `bind`; other processes connect to `host`. `port` is its HTTP port (JSON-RPC of a
-    validator, the API of gateway and bootnode); `p2p_port` is a validator's p2p port, otherwise 0. `address` is
-    its account (0x-hex), empty for the bootnode, which has none. An observer has the same fields as a validator.
+    The process listens on the local address `bind`, and other processes connect to `host`.
+    `port` is its HTTP port, which serves JSON-RPC on validators and observers.
+    `p2p_port` is the p2p port of a validator or observer, and 0 for other processes.
+    `address` is its account (0x-hex). It is empty for the bootnode, which has no account.
     """
 
     name: str
@@ -158,7 +159,7 @@ def local_network(
     containers: bool = False,
     observer: bool = False,
 ) -> Network:
-    """A network of a bootnode, `validators` validators, a gateway and, if wanted, an observer; without accounts yet.
+    """Describe a network with a bootnode, validators, a gateway and an optional observer. It has no accounts yet.
 
     All processes use 127.0.0.1. With `containers`, each has its own host, named like the process, and listens on
     all interfaces.
@@ -191,7 +192,7 @@ def dump(network: Network) -> str:
 
 
 def parse(text: str, source: Path) -> Network:
-    """Read cluster.json's text; ClusterError if it is damaged or from another version. `source` is for messages."""
+    """Parse cluster.json. Raises ClusterError, naming `source`, if the text is damaged or from another version."""
     try:
         document: dict[str, Any] = json.loads(text)
         if document["format"] != FORMAT:

@@ -45,8 +45,8 @@ def _stat(pid: int) -> tuple[str, str] | None:
     except (FileNotFoundError, ProcessLookupError):
         return None if Path("/proc/self/stat").exists() else _stat_by_ps(pid)
     fields = text.rpartition(")")[2].split()  # skips the command's name: it is in parentheses, and may contain spaces
-    # A killed process shows as a zombie once its first thread has ended. Until its other threads end, it keeps files
-    # open, and with them the locks that the next process needs.
+    # A killed process appears as a zombie as soon as its main thread has ended. But it holds its file locks until all
+    # other threads have ended too. Treat it as alive until then, because its successor needs those locks.
     state = "D" if fields[0] == "Z" and int(fields[17]) > 1 else fields[0]
     return state, f"{boot}:{fields[19]}"
 
@@ -74,7 +74,7 @@ def state_of(identity: ProcessIdentity) -> State:
 
 
 def send(identity: ProcessIdentity, number: signal.Signals) -> None:
-    """Signal the process and all that it started; do nothing if it has ended."""
+    """Signal the process, and its process group if it leads one. Does nothing if the process has ended."""
     if state_of(identity) == "stopped":
         return
     with contextlib.suppress(ProcessLookupError):
@@ -88,7 +88,8 @@ def port_is_free(bind: str, port: int) -> bool:
     """Whether a server could listen on this address and port now."""
     family = socket.AF_INET6 if ":" in bind else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # allows ports with old connections, as servers do
+        # Like a real server, accept a port that still has connections in TIME_WAIT.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((bind, port))
         except OSError:
@@ -224,9 +225,10 @@ class ProcessTable:
     def stop(
         self, names: Iterable[str], *, grace_s: float = STOP_GRACE_S, hurry: Callable[[], bool] = lambda: False
     ) -> list[str]:
-        """SIGTERM to all of `names`, SIGKILL to those that still run after `grace_s` or once `hurry()` is true.
+        """Stop the processes `names`, and return the names of those that were running.
 
-        Returns the names of those that ran. A paused process is resumed, since it could not stop otherwise.
+        Each process gets SIGTERM first. SIGKILL follows after `grace_s`, or as soon as `hurry()` is true. A paused
+        process is resumed, so that it can handle SIGTERM.
         """
         going = {name: identity for name in names if (identity := self.alive(name)) is not None}
         for identity in going.values():
@@ -245,7 +247,7 @@ class ProcessTable:
         return list(going)
 
     def wait_gone(self, identities: Iterable[ProcessIdentity], timeout_s: float = 10.0) -> None:
-        """Wait until all of these have ended. Raises ClusterError if one cannot be killed (a hung disk)."""
+        """Wait until these processes have ended. Raises ClusterError on a timeout, which a hung disk can cause."""
         deadline = time.monotonic() + timeout_s
         for identity in identities:
             while self._look(identity) != "stopped":
@@ -254,7 +256,7 @@ class ProcessTable:
                 time.sleep(POLL_S)
 
     def _look(self, identity: ProcessIdentity | None) -> State:
-        """The state of a process. Also reaps all children that have ended: there may be no later call for them."""
+        """The state of a process. Also reaps all exited children, which might otherwise remain zombies."""
         found = state_of(identity) if identity else "stopped"
         for child in self._children.values():
             child.poll()

@@ -21,11 +21,12 @@ from cluster.processes import STOP_GRACE_S, ProcessTable, State, identify
 
 NAME = "supervisor"
 DEMO_ELECTION = 1
-SECRET_ELECTION = 1_000  # a vote for an unknown id creates an open election, and people mostly try small ids
+# This id is large to avoid a clash: users mostly try small ids, and a vote for an unknown id creates an open election.
+SECRET_ELECTION = 1_000
 SECRET_OPEN_S = 365 * 86_400
 TICK_S = 1.0
 PLAIN_STATUS_S = 30.0
-GATEWAY_LEVEL_QUORUM = 2  # at a higher level, a gateway reaches no quorum, and only stores records
+GATEWAY_LEVEL_QUORUM = 2  # above this level, a gateway cannot reach a quorum and only stores records
 STOP_ORDER: tuple[ProcessKind, ...] = ("gateway", "observer", "validator", "bootnode")
 
 
@@ -99,7 +100,7 @@ def stop_all(table: ProcessTable, network: Network, interrupts: Interrupts | Non
 
 
 class Supervisor:
-    """One run of `psephos up` on a network that exists on disk."""
+    """Starts, watches and stops the processes of a network that already exists on disk."""
 
     def __init__(
         self, network: Network, table: ProcessTable, console: Console, *, ready_timeout_s: float, admin_key: str = ""
@@ -182,7 +183,7 @@ class Supervisor:
         return 1
 
     def _done(self, process: Process, health: dict[str, Health]) -> bool:
-        """Whether a process is as ready as it can be. Without a quorum of live validators, it only has to answer."""
+        """Whether to stop waiting for a process. Without a quorum of running validators, it need only be healthy."""
         answer = health[process.name]
         if not answer.healthy or not self._quorum_lives():
             return answer.healthy

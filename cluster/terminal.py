@@ -1,4 +1,4 @@
-"""Lets only this process receive the terminal's Ctrl-C, and not the program that started it, such as `make`."""
+"""Directs the terminal's Ctrl-C to this process only, and away from a parent such as `make`."""
 
 import contextlib
 import os

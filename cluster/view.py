@@ -45,7 +45,7 @@ def endpoints_table(network: Network, pids: Mapping[str, int]) -> Table:
 
 
 def checker_hash(network: Network) -> str:
-    """The SHA-256 of this network's page for checking receipts, with which users can verify a saved copy."""
+    """The SHA-256 of this network's receipt checker page. Users can verify a saved copy against this hash."""
     page, _ = checker(Domain(network.chain_id, bytes.fromhex(network.genesis_hash[2:])))
     return hashlib.sha256(page).hexdigest()
 
@@ -77,7 +77,7 @@ def _largest(values: list[int | None]) -> str:
 
 
 def status_line(network: Network, health: Mapping[str, Health], states: Mapping[str, State]) -> Text:
-    """Height, round, peers, mempool and ballots of the whole network in one line, and the missing processes."""
+    """Summarise the network in one line: height, round, peers, mempool, ballots, and stopped or paused processes."""
     validators = [process.name for process in network.of_kind("validator")]
     answers = [health.get(name, Health()) for name in validators]
     up = sum(answer.ready for answer in answers)  # leaves out validators that run but are cut off

@@ -14,7 +14,8 @@ from cluster.bench.wire import HttpTarget, RpcFailed
 
 WARMUP_SHARE, WARMUP_MAX = 0.1, 500
 LOG = "anchors"
-_BATCH_AT, _ROOT_AT = 42, 74  # where batch id and root begin in a leaf, after version, chain and kind of log
+# The offsets of the batch id and the Merkle root in a leaf. The version, the chain and the kind of log come first.
+_BATCH_AT, _ROOT_AT = 42, 74
 
 
 def _batch_id(name: str, number: int) -> uuid.UUID:
@@ -57,7 +58,7 @@ class _Log:
         self._problems: list[str] = []
 
     async def latencies(self, generator: Generator, follower: FinalityWatcher) -> list[float]:
-        """Seconds from an anchor's due time until its block was final on all validators, for each anchor."""
+        """The latency of each anchor in seconds, from its scheduled send time to finality on all validators."""
         found: dict[int, float] = {}
         caller = self._bed.caller()
         first, size = self._base, follower.records
@@ -100,7 +101,8 @@ async def workload(bed: Testbed, *, count: int) -> Workload:
     caller = bed.caller()
     base = int((await caller.call("poa_getLog", LOG))["size"], 16)
     caller.close()
-    run = uuid.uuid4().hex  # anchors are permanent: on a network given by URLs, each run needs new ones
+    # Anchors are permanent, so each run on an existing network needs new batch ids.
+    run = uuid.uuid4().hex
     log = _Log(bed, run, count, base)
     return Workload(
         kind="anchors",

@@ -116,7 +116,7 @@ async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
 
 
 async def _same_head(bed: Testbed) -> list[str]:
-    """Check that all validators have the same block, and therefore the same state, at the lowest head's height."""
+    """Compare the validators' blocks at the highest height that all have reached. Equal blocks imply equal states."""
     callers = [bed.caller(name) for name in bed.rpc_urls]
     lowest = min([int(await caller.call("eth_blockNumber"), 16) for caller in callers])
     hashes = {(await caller.call("eth_getBlockByNumber", hex(lowest), False))["hash"] for caller in callers}

@@ -1,4 +1,4 @@
-"""Pure functions for the figures of a benchmark: percentiles, rates and gaps in a series of final records over time."""
+"""Computes a benchmark's percentiles, rates and gaps from a time series of final records. Has no I/O."""
 
 import statistics
 from bisect import bisect_right
@@ -54,7 +54,7 @@ def per_second(series: Series, begins_s: float, ends_s: float) -> float:
 def around_death(series: Series, begins_s: float, killed_s: float, ends_s: float, settle_s: float) -> dict[str, float]:
     """The rates before and after a validator was killed, their ratio, and the longest times without a final record.
 
-    `ratio` leaves out the first `settle_s` seconds after the death, `ratio_with_settling` does not.
+    `ratio` excludes the first `settle_s` seconds after the kill. `ratio_with_settling` includes them.
     """
     before = per_second(series, begins_s, killed_s)
     settled_s = min(killed_s + settle_s, ends_s)

@@ -25,13 +25,13 @@ BALLOTS_A_TRANSACTION = 500
 BALLOT_BYTES = 150  # the size of a packed record, which is a head and the sealed content
 CAST_GAS = 12_000_000
 CREATE_GAS = 5_000_000
-IN_FLIGHT_MAX = 30_000  # the most ballots that are sent and not final: about 5 MB
+IN_FLIGHT_MAX = 30_000  # limit on ballots that have been sent but are not final yet (about 5 MB)
 CREATE_WITHIN_S = 20.0
 
 
 @dataclass(slots=True)
 class Filler:
-    """Casts sealed ballots, each of `ballot_bytes` bytes, into one election. `count`: the number of ballots so far."""
+    """Casts sealed ballots of `ballot_bytes` bytes into one election. `count` is the number prepared so far."""
 
     bed: Testbed
     chain_id: int
@@ -65,7 +65,8 @@ class Filler:
         while (receipt := await caller.call("eth_getTransactionReceipt", digest)) is None:
             if time.monotonic() > deadline:
                 raise ClusterError(f"the election did not become final within {CREATE_WITHIN_S:.0f} s")
-            await caller.call("poa_getBlocks", hex(1 << 32), hex(1), hex(50))  # waits 50 ms for a missing block
+            # Pause for 50 ms by long-polling for a block that does not exist.
+            await caller.call("poa_getBlocks", hex(1 << 32), hex(1), hex(50))
         if receipt["status"] != "0x1":
             raise ClusterError("the election could not be created")
 

@@ -1,4 +1,4 @@
-"""Records finality at each validator, and the resources of each process, over time while a load runs."""
+"""Tracks a network under load: how many records are final on each validator, and the resource use of each process."""
 
 import asyncio
 import contextlib
@@ -14,7 +14,7 @@ INTERVAL_S = 0.02
 USAGE_INTERVAL_S = 0.25
 FIRST_WITHIN_S = 20.0
 
-Read = Callable[[Caller], Awaitable[tuple[int, int]]]  # a validator's (height, records that are final there)
+Read = Callable[[Caller], Awaitable[tuple[int, int]]]  # returns a validator's height and its number of final records
 
 
 def log_reader(log: int | str) -> Read:
@@ -54,7 +54,7 @@ def transactions_reader(first_height: int) -> Read:
 
 @dataclass(slots=True)
 class Watched:
-    """A polled node, and its heights over time; `required` becomes False when the node is killed on purpose."""
+    """A polled node and the history of its height. `required` becomes False if the node is killed on purpose."""
 
     caller: Caller
     required: bool = True
@@ -88,7 +88,7 @@ class FinalityWatcher:
         self._tasks.append(asyncio.create_task(self._look()))
 
     async def _first(self, node: Watched) -> tuple[int, int]:
-        """Read a node's first state. Failed reads are repeated: a node one block behind may lack the new election."""
+        """Read a node's first state. Retries on failure, since a lagging node may not have the new election yet."""
         deadline_s = time.perf_counter() + FIRST_WITHIN_S
         while True:
             try:
@@ -160,5 +160,5 @@ class FinalityWatcher:
 
 
 def names_of(urls: Sequence[str]) -> dict[str, str]:
-    """Names for nodes of which only URLs are known."""
+    """Assign the names node-1, node-2 and so on to these URLs."""
     return {f"node-{number}": url for number, url in enumerate(urls, 1)}

@@ -1,8 +1,10 @@
 """The load generator: many connections that send requests prepared beforehand, in a closed or an open loop.
 
-Closed: each connection sends its next request as soon as the last is answered. Open: request i is due at i / rate
-seconds, whether or not earlier ones were answered, and its latency is counted from that time. So a stall shows in the
-latencies of all requests that were due during the stall (no coordinated omission).
+In a closed loop, each connection sends its next request as soon as the previous one is answered.
+
+In an open loop, request i is due at i / rate seconds, whether or not earlier requests were answered. Its latency is
+measured from that time. So a stall increases the latency of every request that was due during the stall. This avoids
+the measurement error known as coordinated omission.
 """
 
 import asyncio
@@ -26,8 +28,8 @@ Judge = Callable[[int, bytes], int]  # takes an answer's status and body, return
 class Requests:
     """Requests to send, in order. Request i holds `records` records and belongs to lane i % `lanes`.
 
-    Requests of one lane go one after the other over one connection, as a sender's transactions must. If
-    `lanes` is 0, any connection takes the next request.
+    The requests of a lane are sent one at a time over one connection, which keeps a sender's transactions in nonce
+    order. If `lanes` is 0, any connection takes the next request.
     """
 
     data: Sequence[bytes]
@@ -37,7 +39,7 @@ class Requests:
 
 @dataclass(slots=True)
 class RequestLane:
-    """The waiting requests of one lane, by number, and its idle connections."""
+    """A lane's idle connections and unsent requests. The requests have the numbers `range(first, end, step)`."""
 
     first: int
     step: int
@@ -58,7 +60,11 @@ class Generator:
         rate: float | None = None,
         in_flight_max: int | None = None,
     ) -> None:
-        """`rate`: requests per second (open loop). `in_flight_max`: the most records that are sent and not final."""
+        """Prepare the load without connecting yet.
+
+        `rate` selects an open loop with this many requests per second.
+        `in_flight_max` limits the records that have been sent but are not final yet.
+        """
         self._endpoints, self._requests, self._judge = endpoints, requests, judge
         self._rate, self._in_flight_max = rate, in_flight_max
         count = len(requests.data)
@@ -120,7 +126,7 @@ class Generator:
             self.pump()
 
     def pump(self) -> None:
-        """Send what is due over connections that are idle."""
+        """Send the requests that are due, using idle connections."""
         now = time.perf_counter()
         for lane in self._lanes:
             while lane.idle and self._may_send(lane, now):
@@ -163,7 +169,7 @@ class Generator:
             lane.idle.append(connection)
 
     def _on_lost(self, connection: HttpConnection) -> None:
-        """Replace a connection that its server closed, or whose server died, and repeat its unanswered request."""
+        """Reconnect after a lost connection, and resend its unanswered request."""
         lane = self._lanes[connection.lane]
         if connection in lane.idle:
             lane.idle.remove(connection)

@@ -78,7 +78,8 @@ async def _chunk(
     """
     before = machine.snapshot(pids)
     requests = await asyncio.to_thread(filler.prepare, count)
-    await asyncio.to_thread(probe.lap)  # begins the measurement of the cores' speed for this chunk
+    # Reset the probe, so that `speed` below covers only this chunk.
+    await asyncio.to_thread(probe.lap)
     began_s = time.perf_counter()
     await filler.send(requests, follower)
     ended_s = time.perf_counter()

@@ -1,4 +1,4 @@
-"""Measures processes from /proc: CPU seconds, memory, bytes on disk; and the time of a synced write."""
+"""Measures the CPU time and memory of processes (from /proc), the size of folders, and the time of a synced write."""
 
 import contextlib
 import os
@@ -37,7 +37,7 @@ def resident_peak_bytes(pid: int) -> int:
 
 
 def anonymous_bytes(pid: int) -> int:
-    """Resident memory without pages of files, which the system can reclaim at any time; 0 if this is not reported.
+    """A process's resident memory, excluding reclaimable file-backed pages; 0 if the system does not report it.
 
     LevelDB maps its tables into memory. The pages that it has read count as resident until the system needs the memory.
     """
@@ -53,7 +53,7 @@ def _status_bytes(pid: int, name: str) -> int:
 
 
 def machine_busy_s() -> float:
-    """CPU seconds that programs used, or that the host took away, since the machine started; 0 if not reported."""
+    """The machine's busy CPU seconds since boot, including time stolen by the hypervisor; 0 if not reported."""
     try:
         fields = [int(word) for word in Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:9]]
     except OSError:
@@ -73,7 +73,10 @@ def folder_bytes(folder: Path) -> int:
 
 
 def synced_write_ms(folder: Path) -> float:
-    """The median time of a synced write of 4 KiB to a file in `folder`. Each final block and signature needs one."""
+    """The median time to sync a 4 KiB write in `folder`.
+
+    A validator needs a synced write for each final block and each signature.
+    """
     path = folder / "synced-write"
     times = []
     with path.open("wb") as file:

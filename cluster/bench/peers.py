@@ -53,11 +53,11 @@ class Comparison:
     failures: list[str] = field(default_factory=list)
 
     def values(self, node: str, mode: str, figure: Callable[[Figures], float]) -> list[float]:
-        """One figure of each run of a node in a mode."""
+        """Extract `figure` from each run of this node in this mode."""
         return [figure(run) for (of, in_mode, _), run in self.runs.items() if (of, in_mode) == (node, mode)]
 
     def ratios(self, mode: str) -> list[float]:
-        """The rate of psephos divided by anvil's, for each run that worked on both."""
+        """The throughput of psephos divided by that of anvil, for each run in which both nodes succeeded."""
         numbers = {number for _, in_mode, number in self.runs if in_mode == mode}
         pairs = [[self.runs.get((node, mode, number)) for node in (PSEPHOS, ANVIL)] for number in numbers]
         return [_rate(own) / _rate(other) for own, other in pairs if own and other]
@@ -128,7 +128,7 @@ async def _answers(bed: Testbed) -> bool:
 
 
 async def run_once(found: Comparison, node: str, mode: str, number: int, count: int) -> None:
-    """One measured run on a fresh node. Raises ClusterError unless each transaction is in a block and took effect."""
+    """Measure one run on a fresh node. Raises ClusterError unless every transaction was included and took effect."""
     async with anvil() if node == ANVIL else testbed.fresh(kinds=("bootnode", "validator")) as bed:
         with contextlib.closing(bed.caller()) as caller:
             found.versions[node] = str(await caller.call("web3_clientVersion"))

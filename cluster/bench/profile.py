@@ -1,7 +1,8 @@
 """`make profile`: shows how the CPU time of a record divides among processes and parts of the code ("rooms").
 
-Each process runs under `sampled.py`. A stack counts for the room of its innermost frame that has a room. If the trie
-reads LevelDB, the time counts for the store. The rows of a column add up to the process's CPU time in /proc.
+Each process runs under `sampled.py`. A sampled stack is charged to the innermost frame that belongs to a room. For
+example, when the trie reads LevelDB, the time is charged to the store. The rows of a column add up to the process's CPU
+time in /proc.
 """
 
 import argparse
@@ -33,8 +34,8 @@ NATIVE_ROOM, LOOP_ROOM, OTHER_ROOM = "not sampled (LevelDB's compactions, roundi
 GENERATOR_ROOM, START_ROOM = "the load generator", "start of the process, import of modules"
 IMPORTS = "<frozen importlib"
 
-# Rooms and their marks. A frame belongs to the first room with a mark in the frame's "file:function". Frames without a
-# room, such as those of the standard library, keccak and dataclasses, count for the room of their caller.
+# Each room lists substrings ("marks") to look for in a frame's "file:function". The first room that matches gets the
+# frame. Unmatched frames (the standard library, keccak, dataclasses) are charged to their caller's room.
 ROOMS: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("signatures", ("/coincurve/", "chain/signing.py", "thread recover")),
     ("trie and log", ("merkle/patricia", "merkle/trienode", "merkle/log.py", "chain/contracts/flatlog.py")),
@@ -64,7 +65,10 @@ ROOMS: tuple[tuple[str, tuple[str, ...]], ...] = (
 
 
 def room_of(stack: Sequence[str]) -> str:
-    """The room of a stack, innermost frame first. Time outside our tasks and callbacks counts for the event loop."""
+    """The room to charge for `stack`, which lists the innermost frame first.
+
+    Time outside our own tasks and callbacks is charged to the event loop.
+    """
     if any(frame == START or IMPORTS in frame for frame in stack):
         return START_ROOM
     for frame in stack:
@@ -99,7 +103,7 @@ class SampledTable(ProcessTable):
 
 
 def rooms_us(rows: Sequence[tuple[float, Sequence[str]]], cpu_us: float) -> dict[str, float]:
-    """Microseconds by room, which add up to `cpu_us`. CPU time that no sample covers counts for NATIVE_ROOM."""
+    """Microseconds by room, which add up to `cpu_us`. CPU time that no sample covers is charged to NATIVE_ROOM."""
     spent: dict[str, float] = {}
     for us, stack in rows:
         room = room_of(stack)
@@ -189,7 +193,7 @@ def columns_of(run: Run, spent: Mapping[str, Mapping[str, float]]) -> dict[str, 
 
 
 def table_of(run: Run, spent: Mapping[str, Mapping[str, float]]) -> str:
-    """Markdown: a row for each room, a column for each kind of process and one for all, and sums."""
+    """Render a Markdown table with a row for each room, a column for each kind of process, and totals."""
     columns = columns_of(run, spent)
     figures = run.figures
     lines = [
@@ -209,7 +213,7 @@ def table_of(run: Run, spent: Mapping[str, Mapping[str, float]]) -> str:
 
 
 def _rows(rooms: Sequence[str], columns: Mapping[str, Mapping[str, float]]) -> list[str]:
-    """The lines of a table of microseconds, its sums at the end."""
+    """The lines of a table of microseconds. The last line holds the totals."""
     lines = [tables.row(["µs a record", *columns]), "|---|" + "---:|" * len(columns)]
     for room in rooms:
         cells = [f"{of[room]:.1f}" if room in of else "" for of in columns.values()]
@@ -218,7 +222,7 @@ def _rows(rooms: Sequence[str], columns: Mapping[str, Mapping[str, float]]) -> l
 
 
 def table_of_catch_up(figures: Mapping[str, Any], spent: Mapping[str, float]) -> str:
-    """Markdown: how a validator that catches up spends its CPU time, including its start."""
+    """Render a Markdown table of a validator's CPU time during start-up and catch-up."""
     rooms, records = _rooms({"": spent}), figures["records"]
     lines = [
         f"### {figures['kind']}, {figures['mode']}: {records:,.0f} records in {figures['blocks']:,.0f} blocks",
@@ -300,7 +304,7 @@ def main() -> int:
 
 
 async def _one(kind: str, mode: str, count: int, clients: int) -> tuple[str, list[str]]:
-    """A workload's table, and the checks that failed."""
+    """Profile one workload. Returns its table and the checks that failed."""
     reserve_files(clients)
     if kind == "catch-up":
         return await profile_catch_up(mode, count)

@@ -1,4 +1,4 @@
-"""Reports a benchmark: a table for people, a document for programs, a picture of the run."""
+"""Reports a benchmark's results as a table, as JSON, and as a chart."""
 
 import json
 import platform
@@ -19,7 +19,7 @@ DEATH_COLOUR = "#d62728"
 
 
 def machine_shown(folder_ms: float | None) -> dict[str, Any]:
-    """Describe the machine and program behind the figures."""
+    """Describe the machine and the Python version on which the benchmark ran."""
     model = "unknown"
     cpuinfo = Path("/proc/cpuinfo")
     if cpuinfo.is_file():
@@ -140,7 +140,7 @@ def _show_limits(console: Console, median: dict[str, Any]) -> None:
 
 
 def plot_growth(figures: dict[str, Any]) -> bytes:
-    """A PNG of a run of growth: rate, cost of a ballot and memory of a validator while the election grew."""
+    """Plot the growth benchmark as a PNG: throughput, CPU time per ballot, and validator memory over time."""
     moments, ends_s = [], 0.0
     for chunk in figures["chunks"]:
         moments.append(ends_s)
@@ -160,7 +160,7 @@ def plot_growth(figures: dict[str, Any]) -> bytes:
 
 
 def plot_catch_up(figures: dict[str, Any]) -> bytes:
-    """A PNG of a run of catch-up: the wiped validator's height over time."""
+    """Plot the catch-up benchmark as a PNG: the wiped validator's height over time."""
     curve = Curve("blocks", figures["heights"], COLOURS[0])
     title = f"psephos bench catch-up: {figures['per_second']:.0f} {figures['mode']} a second"
     return draw(title, [Panel(f"final blocks, out of {figures['blocks']}", [curve])], [], [], [], figures["seconds"])

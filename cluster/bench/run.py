@@ -21,10 +21,10 @@ DEATH_SETTLES_S = 2.0
 DISK_SETTLES_S = 10.0
 DISK_POLL_S = 0.5
 GENERATOR_LIMIT = 0.85  # if the generator used more than this share of one core, it was the bottleneck
-VICTIM = -1  # the validator that is killed: the last one, since the benchmark queries the first
+VICTIM = -1  # kill the last validator, because the benchmark queries the first
 FILES_SPARE = 128  # descriptors for everything except connections
 
-# Called after a run. Reads from the chain, for each record, the seconds from its due time until it was final.
+# Called after a run. Returns each record's latency in seconds, from its scheduled send time to finality.
 Latencies = Callable[[Generator, FinalityWatcher], Awaitable[list[float]]]
 Check = Callable[[], Awaitable[list[str]]]  # returns a message for each check that failed
 
@@ -41,7 +41,8 @@ class Workload:
     judge: Judge
     read: Read
     check: Check
-    latencies: Latencies | None = None  # None: use the times of the answers, which come once records are final
+    # If this is None, the server answers only once records are final, so the response times serve as latencies.
+    latencies: Latencies | None = None
 
     @property
     def records(self) -> int:
@@ -61,7 +62,7 @@ class SendingPace:
 
 @dataclass(slots=True)
 class Run:
-    """The results of a run: `figures` for people and programs; the series for a plot."""
+    """The results of a run. Reports use `figures`, and plots use the time series `final` and `snapshots`."""
 
     figures: dict[str, Any]
     problems: list[str]
@@ -85,7 +86,7 @@ class _Clock:
 
 
 async def measure(bed: Testbed, work: Workload, pace: SendingPace, window: Callable[[], None] = lambda: None) -> Run:
-    """Run a workload; `window` is called when the clock starts and when it stops, for a profiler.
+    """Run a workload. `window` is a hook for profilers, called when the clock starts and again when it stops.
 
     Raises ClusterError when the load stalls or a record is refused at warm-up.
     """
@@ -94,7 +95,7 @@ async def measure(bed: Testbed, work: Workload, pace: SendingPace, window: Calla
     await follower.start()
     generator: Generator | None = None
     try:
-        # After the warm-up, codecs, connections and caches are as in processes that have run for a while.
+        # Warm up codecs, connections and caches, so that the run measures the steady state.
         await make_final(work.endpoints, work.warmup, work.judge, follower, clients=8)
         rate = None if pace.rate is None else pace.rate / work.requests.records
         generator = Generator(
@@ -241,9 +242,9 @@ async def _result(
 
 
 def _costs(follower: FinalityWatcher, clock: _Clock, final: int) -> dict[str, Any]:
-    """The CPU time of each process during the run, in total and per record; its memory; and other programs' CPU use.
+    """Compute the CPU time and memory of each process during the run, and the CPU use of unrelated programs.
 
-    `generator_share` and `others_cores` are None for a network given by URLs, whose processes are not known.
+    If the network was given by URLs, its processes are unknown. `generator_share` and `others_cores` are then None.
     """
     before, after = clock.before, clock.after
     elapsed_s = after.at_s - before.at_s
@@ -275,7 +276,7 @@ def _costs(follower: FinalityWatcher, clock: _Clock, final: int) -> dict[str, An
 
 
 async def _disk(bed: Testbed, clock: _Clock, final: int) -> dict[str, float]:
-    """The bytes per record by which each folder grew, measured once the sizes no longer change."""
+    """The growth of each folder in bytes per record, measured once the sizes are stable."""
     folders = {name: folder for name, folder in bed.folders().items() if name != clock.victim}
     deadline = time.perf_counter() + DISK_SETTLES_S
     sizes: dict[str, int] = {}
@@ -289,7 +290,7 @@ async def _disk(bed: Testbed, clock: _Clock, final: int) -> dict[str, float]:
 
 
 def reserve_files(connections: int) -> None:
-    """Let this process open this number of connections. Raises ClusterError if the system forbids it."""
+    """Raise the open-file limit to allow this many connections. Raises ClusterError if the hard limit is too low."""
     wanted, allowed = connections + FILES_SPARE, raise_file_limit()
     if allowed < wanted:
         raise ClusterError(f"--clients needs {wanted} open files, but only {allowed} are allowed (ulimit -n)")

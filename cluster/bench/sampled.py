@@ -1,11 +1,14 @@
 """Runs `psephos` with a sampler of its CPU time: `python -m cluster.bench.sampled FILE [--from-start] node --config F`.
 
-Sampling begins at a SIGUSR2 or, with --from-start, at once. The next SIGUSR2 ends it and writes microseconds by stack
-to FILE, as JSON. Meanwhile, the kernel sends SIGPROF after every few milliseconds of CPU time (waiting does not count).
-Python runs the handler before the main thread's next bytecode, so the time of C code counts for the function that
-called it. The handler adds the main thread's CPU time since the last sample to the current stack. The time of other
-threads is added under their names. So the samples add up to the process's CPU time, except for threads without Python,
-which run LevelDB's compactions: `profile.py` finds their time in /proc.
+SIGUSR2 starts the sampling; --from-start starts it immediately. The next SIGUSR2 stops the sampling, and writes the
+microseconds spent in each stack to FILE as JSON.
+
+During sampling, the kernel sends SIGPROF after every few milliseconds of CPU time. The handler charges the main
+thread's CPU time since the last sample to the current stack. Python runs the handler only between bytecodes, so time in
+C code is charged to the calling Python function. Other threads are recorded by name, without stacks.
+
+The samples cover all CPU time except that of non-Python threads, which run LevelDB's compactions. `profile.py` derives
+the time of those threads from /proc.
 """
 
 import json
@@ -70,7 +73,7 @@ class StackSampler:
         self._main_ns = now_ns
 
     def _take_threads(self) -> None:
-        """Add the CPU time of all other threads since the last call, under their names without numbers."""
+        """Record the other threads' CPU time since the last call. Numbered threads of one pool share an entry."""
         main_thread = threading.main_thread()
         for thread in threading.enumerate():
             if thread is main_thread or thread.ident is None:

@@ -43,10 +43,13 @@ async def wait_for_key(gateway_url: str, election: int) -> None:
 
 
 class Encrypter:
-    """Encrypts and packs votes, as a backend can do itself. This is done before the clock starts."""
+    """Encrypts and packs votes on the client side, as a voting service may do. Runs before the clock starts."""
 
     def __init__(self, bed: Testbed, election: int) -> None:
-        """Raises ClusterError if the network is only known by URLs: voters' codes need its gateway's secret."""
+        """Read the gateway's master secret, from which the voters' codes are derived.
+
+        Raises ClusterError if the network was given by URLs, because the secret is then unavailable.
+        """
         network, table = bed.own
         folder = table.folder(next(process for process in network if process.kind == "gateway"))
         domain = domain_of(load_genesis(folder / "genesis.json"))
@@ -65,14 +68,14 @@ class Encrypter:
 
 
 def _encrypt(text: str, voter: tuple[str, int]) -> str:
-    """The packed ballot of a voter's code and choice, in Base64."""
+    """Encrypt the ballot of `voter`, a pair of code and choice. Returns the packed ballot in Base64."""
     election, (code, choice) = read_election(text), voter
     credential = derive_credential(election.uuid, code)
     return base64.b64encode(encrypt_and_pack(election, credential, [choice], lambda: secrets.randbelow(ORDER))).decode()
 
 
 def check(bed: Testbed, election: int, expected: Counter[int]) -> Check:
-    """A check that closes the election, and compares the counts that the trustees decrypt with the votes cast."""
+    """Return a check that closes the election and compares the decrypted counts with the votes cast."""
 
     async def compare() -> list[str]:
         wanted = [expected[option] for option in range(len(OPTIONS))]
@@ -88,7 +91,7 @@ def check(bed: Testbed, election: int, expected: Counter[int]) -> Check:
 
 
 async def _until(url: str, name: str, within_s: float) -> dict[str, Any]:
-    """Poll `url` until the field `name` of the answer is true, and return the answer; an empty one after a timeout."""
+    """Poll `url` until the answer's field `name` is true. Returns that answer, or an empty dict after a timeout."""
     end_s = time.monotonic() + within_s
     async with httpx.AsyncClient(timeout=within_s, trust_env=False) as client:
         while time.monotonic() < end_s:

@@ -19,14 +19,17 @@ _END, _LAP = "end", "lap"
 
 
 class Speed(NamedTuple):
-    """The time of a fixed piece of work: milliseconds of CPU on average, and in the fastest tenth of the samples."""
+    """CPU milliseconds for a fixed piece of work: the mean and the 10th percentile of the samples."""
 
     mean_ms: float
     fast_ms: float
 
 
 class SpeedProbe:
-    """Samples the speed in a separate process during a `with` block; `speed` is then the result for the whole block."""
+    """Samples the cores' speed in a separate process during a `with` block.
+
+    After the block, `speed` holds the result for the whole period.
+    """
 
     def __init__(self) -> None:
         self.speed = Speed(0.0, 0.0)
@@ -36,7 +39,8 @@ class SpeedProbe:
 
     def __enter__(self) -> "SpeedProbe":
         self._process.start()
-        self._theirs.close()  # otherwise, `recv` would wait for ever if the child died, instead of failing
+        # Close our copy of the child's end of the pipe. Otherwise `recv` would hang if the child died.
+        self._theirs.close()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -51,7 +55,7 @@ class SpeedProbe:
 
 
 def work() -> float:
-    """Milliseconds of CPU that the fixed piece of work takes now; its data fits into a core's own caches."""
+    """Do a fixed piece of work that fits into a core's caches. Returns its CPU time in milliseconds."""
     began_s = time.process_time()
     total = 0
     for number in range(LOOPS):

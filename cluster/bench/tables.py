@@ -38,7 +38,7 @@ def today() -> str:
 
 
 def machine_line() -> str:
-    """The machine in words: its processor, cores, system and Python, the time of a synced write, and the date."""
+    """Describe the machine in one line: processor, cores, system, Python, synced write time, and today's date."""
     with tempfile.TemporaryDirectory() as folder:
         told = report.machine_shown(machine.synced_write_ms(Path(folder)))
     cores = len(os.sched_getaffinity(0))

@@ -1,8 +1,8 @@
 """`make bench-targets`: measures every figure that has a target, and shows the medians in one table.
 
-The table shows the command of each row, so that a row can be run alone. The runs are interleaved: each row once, then
-each row again. So changes of the machine affect all rows alike, and after an interruption, every row has some runs. The
-JSON, output and pictures of every run stay in build/targets.
+The table shows the command of each row, so that a row can be run alone. The runs are interleaved: every row runs once
+before any row runs again. So changes in the machine's speed affect all rows alike, and an interrupted session still has
+results for every row. The JSON, output and charts of every run are kept in build/targets.
 """
 
 import argparse
@@ -40,7 +40,7 @@ class FailedRun(RuntimeError):
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One figure with its bound; `figure` finds it in a run's document.
+    """A performance target. `figure` extracts the measured value from a run's results, and `bound` is its limit.
 
     `at_equal_speed` estimates what the figure would be if the cores' speed had not changed during the run.
     """
@@ -223,7 +223,7 @@ ROWS = (
 
 
 def scaled(row: Row, share: float) -> Row:
-    """The same row with this share of its records."""
+    """A copy of the row whose --count is multiplied by `share`."""
     words = list(row.command)
     at = words.index("--count") + 1
     words[at] = str(int(int(words[at]) * share))
@@ -245,7 +245,9 @@ def run_once(row: Row, number: int) -> dict[str, Any]:
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=subprocess.STDOUT,
-            start_new_session=True,  # so that only `_stop` sends SIGINT to the run: a second one would end its cleanup
+            # Keep the terminal's Ctrl-C away from the child. `_stop` sends it a SIGINT, and a second SIGINT would
+            # interrupt its cleanup.
+            start_new_session=True,
         )
         try:
             code = child.wait(RUN_WITHIN_S)
@@ -296,9 +298,8 @@ def speeds_of(figures: Sequence[dict[str, Any]]) -> list[Speed]:
 def at_full_speed(target: Target, figures: Sequence[dict[str, Any]], full_ms: float) -> tuple[str, str]:
     """The cores' median speed as a share of full speed, and an estimate of the figure at full speed.
 
-    For a ratio of two parts of one run, the estimate assumes the same speed in both parts.
-
-    `full_ms`: the time of the probe's work on an undisturbed core.
+    If the figure compares two phases of a run, the estimate instead assumes the same speed in both phases.
+    `full_ms` is the time that the speed probe's work takes on an undisturbed core.
     """
     parts = [full_ms / speed.mean_ms for speed in speeds_of(figures)]
     if not parts:
@@ -314,7 +315,7 @@ def at_full_speed(target: Target, figures: Sequence[dict[str, Any]], full_ms: fl
 
 
 def lines_of(row: Row, found: Found, before: Mapping[str, str], full_ms: float) -> Iterator[str]:
-    """A row's lines in the table. `before`: an earlier table's lines, which stay if nothing was measured."""
+    """Yield a table line for each target of a row. An unmeasured target keeps its previous line from `before`."""
     command = " ".join(row.command).replace("-P -m psephos", "psephos").replace("-m bench.peers", "cluster.bench.peers")
     for target in row.targets:
         wanted = f"{'≥' if target.at_least else '≤'} {shown(target.bound, target.unit)}"
@@ -345,13 +346,13 @@ def remarks_of(row: Row, found: Found) -> Iterator[str]:
 
 
 def earlier_lines(path: Path) -> dict[str, str]:
-    """The lines of the table that a file has now, by their first cell."""
+    """Read the existing table from a file. Returns its lines, keyed by their first cell."""
     lines = tables.between(path, TABLE_BEGINS, TABLE_ENDS).splitlines()
     return {line.split("|")[1].strip(): line for line in lines if line.startswith("| ") and line.count("|") > 2}
 
 
 def text_of(found: Mapping[str, Found], rows: Sequence[Row], where: str, before: Mapping[str, str]) -> str:
-    """The table, remarks on it, and the machine."""
+    """Render the table, followed by the description of the machine and the remarks."""
     lines = [tables.row(HEADINGS), "|" + "---|" * len(HEADINGS)]
     remarks: list[str] = []
     full_ms = min((speed.fast_ms for one in found.values() for speed in speeds_of(one.figures)), default=0.0)
@@ -365,7 +366,7 @@ class RunSeries:
     """Runs the commands of several rows one after the other, and calls `tell` after each run."""
 
     def __init__(self, rows: Sequence[Row], runs: int, ends_s: float, tell: Callable[[], None]) -> None:
-        """`ends_s` is a time of time.monotonic; a run does not begin if it would probably end later."""
+        """`ends_s` is the deadline on the time.monotonic clock. A run is skipped if it would probably miss it."""
         self._ends_s, self._tell = ends_s, tell
         self._left = [*rows] * runs
         self._count = len(self._left)

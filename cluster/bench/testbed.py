@@ -23,7 +23,8 @@ from cluster.supervisor import stop_all
 CHAIN_ID = 7770
 READY_WITHIN_S = 60.0
 POLL_S = 0.05
-PORTS = 20  # the ports of one network: gateway at +0, RPC from +1, p2p from +8, bootnode at +15
+# The size of a network's port range. Offsets in the range: gateway 0, RPC from 1, p2p from 8, bootnode 15.
+PORTS = 20
 PORTS_FROM, PORTS_TO = 10_000, 30_000  # below the ports that the system gives to outgoing connections
 
 
@@ -131,7 +132,10 @@ async def fresh(
     kinds: Sequence[ProcessKind] = ("bootnode", "validator", "gateway"),
     table_of: type[ProcessTable] = ProcessTable,
 ) -> AsyncIterator[Testbed]:
-    """Run a new network during the `with` block, in a temporary folder that is then deleted. `folder`: its parent."""
+    """Run a new network during the `with` block.
+
+    Its files are in a temporary folder, which is deleted afterwards. `folder` is the parent of that folder.
+    """
     place = Path(tempfile.mkdtemp(prefix="psephos-bench-", dir=folder))
     try:
         network = new_network(

@@ -1,4 +1,4 @@
-"""`psephos bench transactions`: Ethereum transfers by JSON-RPC, with the same signed bytes for any Ethereum node."""
+"""`psephos bench transactions`: sends Ethereum transfers by JSON-RPC. The same requests work on any Ethereum node."""
 
 import asyncio
 from collections.abc import Sequence
@@ -69,7 +69,7 @@ def body_of(raws: Sequence[bytes]) -> bytes:
 
 
 def judge(status: int, body: bytes) -> int:
-    """The number of accepted transactions. A node answers each of these with its hash."""
+    """Count the accepted transactions. A node answers each accepted transaction with its hash."""
     return body.count(b'"result":"0x') + body.count(b'"result": "0x') if status == 200 else 0
 
 
@@ -88,7 +88,7 @@ async def _sunk(caller: Caller) -> int:
 
 
 def _latencies(hashes: Sequence[Sequence[bytes]], url: str, first_height: int) -> Latencies:
-    """Seconds from a request's due time until its transaction's block was final on all nodes."""
+    """Return a function that computes each transaction's latency, from its scheduled send time to finality."""
 
     async def latencies(generator: Generator, follower: FinalityWatcher) -> list[float]:
         due = {hash_: generator.due[number] for number, group in enumerate(hashes) for hash_ in group}
@@ -115,7 +115,7 @@ def _latencies(hashes: Sequence[Sequence[bytes]], url: str, first_height: int) -
 
 
 def _check(urls: Sequence[str], before_wei: int, expected: int) -> Check:
-    """Check that the transfers arrived on every node, and that all nodes have the same block at the lowest head."""
+    """Check that the transfers arrived on every node, and that all nodes are on the same chain."""
 
     async def check() -> list[str]:
         problems = []
@@ -140,7 +140,7 @@ def _check(urls: Sequence[str], before_wei: int, expected: int) -> Check:
 
 
 async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, clients: int) -> Workload:
-    """The workload for nodes that fund the development accounts. Raises ClusterError if these have no balance."""
+    """Build a workload of transfers from the development accounts. Raises ClusterError if an account has no funds."""
     size = batch if mode == "batch" else 1
     senders = min(clients, SENDERS)
     count -= count % size

@@ -58,7 +58,7 @@ def prepare(
     options: int = len(OPTIONS),
     encrypt: Callable[[list[dict[str, object]]], None] = lambda votes: None,
 ) -> tuple[Requests, Counter[int]]:
-    """Requests with `count` votes, each from another voter, and the number of votes for each option.
+    """Prepare `count` votes from distinct voters. Returns the requests and the expected count of each option.
 
     `encrypt` may replace the choices by encrypted ballots.
     """

@@ -33,7 +33,7 @@ class HttpTarget(NamedTuple):
         return cls(parts.hostname, parts.port or 80, (parts.path.rstrip("/") + path) or "/")
 
     def post(self, body: bytes, *, headers: str = "") -> bytes:
-        """The bytes of a POST of a JSON body; each of `headers` ends in CRLF."""
+        """The bytes of a POST of a JSON body; each line in `headers` must end in CRLF."""
         head = (
             f"POST {self.path} HTTP/1.1\r\nHost: {self.host}:{self.port}\r\nContent-Type: application/json\r\n"
             f"{headers}Content-Length: {len(body)}\r\n\r\n"
@@ -51,12 +51,14 @@ class HttpConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._buffer = b""
         self._status = self._body_at = 0
-        self._end_at = -1  # where the answer ends in the buffer; -1 while its head is incomplete, 0 when chunked
+        # The offset in the buffer at which the answer ends. It is -1 while the headers are incomplete, and 0 for a
+        # chunked answer.
+        self._end_at = -1
         self.request = -1
         self.lane = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's class does not inherit from this one
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's class is not an asyncio.Transport
 
     def send(self, request: int, data: bytes) -> None:
         """Write one request."""

@@ -105,7 +105,7 @@ class Chaos:
         raise ClusterError(f"{self._gateway.name} created no election within {CREATE_TIMEOUT_S:.0f} s: {told}")
 
     def _key(self, election: int) -> ElectionKey:
-        """The election's key. The ids of ballots are derived from it, so unanswered ballots can be found, too."""
+        """Derive the election's key, which lets us compute a ballot's id even if the gateway never answered."""
         secret = read_secret(self.table.data_dir / self._gateway.name / "master.secret", "master secret")
         return ElectionKey(election_key(secret, domain_of(self.genesis), election), election)
 
@@ -121,9 +121,10 @@ class Chaos:
             work.cancel()
 
     async def _settle(self, load: Load, sampler: NetworkSampler, result: RunResult) -> None:
-        """Wait until a new ballot is final on every validator and none waits at the gateway; record the time taken.
+        """Wait for the network to recover, and record how long that took.
 
-        If that does not happen within SETTLE_S, record a violation.
+        The network has recovered once a new ballot is final on every validator, and the gateway has no pending ballots.
+        If that takes longer than SETTLE_S, record a violation.
         """
         began_s = load.now_s()
         vote = load.vote("last", "last voter", 0)

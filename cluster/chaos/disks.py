@@ -25,7 +25,7 @@ _FAULTS_MAX = 20
 
 @dataclass(slots=True)
 class _Reading:
-    """The findings so far of one pass over the chain."""
+    """Collects the findings during one pass over the chain."""
 
     store: Store
     domain: Domain
@@ -41,7 +41,7 @@ class _Reading:
 
 
 def read_disk(name: str, folder: Path, genesis: Genesis, election: int) -> DiskContents:
-    """The chain in the LevelDB `folder` of the validator `name`, which must not run, and the ballots of one election.
+    """Read the chain and one election's ballots from the LevelDB `folder`. The validator `name` must be stopped.
 
     This checks every certificate, every link from block to block, and the log's root. In the result, `faults` lists
     the errors found.
@@ -99,7 +99,7 @@ def _check_block(reading: _Reading, block: Block, parent: Header | None) -> None
 
 
 def _take_ballots(reading: _Reading, block: Block, receipts: tuple[TransactionReceipt, ...]) -> None:
-    """Collect a block's accepted ballots from its calldata and events, to compare the election's log with them."""
+    """Collect a block's accepted ballots from its calldata and events. `_check_log` compares them with the log."""
     for index, (transaction, receipt) in enumerate(zip(block.transactions, receipts, strict=True)):
         if reading.store.locate(transaction.hash) != (block.number, index):
             reading.fault(f"transaction 0x{transaction.hash.hex()} of block {block.number} is not found by its hash")

@@ -64,7 +64,7 @@ def parse_kinds(text: str) -> tuple[str, ...]:
 
 
 def draw_plan(seed: int, duration_s: float, kinds: Sequence[str], network: Network, *, every_s: float) -> list[Fault]:
-    """Draw faults for `duration_s` seconds, one every `every_s` seconds on average. No process has two at a time.
+    """Plan random faults for `duration_s` seconds, on average `every_s` apart. Faults of one process never overlap.
 
     Several validators may be down at once: without a quorum, the network must wait, but lose nothing.
     """
@@ -80,7 +80,8 @@ def draw_plan(seed: int, duration_s: float, kinds: Sequence[str], network: Netwo
             return False
         plan.append(Fault(name, KINDS[name].action, tuple(targets), round(begins_s, 3), round(lasts_s, 3)))
         for target in targets:
-            free_at[target] = begins_s + lasts_s + 0.5  # a restarted process can work before its next fault
+            # Give a restarted process some time before its next fault.
+            free_at[target] = begins_s + lasts_s + 0.5
         return True
 
     while (at_s := at_s + dice.expovariate(1 / every_s)) <= duration_s:

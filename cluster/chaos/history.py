@@ -1,4 +1,4 @@
-"""Checks a gateway's answers to its clients against the validators' disks, by the rules that a network must keep.
+"""Checks a network's guarantees by comparing the answers that clients received with the validators' disks.
 
 A history lists all requests of all clients, each with its start, end and outcome. A disk is the database of one
 validator, read while the validator is stopped. Times are seconds on one clock; heights are block numbers.
@@ -186,7 +186,10 @@ def _sent(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> F
 
 
 def _acknowledged(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
-    """Each disk has all ballots answered `ok` or `pending`. A `pending` one may lose to another ballot of its voter."""
+    """Each disk has every ballot that was answered with `ok` or `pending`.
+
+    A `pending` ballot may be missing if another ballot of the same voter was recorded instead.
+    """
     told = {request.record_id: request for request in requests if request.outcome == "pending"}
     told |= {request.record_id: request for request in requests if request.outcome == "ok"}
     for disk in disks:
@@ -251,7 +254,7 @@ def _misplaced(record_id: bytes, place: ReceiptPlace, disk: DiskContents) -> str
 
 
 def _never_denied(requests: Sequence[BallotRequest]) -> Found:
-    """No answer says `absent` for a record acknowledged before, or `refused` for a record that was final before."""
+    """An acknowledged record is never reported as `absent` later. A final record is never `refused` later."""
     acknowledged: dict[bytes, float] = {}
     final: dict[bytes, float] = {}
     for request in requests:
@@ -270,7 +273,7 @@ def _never_denied(requests: Sequence[BallotRequest]) -> Found:
 
 
 def _ordered(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
-    """If a ballot was confirmed before another one was first sent, its block is not later than the other's."""
+    """If ballot A was confirmed before ballot B was first sent, then B is not in an earlier block than A."""
     begun: dict[bytes, float] = {}
     for request in requests:
         if request.kind == "submit":
@@ -297,7 +300,7 @@ def _ordered(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -
 
 
 def _growing(tallies: Sequence[TallyRead]) -> Found:
-    """A reading that began after another one had ended never shows lower counts or a lower height."""
+    """If reading A ended before reading B began, then B shows neither lower counts nor a lower height than A."""
     by_end = sorted(tallies, key=lambda tally: tally.ended_s)
     most: list[int] = []
     height, position = -1, 0
@@ -315,7 +318,7 @@ def _growing(tallies: Sequence[TallyRead]) -> Found:
 
 
 def _tallies_told(tallies: Sequence[TallyRead], disks: Sequence[DiskContents]) -> Found:
-    """Each disk agrees with every tally that clients read. A disk may lack a tally's block, but not all disks may."""
+    """Each disk agrees with every tally that clients read. At least one disk must have the tally's block."""
     longest = max((len(disk.hashes) for disk in disks), default=0)
     for disk in disks:
         ballots: dict[int, list[LoggedBallot]] = defaultdict(list)

@@ -37,7 +37,7 @@ class Injector:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="inject")
         self._holds: dict[str, int] = {}
         self.done: list[Done] = []
-        self.deaths: list[str] = []  # processes that ended without a fault
+        self.deaths: list[str] = []  # processes that exited unexpectedly
 
     async def run(self, plan: Sequence[Fault]) -> None:
         """Carry out the plan; returns when its last fault is undone."""
@@ -47,7 +47,7 @@ class Injector:
 
     @contextlib.contextmanager
     def holding(self, names: Sequence[str]) -> Iterator[None]:
-        """During the `with` block, do not report the ends of these processes, since the caller ends them on purpose."""
+        """Tell `watch` to ignore these processes during the `with` block, while the caller disturbs them."""
         for name in names:
             self._holds[name] = self._holds.get(name, 0) + 1
         try:

@@ -1,4 +1,7 @@
-"""Simulated clients of a gateway. They cast and repeat ballots, vote twice, query, anchor, and record all answers."""
+"""Simulated clients of a gateway, which record every answer.
+
+They cast and resend ballots, try to vote twice, query the status of ballots, and anchor Merkle roots.
+"""
 
 import asyncio
 import contextlib
@@ -54,7 +57,7 @@ class Load:
     _http: aiohttp.ClientSession = field(init=False)
 
     def __post_init__(self) -> None:
-        # aiohttp, since httpx used most of a core at 50 records a second: clients waited for httpx, not the network.
+        # Use aiohttp. httpx needed most of a core at 50 records a second, which made the clients the bottleneck.
         connector = aiohttp.TCPConnector(limit=self.clients + 2)
         self._http = aiohttp.ClientSession(
             self.gateway_url, connector=connector, timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)
@@ -65,7 +68,7 @@ class Load:
         return time.monotonic() - self.began
 
     async def run(self) -> None:
-        """Send records until `stopping` is set and each client has an answer for its last ballot, or has given up."""
+        """Send records until `stopping` is set. Then wait for each client to finish or abandon its last ballot."""
         async with asyncio.TaskGroup() as tasks:
             for number in range(self.clients):
                 tasks.create_task(self._caller(number))
@@ -75,7 +78,7 @@ class Load:
         await self._http.close()
 
     async def _ask(self, method: str, path: str, **request: Any) -> tuple[int, dict[str, Any]]:
-        """The status and document of an answer. Raises aiohttp.ClientError or TimeoutError."""
+        """Send a request, and return the status and JSON body. Raises aiohttp.ClientError or TimeoutError."""
         async with self._http.request(method, path, **request) as answer:
             try:
                 document = orjson.loads(await answer.read())
@@ -114,7 +117,7 @@ class Load:
             await pause
 
     async def _pursue(self, vote: SentBallot, dice: random.Random) -> None:
-        """Send a ballot until there is an answer. A few clients give up at once, so that some outcomes stay unknown."""
+        """Retry a ballot until it is answered. A fifth of the ballots get no retry, so some outcomes stay unknown."""
         gives_up = dice.random() < 0.2
         for _ in range(ATTEMPTS_MAX):
             if await self.submit(vote, dice.choice(self.waits_s)) != "unknown" or gives_up or self.stopping:
@@ -207,7 +210,7 @@ class Load:
 
 
 def _place(told: dict[str, object]) -> ReceiptPlace | None:
-    """The receipt in an answer that says `confirmed`."""
+    """Read a ballot's position on the chain from a `confirmed` answer; None if a field is missing or malformed."""
     try:
         return ReceiptPlace(
             transaction_hash=bytes.fromhex(str(told["transaction_hash"]).removeprefix("0x")),

@@ -88,7 +88,7 @@ def make(result: RunResult, network: Network) -> dict[str, Any]:
 
 
 def _longest_wait(result: RunResult) -> tuple[float, float]:
-    """The longest time without a new height from any validator, and the start of that time."""
+    """The longest period in which no validator reported a new height, as (duration, start)."""
     highest, since, longest = -1, 0.0, (0.0, 0.0)
     for sample in result.heights:
         if sample.height > highest:
@@ -98,7 +98,7 @@ def _longest_wait(result: RunResult) -> tuple[float, float]:
 
 
 def _usage(result: RunResult, network: Network) -> dict[str, dict[str, Any]]:
-    """Memory and descriptors of each process: the last sample before its first restart, and the newest one."""
+    """The memory and open descriptors of each process at two times: before its first restart, and at the end."""
     by_name: dict[str, dict[int, Any]] = defaultdict(dict)
     for usage in result.usages:
         by_name[usage.name][usage.pid] = usage

@@ -19,8 +19,8 @@ READY_S = 60.0
 def admitted(address: bytes, network: Network, table: ProcessTable) -> Iterator[None]:
     """Restart the validators one after the other, so that they let `address` connect.
 
-    This changes no file, so processes that start after the `with` block do not let it connect. Raises ClusterError if a
-    validator does not become ready again.
+    The permission is passed in an environment variable, so validators that start after the `with` block refuse
+    `address` again. Raises ClusterError if a validator does not become ready again.
     """
     validators = network.of_kind("validator")
     known = {

@@ -15,9 +15,10 @@ from cluster.network import ClusterError
 from serving.connections import raise_file_limit
 
 NICE = 19  # the lowest priority, since attackers share the cores with the attacked network
-TELL_S = 0.1  # the time between two reports of the number of sent messages
+TELL_S = 0.1  # how often an attacker reports its message counts
 START_S_MAX = 20.0  # the time limit for the first message: on a busy machine, attackers get little CPU time
-LATE_S = 5  # if the parent was killed, the system ends an attack this many seconds after its time limit
+# An alarm signal ends an attacker this many seconds after its time limit, in case its parent has died.
+LATE_S = 5
 
 
 def _attack(name: str, ground: Ground, seconds: float, counts: Connection) -> None:
@@ -51,7 +52,7 @@ class Attackers:
 
     def __init__(self, ground: Ground) -> None:
         self._ground = ground
-        # Attackers are forked from a small server process: ours has threads and sockets that they should not inherit.
+        # Use a fork server, so that attackers do not inherit this process's threads and sockets.
         self._context = multiprocessing.get_context("forkserver")
         self._context.set_forkserver_preload([__name__])
         first = self._context.Process(target=int)  # starts the server process before anything is measured

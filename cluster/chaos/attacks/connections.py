@@ -18,7 +18,7 @@ Stay = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 async def _occupy(ground: Ground, doors: tuple[Door, ...], count: int, stay: Stay) -> None:
-    """Keep `count` connections to each port in `doors`, and replace those that the network closes, until cancelled."""
+    """Keep `count` connections open to each port in `doors` until cancelled. Closed connections are replaced."""
 
     async def one(door: Door) -> None:
         while True:
@@ -45,7 +45,7 @@ async def _occupy(ground: Ground, doors: tuple[Door, ...], count: int, stay: Sta
 
 
 async def _drip(head: bytes, rest: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Send the beginning at once, and the rest a byte at a time, for ever."""
+    """Send `head` at once. Then send `rest` every BYTE_EVERY_S seconds until the server closes the connection."""
     writer.write(head)
     while not reader.at_eof():
         await writer.drain()

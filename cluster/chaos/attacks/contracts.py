@@ -1,4 +1,7 @@
-"""Contracts that use all the gas they may, in transactions and in calls. A network without contracts refuses both."""
+"""Attacks with contracts that burn all available gas, both in transactions and in calls.
+
+A network without the EVM refuses these requests.
+"""
 
 import os
 from itertools import count
@@ -13,7 +16,7 @@ from cluster.chaos.attacks.transactions import send_transactions
 
 LANES = 8
 BATCH = 20
-_BODIES = {  # the EVM code in a loop's body, and the number of its copies there
+_BODIES = {  # each value: a piece of EVM code, and how many times the loop's body repeats it
     "jumps": ("5b5f5b50", 50),  # JUMPDEST PUSH0 JUMPDEST POP
     "arithmetic": ("5f195f190a50", 50),  # (2^256 - 1) to the power of itself
     "memory": ("5f515f52", 50),

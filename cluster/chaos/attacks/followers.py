@@ -18,7 +18,7 @@ _KINDS: tuple[list[object], ...] = (["newPendingTransactions", True], ["newHeads
 
 
 async def leave_subscriptions_unread(ground: Ground) -> None:
-    """Open WebSockets with many subscriptions each, and never read them while matching transactions arrive."""
+    """Open WebSockets with many subscriptions each. Send transactions to trigger notifications, but read none."""
 
     async def one(url: str) -> None:
         while True:

@@ -20,7 +20,7 @@ from chain.genesis import Genesis, domain_of
 from chain.transaction import usable_gas
 from cluster.network import ClusterError, Network
 
-REQUESTS_MAX = 1_000_000  # the most requests of one attack, so that every loop ends
+REQUESTS_MAX = 1_000_000  # an upper bound that keeps the attack loops finite
 TIMEOUT_S = 30.0
 RETRY_S = 0.05
 
@@ -81,7 +81,7 @@ class Ground:
             yield session
 
     async def post(self, urls: tuple[str, ...], bodies: Callable[[], bytes], *, lanes: int) -> None:
-        """Post one body after the other to each of `urls` in turn, over `lanes` connections, until cancelled."""
+        """Post bodies to `urls` in round-robin order until cancelled. `lanes` is the number of connections."""
         async with self.session(lanes) as session, asyncio.TaskGroup() as tasks:
             for lane in range(lanes):
                 tasks.create_task(self._lane(session, islice(cycle(urls), lane, None), bodies))

@@ -14,7 +14,7 @@ LANES = 16
 BALLOTS = 2_048  # ballots in one eth_call, the most that a batch may have
 SLOTS = 1_024  # slots in one eth_getProof
 BATCH = 2_000
-LEAVES = 1_000  # the leaves of one tree that the gateway builds, each with its proof
+LEAVES = 1_000  # leaves in each tree that the gateway is asked to build
 
 
 def _call(method: str, *params: object, number: int = 1) -> dict[str, object]:
@@ -39,7 +39,7 @@ async def ask_for_all_logs(ground: Ground) -> None:
 
 
 def _large_call(ground: Ground) -> dict[str, object]:
-    """An eth_call that casts thousands of ballots in the gateway's name, since eth_call does not check the sender."""
+    """An eth_call that casts thousands of ballots as the gateway. This works because eth_call needs no signature."""
     records = [pack_record(os.urandom(32), os.urandom(32), 0, b"\0") for _ in range(BALLOTS)]
     request = {
         "from": ground.gateway_account,
@@ -60,7 +60,7 @@ def _proof(number: int = 1) -> dict[str, object]:
 
 
 async def ask_for_proofs(ground: Ground) -> None:
-    """Call eth_getProof with the most slots a request may name, and let the gateway build trees with all proofs."""
+    """Call eth_getProof with the maximum number of slots, and ask the gateway to build trees with all their proofs."""
     tree = {"leaves": [os.urandom(16).hex() for _ in range(LEAVES)]}
     url = f"{ground.gateway.url}/v1/merkle/build"
     both = _ask(ground, orjson.dumps(_proof())), ground.post((url,), lambda: orjson.dumps(tree), lanes=LANES)

@@ -10,20 +10,23 @@ from cluster.chaos.attacks.catalogue import TOGETHER
 from cluster.chaos.history import BallotRequest
 from cluster.chaos.load import Load
 
-QUIET = "none"  # the control: only honest clients
-CONTROL_SHARE = 0.1  # the control's share of the duration
+QUIET = "none"  # the name of the control phase, in which only honest clients run
+CONTROL_SHARE = 0.1  # the control phase's share of the total duration
 TOGETHER_SHARE = 0.2
-SECONDS_MIN = 1.0  # the shortest attack, even if less time is left
+SECONDS_MIN = 1.0  # the minimum duration of an attack, even if the run has less time left
 WELL_S = 1.0  # the network has recovered once it has worked as usual for this time
-WAIT_S_MAX = 1.0  # the longest allowed time until a ballot is final, for 99 of 100 ballots
+WAIT_S_MAX = 1.0  # limit on the 99th percentile of the time until a ballot is final
 RECOVERY_S_MAX = 10.0
-_USUAL_SHARE = 0.5  # a recovered network makes at least this share of the control's ballots final
-_RECENT = 2_000  # so many of the newest requests show whether the network has recovered
+_USUAL_SHARE = 0.5  # recovery requires at least this share of the control phase's throughput
+_RECENT = 2_000  # how many of the latest requests the recovery check examines
 
 
 @dataclass(frozen=True, slots=True)
 class Bout:
-    """One attack, or several together. `well_s`: seconds from the attack's end to recovery; None after a timeout."""
+    """A phase with one attack, or with several at once.
+
+    `well_s` is the time from the end of the attack to recovery. It is None if the network did not recover in time.
+    """
 
     name: str
     began_s: float
@@ -35,7 +38,7 @@ class Bout:
 def ballot_waits(requests: Iterable[BallotRequest], from_s: float, to_s: float) -> list[float]:
     """For each ballot first sent between `from_s` and `to_s`, the seconds until its client knew that it was final.
 
-    Infinity if no answer said so. A voter's second ballot, which is refused, counts as answered.
+    The time is infinite if the ballot was never confirmed. The refusal of a voter's second ballot also ends the wait.
     """
     first: dict[bytes, float] = {}
     told: dict[bytes, float] = {}
@@ -53,9 +56,10 @@ def ballot_waits(requests: Iterable[BallotRequest], from_s: float, to_s: float) 
 
 @dataclass(slots=True)
 class Siege:
-    """Runs the attacks `names` within `duration_s` seconds: each by itself if `alone`, and finally all together.
+    """Runs the attacks `names` within `duration_s` seconds.
 
-    A slow recovery shortens the attacks that follow.
+    If `alone` is set, each attack first runs by itself. Finally, all attacks run together. A slow recovery shortens the
+    attacks that follow.
     """
 
     attackers: Attackers

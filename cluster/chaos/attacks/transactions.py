@@ -1,4 +1,7 @@
-"""Transactions that cost a network more than their sender: never executable, large, greedy for gas, or badly signed."""
+"""Attacks with transactions that are cheap to send but costly to handle.
+
+They have a nonce gap, a new sender, large calldata, a huge gas limit, or a bad signature.
+"""
 
 import os
 from collections.abc import Callable
@@ -11,7 +14,7 @@ from chain.transaction import TRANSACTION_BYTES_MAX, TRANSACTION_GAS, intrinsic_
 from cluster.chaos.attacks.ground import Ground
 from light.records import cast_batch
 
-BATCH = 250  # transactions to a request
+BATCH = 250  # transactions per request
 LANES = 4
 CALLDATA_BYTES = TRANSACTION_BYTES_MAX - 1_024
 GREEDY_GAS = 1_000_000_000
@@ -83,9 +86,10 @@ async def send_greedy_gas(ground: Ground) -> None:
 
 
 async def send_bad_signatures(ground: Ground) -> None:
-    """Transfers with a changed signature, from which another sender is recovered, or none."""
+    """Send transfers with a corrupted signature. Recovering the sender either fails or yields a random account."""
     raw = _transfer(ground, SigningKey(os.urandom(32)), 0)
-    at = len(raw) - 64  # r and s end the transaction: 32 bytes each, after a byte for the length
+    # The transaction ends with the signature values r and s. Each has a length byte followed by 32 bytes.
+    at = len(raw) - 64
 
     def make() -> bytes:
         return raw[:at] + os.urandom(1 + 30) + raw[at + 31 :]

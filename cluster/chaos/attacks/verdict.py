@@ -1,4 +1,4 @@
-"""Judges an attacked network: checks its service to honest clients during each attack against fixed limits."""
+"""Checks whether a network served its honest clients within fixed limits during each attack."""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ from cluster.chaos.attacks.siege import QUIET, RECOVERY_S_MAX, WAIT_S_MAX, Bout,
 from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, Violation, lost
 from cluster.chaos.sampler import Usage
 
-MEMORY_MAX = 1 << 30  # the most resident memory of each process, in bytes
+MEMORY_MAX = 1 << 30  # limit on the resident memory of each process, in bytes
 MIB = 1 << 20
 BOUND = (
     f"99 of 100 honest ballots final within {WAIT_S_MAX:g} s, none lost, each process below {MEMORY_MAX // MIB} MiB, "
