@@ -1,4 +1,4 @@
-"""Copies a network's blocks into a database. Each block is checked, and copied once, even if the mirror is killed."""
+"""Verifies a network's blocks and copies them into a database. No block is copied twice, even after a crash."""
 
 import asyncio
 import logging
@@ -18,10 +18,10 @@ log = logging.getLogger(__name__)
 HEAD = -1
 PAUSE_S = 0.2
 PAUSE_S_MAX = 30.0
-WAIT_S = 5.0  # how long to wait for a new block before new publications are read
+WAIT_S = 5.0  # timeout when waiting for a new block, so that publications are read even on an idle chain
 NEAR_BLOCKS = 16  # a mirror this close to the head has caught up
 PUBLICATIONS_EVERY_S = 60.0
-TOLD_EVERY_S = 2.0  # how often progress is logged while it catches up
+TOLD_EVERY_S = 2.0  # how often progress is logged during catch-up
 
 
 class Mirror:
@@ -35,7 +35,7 @@ class Mirror:
         until: int | None = None,
         publications: PublicationReader | None = None,
     ) -> None:
-        """`until`: the last height to copy. None: never stop. HEAD: the newest block when the mirror starts."""
+        """`until` is the last height to copy. HEAD means the newest block at start-up, and None means no end."""
         self._source, self._store, self._until, self._publications = source, store, until, publications
         self._network = f"psephos-{source.domain.chain_id}"
         self._indexed = False
@@ -47,7 +47,8 @@ class Mirror:
 
     async def run(self) -> None:
         """Mirror up to the height `until`. Raises MirrorError, or StoreUnavailable if the database never answered."""
-        last = await self._store.open(self._source.domain)  # an error is not retried here: the URL may be wrong
+        # Do not retry the first connection, because a failure may mean that the URL is wrong.
+        last = await self._store.open(self._source.domain)
         pause_s = PAUSE_S
         try:
             async with self._source.running():
@@ -94,7 +95,7 @@ class Mirror:
         self.newest_s = newest_s
 
     async def _written(self) -> None:
-        """Wait until the rows that are being written are in the database. Raises MirrorError or StoreUnavailable."""
+        """Wait for the pending database write, if there is one. Raises MirrorError or StoreUnavailable."""
         if (writing := self._writing) is not None:
             try:
                 await asyncio.shield(writing)
@@ -108,7 +109,8 @@ class Mirror:
             head = VerifiedHead(follower.first_header, follower.sets.at(1))
         else:
             header = decode_header(last)
-            while not await follower.wait_for(header.number, WAIT_S):  # until it knows the next block's validators
+            # The follower must reach this block before it knows the validators of the next block.
+            while not await follower.wait_for(header.number, WAIT_S):
                 log.warning("⚠ waiting until the network has block %d, the last one in the database", header.number)
             head = VerifiedHead(header, follower.sets.at(header.number + 1))
         return Walk(self._source.pool, follower, head, self._source.domain)

@@ -13,7 +13,8 @@ from outside.mirror.store import VERSION, MirrorError, StoreUnavailable, check_o
 
 SCHEMA = "psephos"
 CONNECT_S = 10.0
-# Temporary errors: the server is gone, starts, stops, or has no room. Any other error at the start needs an operator.
+# Transient errors: the server is unreachable, starting, stopping or out of resources. Any other error while opening the
+# database needs an operator's attention.
 _PASSING = (
     OSError,
     TimeoutError,

@@ -12,7 +12,7 @@ from light.receipt import InvalidReceipt
 log = logging.getLogger(__name__)
 
 TIMEOUT_S = 10.0
-FULL_PAGE = 100  # the most publications in a gateway's answer
+FULL_PAGE = 100  # the page size of the gateway's list of publications
 
 
 class PublicationReader:

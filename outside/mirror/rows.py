@@ -1,4 +1,4 @@
-"""Rows of checked blocks: tuples in the order of `COLUMNS`, with values that every database takes."""
+"""Converts verified blocks to rows for SQLite and PostgreSQL. A row is a tuple in the order of `COLUMNS`."""
 
 from collections.abc import Iterable
 from datetime import UTC, datetime
@@ -37,7 +37,7 @@ COLUMNS = {  # in the order in which tables are written
     }.items()
 }
 CHANGES = {"ElectionClosed": "closes_at", "ElectionCancelled": "cancelled_at", "Counted": "counts"}
-_TIME_MAX = 253_402_300_799  # the end of the year 9999, the last that Python's `datetime` takes
+_TIME_MAX = 253_402_300_799  # the end of the year 9999, which is the limit of Python's `datetime`
 _UUID_REST = bytes(16)  # the zero bytes after the UUID in a batch id
 
 
@@ -55,7 +55,11 @@ def publication_row(one: Published) -> Row:
 
 
 class Rows:
-    """`tables`: the rows that some blocks add. `changes`: new values in `elections`, as (column, value, election)."""
+    """The database changes for a sequence of blocks.
+
+    `tables` holds the new rows of each table. `changes` holds the updates to the table `elections`, each as (column,
+    value, election).
+    """
 
     def __init__(self, blocks: Iterable[FinalBlock], network: str) -> None:
         """`network`: this chain's name in the rows of anchors. The blocks must have been checked."""
@@ -121,7 +125,7 @@ class Rows:
         cast = read_cast(transaction, receipt)
         if cast is None:
             return
-        # The election's id is a text here: to convert a Decimal, SQLite would need longer than for the rest of the row.
+        # Pass the election's id as a string. With SQLite, converting a Decimal takes longer than the rest of the row.
         election, index, ballots = str(cast.election), cast.first_index, self.tables["ballots"]
         for ballot, outcome in zip(cast.records, cast.outcomes, strict=True):
             if outcome is Outcome.ACCEPTED:  # refused ballots are not in the election's log
@@ -171,7 +175,7 @@ def _election_event(event_log: EventLog) -> tuple[str, tuple[Any, ...]]:
 
 
 def _election(header: Header, transaction: Transaction) -> Row:
-    """The row of an election that this transaction has created, from its calldata: the event has fewer fields."""
+    """The row for the election that this transaction created. Uses the calldata, as the event lacks some fields."""
     data = transaction.data
     if transaction.to == VOTER_CODES:  # this contract creates an election with texts for voters
         _, data = voter_codes.ABI.decode_call("create", data)
@@ -195,26 +199,26 @@ def _election(header: Header, transaction: Transaction) -> Row:
 
 
 def _count(value: int) -> int | Decimal:
-    """The number: an int if it has at most 63 bits, else a Decimal, since SQLite would round it."""
+    """Convert a number above 63 bits to a Decimal, so that SQLite does not round it. Smaller numbers stay ints."""
     return value if value < 1 << 63 else Decimal(value)
 
 
 def _text(value: str) -> str:
-    """The text without U+0000. The chain accepts this character, but PostgreSQL would refuse the whole row."""
+    """Replace U+0000 with U+FFFD. The chain accepts U+0000, but PostgreSQL would refuse the whole row."""
     return value.replace("\0", "\ufffd")
 
 
 @lru_cache(maxsize=16)  # since a block and all its records have the same time
 def _time(seconds: int) -> datetime:
-    """The time in UTC, or the end of the year 9999 if the time is later: `datetime` cannot express later times."""
+    """Convert a Unix time to UTC. Times beyond the range of `datetime` are clamped to the end of the year 9999."""
     return datetime.fromtimestamp(min(seconds, _TIME_MAX), UTC)
 
 
 def _ids(batch: bytes) -> tuple[UUID, UUID | None]:
     """The id that the gateway gives an anchor, and the UUID of the anchor's batch.
 
-    The chain accepts any 32 bytes as a batch id. If these are not a UUID and 16 zero bytes, there is no batch UUID, and
-    the anchor's id is made from a hash of all 32 bytes.
+    A batch id normally consists of a UUID and 16 zero bytes, but the chain accepts any 32 bytes. For any other form,
+    the batch's UUID is None, and the anchor's id is derived from a hash of the batch id.
     """
     if batch[16:] == _UUID_REST:
         return UUID(anchor_id(batch)), UUID(bytes=batch[:16])

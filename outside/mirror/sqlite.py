@@ -1,4 +1,7 @@
-"""Writes a mirror to an SQLite file. Hashes are blobs; times (UTC) and numbers that may exceed 63 bits are text."""
+"""Writes a mirror to an SQLite file.
+
+Hashes are stored as blobs. Times (UTC) are stored as text, and so are numbers that may exceed 63 bits.
+"""
 
 import asyncio
 import json
@@ -22,7 +25,7 @@ _INSERTS = {
 
 
 class SqliteStore:
-    """An SQLite file. Others may read it at any time, since it uses a write-ahead log."""
+    """An SQLite file. Other programs may read it at any time, since it uses a write-ahead log."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

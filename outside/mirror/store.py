@@ -15,11 +15,11 @@ class MirrorError(RuntimeError):
 
 
 class StoreUnavailable(RuntimeError):
-    """A database that does not answer, or has no room, for now."""
+    """The database is temporarily unreachable or out of space."""
 
 
 class MirrorStore(Protocol):
-    """Tables in one database. The highest row of `blocks` is the mirror's only memory."""
+    """The mirror's tables in one database. The mirror resumes from the highest row of `blocks`."""
 
     async def open(self, domain: Domain) -> bytes | None:
         """Create missing tables. Returns the encoded header of the last mirrored block.
@@ -31,16 +31,16 @@ class MirrorStore(Protocol):
         """Add the rows of some blocks, all or none. Raises MirrorError or StoreUnavailable."""
 
     async def add_publications(self, found: Sequence[Published]) -> None:
-        """Add new publications that name a block in `blocks` by its right hash. Raises StoreUnavailable."""
+        """Add new publications. Skips any whose height and hash match no row of `blocks`. Raises StoreUnavailable."""
 
     async def make_indexes(self) -> None:
-        """Create the indexes for queries, once the mirror has caught up: they make loading four times slower."""
+        """Create the indexes for queries. Call this after catch-up, because indexes make loading four times slower."""
 
     async def close(self) -> None: ...
 
 
 def check_origin(found: tuple[int, int, bytes], domain: Domain) -> None:
-    """Raise MirrorError unless a database with this version, chain id and genesis hash mirrors this network."""
+    """Raise MirrorError unless the database's version, chain id and genesis hash (`found`) match this mirror."""
     version, *network = found
     if version != VERSION:
         raise MirrorError(

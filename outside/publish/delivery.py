@@ -1,4 +1,4 @@
-"""Sends publications to gateways, oldest first, so that each gateway lacks only those after its newest one."""
+"""Sends publications to gateways, oldest first. So a gateway's newest publication shows where to resume."""
 
 import json
 import logging
@@ -17,7 +17,7 @@ AGAIN_S = 60.0
 
 
 class Deliveries:
-    """Remembers in memory which publications each gateway has. After a restart or a failure, it asks the gateway."""
+    """Caches the height of each gateway's newest publication. After a restart or a failure, asks the gateway again."""
 
     def __init__(self, gateways: tuple[str, ...], network: int, api_key: str | None) -> None:
         headers = {} if api_key is None else {"X-API-Key": api_key}
@@ -31,7 +31,7 @@ class Deliveries:
         await self._http.aclose()
 
     async def give(self, documents: list[Path]) -> None:
-        """Send each gateway the files that it lacks (named by height). If a gateway fails, it is tried again later."""
+        """Send each gateway the files that it lacks. File names are heights. A failed gateway is retried later."""
         for gateway, latest in self._latest.items():
             if time.monotonic() < self._again_s[gateway] or (latest is not None and latest >= _height(documents)):
                 continue

@@ -35,11 +35,11 @@ class Endpoints:
         await self._rpc.close()
 
     async def ask(self, url: str, method: str, *parameters: object) -> Any:
-        """One endpoint's answer. Raises RpcFailure or RpcError."""
+        """One endpoint's answer. Raises RpcFailure or ValidatorRefusal."""
         return await self._rpc.call(url, method, parameters, self._timeout_s)
 
     async def ask_all(self, method: str, *parameters: object) -> list[Any]:
-        """Each endpoint's answer, or its RpcFailure or RpcError."""
+        """Call all endpoints. Returns the answer of each, or the RpcFailure or ValidatorRefusal that it caused."""
         calls = (self.ask(url, method, *parameters) for url in self.urls)
         answers = await asyncio.gather(*calls, return_exceptions=True)
         for answer in answers:
@@ -48,7 +48,10 @@ class Endpoints:
         return answers
 
     async def number(self, method: str, *parameters: object, field: str | None = None) -> int:
-        """The largest number that a majority has reached: a minority can neither raise nor lower it. Raises Unsure."""
+        """The largest N for which a majority of the endpoints report at least N. Raises Unsure.
+
+        A minority cannot inflate this number.
+        """
         found, faults = [], []
         for url, answer in zip(self.urls, await self.ask_all(method, *parameters), strict=True):
             value = answer.get(field) if field is not None and isinstance(answer, dict) else answer
@@ -61,7 +64,7 @@ class Endpoints:
         return sorted(found, reverse=True)[self.majority - 1]
 
     async def text(self, method: str, *parameters: object, field: str) -> str | None:
-        """The text in a field of the majority's answer; None if the majority answers null. Raises Unsure."""
+        """The value of `field` on which a majority agrees; None if a majority answers null. Raises Unsure."""
         said: Counter[str | None] = Counter()
         for answer in await self.ask_all(method, *parameters):
             if answer is None:

@@ -1,7 +1,7 @@
-"""Encodes a public chain's block from its JSON-RPC form into the bytes that its hash covers. Has no I/O.
+"""Re-encodes a public chain's block from JSON-RPC into the original bytes that were hashed. Has no I/O.
 
-The fields and their order come from execution-apis' schemas, and the EIPs that added them. The result is
-refused unless it has the hashes that the block names, so that nothing here depends on an endpoint's honesty.
+The fields and their order come from the schemas in Ethereum's execution-apis, and from the EIPs that added them. Every
+encoding is checked against the hashes in the block, so nothing here depends on an endpoint's honesty.
 """
 
 from collections.abc import Mapping, Sequence
@@ -32,11 +32,11 @@ _BYTES = frozenset(("to", "from", "input", "sourceHash"))
 
 
 class NotShown(ValueError):
-    """An answer that does not prove what it should, or has parts that this version does not know."""
+    """An endpoint's answer fails verification, or has fields that this version does not know."""
 
 
 def encode_header(block: Mapping[str, Any]) -> bytes:
-    """The RLP of a block's header. Raises NotShown unless it has the hash that the block names."""
+    """The RLP of a block's header. Raises NotShown if its hash differs from the block's `hash` field."""
     names = [name for name in _HEADER if block.get(name) is not None]
     encoded = rlp.encode([_number(block[name]) if name in _HEADER_NUMBERS else _data(block[name]) for name in names])
     if keccak256(encoded) != _data(block["hash"]):

@@ -7,7 +7,7 @@ GWEI = 10**9
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """The highest price to pay; `tip` is the proposer's part of it. Without EIP-1559, `tip` is None."""
+    """The fees to offer. `most` is the maximum price, including the proposer's `tip` (None without EIP-1559)."""
 
     most: int
     tip: int | None
@@ -27,8 +27,9 @@ class Market:
 
 
 def choose_offer(market: Market, cap: int, before: Offer | None = None) -> Offer | None:
-    """Choose the fees; None if they exceed `cap`. Waiting is harmless: a later publication covers earlier blocks.
+    """Choose the fees. Returns None if they would exceed `cap`.
 
+    The caller can safely wait for lower fees, because a later publication also covers earlier blocks.
     `before` is the last offer for the same nonce, which the new offer has to replace.
     """
     if market.base_fee is None:

@@ -1,4 +1,4 @@
-"""A publisher's memory, in one file: the transactions that it has signed, and their nonces."""
+"""A publisher's persistent state, in one file: the transactions that it has signed, and their nonces."""
 
 import json
 from dataclasses import asdict, dataclass, field
@@ -11,9 +11,10 @@ from serving.settings import ConfigError
 
 @dataclass(frozen=True, slots=True)
 class Signed:
-    """A transaction that names the block at `height`, signed at `at_s` (Unix time) and maybe sent.
+    """A signed transaction that publishes the block at `height`. It may not have been sent yet.
 
-    `raw`, `hash`: 0x-hex. `most`, `tip`: the offered fees, in wei. `logs`: a text that changes with new records.
+    `raw` and `hash` are 0x-hex. `most` and `tip` are the offered fees in wei. `at_s` is the Unix time of signing.
+    `logs` is a fingerprint of the ballot and anchor logs, used to detect new records.
     """
 
     raw: str
@@ -36,7 +37,11 @@ class FinalTransaction:
 
 @dataclass
 class Memory:
-    """`sent`: the transactions signed with `nonce`, oldest first; none is final. `last`: the newest final one."""
+    """The state that a publisher keeps across restarts.
+
+    `sent` lists the pending transactions, oldest first. All of them use `nonce`. `last` is the newest final
+    transaction.
+    """
 
     account: str
     network: int
@@ -52,7 +57,10 @@ class Memory:
 
 
 def load_memory(path: Path, account: str, network: int) -> Memory:
-    """Read the memory; empty if there is no file. Raises ConfigError if it is damaged, or another publisher's."""
+    """Read the state file. Returns an empty state if there is no file.
+
+    Raises ConfigError if the file is damaged or belongs to another publisher.
+    """
     try:
         found: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
         memory = Memory(

@@ -1,4 +1,4 @@
-"""Tests each endpoint before the first publication: asks everything that a publisher asks, but sends nothing."""
+"""Tests each endpoint with the queries that a publisher needs, without sending a transaction."""
 
 from collections.abc import AsyncIterator
 from typing import Any, NamedTuple
@@ -66,7 +66,7 @@ async def _try_one(config: PublishConfig, endpoints: Endpoints, url: str) -> Asy
 
 
 async def _try_account(config: PublishConfig, endpoints: Endpoints, account: str) -> Finding:
-    """Whether the account can pay for a publication now, and what a year of them costs. Raises Unsure."""
+    """Check that the account can pay for a publication now, and estimate the yearly cost. Raises Unsure."""
     calldata = BlockName(1, bytes(32), 1, b"\xff" * 32).encoded()
     call = {"from": account, "to": account, "data": "0x" + calldata.hex()}
     balance = await endpoints.number("eth_getBalance", account, "latest")

@@ -25,12 +25,13 @@ from serving.files import make_folder, sync_folder, write_atomically
 
 log = logging.getLogger(__name__)
 
-GAS_MAX = 200_000  # several times what any chain needs, so that a false estimate cannot empty the account
+# A cap on the gas limit, so that a false estimate cannot drain the account. Real chains need a fraction of this.
+GAS_MAX = 200_000
 _ZERO_ADDRESS = "0x" + "00" * 20
 
 
 class Candidate(NamedTuple):
-    """The last final block, and a text that changes when there are new records."""
+    """The last final block, and a fingerprint (`logs`) that changes whenever records are added."""
 
     named: BlockName
     logs: str
@@ -46,14 +47,17 @@ class Publisher:
         endpoints: Endpoints,
         look: Callable[[], Awaitable[Candidate]],
     ) -> None:
-        """`look` gets the network's last final block. Raises ConfigError if the state file is another account's."""
+        """`look` fetches our network's last final block.
+
+        Raises ConfigError if the state file belongs to another account.
+        """
         self._config, self._key, self._endpoints, self._look = config, key, endpoints, look
         self.account = "0x" + key.address.hex()
         self.memory = load_memory(config.state, self.account, config.chain_id)
         self.affordable: int | None = None  # publications that the account could pay for at the last check
 
     async def step(self, now_s: float) -> str:
-        """Check the public chain, and do what is due. Returns a description of it. Raises OSError if a disk fails."""
+        """Check the public chain and take the next action. Returns a status line. Raises OSError if a disk fails."""
         try:
             await self._prove()
             if self.memory.sent:
@@ -100,12 +104,12 @@ class Publisher:
         return f"sent {what}" if refusal is None else f"signed {what}, which is refused: {refusal}"
 
     async def _broadcast(self, signed: Signed) -> str | None:
-        """Send the transaction to every endpoint. Returns the first refusal if none of them has it afterwards."""
+        """Send the transaction to every endpoint. If no endpoint accepts it, returns the first refusal, if any."""
         answers = await self._endpoints.ask_all("eth_sendRawTransaction", signed.raw)
         refusals = [str(answer) for answer in answers if isinstance(answer, ValidatorRefusal)]
         if not refusals or any(isinstance(answer, str) for answer in answers):
             return None
-        # Nodes also refuse a transaction that they have already, with various messages. So ask whether they have it.
+        # Nodes also refuse duplicates, and their error messages vary. So ask whether they already have the transaction.
         known = await self._endpoints.ask_all("eth_getTransactionByHash", signed.hash)
         return None if any(isinstance(answer, dict) for answer in known) else refusals[0]
 
@@ -118,12 +122,12 @@ class Publisher:
         return Market(base_fee, max(tip, int(self._config.tip_min_gwei * GWEI)))
 
     async def _gas(self, calldata: bytes) -> int:
-        """The gas limit, from the endpoints' estimates: the gas needed differs between chains, and forks change it."""
+        """Derive the gas limit from the endpoints' estimates, because gas costs vary between chains and forks."""
         call = {"from": self.account, "to": self.account, "data": "0x" + calldata.hex()}
         return min(await self._endpoints.number("eth_estimateGas", call) * 5 // 4, GAS_MAX)
 
     def _sign(self, nonce: int, offer: Offer, gas: int, calldata: bytes) -> bytes:
-        """The signed bytes. The chain id is the configuration's, so that an endpoint cannot choose another chain."""
+        """Sign the transaction. It uses the configured chain id, so that an endpoint cannot select another chain."""
         address, chain_id = self._key.address, self._config.chain_id
         if offer.tip is not None:
             return sign_transaction(
@@ -144,7 +148,7 @@ class Publisher:
     # -- following -----------------------------------------------------------------------------------------------------
 
     async def _follow(self, now_s: float) -> str:
-        """Check whether a transaction with the nonce is in a block, and whether that block is final."""
+        """Check whether one of the pending transactions is in a block, and whether that block is final."""
         memory, newest = self.memory, self.memory.sent[-1]
         for signed in reversed(memory.sent):
             block_hash = await self._endpoints.text("eth_getTransactionReceipt", signed.hash, field="blockHash")
@@ -230,7 +234,7 @@ async def read_publication(
 
 
 async def _raw(endpoints: Endpoints, url: str, block_hash: str, index: int, shown: dict[str, Any]) -> bytes | None:
-    """The signed bytes of a block's transaction; None if it is listed, but not covered by the block's root."""
+    """The signed bytes of a block's transaction; None if the block's transactions root does not include it."""
     try:
         return encode_transaction(shown)
     except NotShown:

@@ -42,9 +42,10 @@ async def publish(config: PublishConfig, key: SigningKey, source: Source, api_ke
 
 
 async def last_block(source: Source) -> Candidate:
-    """The network's last final block; `logs` are the storage roots of the contracts that keep logs. Raises NoValidator.
+    """Fetch the network's last final block. Raises NoValidator.
 
-    These roots change with new records, but not with empty blocks or transfers of coins.
+    The result's `logs` joins the storage roots of the Elections and Anchors contracts. These roots change with new
+    records, but not with empty blocks or transfers of coins.
     """
     domain, header = source.domain, await source.head()
     roots = [await _storage_root(source, header.state_root, header.number, one) for one in (ELECTIONS, ANCHORS)]
