@@ -11,11 +11,11 @@ SCOPES = ("vote", "anchor", "read", "admin")
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.add_argument("name", metavar="NAME", help="the caller's name")
-    parser.add_argument("--scope", action="append", choices=SCOPES, required=True, help="one right; repeat it for more")
+    parser.add_argument("--scope", action="append", choices=SCOPES, required=True, help="a permission; may be repeated")
 
 
 def run(options: argparse.Namespace) -> int:
-    """Print the key, and on standard error the lines for gateway.toml."""
+    """Print the key on standard output, and the lines for gateway.toml on standard error."""
     key, digest = new_api_key()
     scopes = ", ".join(f'"{scope}"' for scope in dict.fromkeys(options.scope))
     print(key)

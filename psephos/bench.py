@@ -57,7 +57,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     growth = kinds.add_parser("growth", help="one large election: cost per ballot, disk, memory, start-up")
     _common(growth)
     growth.add_argument(
-        "--ballot-bytes", type=int, default=150, metavar="N", help="bytes of a packed record, of which 69 are its head"
+        "--ballot-bytes", type=int, default=150, metavar="N", help="size of a packed record, with its 69-byte header"
     )
 
 
@@ -80,14 +80,14 @@ def _load(parser: argparse.ArgumentParser, *, modes: bool = True, gateway: bool 
     if modes:
         parser.add_argument("--mode", choices=("single", "batch"), default="single", help="default: single")
         parser.add_argument("--batch", type=int, metavar="N", help="records per request in --mode batch")
-    parser.add_argument("--clients", type=int, metavar="N", help="connections")
+    parser.add_argument("--clients", type=int, metavar="N", help="the number of connections")
     parser.add_argument(
         "--rate",
         type=float,
         metavar="R",
         help="records a second, sent on schedule (an open loop); latency counts from the scheduled time",
     )
-    parser.add_argument("--in-flight", type=int, default=10_000, metavar="N", help="most records sent but not final")
+    parser.add_argument("--in-flight", type=int, default=10_000, metavar="N", help="limit on pending records")
     if gateway:
         parser.add_argument(
             "--kill-at", type=float, metavar="SHARE", help="kill a validator once SHARE (0 to 1) of records are final"
@@ -98,7 +98,7 @@ def _load(parser: argparse.ArgumentParser, *, modes: bool = True, gateway: bool 
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the benchmark and show its figures. Returns exit code 1 if a run's results do not add up, else 0."""
+    """Run the benchmark and show its figures. Returns exit code 1 if a run fails its checks, else 0."""
     check(options)
     if options.plot is not None:
         require_library()
@@ -150,7 +150,7 @@ def check(options: argparse.Namespace) -> None:
 
 
 async def workload_of(bed: Testbed, options: argparse.Namespace, clients: int, count: int) -> Workload:
-    """The work that the options ask for."""
+    """Build the workload that the options select."""
     batch = getattr(options, "batch", None) or BATCHES.get(options.kind, 1)
     if options.kind == "votes":
         batch = min(batch, secretvotes.BATCH) if options.ballots == "secret" else batch

@@ -30,7 +30,7 @@ FAULTS = "kill,pause,restart,blackout,gateway,gateway-pause,bootnode"
 RATE, CLIENTS = 40.0, 8
 ATTACKED_RATE, ATTACKED_CLIENTS = 50.0, 48  # enough clients to keep up the rate while many wait
 ATTACKED_WAITS_S = (10,)  # clients wait for finality, so that the time of every ballot is measured
-FAULTS_SHARE = 0.85  # faults begin and end within this share of the duration; the load lasts for all of it
+FAULTS_SHARE = 0.85  # faults occur only in this first part of the run; the load continues to the end
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

@@ -1,7 +1,7 @@
 """The command line `psephos` and the list of its commands. Each command is a module of the same name.
 
-The module defines `add_options(parser)` and `run(options)`, which returns the exit code. Only the module of the command
-that is run is imported, so that a node does not load the libraries for drawing tables.
+The module defines `add_options(parser)` and `run(options)`, which returns the exit code. Only the selected command's
+module is imported, so that a node does not load the libraries for drawing tables.
 """
 
 import argparse
@@ -32,10 +32,10 @@ COMMANDS = {
     "gateway": "run one gateway in the foreground",
     "chaos": "disturb a running network under load, and check that it kept every promise",
     "validators": "list the validators; propose changes and vote on them",
-    "trustees": "list the trustees, who open the sums of secret elections; vote for other trustees or for a new key",
+    "trustees": "list the trustees, who decrypt the sums of secret elections; vote for new trustees or a new key",
     "trustee": "run a trustee: make its folder, show its state, back it up, test the copy",
     "gateways": "list the gateways; propose changes and vote on them",
-    "rules": "show the version of the rules and each validator's readiness for the next; vote for it",
+    "rules": "show the version of the rules and which validators can upgrade; vote for an upgrade",
     "guard": "show a stopped validator's sign guard; if it was lost, let the validator sign again",
     "override": "replace the validators after a quorum is lost for good",
     "init": "write one self-contained folder per process, and start nothing",
@@ -52,7 +52,7 @@ COMMANDS = {
     "mirror": "keep a copy of the verified chain in SQL tables",
     "election": "create an election, make voters' codes, check a secret election's archive",
     "bench": "measure a fresh network",
-    "sim": "simulate whole networks under every fault, from seeds (needs a checkout)",
+    "sim": "simulate networks with seeded random faults (needs a checkout of the repository)",
 }
 
 

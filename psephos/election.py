@@ -62,7 +62,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Do what the action says."""
+    """Run the selected action."""
     code: int = options.act(options)
     return code
 
@@ -87,7 +87,7 @@ def _verify(options: argparse.Namespace) -> int:
 
 
 async def _compare(options: argparse.Namespace, data: bytes) -> None:
-    """Rebuild the archive from the verified chain, and compare it with `data`: the chain determines every byte.
+    """Rebuild the archive from the verified chain, and check that it equals `data` byte for byte.
 
     Raises InvalidArchive.
     """

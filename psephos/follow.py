@@ -24,7 +24,7 @@ def add_source_options(parser: argparse.ArgumentParser) -> None:
 
 
 def open_source(options: argparse.Namespace) -> Source:
-    """A light client, not started yet, of the network that the options name. Raises ClusterError."""
+    """Create a light client for the network that the options name, without starting it. Raises ClusterError."""
     if options.rpc:
         nodes = [ValidatorNode(url, url, "") for url in options.rpc]
     else:

@@ -47,8 +47,8 @@ class GatewayClient:
         return answer
 
     def _ask(self, method: str, path: str, body: dict[str, Any] | None) -> dict[str, Any]:
-        # `json.dumps` escapes all characters beyond ASCII. So a text that has no valid UTF-8 encoding reaches the
-        # gateway, whose answer says what is wrong with it.
+        # `json.dumps` escapes all non-ASCII characters. So even a string that cannot be encoded as UTF-8 reaches the
+        # gateway, which answers with a clear error.
         content = None if body is None else json.dumps(body)
         try:
             response = self._http.request(method, self.url + path, content=content)
@@ -66,7 +66,7 @@ class GatewayClient:
 
 
 def find_gateway(options: argparse.Namespace) -> GatewayClient:
-    """The gateway that --gateway names, or that of the data directory."""
+    """A client for the gateway given by --gateway. The default is the data directory's gateway."""
     key = None
     if options.api_key_file is not None:
         try:

@@ -21,7 +21,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
         "Writes one folder per process, without keys. Copy each to its host, beside the key made there by "
-        "`psephos keys new`. Never copy a validator's sign guard again later: it would lack newer signatures."
+        "`psephos keys new`. Copy a validator's sign guard only once: this copy will not record later signatures."
     )
     add_data_dir(parser)
     add_network_options(parser)
@@ -63,9 +63,10 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _remote(kind: ProcessKind, number: int | None, text: str, default: int) -> Process:
-    """Parse ADDRESS@HOST[:PORT], which names a process. PORT: p2p for a validator, HTTP for any other process.
+    """Parse a process given as ADDRESS@HOST[:PORT].
 
-    A bootnode is given as HOST[:PORT], since it has no address.
+    PORT is the p2p port of a validator, or the HTTP port of any other process. A bootnode is given as HOST[:PORT],
+    since it has no address.
     """
     option = f"--{kind} {text}"
     address, at, place = text.rpartition("@")

@@ -77,7 +77,7 @@ def read_change(options: argparse.Namespace) -> Change:
 
 
 def voting_keys(options: argparse.Namespace, validators: Iterable[str]) -> list[SigningKey]:
-    """The keys to vote with: those given by --key, or else those of `validators` in the data directory."""
+    """Load the keys given by --key. Without that option, load the validators' keys from the data directory."""
     members = {bytes.fromhex(address[2:]) for address in validators}
     named: list[Path] = options.key
     paths = named or sorted(options.data_dir.glob(f"*/{KEY_FILES['validator']}"))
@@ -92,7 +92,7 @@ def voting_keys(options: argparse.Namespace, validators: Iterable[str]) -> list[
 
 
 def vote(node: NodeClient, keys: Iterable[SigningKey], change: Change, names: dict[str, str]) -> None:
-    """Propose the change, or vote for an existing proposal, with one key after the other until there is a decision."""
+    """Vote for the change with each key in turn until it is decided. The first vote creates the proposal if needed."""
     for key in keys:
         if _cast_vote(node, key, change, names):
             return
@@ -157,6 +157,6 @@ def print_proposal(node: NodeClient, row: tuple[Any, ...], names: dict[str, str]
 
 
 def name_address(address: str, names: dict[str, str]) -> str:
-    """The address, with the process's name before it if the data directory has one."""
+    """The address, prefixed with its process's name if `names` has an entry for it."""
     name = names.get(address)
     return f"{name} {address}" if name else address

@@ -33,8 +33,8 @@ PRUNING_KEYS = (keyspace.META + b"oldest state", keyspace.META + b"sweeping")  #
 class Verdict:
     """The result of a check: how much was checked, and the first FAULTS_MAX faults.
 
-    A pruned node has deleted `forgotten` trie nodes of the states below height `oldest_state`, so those states were not
-    compared. The state root of each block was still checked by executing the block.
+    On a pruned node, the states below height `oldest_state` cannot be compared. `forgotten` counts their deleted trie
+    nodes. The state root of each block is still checked by executing the block.
     """
 
     blocks: int = 0
@@ -60,12 +60,13 @@ Advance = Callable[[str, int, int], None]  # called with the step's description,
 
 
 def verify(node: Offline, scratch: Path | None, advance: Advance) -> Verdict:
-    """Check a chain from genesis on: links, certificates, every root by execution, indexes, logs, and tallies.
+    """Check a chain from genesis on: its links, certificates, roots, indexes, logs and tallies.
 
-    All signatures are recovered again, and every block is executed on an empty database. At the end, both databases
-    must hold the same keys and values. The new one is in a folder below `scratch` (None: the system's temporary folder)
-    and takes as much space as the chain. Tallies are counted a second time from calldata and events, without the
-    contract's code.
+    All signatures are recovered again, and all blocks are replayed into a new database. At the end, both databases must
+    hold the same keys and values. Tallies are recounted from calldata and events, without the contract's code.
+
+    The new database takes as much space as the chain. It is created below `scratch`, or in the system's temporary
+    folder if `scratch` is None.
     """
     verdict = Verdict()
     counted: dict[int, Counter[int]] = {}
@@ -148,7 +149,7 @@ def election_ids(state: State) -> Iterator[int]:
 
 
 def _check_kept_states(stored: LevelDB, ledger: Ledger, verdict: Verdict) -> None:
-    """Check that a pruned node lacks only old states: from the oldest kept one on, each must be complete."""
+    """Check that a pruned node has complete states from its oldest retained height up to the head."""
     try:
         kept_nodes(stored, ledger)
     except LedgerError as error:
@@ -156,9 +157,10 @@ def _check_kept_states(stored: LevelDB, ledger: Ledger, verdict: Verdict) -> Non
 
 
 def _compare(stored: LevelDB, anew: LevelDB, verdict: Verdict, advance: Advance) -> None:
-    """Check that both databases hold the same, except for evidence of double signing, which blocks do not create.
+    """Check that both databases have the same entries.
 
-    A pruned node lacks trie nodes of old states. The nodes that it has are compared; the missing ones are counted.
+    Evidence of double signing is skipped, because it does not come from blocks. A pruned database lacks the trie nodes
+    of old states. These missing entries are counted, but are not faults.
     """
     pruned = verdict.oldest_state > 0
     for done, (name, prefix) in enumerate(KEY_CLASSES.items()):

@@ -9,7 +9,7 @@ from cluster.creation import KEY_FILES, finish_gateway, join, new_keys
 from cluster.network import ClusterError
 from serving.keyfiles import SecretError, describe_key, key_text, load_key, read_password, store_key
 
-# The names of our key files, those of geth's, and a common name for exported keystores.
+# File name patterns for our key files, geth's keystores, and exported keystores.
 KEY_PATTERNS = ("*.key", "UTC--*", "*.keystore.json")
 
 KINDS = ("validator", "gateway")

@@ -33,9 +33,10 @@ class LeafFile:
     encoding: str | None = None
 
     def read(self, watch: Callable[[int], None]) -> Iterator[object]:
-        """Yield each leaf, a text or another JSON value, and call `watch` now and then with the number of bytes read.
+        """Yield each leaf as a string or another JSON value.
 
-        Raises OSError, or ClusterError that names the line of an invalid leaf.
+        Calls `watch` periodically with the number of bytes read. Raises OSError, or a ClusterError that names the line
+        of an invalid leaf.
         """
         kind = self.format or FORMAT_BY_SUFFIX.get(self.path.suffix.lower(), "lines")
         if kind != "csv" and (self.column, self.header, self.delimiter) != (None, None, None):
@@ -104,7 +105,7 @@ class LeafFile:
             raise ClusterError(f"{self.path}:{lines.number}: {error}") from None
 
     def _reader_of(self, first: list[str]) -> Callable[[list[str]], object]:
-        """The function that makes a leaf of a row. This also decides whether the first line is a heading."""
+        """Return a function that converts a row to a leaf. Also decides whether the first line is a heading."""
         separator = next((one for one in ";\t|" if one in first[0]), None) if len(first) == 1 else None
         if self.delimiter is None and separator is not None:
             raise ClusterError(
@@ -153,7 +154,7 @@ class LeafFile:
 
 
 class _Lines:
-    """The lines of a text, including their line endings; `number` is that of the last line read."""
+    """Iterates over a file's lines, including their line endings. `number` is the current line number."""
 
     def __init__(self, file: IO[bytes], encoding: str, watch: Callable[[int], None]) -> None:
         self._file, self._watch = file, watch

@@ -37,7 +37,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     build = actions.add_parser(
         "build",
         help="print the root of a batch, and write its tree, from which every proof is made",
-        description="A leaf is a line, a row of CSV, a JSON string's text, or any other JSON value's canonical JSON.",
+        description="A leaf is a line, a CSV row or a JSON value. JSON values other than strings are canonicalised.",
     )
     build.add_argument("file", type=Path, metavar="FILE", help="the file with the leaves, in order")
     build.add_argument("--format", choices=FORMATS, help="default: by the file's ending, else lines")
@@ -49,9 +49,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     build.add_argument(
         "--column",
         metavar="NAME",
-        help="CSV: use only this column as the leaf; its name or, without a heading, its number from 1",
+        help="CSV: use only this column as the leaf. Give its name, or its number (from 1) if there is no heading",
     )
-    build.add_argument("--delimiter", metavar="C", help="CSV: the character between fields (default: a comma); or tab")
+    build.add_argument("--delimiter", metavar="C", help="CSV: the field separator, or `tab` (default: a comma)")
     build.add_argument("--encoding", metavar="NAME", help="the file's encoding, by its name in Python (default: UTF-8)")
     build.add_argument("--tree", type=Path, metavar="OUT", help="the file for the tree (default: FILE.tree)")
     build.add_argument("--proofs", type=Path, metavar="OUT", help="also write every leaf's proof, as a line of JSON")
@@ -221,7 +221,7 @@ def verify(options: argparse.Namespace) -> int:
 
 
 def _texts(given: str) -> list[str]:
-    """The possible texts of a leaf given by the user: the text itself and, if that is JSON, its canonical form."""
+    """The leaf texts that the user may mean by `given`: the text itself, and its canonical forms if it is JSON."""
     try:
         value = loads(given.encode(), bytes_max=len(given) * 4)
     except Malformed:

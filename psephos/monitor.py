@@ -47,7 +47,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "Verifies the log's head, and checks that the log only grew since the last run (see --state). "
         "Exit code 0: both checks pass; 1: a check fails; 2: the log could not be read."
     )
-    parser.add_argument("url", metavar="URL", help="a gateway (its anchors), or a log: http://127.0.0.1:8000/log/1")
+    parser.add_argument("url", metavar="URL", help="a log (http://HOST/log/1); a gateway's URL means its anchor log")
     add_trust_options(parser)
     parser.add_argument("--state", type=Path, metavar="FILE", help="keeps the last head (default: ./monitor-LOG.json)")
     parser.add_argument("--every-s", type=float, metavar="S", help="check repeatedly, with this pause in seconds")
@@ -148,7 +148,10 @@ def _network_of(last: Seen | None) -> Domain | None:
 
 
 def _load(state: Path) -> Seen | None:
-    """Read the last verified head; None if there is none. A damaged file is an error: ignoring it could hide a fork."""
+    """Read the last verified head; None if there is no state file.
+
+    A damaged file raises ClusterError, because ignoring it could hide a fork.
+    """
     try:
         return Seen(**json.loads(state.read_text(encoding="utf-8")))
     except FileNotFoundError:

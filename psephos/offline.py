@@ -31,9 +31,10 @@ class Offline:
 
 
 def node_config(data_dir: Path, name: str | None) -> NodeConfig:
-    """A node's configuration. `data_dir` is its folder, or that of a network with the node `name` (None: the first).
+    """Load a node's configuration. Raises ClusterError.
 
-    Raises ClusterError.
+    `data_dir` is the folder of either a node or a network. In a network's folder, `name` selects the node. The default
+    is the first node.
     """
     folder = data_dir
     if not (data_dir / "node.toml").is_file():
@@ -56,7 +57,8 @@ def opened(data_dir: Path, name: str | None) -> Iterator[Offline]:
     config = node_config(data_dir, name)
     if not (config.data / "CURRENT").is_file():  # checked first, since opening a missing database would create it
         raise ClusterError(f"there is no database {config.data}: has {config.name} ever run?")
-    if (owner := config.data.stat().st_uid) != os.geteuid():  # the node could not open files that we create
+    # Opening the database creates files. If another user created them, the node could not open them later.
+    if (owner := config.data.stat().st_uid) != os.geteuid():
         raise ClusterError(f"{config.data} belongs to user {owner}, and opening it writes files: run this as that user")
     try:
         genesis = load_genesis(config.genesis)

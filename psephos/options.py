@@ -52,7 +52,7 @@ def add_stopped_node(parser: argparse.ArgumentParser) -> None:
 
 
 def config_file(folder: Path) -> Path:
-    """The configuration file of the node named by the FOLDER of `add_stopped_node`."""
+    """The path of node.toml. `folder` is either a node's folder or the file itself."""
     return folder / "node.toml" if folder.is_dir() else folder
 
 
@@ -71,7 +71,7 @@ def add_network_options(parser: argparse.ArgumentParser) -> None:
     """Add --chain-id, --block-interval-ms and --evm. If omitted, an existing network keeps its values."""
     parser.add_argument("--chain-id", type=int, metavar="N", help=f"EIP-155 chain id (default: {DEFAULT_CHAIN_ID})")
     parser.add_argument(
-        "--block-interval-ms", type=int, metavar="MS", help="pause after a full block (default: 100), less after others"
+        "--block-interval-ms", type=int, metavar="MS", help="minimum pause after a full block (default: 100)"
     )
     parser.add_argument(
         "--evm", action="store_true", help="also run contracts in Solidity (docs/CONTRACTS.md); cannot be changed later"
@@ -156,7 +156,7 @@ def read_accounts(options: argparse.Namespace) -> tuple[bytes, ...] | None:
 
 
 def read_contract_terms(options: argparse.Namespace) -> ContractTerms | None:
-    """The terms for running contracts' code on the new network; None if it does not run any. Raises ClusterError."""
+    """The EVM settings of the new network; None without --evm. Raises ClusterError."""
     try:
         deployers = tuple(sorted({parse_address(text) for text in getattr(options, "deployer", ())}))
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""Finds the validators that take part now, as seen by one node, and checks that a changed set still has a quorum."""
+"""Asks one node which validators are active, and checks that a changed validator set would still have a quorum."""
 
 import time
 from collections.abc import Collection, Mapping
@@ -8,7 +8,7 @@ from chain.finality import quorum
 from cluster.network import ClusterError
 from psephos.nodeclient import NodeClient
 
-SYNCED_S = 3.0  # a validator that takes part reaches the node's current height within this time
+SYNCED_S = 3.0  # a validator counts as active if it reaches the queried node's height within this time
 REMEDY = (
     "To bring the chain back, start the missing validators; if they are lost for good, see `psephos override`, "
     "and 'A quorum lost for good' in docs/OPERATIONS.md"
@@ -16,7 +16,7 @@ REMEDY = (
 
 
 def find_absent(node: NodeClient, validators: Collection[str]) -> dict[str, str]:
-    """The validators (0x-hex, lower case) that take no part now, each with the reason."""
+    """Map each inactive validator's address (0x-hex, lower case) to the reason why it is inactive."""
     status, deadline = node.ask("poa_status"), time.monotonic() + SYNCED_S
     height = int(status["height"], 16)
     while (absent := absent_of(status, validators, height)) and time.monotonic() < deadline:
@@ -42,10 +42,10 @@ def absent_of(status: Mapping[str, Any], validators: Collection[str], height: in
 
 
 def check_quorum(count: int, present: int, *, is_sure: bool) -> str:
-    """Check that `present` validators are a quorum of the next set's `count`. Returns an empty text if they are.
+    """Check that `present` out of `count` validators are a quorum. Returns an empty string if they are.
 
-    If they are not, returns a warning when the operator `is_sure`, and raises ClusterError otherwise: a halted chain
-    takes no votes, so that no vote could undo the change.
+    Otherwise, raises ClusterError, because the chain would halt and could not accept a vote to undo the change. If the
+    operator has confirmed the risk (`is_sure`), returns a warning instead.
     """
     needed = quorum(count)
     if present >= needed:

@@ -1,4 +1,4 @@
-"""`psephos rules`: shows the rules' version and the validators ready for the next one; votes on new versions."""
+"""`psephos rules`: shows the version of the rules and which validators can upgrade, and votes on upgrades."""
 
 import argparse
 from contextlib import closing
@@ -13,7 +13,9 @@ from psephos.governance import Change, name_address, print_proposal, read_propos
 from psephos.nodeclient import NodeClient, find_node, known_names
 from psephos.options import add_key_options, add_node_options
 
-AHEAD_BLOCKS = 100  # by default, new rules apply this many blocks later: seconds under load, else minutes
+# By default, new rules take effect this many blocks after the proposal. That is seconds under load, and minutes on an
+# idle network.
+AHEAD_BLOCKS = 100
 _OLD = {"version": "0x1", "newest": "0x1", "decided": None}  # for nodes of version 0.1.0, which do not report rules
 
 
@@ -31,7 +33,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="propose: propose the next version, or vote for it; withdraw: cancel a decision that is not in force yet",
     )
     parser.add_argument("--version", type=int, metavar="N", help="the version (default: the newest possible)")
-    parser.add_argument("--height", type=int, metavar="H", help="its first block (default: 100 blocks ahead)")
+    parser.add_argument("--height", type=int, metavar="H", help="the activation height (default: 100 blocks ahead)")
     parser.add_argument("--yes", action="store_true", help="propose even if some validators are not ready")
     add_key_options(parser)
     add_node_options(parser)
@@ -64,7 +66,7 @@ class _Network:
         self._newest[status["address"]] = int(rules["newest"], 16)
 
     def unready(self, version: int) -> list[str]:
-        """The validators that would stop at this version because they do not know it, or that are not connected."""
+        """The validators that do not support this version, or are not connected."""
         return [address for address in self.validators if self._newest.get(address, 0) < version]
 
     def describe(self, address: str, version: int) -> str:
@@ -124,7 +126,10 @@ def _withdraw(options: argparse.Namespace, node: NodeClient, network: _Network) 
 
 
 def choose(standing: list[Upgrade], version: int | None, height: int | None) -> Upgrade:
-    """The only pending decision with this version and height; None matches any. Raises ClusterError."""
+    """Select the pending decision with this version and height. An argument of None matches any value.
+
+    Raises ClusterError unless exactly one decision matches.
+    """
     named = [each for each in standing if version in (None, each.version) and height in (None, each.height)]
     if len(named) == 1:
         return named[0]

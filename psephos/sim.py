@@ -1,4 +1,4 @@
-"""`psephos sim`: simulates whole networks under every fault, from seeds.
+"""`psephos sim`: simulates whole networks with random faults. A seed determines each run.
 
 The simulator is part of the repository, not of the installed package.
 """

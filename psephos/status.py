@@ -73,7 +73,7 @@ def _watch(network: Network, table: ProcessTable, prober: Prober, console: Conso
 
 
 class GrowthRate:
-    """Computes how fast a network's numbers grow, from the last two samples."""
+    """Computes how fast each node's height, ballot count and anchor count grow, from the last two samples."""
 
     def __init__(self) -> None:
         self._at_s: float | None = None

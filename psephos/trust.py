@@ -1,4 +1,4 @@
-"""Shared functions of the commands that check receipts: they read the trusted network and the documents to check."""
+"""Helpers for the commands that check receipts. They determine which network to trust, and read the documents."""
 
 import argparse
 import re
@@ -39,7 +39,7 @@ def parse_hash(text: str, option: str) -> bytes:
 
 
 def read_document(path: Path) -> bytes:
-    """The bytes of a document, cut off if it is too large; - is standard input. Raises ClusterError."""
+    """Read a document, truncating it if it is too large. The path `-` means standard input. Raises ClusterError."""
     try:
         if str(path) == "-":
             return sys.stdin.buffer.read(DOCUMENT_BYTES_MAX + 1)
@@ -52,8 +52,8 @@ def read_document(path: Path) -> bytes:
 def trusted_domain(options: argparse.Namespace, chain_id: int | None) -> Domain | None:
     """The network that the options name; None if they name none.
 
-    --genesis-hash does not tell the chain id, so `chain_id`, which the document claims, is used. The check of the
-    validators' seals confirms it.
+    --genesis-hash gives no chain id, so the `chain_id` claimed by the document is used. Verifying the validators' seals
+    later confirms that id.
     """
     if options.genesis_hash is not None:
         return Domain(chain_id or 0, parse_hash(options.genesis_hash, "--genesis-hash"))

@@ -40,7 +40,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     begin.add_argument("--rpc-port", type=int, default=Ports().rpc, metavar="PORT", help="the node's port for `status`")
     begin.add_argument("--p2p-port", type=int, default=Ports().p2p, metavar="PORT", help="the node's port for peers")
     status = actions.add_parser("status", help="show what this trustee has done, and the next steps")
-    backup = actions.add_parser("backup", help="copy the files with which a new computer can replace this one")
+    backup = actions.add_parser("backup", help="copy the files needed to restore this trustee on another computer")
     backup.add_argument("--out", type=Path, required=True, metavar="FOLDER", help="a new folder on a memory stick")
     rehearse = actions.add_parser("rehearse", help="check that a trustee's folder, or its copy, can decrypt elections")
     rehearse.add_argument("--rpc", metavar="URL", help="any node of the network (default: this trustee's own)")
@@ -147,7 +147,7 @@ def _backup(options: argparse.Namespace) -> int:
 
 
 def _rehearse(options: argparse.Namespace) -> int:
-    """Check with the public keys on the chain that each share can decrypt the elections of its key."""
+    """Check that this trustee could decrypt, by comparing each key share with its public key on the chain."""
     config, address, kept = _open(options.folder)
     if not kept.shares:
         raise ClusterError(f"{options.folder} holds no share of any key: it could not decrypt any election")
@@ -164,7 +164,7 @@ def _rehearse(options: argparse.Namespace) -> int:
 
 
 def _expected(node: NodeClient, number: int, address: str) -> bytes | None:
-    """The public key of this trustee's share, from the ceremony's document, after a check of its proofs."""
+    """Verify the proofs in a ceremony's document, and return the public key of this trustee's share."""
     members = read_ceremony(node, number).members
     (text,) = node.read(CONTRACT, "document", number)
     try:

@@ -48,11 +48,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     renew = actions.add_parser(
         "renew",
-        help="vote for a new key of the same trustees",
+        help="vote for a new key, keeping the same trustees",
         description="Stolen shares can decrypt all ballots under their key: renew it regularly, and before an "
         "important election.",
     )
-    listing = actions.add_parser("list", help="show the trustees, and those for whom a ceremony waits")
+    listing = actions.add_parser("list", help="show the trustees, and who is holding up a key ceremony")
     for action in (propose, renew):
         add_key_options(action)
     for action in (propose, renew, listing):
@@ -80,7 +80,7 @@ def read_ceremony(node: NodeClient, number: int) -> CeremonyShown:
 
 
 def newest_ceremonies(node: NodeClient) -> tuple[CeremonyShown | None, CeremonyShown | None]:
-    """The ceremony whose key is in force, and the newest one."""
+    """Return the ceremony that made the current key, and the most recent ceremony. Either may be None."""
     (newest,), (in_force,) = node.read(CONTRACT, "ceremonyCount"), node.read(CONTRACT, "keyInForce")
     return tuple(read_ceremony(node, number) if number else None for number in (in_force, newest))  # type: ignore[return-value]
 

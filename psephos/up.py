@@ -77,7 +77,10 @@ def _open_or_close(network: Network, table: ProcessTable, *, wanted: bool) -> st
 
 
 def _adjust(options: argparse.Namespace, network: Network, table: ProcessTable) -> Network:
-    """Give the existing network the options' ports and block interval. Raises ClusterError for other differences."""
+    """Apply the requested ports and block interval to an existing network.
+
+    Raises ClusterError if the options ask for any other change.
+    """
     validators = len(network.of_kind("validator"))
     if options.validators is not None and options.validators != validators:
         raise ClusterError(

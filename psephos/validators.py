@@ -44,7 +44,10 @@ def _propose(options: argparse.Namespace, node: NodeClient) -> None:
 
 
 def _check_reach(options: argparse.Namespace, node: NodeClient, after: set[str], now: Collection[str]) -> None:
-    """Warn of each validator in `after` that takes no part now. Raises ClusterError if the others are no quorum."""
+    """Warn about each inactive validator in `after`.
+
+    Raises ClusterError if the active validators are not a quorum, unless --yes is given.
+    """
     absent, names = find_absent(node, after), known_names(options.data_dir)
     for address, reason in sorted(absent.items()):
         todo = "" if address in now else ": list it in that node's [p2p] observers, start it, and let it sync first"

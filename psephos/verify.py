@@ -76,7 +76,10 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _read_checkpoint(text: str | None, trusted: Domain | None) -> tuple[bytes | None, Published | None]:
-    """The block hash from --checkpoint and, if that is a publication's file, the publication. Raises InvalidReceipt."""
+    """Parse --checkpoint, which is a block hash or the path of a publication. Raises InvalidReceipt.
+
+    Returns the block hash, and the publication if one was given.
+    """
     if text is None or trusted is None:
         return None, None
     if not Path(text).is_file():
@@ -88,7 +91,7 @@ def _read_checkpoint(text: str | None, trusted: Domain | None) -> tuple[bytes | 
 def _public_steps(found: Checkable, published: Published) -> Iterator[Step]:
     """The steps from the receipt's block to the block of the public chain.
 
-    Raises InvalidReceipt if the receipt was made at another block than the published one.
+    Raises InvalidReceipt if the receipt does not refer to the published block.
     """
     head = found.anchor.head if isinstance(found, ProductReceipt) else getattr(found, "head", found)
     if not isinstance(head, LogHead) or head.header.hash != published.named.block_hash:

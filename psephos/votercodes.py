@@ -1,7 +1,7 @@
-"""`psephos election codes`: makes voters' codes, writes them to a file, and gives the chain only their public halves.
+"""`psephos election codes`: writes new voters' codes to a file, and registers only their public keys on the chain.
 
-The codes are on disk before anything derived from them leaves this machine. Their file gets its final name only once
-every election's list on the chain has exactly these codes. After an interruption, repeat the same command.
+The codes are on disk before anything derived from them leaves this machine. The file keeps a temporary name until the
+chain lists exactly these voters for every election. After an interruption, repeat the same command.
 """
 
 import argparse
@@ -30,7 +30,7 @@ from serving.files import sync_folder, write_atomically
 
 LOOKS = 60
 AGAIN_S = 0.5
-UNCHECKED = ".unchecked"  # the suffix of the codes' file until the chain has their list
+UNCHECKED = ".unchecked"  # the file of codes has this suffix until the lists on the chain have been verified
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -81,7 +81,7 @@ def read_election_id(text: str) -> int:
 
 
 def _codes(options: argparse.Namespace, unchecked: Path) -> list[str]:
-    """The codes of an earlier run, or new ones, which are durably on disk before this returns."""
+    """Load the codes of an earlier run. If there are none, generate new codes and sync them to disk."""
     for path in (options.out, unchecked):
         if path.exists():
             codes = _read(path)
@@ -121,7 +121,7 @@ def _read(path: Path) -> list[str]:
 
 
 def _give(gateway: GatewayClient, id_: int, listed: list[str]) -> None:
-    """Send the public halves to the gateway, continuing where an earlier run ended."""
+    """Send the codes' public keys to the gateway, continuing where an earlier run ended."""
     path = f"/api/elections/{id_}"
     shown = gateway.get(path)
     if shown.get("credentials") != "codes":
@@ -139,7 +139,7 @@ def _give(gateway: GatewayClient, id_: int, listed: list[str]) -> None:
 
 
 async def _wait_for_list(chain: ChainReader, id_: int) -> None:
-    """Wait until the verified chain has the complete list: the queried nodes may be slightly behind the gateway's."""
+    """Wait until the verified chain has the complete list of voters. The nodes that we query may lag the gateway."""
     for _ in range(LOOKS):
         found = await chain.election(id_)
         if found is not None and found.secret is not None and found.secret.is_listed:
@@ -149,7 +149,7 @@ async def _wait_for_list(chain: ChainReader, id_: int) -> None:
 
 
 async def _compare(source: Source, expected: dict[int, list[str]]) -> None:
-    """Check on the proven chain that each election has exactly our list: a dishonest gateway could list other codes."""
+    """Verify on the chain that each election has exactly our voters. A dishonest gateway could change the list."""
     try:
         async with source.newest() as chain:
             for id_, listed in expected.items():
