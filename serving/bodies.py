@@ -31,7 +31,10 @@ class BodyRefused(Exception):
 
 
 async def read_body(request: web.Request, within_s: float) -> bytes:
-    """Read and decompress a body. `request.client_max_size` limits both sizes. Raises BodyRefused."""
+    """Read and decompress a body. Raises BodyRefused.
+
+    `request.client_max_size` limits the size both before and after decompression.
+    """
     bytes_max = request.client_max_size
     try:
         if request.content.is_eof():  # small bodies arrive with the head: no timer needed

@@ -18,12 +18,12 @@ from serving.frames import Frames
 from serving.stopping import StopSignal
 
 SWEEP_S = 0.5
-TURNS_TO_END = 4  # turns of the event loop until a new connection has been refused and closed
+TURNS_TO_END = 4  # event loop iterations needed to refuse and close a new connection
 BYTES_MAX = 256 << 20
 
 
 class Guarded(asyncio.Protocol):
-    """One connection: forwards everything to the HTTP protocol, and notes when it last made progress."""
+    """Wraps the HTTP protocol of one connection, and records when the connection last made progress."""
 
     __slots__ = (
         "_guard", "_inner", "address", "frames", "is_ending", "paused_at", "received_bytes", "requests", "since",
@@ -33,17 +33,18 @@ class Guarded(asyncio.Protocol):
     def __init__(self, guard: "ConnectionGuard", inner: asyncio.Protocol) -> None:
         self._guard, self._inner = guard, inner
         self.transport: asyncio.Transport | None = None
-        self.requests = 0  # in progress
+        self.requests = 0  # the number of requests in progress
         self.since = time.monotonic()  # when the last request ended, or the next one began to arrive
         self.started = True  # a request is arriving, or the connection is new and awaits its first request
         self.received_bytes = 0  # the bytes of requests that are arriving or being answered
         self.paused_at: float | None = None
         self.address = ""  # the peer's IP address
         self.is_ending = False  # the connection was aborted, and is not closed yet
-        self.frames: Frames | None = None  # set for a WebSocket, whose own code ends slow readers
+        # Set only for a WebSocket. The WebSocket handler, not this guard, then disconnects slow readers.
+        self.frames: Frames | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = cast(asyncio.Transport, transport)  # uvloop's class has the methods, but not the base class
+        self.transport = cast(asyncio.Transport, transport)  # uvloop's class is compatible, but not a subclass
         peer = transport.get_extra_info("peername")
         self.address = str(peer[0]) if isinstance(peer, tuple) and peer else ""
         if not self._guard.admit(self):
@@ -66,7 +67,7 @@ class Guarded(asyncio.Protocol):
         self._follow(self.frames, early)
 
     def _follow(self, frames: Frames, data: bytes) -> None:
-        """Follow a WebSocket's messages, and note when the one that is arriving began."""
+        """Track a WebSocket's message boundaries, and record when the current message began to arrive."""
         messages = frames.messages
         frames.feed(data)
         if frames.messages != messages or not frames.is_inside:
@@ -112,12 +113,12 @@ class ConnectionGuard:
     """Limits the connections of one server: each gets a `Guarded` protocol.
 
     Args:
-        connections_max: the most connections at a time.
-        per_address_max: the most from one address; `connections_max` when left out.
-        sender_s: how long a request's head may take to arrive, and an unread answer may wait.
+        connections_max: the maximum number of open connections.
+        per_address_max: the maximum number of connections from one address (default: `connections_max`).
+        sender_s: the timeout for receiving a request's head, and for the client to read an answer.
         idle_s: how long a connection is kept between two requests.
-        bytes_max: the most bytes of requests that are arriving or being answered, over all connections. If unread
-            answers have more bytes than this, the connections with the largest ones are ended.
+        bytes_max: the limit on the total size of all requests in progress. The same limit applies separately to
+            unread answers. Above either limit, the connections that hold the most bytes are closed.
         stop: after this signal, each connection ends with its next answer, so that load balancers move its client to
             another process.
     """
@@ -147,11 +148,11 @@ class ConnectionGuard:
 
     @property
     def is_stopping(self) -> bool:
-        """Whether connections end with their next answer."""
+        """Whether the server is shutting down, and so closes each connection after its next answer."""
         return self._stop is not None and self._stop.requested
 
     def end_if_stopping(self, response: web.StreamResponse) -> web.StreamResponse:
-        """The same response; once the server is stopping, it also ends the connection."""
+        """If the server is stopping, make `response` close its connection. Returns `response`."""
         if self.is_stopping and not response.prepared:
             response.force_close()
         return response
@@ -175,7 +176,7 @@ class ConnectionGuard:
             await asyncio.sleep(0)
 
     def admit(self, connection: Guarded) -> bool:
-        """Admit a connection. If there is no room, end an idle one of the busiest address; False if none is idle."""
+        """Admit a connection, evicting an idle one if a limit is reached. Returns False if that is not possible."""
         if self._is_over:
             return False
         if self._counts[connection.address] >= self._per_address_max:
@@ -190,9 +191,10 @@ class ConnectionGuard:
         return True
 
     def _make_room(self, connections: Iterable[Guarded]) -> bool:
-        """End an idle connection: the longest idle one of the address with the most connections. False if none is idle.
+        """Evict one idle connection. Returns False if none is idle.
 
-        Closing takes a moment. While it lasts, each further new connection ends another idle one.
+        Picks the address with the most connections, and then its connection that has been idle the longest. Connections
+        that are already closing are skipped, so that each new connection evicts a different one.
         """
         waiting = (one for one in connections if not one.requests and not one.is_ending)
         idle = min(waiting, key=lambda one: (-self._counts[one.address], one.since), default=None)
@@ -229,7 +231,7 @@ class ConnectionGuard:
         return connection
 
     def arrived(self, connection: Guarded, count: int) -> None:
-        """Count received bytes. If all connections' total exceeds `bytes_max`, end the connection with the most."""
+        """Count received bytes. If the total exceeds `bytes_max`, close the connection that holds the most bytes."""
         connection.received_bytes += count
         self.received_bytes += count
         if self.received_bytes > self._bytes_max:
@@ -246,7 +248,7 @@ class ConnectionGuard:
         return self._sender_s - (time.monotonic() - connection.since if connection is not None else 0)
 
     def upgraded(self, request: web.Request) -> None:
-        """Treat the connection as a WebSocket from now on: each message must arrive in time, as a request must."""
+        """Treat the connection as a WebSocket from now on. Each message has the same timeout as a request."""
         connection = self._by_transport.get(request.transport) if request.transport is not None else None
         if connection is not None:
             connection.upgrade(getattr(request.protocol, "_message_tail", b""))  # aiohttp keeps early bytes there
@@ -277,9 +279,9 @@ class ConnectionGuard:
 
 
 async def stop_listening(server: asyncio.Server) -> None:
-    """Close a listening socket, after the connections accepted in this turn of the loop have got their protocols.
+    """Close a listening socket, but first let asyncio finish setting up the connections that it has just accepted.
 
-    Otherwise asyncio forgets such a connection, and leaves its socket open (python/cpython, gh-109564).
+    Otherwise asyncio leaks the sockets of those connections (python/cpython, gh-109564).
     """
     loop = asyncio.get_running_loop()
     for listening in server.sockets:
@@ -291,7 +293,8 @@ async def stop_listening(server: asyncio.Server) -> None:
 def favour_event_loop() -> None:
     """Let the event loop take the interpreter lock (GIL) back from computing threads after 0.5 ms instead of 5 ms.
 
-    At each system call, the loop gives up the lock and waits for it again: a dozen times per validator's message.
+    The loop releases the lock at every system call, and must then wait to get it back. This happens about a dozen times
+    for each message between validators.
     """
     sys.setswitchinterval(0.0005)
 

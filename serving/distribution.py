@@ -1,4 +1,4 @@
-"""Histograms for one event loop: noting a value costs a binary search and two additions."""
+"""Histograms for one event loop: recording a value costs a binary search and two additions."""
 
 from bisect import bisect_left
 from collections import Counter
@@ -26,7 +26,7 @@ class Distribution:
 
     @property
     def count(self) -> int:
-        """How many values were noted."""
+        """How many values were recorded."""
         return sum(self._counts)
 
     def buckets(self) -> list[tuple[str, float]]:
@@ -36,7 +36,7 @@ class Distribution:
 
 
 class Distributions:
-    """A `Distribution` for each value of one label, made on first use. Callers must keep the number of values small."""
+    """A `Distribution` for each value of one label, created on first use. Callers must use only a few label values."""
 
     def __init__(self, bounds: Sequence[float] = FAST_S) -> None:
         self._bounds = bounds

@@ -5,7 +5,7 @@ _LENGTHS = {126: 2, 127: 8}  # bytes of the extended payload length, by the seco
 
 
 class Frames:
-    """Follows the bytes of one direction. Stores only an incomplete frame header."""
+    """Tracks message boundaries in one direction of a WebSocket. Buffers only the current frame's header."""
 
     __slots__ = ("_head", "_is_fragmented", "_left", "_opened", "messages")
 
@@ -47,7 +47,7 @@ class Frames:
 
 
 def _head_bytes(begun: bytes) -> int:
-    """The length of a frame's header. Until its first two bytes are there, this is 2, the shortest length."""
+    """The length of the frame header that starts with `begun`. Returns the minimum, 2, if `begun` is too short."""
     if len(begun) < 2:
         return 2
     return 2 + _LENGTHS.get(begun[1] & 0x7F, 0) + (4 if begun[1] & _MASKED else 0)

@@ -1,4 +1,7 @@
-"""Checks Host headers against DNS rebinding: a malicious page cannot reach a listener by the page's own host name."""
+"""Blocks DNS rebinding by checking the Host header.
+
+In that attack, a malicious web page points its own host name at this server.
+"""
 
 import ipaddress
 import re
@@ -6,7 +9,7 @@ from collections.abc import Iterable
 
 ANY = "*"
 LOCAL = "localhost"
-KNOWN_MAX = 64  # how many accepted headers are cached at most; each client keeps sending the same one
+KNOWN_MAX = 64  # size limit of the cache of accepted Host headers; clients keep sending the same header
 
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,253}", re.ASCII)
 _PLAIN = re.compile(r"[a-z0-9_-]{1,63}", re.ASCII)

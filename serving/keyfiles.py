@@ -1,4 +1,7 @@
-"""Reads and writes private files with keys or secrets: a line of hex, or a keystore V3 and a file with its password."""
+"""Reads and writes the private files that hold keys and secrets.
+
+Such a file is either a line of hex or a V3 keystore. A keystore's password is in a separate file.
+"""
 
 import grp
 import json
@@ -57,7 +60,10 @@ def read_private(path: Path, what: str, hint: str = "; `psephos init` makes it")
 
 
 def _is_own_group(group: int) -> bool:
-    """Whether no other user is in the group. If so, mode 0660 is safe; Kubernetes gives it to all files of a volume."""
+    """Whether this is our own group, and no other user is in it.
+
+    In that case, mode 0660 is safe. Kubernetes sets that mode on all files of a volume.
+    """
     if group != os.getegid():
         return False
     try:
@@ -173,9 +179,9 @@ def load_key(path: Path, password_file: Path | None = None, *, what: str = "the 
 
 
 def describe_key(path: Path) -> tuple[str, str]:
-    """(address, "hex" or "keystore") of a key file, without its password. Raises SecretError.
+    """Return a key file's address and format ("hex" or "keystore"). Needs no password. Raises SecretError.
 
-    A keystore's address is taken from the file unverified; "" if it has none, as the format allows.
+    A keystore's address is read from the file without verification. The field is optional, so the address may be empty.
     """
     content = read_private(path, "the key file", _KEY_HINT)
     if not looks_like_keystore(content):

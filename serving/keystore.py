@@ -7,7 +7,7 @@ from typing import Any
 from chain.signing import SigningKey
 
 KEYSTORE_BYTES_MAX = 1 << 16
-SCRYPT_BYTES_MAX = 1 << 30  # most memory for scrypt (128 · n · r); geth's and eth-account's keystores need 256 MiB
+SCRYPT_BYTES_MAX = 1 << 30  # scrypt's memory limit (128 · n · r); geth's and eth-account's keystores need 256 MiB
 PBKDF2_ROUNDS_MAX = 10_000_000
 PASSWORD_BYTES_MAX = 1024
 
@@ -17,7 +17,7 @@ class KeystoreError(ValueError):
 
 
 def looks_like_secret(name: str) -> bool:
-    """Whether a file name is 32 bytes of hex: a secret given by mistake, which no message may repeat."""
+    """Whether a file name is 32 bytes of hex. Such a name is probably a secret, and must not appear in messages."""
     return re.fullmatch(r"(0x)?[0-9a-fA-F]{64}", name) is not None
 
 

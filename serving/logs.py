@@ -14,12 +14,13 @@ Format = Literal["text", "json"]
 Level = Literal["DEBUG", "INFO", "WARNING", "ERROR"]
 
 REQUEST_ID: ContextVar[str] = ContextVar("request_id", default="")
-"""The id of the request that is being served, from its caller or made here; empty outside of requests."""
+"""The id of the current request, supplied by the caller or generated here. It is empty outside of requests."""
 
 REQUEST_ID_HEADER = "X-Request-Id"
 REQUEST_IDS_AT_ONCE = 256
 _REQUEST_ID_FORM = re.compile(r"[A-Za-z0-9._-]{1,64}", re.ASCII)
-# Everything that could end a line, move the cursor or hide text: peers and callers choose some of what is logged.
+# Characters that could end a line, move the cursor or hide text. They are escaped, because log messages can contain
+# untrusted text from peers and callers.
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]")
 
 
@@ -29,7 +30,7 @@ def read_request_id(given: str | None) -> str:
 
 
 def _request_ids() -> Iterator[str]:
-    """Random ids of 128 bits, in hex. Many share one system call, so that each takes 0.2 µs instead of 4 µs."""
+    """Yield random 128-bit ids in hex. Generating them in bulk cuts the cost from 4 µs to 0.2 µs per id."""
     while True:
         digits = os.urandom(16 * REQUEST_IDS_AT_ONCE).hex()
         for begin in range(0, len(digits), 32):
@@ -45,7 +46,7 @@ def new_request_id() -> str:
 
 
 def fields(**values: object) -> dict[str, dict[str, object]]:
-    """The `extra` argument for a log call: named values that a JSON line has besides the message."""
+    """Build the `extra` argument of a log call. In JSON logs, these values appear as additional fields."""
     return {"fields": values}
 
 
@@ -73,7 +74,7 @@ class JsonFormatter(logging.Formatter):
         self._name = name
 
     def format(self, record: logging.LogRecord) -> str:
-        """The line, with a stack trace in it."""
+        """Format the record as one line of JSON, including any stack trace."""
         moment = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
         document: dict[str, object] = {
             "time": f"{moment}.{record.msecs:03.0f}Z",
@@ -104,7 +105,7 @@ def configure(name: str, level: str, format_: Format) -> None:
 
 
 def _is_a_failure(record: logging.LogRecord) -> bool:
-    """False for aiohttp's reports of malformed HTTP: the sender gets a 400, and must not be able to fill the log."""
+    """Filter out aiohttp's reports of malformed HTTP, so that clients cannot flood the log. They still get a 400."""
     error = record.exc_info[1] if record.exc_info else None
     return type(error).__module__ != "aiohttp.http_exceptions"  # compared by name, since not every process has aiohttp
 

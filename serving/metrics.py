@@ -31,7 +31,10 @@ LAG_EVERY_S = 0.25
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """Defines and documents one metric. A counter's name ends with `_total`, others with the base unit, if any."""
+    """Defines and documents one metric.
+
+    A counter's name ends with `_total`. Other names end with the base unit, if there is one.
+    """
 
     name: str
     kind: Literal["gauge", "counter", "histogram"]
@@ -47,7 +50,7 @@ _FAMILIES: dict[str, Callable[..., Family]] = {
 
 
 class Page(Collector):
-    """The answer to one scrape: a family for each of `metrics`, in their order, even if it stays empty."""
+    """The answer to one scrape. It lists all `metrics` in order, including those without samples."""
 
     def __init__(self, metrics: Iterable[Metric]) -> None:
         self._families = {
@@ -55,7 +58,7 @@ class Page(Collector):
         }
 
     def put(self, metric: Metric, value: float, *labels: str) -> None:
-        """Add a sample of a gauge or counter; `labels` are the values, in the order of the metric's names."""
+        """Add a sample of a gauge or counter. `labels` are the label values, in the order of `metric.labels`."""
         family = self._families[metric.name]
         assert isinstance(family, (GaugeMetricFamily, CounterMetricFamily))
         family.add_metric(labels, value)
@@ -112,7 +115,7 @@ Fill = Callable[[Page], Awaitable[None]]
 
 
 class MetricsServer:
-    """Answers GET /metrics on a listener of its own, so that it need not be public.
+    """Answers GET /metrics on a listener of its own, so that the metrics need not be public.
 
     Args:
         bind: host and port; port 0 lets the system choose.
@@ -177,7 +180,7 @@ class MetricsServer:
                     request = await reader.readuntil(b"\r\n\r\n")
                     writer.write(await self._answer(request))
                     writer.close()
-                    await writer.wait_closed()  # until the client has read the answer
+                    await writer.wait_closed()  # waits until the whole answer has been sent
         except (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             pass  # a malformed or slow request gets no answer
         finally:

@@ -83,7 +83,7 @@ class Settings(BaseSettings):
         dotenv_settings: PydanticBaseSettingsSource,
         file_secret_settings: PydanticBaseSettingsSource,
     ) -> tuple[PydanticBaseSettingsSource, ...]:
-        """Let environment variables override the file, whose content comes as arguments."""
+        """Give environment variables priority over the file's values, which arrive as `init_settings`."""
         return env_settings, init_settings
 
 
@@ -146,14 +146,14 @@ def _faults(error: ValidationError) -> Iterator[str]:
 
 
 def _found(fault: Mapping[str, Any]) -> str:
-    """The wrong value, for an error's text. Empty for tables, and for API keys, where it may be a secret."""
+    """Format the invalid value for an error message. Tables, lists and API keys are never shown."""
     value = fault.get("input")
     is_told = isinstance(value, str | int | float) and fault["loc"][:1] != ("api_keys",)
     return f" = {value!r}" if is_told else ""
 
 
 def _placed(part: Part, folder: Path) -> Part:
-    """A copy of the settings in which relative paths, also in tables and lists, start at `folder`."""
+    """Copy the settings, resolving all relative paths against `folder`. This includes paths in tables and lists."""
     placed = {name: _moved(getattr(part, name), folder) for name in type(part).model_fields}
     return part.model_copy(update=placed)
 

@@ -1,4 +1,4 @@
-"""Fairness between clients: none of them fills a bounded store, or keeps the others from an exclusive resource."""
+"""Shares limited resources fairly, so that no client can take all the capacity or monopolise a lock."""
 
 import asyncio
 import time
@@ -16,14 +16,17 @@ CLIENT: ContextVar[str] = ContextVar("client", default="")
 """The client whose request is being served: an IP address, or an API key's name."""
 
 BEGUN: ContextVar[bool] = ContextVar("begun", default=False)
-"""Whether a part of the current request's answer is ready, and takes memory."""
-AHEAD_MAX = 3  # a request whose answer already takes memory waits for at most this many others of its client
+"""Whether the current request's answer is partly built, and so already uses memory."""
+# A request with a partly built answer holds memory, so it skips ahead in its client's queue. At most this many requests
+# stay in front of it.
+AHEAD_MAX = 3
 
 
 class Shares:
-    """Places that clients share. A client with less than an equal share is admitted though all places are taken.
+    """A pool of `places` slots that clients share.
 
-    So no client can lock another out. In return, `places` may be exceeded: twofold by 4 clients, sixfold by 256.
+    A client that holds less than an equal share gets a slot even if the pool is full. So no client can lock out
+    another. As a result, the limit is soft: 4 clients can hold about twice `places`, and 256 clients about six times.
     """
 
     def __init__(self, places: int) -> None:
@@ -32,7 +35,7 @@ class Shares:
         self._held: Counter[str] = Counter()
 
     def take(self, client: str) -> bool:
-        """Take a place for the client. Returns False if there is none for it."""
+        """Take a slot for the client. Returns False if the pool is full and the client already has its share."""
         held = self._held[client]  # reading a Counter adds no entry
         if self._taken >= self._places and held >= self._places // (len(self._held) + (held == 0)):
             return False
@@ -41,7 +44,7 @@ class Shares:
         return True
 
     def give_back(self, client: str) -> None:
-        """Free a place that the client holds."""
+        """Free a slot that the client holds."""
         self._taken -= 1
         self._held[client] -= 1
         if not self._held[client]:
@@ -51,7 +54,7 @@ class Shares:
 class FairQueue(Generic[Item]):
     """A queue that serves clients in turns (round-robin), and each client's items in the order of arrival.
 
-    A request whose answer is partly made waits for at most AHEAD_MAX others of its client.
+    A request with a partly built answer skips ahead in its client's queue (see AHEAD_MAX).
     """
 
     def __init__(self) -> None:
@@ -71,12 +74,12 @@ class FairQueue(Generic[Item]):
         items = self._by_client.pop(client)
         item = items.popleft()
         if items:
-            self._by_client[client] = items  # the client is now the last one
+            self._by_client[client] = items  # moves the client to the back of the queue
         return item
 
 
 class FairLock:
-    """A lock that clients get in turns."""
+    """A lock that is granted to clients in round-robin order."""
 
     def __init__(self) -> None:
         self._is_held = False
@@ -117,22 +120,24 @@ class FairLock:
 
 
 class Budget(FairLock):
-    """A lock for long work. Pauses after each use limit the work to `share` of a core.
+    """A lock that throttles expensive work to the fraction `share` of a core, by pausing between uses.
 
-    Without this limit, one caller's long requests would delay the process's own duties. After a long pause,
-    the next `saved_s` seconds of work need none. Elapsed time is charged, not CPU time: on busy cores, this work gets
-    less, and urgent work more.
+    Without this limit, one caller's long requests would delay the process's own duties. After an idle period, a burst
+    of `saved_s` seconds of work runs without pauses.
+
+    The budget counts elapsed time, not CPU time. So on busy cores, throttled work gets less CPU time, which leaves more
+    for urgent work.
     """
 
     def __init__(self, share: float, saved_s: float = 1.0, is_scarce: Callable[[], bool] = lambda: True) -> None:
-        """`is_scarce` says whether more urgent work waits; while none does, work is not charged."""
+        """`is_scarce` returns whether urgent work is waiting. The budget is charged only while it returns True."""
         super().__init__()
         self._share, self._saved_s, self._is_scarce = share, saved_s, is_scarce
-        self._earned_s = 0.0  # the monotonic time at which all work so far is paid off
-        self._at_once_s = 0.0  # work since other tasks last had a turn on the event loop
+        self._earned_s = 0.0  # the monotonic time at which the budget will be fully replenished
+        self._at_once_s = 0.0  # seconds of work since the last yield to the event loop
 
     async def acquire(self) -> None:
-        """Wait for the lock. Then pause until earlier work is paid off, except for `saved_s` seconds of it."""
+        """Wait for the lock. If the budget is overdrawn, also wait until it has recovered."""
         await super().acquire()
         rest_s = self._earned_s - self._saved_s / self._share - time.monotonic()
         if rest_s > 0 or self._at_once_s >= SLICE_S:

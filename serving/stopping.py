@@ -13,7 +13,8 @@ log = logging.getLogger(__name__)
 class StopSignal:
     """Handles SIGTERM and SIGINT on the running event loop.
 
-    `requested`: a signal has arrived, so `/ready` answers 503. `over` is set when the process is to stop serving.
+    `requested` becomes True at the first signal, and `/ready` then answers 503. The event `over` is set when the
+    process must stop serving.
     """
 
     def __init__(self, drain_s: float = 0) -> None:

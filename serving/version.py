@@ -1,3 +1,3 @@
-"""The version of this software, as `web3_clientVersion` and `psephos --version` show it."""
+"""The version of this software, as shown by `web3_clientVersion` and in the metrics."""
 
 VERSION = "0.1.0"

@@ -1,4 +1,4 @@
-"""Worker threads for computations that release the interpreter lock (GIL), one per core. None may wait for a disk."""
+"""A pool with one thread per core, for computations that release the interpreter lock (GIL). Not for disk I/O."""
 
 import asyncio
 import os
