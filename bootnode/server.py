@@ -71,7 +71,9 @@ class Bootnode:
 
     def application(self) -> web.Application:
         """The web application with all routes."""
-        application = web.Application(client_max_size=RECORD_DOCUMENT_BYTES_MAX, middlewares=[self._watch, _problems])
+        application = web.Application(
+            client_max_size=RECORD_DOCUMENT_BYTES_MAX, middlewares=[self._track_request, _errors_as_json]
+        )
         application.router.add_get("/records", self._get_records)
         application.router.add_post("/records", self._post_record)
         application.router.add_get("/health", self._get_health)
@@ -97,7 +99,7 @@ class Bootnode:
         server: asyncio.Server | None = None
         if self._config.metrics.bind is not None:
             endpoint = parse_bind(self._config.metrics.bind)
-            metrics = MetricsServer(endpoint, METRICS, self._fill, self._config.metrics.url_file)
+            metrics = MetricsServer(endpoint, METRICS, self._fill_metrics, self._config.metrics.url_file)
         try:
             make = self._guard.factory(runner.server)
             server = await asyncio.get_running_loop().create_server(
@@ -124,7 +126,7 @@ class Bootnode:
             await self._save()
 
     @web.middleware
-    async def _watch(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def _track_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Tell the connection guard when a request begins and ends."""
         connection = self._guard.begin(request)
         try:
@@ -132,7 +134,7 @@ class Bootnode:
         finally:
             self._guard.end(connection)
 
-    async def _fill(self, page: Page) -> None:
+    async def _fill_metrics(self, page: Page) -> None:
         """Write the bootnode's metrics to `page`."""
         now_s = time.time()
         records = self._table.records()
@@ -190,7 +192,7 @@ class Bootnode:
 
 
 @web.middleware
-async def _problems(request: web.Request, handler: Handler) -> web.StreamResponse:
+async def _errors_as_json(request: web.Request, handler: Handler) -> web.StreamResponse:
     try:
         return await handler(request)
     except BodyRefused as refused:

@@ -64,9 +64,9 @@ class RecordTable:
             raise RecordRefused(f"expiresAt: {record.expires_at_s} has passed; the time here is {now_s}")
         if record.expires_at_s > now_s + self._record_life_s_max:
             raise RecordRefused(f"expiresAt: at most {self._record_life_s_max} s from now are allowed")
-        return self._seat(record, source)
+        return self._store_record(record, source)
 
-    def _seat(self, record: PeerRecord, source: str) -> bool:
+    def _store_record(self, record: PeerRecord, source: str) -> bool:
         standing = self._seats.get(record.address)
         if standing is not None:
             if standing.record == record:
@@ -121,6 +121,6 @@ class RecordTable:
             raise ForeignTable("records: expected a list")
         for record in records:
             try:
-                self._seat(parse_record(record, self._domain), source="")
+                self._store_record(parse_record(record, self._domain), source="")
             except PeerError as error:
                 raise ForeignTable(f"a record in the table is damaged: {error}") from None
