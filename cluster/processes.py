@@ -128,11 +128,11 @@ class ProcessTable:
     def alive(self, name: str) -> ProcessIdentity | None:
         """The process that runs under this name now, paused or not."""
         identity = self.recorded(name)
-        return identity if self._look(identity) != "stopped" else None
+        return identity if self._poll_state(identity) != "stopped" else None
 
     def state(self, name: str) -> State:
         """The state of the process of this name: running, paused or stopped."""
-        return self._look(self.recorded(name))
+        return self._poll_state(self.recorded(name))
 
     def record(self, name: str, identity: ProcessIdentity) -> None:
         """Record the process that runs under this name."""
@@ -250,12 +250,12 @@ class ProcessTable:
         """Wait until these processes have ended. Raises ClusterError on a timeout, which a hung disk can cause."""
         deadline = time.monotonic() + timeout_s
         for identity in identities:
-            while self._look(identity) != "stopped":
+            while self._poll_state(identity) != "stopped":
                 if time.monotonic() > deadline:
                     raise ClusterError(f"process {identity.pid} was killed but does not end: is its disk hung?")
                 time.sleep(POLL_S)
 
-    def _look(self, identity: ProcessIdentity | None) -> State:
+    def _poll_state(self, identity: ProcessIdentity | None) -> State:
         """The state of a process. Also reaps all exited children, which might otherwise remain zombies."""
         found = state_of(identity) if identity else "stopped"
         for child in self._children.values():

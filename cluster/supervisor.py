@@ -124,7 +124,7 @@ class Supervisor:
                 code = self._await_ready(interrupts)
                 if code == 0 and not interrupts.stop:
                     self._create_demos(interrupts)
-                    self._introduce(detach)
+                    self._print_welcome(detach)
                     keep = detach
                     if not detach:
                         self._watch(interrupts)
@@ -163,7 +163,9 @@ class Supervisor:
                         answered.add(process.name)
                         took_s = time.monotonic() - began
                         self.console.print(f"[green]✓[/green] {process.name} answers ({took_s:.1f} s)")
-                waiting = [p.name for p in self.network if states[p.name] == "running" and not self._done(p, health)]
+                waiting = [
+                    p.name for p in self.network if states[p.name] == "running" and not self._is_started(p, health)
+                ]
                 if not waiting:
                     break
                 if time.monotonic() - began > self.ready_timeout_s:
@@ -182,14 +184,14 @@ class Supervisor:
         self.console.print("[red]no validator could be started[/red]")
         return 1
 
-    def _done(self, process: Process, health: dict[str, Health]) -> bool:
+    def _is_started(self, process: Process, health: dict[str, Health]) -> bool:
         """Whether to stop waiting for a process. Without a quorum of running validators, it need only be healthy."""
         answer = health[process.name]
-        if not answer.healthy or not self._quorum_lives():
+        if not answer.healthy or not self._is_quorum_running():
             return answer.healthy
         return answer.ready and (answer.level is None or answer.level <= GATEWAY_LEVEL_QUORUM)
 
-    def _quorum_lives(self) -> bool:
+    def _is_quorum_running(self) -> bool:
         validators = self.network.of_kind("validator")
         alive = sum(self._states.get(process.name) == "running" for process in validators)
         return alive >= -(-2 * len(validators) // 3)
@@ -223,7 +225,7 @@ class Supervisor:
         else:
             self.console.print(f'[green]✓[/green] election {id_}, "{title}", {does}')
 
-    def _introduce(self, detach: bool) -> None:
+    def _print_welcome(self, detach: bool) -> None:
         pids = {p.name: identity.pid for p in self.network if (identity := self.table.alive(p.name))}
         self.console.print()
         self.console.print(view.endpoints_table(self.network, pids))
@@ -257,20 +259,20 @@ class Supervisor:
             if state == "stopped":
                 self.console.print(
                     f"[red]✗ {name} {self.table.exit_reason(name)}[/red]; to start it again: "
-                    f"`psephos start {name}{self._option()}`",
+                    f"`psephos start {name}{self._data_dir_flag()}`",
                     soft_wrap=True,
                     highlight=False,
                 )
             elif state == "paused":
                 self.console.print(
-                    f"[yellow]‖ {name} is paused[/yellow]; `psephos resume {name}{self._option()}` resumes it"
+                    f"[yellow]‖ {name} is paused[/yellow]; `psephos resume {name}{self._data_dir_flag()}` resumes it"
                 )
             else:
                 self.console.print(f"[green]✓[/green] {name} runs again")
         self._states = states
         return states
 
-    def _option(self) -> str:
+    def _data_dir_flag(self) -> str:
         default = Path("data").resolve()
         return "" if self.table.data_dir == default else f" --data-dir {self.table.data_dir}"
 

@@ -103,7 +103,7 @@ def run(options: argparse.Namespace) -> int:
     if options.plot is not None:
         require_library()
     console = Console(highlight=False)
-    where = report.machine_shown(_synced_write_ms(options.folder))
+    where = report.describe_machine(_synced_write_ms(options.folder))
     if options.kind in OTHERS:
         told = report.document(uvloop.run(run_others(options, console)), where)
         show, plot = OTHERS[options.kind]

@@ -37,7 +37,7 @@ async def run(bed: Testbed, kind: str, count: int) -> tuple[dict[str, Any], list
     figures = await _catch_up(bed, count)
     if kind == "ballots":
         problems += await check_logs(bed, election, count)
-    problems += await _same_head(bed)
+    problems += await _check_same_chain(bed)
     return {"kind": "catch-up", "mode": kind, "records": count, **figures, "checked": not problems}, problems
 
 
@@ -115,7 +115,7 @@ async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
     }
 
 
-async def _same_head(bed: Testbed) -> list[str]:
+async def _check_same_chain(bed: Testbed) -> list[str]:
     """Compare the validators' blocks at the highest height that all have reached. Equal blocks imply equal states."""
     callers = [bed.caller(name) for name in bed.rpc_urls]
     lowest = min([int(await caller.call("eth_blockNumber"), 16) for caller in callers])

@@ -80,7 +80,7 @@ def medians(runs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
         values = [run.get(name) for run in runs]
         if isinstance(value, Mapping):
             merged[name] = medians([each for each in values if isinstance(each, Mapping)])
-        elif _documents(value) and all(_documents(each) and len(each) == len(value) for each in values):
+        elif _is_document_list(value) and all(_is_document_list(each) and len(each) == len(value) for each in values):
             merged[name] = [medians(group) for group in zip(*values, strict=True)]
         elif isinstance(value, bool):
             merged[name] = any(values) if name == "generator_was_limit" else all(values)
@@ -91,5 +91,5 @@ def medians(runs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     return merged
 
 
-def _documents(value: object) -> TypeGuard[list[Mapping[str, Any]]]:
+def _is_document_list(value: object) -> TypeGuard[list[Mapping[str, Any]]]:
     return isinstance(value, list) and all(isinstance(each, Mapping) for each in value)

@@ -83,11 +83,11 @@ class FinalityWatcher:
     async def start(self) -> None:
         """Read every node once, and then keep polling in the background. Raises RpcFailed if a node does not answer."""
         for node in self.nodes.values():
-            self._take(node, *await self._first(node))
+            self._record_height(node, *await self._read_first_state(node))
         self._tasks = [asyncio.create_task(self._poll(node)) for node in self.nodes.values()]
-        self._tasks.append(asyncio.create_task(self._look()))
+        self._tasks.append(asyncio.create_task(self._sample_usage()))
 
-    async def _first(self, node: Watched) -> tuple[int, int]:
+    async def _read_first_state(self, node: Watched) -> tuple[int, int]:
         """Read a node's first state. Retries on failure, since a lagging node may not have the new election yet."""
         deadline_s = time.perf_counter() + FIRST_WITHIN_S
         while True:
@@ -125,7 +125,7 @@ class FinalityWatcher:
     def drop(self, name: str) -> None:
         """Stop requiring finality at a node that was killed on purpose."""
         self.nodes[name].required = False
-        self._settle(time.perf_counter())
+        self._update_final(time.perf_counter())
 
     def reached_s(self, height: int) -> float:
         """The time at which `height` was final on all required nodes; infinity if it never was."""
@@ -135,25 +135,25 @@ class FinalityWatcher:
         while True:
             if node.required:
                 with contextlib.suppress(RpcFailed):
-                    self._take(node, *await self._read(node.caller))
+                    self._record_height(node, *await self._read(node.caller))
             await asyncio.sleep(INTERVAL_S)
 
-    def _take(self, node: Watched, height: int, records: int) -> None:
+    def _record_height(self, node: Watched, height: int, records: int) -> None:
         if height == node.height and node.heights:
             return
         now = time.perf_counter()
         node.height, node.records = height, records
         node.heights.append((now, height))
-        self._settle(now)
+        self._update_final(now)
 
-    def _settle(self, now: float) -> None:
+    def _update_final(self, now: float) -> None:
         records = min((node.records for node in self.nodes.values() if node.required), default=0)
         if not self.final or records > self.final[-1][1]:
             self.final.append((now, records))
             self._moved.set()
             self.on_final(records)
 
-    async def _look(self) -> None:
+    async def _sample_usage(self) -> None:
         while True:
             self.snapshots.append(snapshot(self.pids))
             await asyncio.sleep(USAGE_INTERVAL_S)

@@ -34,12 +34,12 @@ async def run(bed: Testbed, count: int, ballot_bytes: int) -> tuple[dict[str, An
     await follower.start()
     try:
         await filler.send(filler.prepare(REGISTRARS * BALLOTS_A_TRANSACTION), follower)  # a warm-up
-        disk = _disk(bed)
+        disk = _disk_sizes(bed)
         with SpeedProbe() as probe:
-            chunks = [await _chunk(filler, follower, pids, chunk, probe) for _ in range(count // chunk)]
+            chunks = [await _measure_chunk(filler, follower, pids, chunk, probe) for _ in range(count // chunk)]
     finally:
         await follower.stop()
-    await _settle(bed)
+    await _wait_for_compactions(bed)
     cast = len(chunks) * chunk
     ratio = chunks[-1]["us_a_ballot"] / chunks[0]["us_a_ballot"]
     figures: dict[str, Any] = {
@@ -53,7 +53,7 @@ async def run(bed: Testbed, count: int, ballot_bytes: int) -> tuple[dict[str, An
         "ratio": ratio,
         "ratio_at_equal_speed": ratio * chunks[0]["probe_ms"] / chunks[-1]["probe_ms"],
         "per_second": cast / sum(one["seconds"] for one in chunks),
-        "bytes_a_record": {name: (size - disk[name]) / cast for name, size in _disk(bed).items()},
+        "bytes_a_record": {name: (size - disk[name]) / cast for name, size in _disk_sizes(bed).items()},
         "resident_bytes": {
             name: taken.resident_bytes for name, pid in pids.items() if (taken := machine.taken_by(pid))
         },
@@ -65,11 +65,11 @@ async def run(bed: Testbed, count: int, ballot_bytes: int) -> tuple[dict[str, An
     return figures | {"checked": not problems}, problems
 
 
-def _disk(bed: Testbed) -> dict[str, int]:
+def _disk_sizes(bed: Testbed) -> dict[str, int]:
     return {name: machine.folder_bytes(folder) for name, folder in bed.folders().items() if name in bed.rpc_urls}
 
 
-async def _chunk(
+async def _measure_chunk(
     filler: Filler, follower: FinalityWatcher, pids: dict[str, int], count: int, probe: SpeedProbe
 ) -> dict[str, float]:
     """Cast `count` ballots, signed before the clock starts, and measure what they cost the validators.
@@ -95,13 +95,13 @@ async def _chunk(
     }
 
 
-async def _settle(bed: Testbed) -> None:
+async def _wait_for_compactions(bed: Testbed) -> None:
     """Wait until LevelDB's compactions are over: while they run, some data is on disk twice."""
     deadline = time.monotonic() + SETTLE_S
-    before = _disk(bed)
+    before = _disk_sizes(bed)
     while time.monotonic() < deadline:
         await asyncio.sleep(SETTLE_POLL_S)
-        now = _disk(bed)
+        now = _disk_sizes(bed)
         if all(abs(now[name] - size) < DISK_QUIET_BYTES for name, size in before.items()):
             return
         before = now

@@ -288,7 +288,9 @@ def main() -> int:
         began_s = time.monotonic()
         print(f"{time.strftime('%H:%M:%S')} {name} …", flush=True)
         try:
-            table, problems = uvloop.run(_one(kind, mode, max(int(count * options.share), COUNT_MIN), clients))
+            table, problems = uvloop.run(
+                _profile_workload(kind, mode, max(int(count * options.share), COUNT_MIN), clients)
+            )
         except (ClusterError, OSError) as error:
             failures[name] = " ".join(str(error).split())
         else:
@@ -303,7 +305,7 @@ def main() -> int:
     return 1 if failures else 0
 
 
-async def _one(kind: str, mode: str, count: int, clients: int) -> tuple[str, list[str]]:
+async def _profile_workload(kind: str, mode: str, count: int, clients: int) -> tuple[str, list[str]]:
     """Profile one workload. Returns its table and the checks that failed."""
     reserve_files(clients)
     if kind == "catch-up":

@@ -18,7 +18,7 @@ OTHERS_CORES = 0.15  # if other programs used more cores than this, the figures 
 DEATH_COLOUR = "#d62728"
 
 
-def machine_shown(folder_ms: float | None) -> dict[str, Any]:
+def describe_machine(folder_ms: float | None) -> dict[str, Any]:
     """Describe the machine and the Python version on which the benchmark ran."""
     model = "unknown"
     cpuinfo = Path("/proc/cpuinfo")
@@ -42,14 +42,14 @@ def document(runs: Sequence[tuple[dict[str, Any], list[str]]], where: dict[str, 
     }
 
 
-def write_json(path: Path, told: dict[str, Any]) -> None:
+def write_json(path: Path, results: dict[str, Any]) -> None:
     """Write the document to a file."""
-    path.write_text(json.dumps(told, indent=1) + "\n")
+    path.write_text(json.dumps(results, indent=1) + "\n")
 
 
-def show(console: Console, told: dict[str, Any]) -> None:
+def show(console: Console, results: dict[str, Any]) -> None:
     """Print the medians and, if there are several runs, the throughput of each."""
-    median, runs = told["median"], told["runs"]
+    median, runs = results["median"], results["runs"]
     many = f", medians of {len(runs)} runs" if len(runs) > 1 else ""
     rate = f", {median['rate']:,.0f} records a second requested" if median["rate"] else ""
     console.print(
@@ -75,9 +75,9 @@ def show(console: Console, told: dict[str, Any]) -> None:
     _show_limits(console, median)
 
 
-def show_checks(console: Console, told: dict[str, Any]) -> None:
+def show_checks(console: Console, results: dict[str, Any]) -> None:
     """Print the checks that failed, or that all passed."""
-    runs = told["runs"]
+    runs = results["runs"]
     for number, run in enumerate(runs, 1):
         for problem in run["problems"]:
             console.print(f"  [red]✗ run {number}: {problem}[/red]", markup=True, highlight=False)

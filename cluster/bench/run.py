@@ -107,7 +107,7 @@ async def measure(bed: Testbed, work: Workload, pace: SendingPace, window: Calla
             in_flight_max=pace.in_flight_max,
         )
         await generator.connect()
-        clock = await _timed(bed, work, pace, follower, generator, window)
+        clock = await _run_timed_load(bed, work, pace, follower, generator, window)
         return await _result(bed, work, pace, follower, generator, clock)
     finally:
         if generator is not None:
@@ -152,7 +152,7 @@ async def until_answered(generator: Generator, follower: FinalityWatcher) -> Non
         seen = now
 
 
-async def _timed(
+async def _run_timed_load(
     bed: Testbed,
     work: Workload,
     pace: SendingPace,
@@ -173,7 +173,9 @@ async def _timed(
         generator.start()
         killer = None
         if pace.kill_at is not None:
-            killer = asyncio.create_task(_lose_one(bed, follower, clock, pace, base + int(pace.kill_at * work.records)))
+            killer = asyncio.create_task(
+                _fail_validator(bed, follower, clock, pace, base + int(pace.kill_at * work.records))
+            )
         await until_answered(generator, follower)
         if not await follower.reach(base + work.records, stalled_s=STALLED_S / 3 if sum(generator.taken) else 1.0):
             lacking = base + work.records - follower.records
@@ -189,7 +191,9 @@ async def _timed(
     return clock
 
 
-async def _lose_one(bed: Testbed, follower: FinalityWatcher, clock: _Clock, pace: SendingPace, records: int) -> None:
+async def _fail_validator(
+    bed: Testbed, follower: FinalityWatcher, clock: _Clock, pace: SendingPace, records: int
+) -> None:
     await follower.reach(records, stalled_s=10 * STALLED_S)
     victim = list(bed.rpc_urls)[VICTIM]
     last = machine.taken_by(follower.pids[victim])
@@ -230,7 +234,7 @@ async def _result(
         "sent_late_ms_p99": figures.percentile(late, 99) * 1e3,
         "longest_gap_s": figures.longest_gap_s(series, began_s, ended_s),
         **_costs(follower, clock, final),
-        "bytes_a_record": await _disk(bed, clock, final),
+        "bytes_a_record": await _measure_disk_growth(bed, clock, final),
     }
     heights = next(node.heights for node in follower.nodes.values() if node.required)
     shown["blocks"] = figures.final_at(heights, ended_s) - figures.final_at(heights, began_s)
@@ -275,7 +279,7 @@ def _costs(follower: FinalityWatcher, clock: _Clock, final: int) -> dict[str, An
     }
 
 
-async def _disk(bed: Testbed, clock: _Clock, final: int) -> dict[str, float]:
+async def _measure_disk_growth(bed: Testbed, clock: _Clock, final: int) -> dict[str, float]:
     """The growth of each folder in bytes per record, measured once the sizes are stable."""
     folders = {name: folder for name, folder in bed.folders().items() if name != clock.victim}
     deadline = time.perf_counter() + DISK_SETTLES_S

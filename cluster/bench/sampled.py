@@ -40,11 +40,11 @@ class StackSampler:
         """Start sampling, or stop it and write the file."""
         if signal.getitimer(signal.ITIMER_PROF)[1] > 0:
             signal.setitimer(signal.ITIMER_PROF, 0)
-            self._take_threads()
+            self._record_other_threads()
             rows = [[spent / 1e3, list(stack)] for stack, spent in self._spent.most_common()]
             self._path.write_text(json.dumps(rows))
             return
-        self._take_threads()
+        self._record_other_threads()
         self._spent.clear()
         self.begin()
 
@@ -72,7 +72,7 @@ class StackSampler:
         self._spent[tuple(stack)] += now_ns - self._main_ns
         self._main_ns = now_ns
 
-    def _take_threads(self) -> None:
+    def _record_other_threads(self) -> None:
         """Record the other threads' CPU time since the last call. Numbered threads of one pool share an entry."""
         main_thread = threading.main_thread()
         for thread in threading.enumerate():

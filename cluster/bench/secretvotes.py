@@ -38,7 +38,7 @@ def definition() -> dict[str, object]:
 async def wait_for_key(gateway_url: str, election: int) -> None:
     """Wait until the election accepts ballots. Raises ClusterError."""
     url = f"{gateway_url}/api/elections/{election}"
-    if not await _until(url, "takes_ballots", KEY_S):
+    if not await _poll_until(url, "takes_ballots", KEY_S):
         raise ClusterError(f"the trustees did not make a key within {KEY_S:.0f} s")
 
 
@@ -81,7 +81,7 @@ def check(bed: Testbed, election: int, expected: Counter[int]) -> Check:
         wanted = [expected[option] for option in range(len(OPTIONS))]
         async with httpx.AsyncClient(timeout=COUNTED_S, trust_env=False) as client:
             await client.post(f"{bed.gateway_url}/api/elections/{election}/close", headers={"prefer": "wait=20"})
-        told = await _until(f"{bed.gateway_url}/api/votes/results?election_id={election}", "counted", COUNTED_S)
+        told = await _poll_until(f"{bed.gateway_url}/api/votes/results?election_id={election}", "counted", COUNTED_S)
         if not told:
             return [f"the trustees did not decrypt the counts within {COUNTED_S:.0f} s"]
         counts = [int(option["count"]) for option in told["results"]]
@@ -90,7 +90,7 @@ def check(bed: Testbed, election: int, expected: Counter[int]) -> Check:
     return compare
 
 
-async def _until(url: str, name: str, within_s: float) -> dict[str, Any]:
+async def _poll_until(url: str, name: str, within_s: float) -> dict[str, Any]:
     """Poll `url` until the answer's field `name` is true. Returns that answer, or an empty dict after a timeout."""
     end_s = time.monotonic() + within_s
     async with httpx.AsyncClient(timeout=within_s, trust_env=False) as client:

@@ -40,7 +40,7 @@ def today() -> str:
 def machine_line() -> str:
     """Describe the machine in one line: processor, cores, system, Python, synced write time, and today's date."""
     with tempfile.TemporaryDirectory() as folder:
-        told = report.machine_shown(machine.synced_write_ms(Path(folder)))
+        told = report.describe_machine(machine.synced_write_ms(Path(folder)))
     cores = len(os.sched_getaffinity(0))
     return (
         f"Machine: {told['processor']}, {cores} cores; {told['system']}; Python {told['python']}; a synced write of "

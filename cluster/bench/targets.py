@@ -89,7 +89,7 @@ def _worst(name: str) -> Callable[[dict[str, Any]], float]:
     return lambda figures: max(figures[name].values())
 
 
-def _of_anvil(mode: str) -> Callable[[dict[str, Any]], float]:
+def _ratio_to_anvil(mode: str) -> Callable[[dict[str, Any]], float]:
     return lambda document: document["psephos_ratio"][mode]
 
 
@@ -126,8 +126,12 @@ ROWS = (
         "anvil",
         ("-m", "cluster.bench.peers", "--count", "30000"),
         (
-            Target("Ethereum transactions in batches of 50, relative to anvil", _of_anvil("batch"), 0.7, True, "×"),
-            Target("Ethereum transactions in single calls, relative to anvil", _of_anvil("single"), 1.0, True, "×"),
+            Target(
+                "Ethereum transactions in batches of 50, relative to anvil", _ratio_to_anvil("batch"), 0.7, True, "×"
+            ),
+            Target(
+                "Ethereum transactions in single calls, relative to anvil", _ratio_to_anvil("single"), 1.0, True, "×"
+            ),
         ),
         plots=False,
     ),
@@ -381,10 +385,10 @@ class RunSeries:
             if time.monotonic() + max(found.took_s, default=0.0) > self._ends_s:
                 found.left_out += 1
                 continue
-            self._one(row, found)
+            self._run_row(row, found)
             self._tell()
 
-    def _one(self, row: Row, found: Found) -> None:
+    def _run_row(self, row: Row, found: Found) -> None:
         number = len(found.took_s) + 1
         print(f"{time.strftime('%H:%M:%S')} {self._count - len(self._left)} of {self._count}: {row.name} …", flush=True)
         began_s = time.monotonic()

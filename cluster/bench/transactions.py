@@ -82,7 +82,7 @@ async def _nonces(caller: Caller, senders: int) -> list[int]:
     return found
 
 
-async def _sunk(caller: Caller) -> int:
+async def _read_sink_balance(caller: Caller) -> int:
     """The total balance of the accounts that receive the transfers (SINKS), in wei."""
     return sum([int(await caller.call("eth_getBalance", "0x" + sink.hex(), "latest"), 16) for sink in SINKS])
 
@@ -126,7 +126,7 @@ def _check(urls: Sequence[str], before_wei: int, expected: int) -> Check:
             if len({block["hash"] for block in blocks}) != 1:
                 problems.append(f"the nodes have different blocks at height {lowest}")
             for caller in callers:
-                moved = (await _sunk(caller) - before_wei) // VALUE_WEI
+                moved = (await _read_sink_balance(caller) - before_wei) // VALUE_WEI
                 if moved != expected:
                     problems.append(f"{caller.url}: {moved} transfers arrived, but {expected} were sent")
         except RpcFailed as error:
@@ -149,7 +149,7 @@ async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, cl
         chain_id = int(await caller.call("eth_chainId"), 16)
         nonces = await _nonces(caller, senders)
         first_height = int(await caller.call("eth_blockNumber"), 16) + 1
-        before_wei = await _sunk(caller)
+        before_wei = await _read_sink_balance(caller)
     finally:
         caller.close()
     warmup_size = min(size, WARMUP_PER_SENDER)  # small, since other Ethereum nodes may be slow

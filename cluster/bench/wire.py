@@ -166,16 +166,16 @@ class Caller:
 
     async def _post(self, body: bytes) -> bytes:
         if self._connection is None:
-            self._connection = await connect(self._endpoint, self._take, self._lose)
+            self._connection = await connect(self._endpoint, self._resolve_call, self._fail_call)
         self._answer = asyncio.get_running_loop().create_future()
         self._connection.send(0, self._endpoint.post(body))
         return await self._answer
 
-    def _take(self, _connection: HttpConnection, _status: int, body: bytes) -> None:
+    def _resolve_call(self, _connection: HttpConnection, _status: int, body: bytes) -> None:
         if self._answer is not None and not self._answer.done():
             self._answer.set_result(body)
 
-    def _lose(self, _connection: HttpConnection) -> None:
+    def _fail_call(self, _connection: HttpConnection) -> None:
         self._connection = None
         if self._answer is not None and not self._answer.done():
             self._answer.set_exception(ConnectionError("the connection was closed"))

@@ -66,7 +66,7 @@ class Chaos:
             async with asyncio.TaskGroup() as tasks:
                 watchers = [tasks.create_task(sampler.run()), tasks.create_task(injector.watch(WATCH_S))]
                 await self._disturb(disturb, load, injector, result)
-                await self._settle(load, sampler, result)
+                await self._await_recovery(load, sampler, result)
                 for watcher in watchers:
                     watcher.cancel()
             result.ended_s = load.now_s()
@@ -120,7 +120,7 @@ class Chaos:
         finally:
             work.cancel()
 
-    async def _settle(self, load: Load, sampler: NetworkSampler, result: RunResult) -> None:
+    async def _await_recovery(self, load: Load, sampler: NetworkSampler, result: RunResult) -> None:
         """Wait for the network to recover, and record how long that took.
 
         The network has recovered once a new ballot is final on every validator, and the gateway has no pending ballots.

@@ -67,7 +67,7 @@ def _read(name: str, reading: _Reading) -> DiskContents:
             reading.fault(f"block {height} is missing below the head")
             break
         _check_block(reading, block, parent)
-        _take_ballots(reading, block, receipts)
+        _collect_ballots(reading, block, receipts)
         anchored = (one for receipt in receipts if receipt.event_logs for one in read_anchored(receipt))
         reading.anchors.extend(LoggedAnchor(one.batch_id, one.merkle_root) for one in anchored)
         reading.hashes.append(block.hash)
@@ -98,7 +98,7 @@ def _check_block(reading: _Reading, block: Block, parent: Header | None) -> None
         reading.fault(f"block {height}: {error}")
 
 
-def _take_ballots(reading: _Reading, block: Block, receipts: tuple[TransactionReceipt, ...]) -> None:
+def _collect_ballots(reading: _Reading, block: Block, receipts: tuple[TransactionReceipt, ...]) -> None:
     """Collect a block's accepted ballots from its calldata and events. `_check_log` compares them with the log."""
     for index, (transaction, receipt) in enumerate(zip(block.transactions, receipts, strict=True)):
         if reading.store.locate(transaction.hash) != (block.number, index):

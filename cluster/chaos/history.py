@@ -109,33 +109,33 @@ def check(
 ) -> list[Violation]:
     """All violations of all rules; the list is empty if there are none."""
     rules: list[tuple[str, Callable[[], Iterable[str]]]] = [
-        ("each disk can be read and is consistent", lambda: _readable(disks)),
-        ("validators hold one chain", lambda: _one_chain(disks)),
-        ("each voter and each record counts once", lambda: _unique(disks)),
-        ("the tally is the count of the log", lambda: _counted(disks)),
-        ("every ballot on a disk was sent by a client", lambda: _sent(requests, disks)),
-        ("an acknowledged ballot is on each disk exactly once", lambda: _acknowledged(requests, disks)),
-        ("an acknowledged anchor is on each disk exactly once", lambda: _anchored(anchors, disks)),
-        ("a refused ballot is on no disk", lambda: _refused(requests, disks)),
-        ("a receipt names the record's place on the chain", lambda: _receipts(requests, disks)),
-        ("an acknowledged ballot is never denied", lambda: _never_denied(requests)),
-        ("a ballot confirmed before another was sent is not in a later block", lambda: _ordered(requests, disks)),
-        ("tallies never fall", lambda: _growing(tallies)),
-        ("a reported tally is the count at its block", lambda: _tallies_told(tallies, disks)),
+        ("each disk can be read and is consistent", lambda: _check_readable(disks)),
+        ("validators hold one chain", lambda: _check_same_chain(disks)),
+        ("each voter and each record counts once", lambda: _check_unique(disks)),
+        ("the tally is the count of the log", lambda: _check_tally(disks)),
+        ("every ballot on a disk was sent by a client", lambda: _check_sent(requests, disks)),
+        ("an acknowledged ballot is on each disk exactly once", lambda: _check_acknowledged(requests, disks)),
+        ("an acknowledged anchor is on each disk exactly once", lambda: _check_anchors(anchors, disks)),
+        ("a refused ballot is on no disk", lambda: _check_refused(requests, disks)),
+        ("a receipt names the record's place on the chain", lambda: _check_receipts(requests, disks)),
+        ("an acknowledged ballot is never denied", lambda: _check_never_denied(requests)),
+        ("a ballot confirmed before another was sent is not in a later block", lambda: _check_order(requests, disks)),
+        ("tallies never fall", lambda: _check_tallies_grow(tallies)),
+        ("a reported tally is the count at its block", lambda: _check_reported_tallies(tallies, disks)),
     ]
     return [Violation(rule, detail) for rule, broken in rules for detail in broken()]
 
 
 def lost(requests: Sequence[BallotRequest], anchors: Sequence[AnchorRequest], disks: Sequence[DiskContents]) -> int:
     """The number of acknowledged ballots and anchors that a disk lacks or has twice, summed over all disks."""
-    return sum(1 for _ in chain(_acknowledged(requests, disks), _anchored(anchors, disks)))
+    return sum(1 for _ in chain(_check_acknowledged(requests, disks), _check_anchors(anchors, disks)))
 
 
 def _short(data: bytes) -> str:
     return f"0x{data.hex()[:16]}…"
 
 
-def _readable(disks: Sequence[DiskContents]) -> Found:
+def _check_readable(disks: Sequence[DiskContents]) -> Found:
     if not disks:
         yield "no disk was read"
     for disk in disks:
@@ -143,7 +143,7 @@ def _readable(disks: Sequence[DiskContents]) -> Found:
             yield f"{disk.name}: {fault}"
 
 
-def _one_chain(disks: Sequence[DiskContents]) -> Found:
+def _check_same_chain(disks: Sequence[DiskContents]) -> Found:
     """All disks have the same block at each height. Only the last blocks may be missing on some disks."""
     for disk in disks[1:]:
         first = disks[0]
@@ -153,7 +153,7 @@ def _one_chain(disks: Sequence[DiskContents]) -> Found:
                 break  # all later blocks differ, too
 
 
-def _unique(disks: Sequence[DiskContents]) -> Found:
+def _check_unique(disks: Sequence[DiskContents]) -> Found:
     for disk in disks:
         for what, values in (
             ("voter", Counter(ballot.nullifier for ballot in disk.ballots)),
@@ -165,19 +165,19 @@ def _unique(disks: Sequence[DiskContents]) -> Found:
 
 
 def _counts(ballots: Iterable[LoggedBallot], options: int) -> tuple[int, ...]:
-    """The number of ballots for each option. Leaves out ballots without a valid option, which `_sent` reports."""
+    """The number of ballots for each option. Leaves out ballots without a valid option, which `_check_sent` reports."""
     counted = Counter(ballot.content for ballot in ballots)
     return tuple(counted[bytes((option,))] for option in range(options))
 
 
-def _counted(disks: Sequence[DiskContents]) -> Found:
+def _check_tally(disks: Sequence[DiskContents]) -> Found:
     for disk in disks:
         counts = _counts(disk.ballots, len(disk.counts))
         if counts != disk.counts:
             yield f"{disk.name}: the contract's tally is {disk.counts}, the log's ballots give {counts}"
 
 
-def _sent(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_sent(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
     sent = {(request.nullifier, request.record_id, request.content) for request in requests if request.kind == "submit"}
     for disk in disks:
         for ballot in disk.ballots:
@@ -185,7 +185,7 @@ def _sent(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> F
                 yield f"{disk.name}: record {_short(ballot.record_id)} with content {ballot.content.hex()}"
 
 
-def _acknowledged(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_acknowledged(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
     """Each disk has every ballot that was answered with `ok` or `pending`.
 
     A `pending` ballot may be missing if another ballot of the same voter was recorded instead.
@@ -204,7 +204,7 @@ def _acknowledged(requests: Sequence[BallotRequest], disks: Sequence[DiskContent
             )
 
 
-def _anchored(requests: Sequence[AnchorRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_anchors(requests: Sequence[AnchorRequest], disks: Sequence[DiskContents]) -> Found:
     for disk in disks:
         counts = Counter(disk.anchors)
         for request in requests:
@@ -215,7 +215,7 @@ def _anchored(requests: Sequence[AnchorRequest], disks: Sequence[DiskContents]) 
                 )
 
 
-def _refused(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_refused(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
     refused = {request.record_id: request for request in requests if request.outcome == "refused"}
     for disk in disks:
         for ballot in disk.ballots:
@@ -226,7 +226,7 @@ def _refused(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -
                 )
 
 
-def _receipts(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_receipts(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
     for request in requests:
         if request.outcome != "ok":
             continue
@@ -253,7 +253,7 @@ def _misplaced(record_id: bytes, place: ReceiptPlace, disk: DiskContents) -> str
     return ""
 
 
-def _never_denied(requests: Sequence[BallotRequest]) -> Found:
+def _check_never_denied(requests: Sequence[BallotRequest]) -> Found:
     """An acknowledged record is never reported as `absent` later. A final record is never `refused` later."""
     acknowledged: dict[bytes, float] = {}
     final: dict[bytes, float] = {}
@@ -272,7 +272,7 @@ def _never_denied(requests: Sequence[BallotRequest]) -> Found:
             )
 
 
-def _ordered(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_order(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
     """If ballot A was confirmed before ballot B was first sent, then B is not in an earlier block than A."""
     begun: dict[bytes, float] = {}
     for request in requests:
@@ -299,7 +299,7 @@ def _ordered(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -
                 )
 
 
-def _growing(tallies: Sequence[TallyRead]) -> Found:
+def _check_tallies_grow(tallies: Sequence[TallyRead]) -> Found:
     """If reading A ended before reading B began, then B shows neither lower counts nor a lower height than A."""
     by_end = sorted(tallies, key=lambda tally: tally.ended_s)
     most: list[int] = []
@@ -317,7 +317,7 @@ def _growing(tallies: Sequence[TallyRead]) -> Found:
             yield f"block {tally.block_number}'s tally was read at {tally.started_s:.3f} s, later than block {height}'s"
 
 
-def _tallies_told(tallies: Sequence[TallyRead], disks: Sequence[DiskContents]) -> Found:
+def _check_reported_tallies(tallies: Sequence[TallyRead], disks: Sequence[DiskContents]) -> Found:
     """Each disk agrees with every tally that clients read. At least one disk must have the tally's block."""
     longest = max((len(disk.hashes) for disk in disks), default=0)
     for disk in disks:

@@ -43,7 +43,7 @@ class Injector:
         """Carry out the plan; returns when its last fault is undone."""
         async with asyncio.TaskGroup() as tasks:
             for fault in plan:
-                tasks.create_task(self._one(fault))
+                tasks.create_task(self._run_fault(fault))
 
     @contextlib.contextmanager
     def holding(self, names: Sequence[str]) -> Iterator[None]:
@@ -56,17 +56,17 @@ class Injector:
             for name in names:
                 self._holds[name] -= 1
 
-    async def _one(self, fault: Fault) -> None:
+    async def _run_fault(self, fault: Fault) -> None:
         await asyncio.sleep(fault.at_s - self._now_s())
         began_s = self._now_s()
         with self.holding(fault.targets):
             self._tell(f"{began_s:6.1f} s  {fault.kind}: {', '.join(fault.targets)}, for {fault.lasts_s:.1f} s")
-            await asyncio.gather(*(self._do(fault, name) for name in fault.targets))
+            await asyncio.gather(*(self._inject(fault, name) for name in fault.targets))
             await asyncio.sleep(began_s + fault.lasts_s - self._now_s())
             await asyncio.gather(*(self._undo(fault, name) for name in fault.targets))
         self.done.append(Done(fault, began_s, self._now_s()))
 
-    async def _do(self, fault: Fault, name: str) -> None:
+    async def _inject(self, fault: Fault, name: str) -> None:
         if fault.action == "stop":
             await self._call(lambda: self._table.stop([name], grace_s=STOP_GRACE_S))
             return
@@ -103,10 +103,10 @@ class Injector:
         while True:
             for process in self._network:
                 if not self._holds.get(process.name):
-                    await self._call(lambda name=process.name: self._look(name))  # type: ignore[misc]
+                    await self._call(lambda name=process.name: self._restart_if_dead(name))  # type: ignore[misc]
             await asyncio.sleep(interval_s)
 
-    def _look(self, name: str) -> None:
+    def _restart_if_dead(self, name: str) -> None:
         if not self._holds.get(name) and self._table.state(name) == "stopped":
             self.deaths.append(f"{name} {self._table.exit_reason(name)}")
             self._tell(f"{self._now_s():6.1f} s  {self.deaths[-1]}")

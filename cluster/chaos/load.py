@@ -71,7 +71,7 @@ class Load:
         """Send records until `stopping` is set. Then wait for each client to finish or abandon its last ballot."""
         async with asyncio.TaskGroup() as tasks:
             for number in range(self.clients):
-                tasks.create_task(self._caller(number))
+                tasks.create_task(self._run_client(number))
 
     async def close(self) -> None:
         """Close the connections."""
@@ -91,7 +91,7 @@ class Load:
         transaction_id = f"chaos-{name}"
         return SentBallot(transaction_id, voter, choice, self.key.nullifier(voter), self.key.record_id(transaction_id))
 
-    async def _caller(self, number: int) -> None:
+    async def _run_client(self, number: int) -> None:
         dice = random.Random(f"caller {self.seed} {number}")  # nosec B311 # no secret: the same seed, the same ballots
         count = 0
         sent: list[SentBallot] = []
@@ -105,18 +105,20 @@ class Load:
             name, voter = f"{number}-{count}", f"voter-{number}-{count}"
             vote = self.vote(name, voter, dice.randrange(len(OPTIONS)))
             sent.append(vote)
-            await self._pursue(vote, dice)
+            await self._submit_with_retries(vote, dice)
             act = dice.random()
             if act < 0.1:
                 await self.submit(vote, dice.choice(self.waits_s))  # repeats the same ballot
             elif act < 0.2:
                 choice = (vote.choice + 1) % len(OPTIONS)
-                await self._pursue(self.vote(f"{name}-again", voter, choice), dice)  # the same voter, another ballot
+                await self._submit_with_retries(
+                    self.vote(f"{name}-again", voter, choice), dice
+                )  # the same voter, another ballot
             elif act < 0.3:
                 await self.ask(dice.choice(sent))
             await pause
 
-    async def _pursue(self, vote: SentBallot, dice: random.Random) -> None:
+    async def _submit_with_retries(self, vote: SentBallot, dice: random.Random) -> None:
         """Retry a ballot until it is answered. A fifth of the ballots get no retry, so some outcomes stay unknown."""
         gives_up = dice.random() < 0.2
         for _ in range(ATTEMPTS_MAX):
@@ -134,13 +136,17 @@ class Load:
         }
         started_s = self.now_s()
         try:
-            status, told = await self._ask("POST", "/api/votes/submit", json=body, headers={"prefer": f"wait={wait_s}"})
+            status, reply = await self._ask(
+                "POST", "/api/votes/submit", json=body, headers={"prefer": f"wait={wait_s}"}
+            )
         except FAILURES as error:
-            return self._note("submit", vote, started_s, "unknown", type(error).__name__)
+            return self._record_request("submit", vote, started_s, "unknown", type(error).__name__)
         if status in (200, 202):
-            return self._take(vote, "submit", started_s, status, told)
+            return self._record_answer(vote, "submit", started_s, status, reply)
         refused = 400 <= status < 500 and status not in (408, 429)
-        return self._note("submit", vote, started_s, "refused" if refused else "unknown", _in_words(status, told))
+        return self._record_request(
+            "submit", vote, started_s, "refused" if refused else "unknown", _summarise(status, reply)
+        )
 
     async def _anchor(self) -> None:
         """Anchor a new Merkle root and record the answer."""
@@ -160,19 +166,21 @@ class Load:
         query = {"transaction_id": vote.transaction_id, "election_id": str(self.key.election)}
         started_s = self.now_s()
         try:
-            status, told = await self._ask("GET", "/api/votes/transaction-status", params=query)
+            status, reply = await self._ask("GET", "/api/votes/transaction-status", params=query)
         except FAILURES as error:
-            return self._note("ask", vote, started_s, "unknown", type(error).__name__)
+            return self._record_request("ask", vote, started_s, "unknown", type(error).__name__)
         if status in (200, 404):
-            return self._take(vote, "ask", started_s, status, told)
-        return self._note("ask", vote, started_s, "unknown", _in_words(status, told))
+            return self._record_answer(vote, "ask", started_s, status, reply)
+        return self._record_request("ask", vote, started_s, "unknown", _summarise(status, reply))
 
-    def _take(self, vote: SentBallot, kind: str, started_s: float, status: int, told: dict[str, Any]) -> Outcome:
-        outcome = _OUTCOMES.get(str(told.get("status")), "unknown")
-        place = _place(told) if outcome == "ok" else None
-        return self._note(kind, vote, started_s, outcome, _in_words(status, told), place)
+    def _record_answer(
+        self, vote: SentBallot, kind: str, started_s: float, status: int, reply: dict[str, Any]
+    ) -> Outcome:
+        outcome = _OUTCOMES.get(str(reply.get("status")), "unknown")
+        place = _place(reply) if outcome == "ok" else None
+        return self._record_request(kind, vote, started_s, outcome, _summarise(status, reply), place)
 
-    def _note(
+    def _record_request(
         self,
         kind: str,
         vote: SentBallot,
@@ -200,28 +208,28 @@ class Load:
         """Read and record the tally. Returns how many records still wait at the gateway; None if it does not answer."""
         started_s = self.now_s()
         with contextlib.suppress(*FAILURES):
-            status, told = await self._ask("GET", "/api/votes/results", params={"election_id": str(self.key.election)})
+            status, reply = await self._ask("GET", "/api/votes/results", params={"election_id": str(self.key.election)})
             if status == 200:
-                counts = tuple(int(option["count"]) for option in told["results"])
-                block_hash = bytes.fromhex(told["block_hash"][2:])
-                self.tallies.append(TallyRead(started_s, self.now_s(), int(told["block_number"]), block_hash, counts))
-                return int(told["pending"])
+                counts = tuple(int(option["count"]) for option in reply["results"])
+                block_hash = bytes.fromhex(reply["block_hash"][2:])
+                self.tallies.append(TallyRead(started_s, self.now_s(), int(reply["block_number"]), block_hash, counts))
+                return int(reply["pending"])
         return None
 
 
-def _place(told: dict[str, object]) -> ReceiptPlace | None:
+def _place(reply: dict[str, object]) -> ReceiptPlace | None:
     """Read a ballot's position on the chain from a `confirmed` answer; None if a field is missing or malformed."""
     try:
         return ReceiptPlace(
-            transaction_hash=bytes.fromhex(str(told["transaction_hash"]).removeprefix("0x")),
-            block_number=int(str(told["block_number"])),
-            block_hash=bytes.fromhex(str(told["block_hash"]).removeprefix("0x")),
-            index=int(str(told["ballot_index"])),
+            transaction_hash=bytes.fromhex(str(reply["transaction_hash"]).removeprefix("0x")),
+            block_number=int(str(reply["block_number"])),
+            block_hash=bytes.fromhex(str(reply["block_hash"]).removeprefix("0x")),
+            index=int(str(reply["ballot_index"])),
         )
     except (KeyError, ValueError):
         return None
 
 
-def _in_words(status: int, told: dict[str, Any]) -> str:
+def _summarise(status: int, reply: dict[str, Any]) -> str:
     """An answer in a few words, for the history."""
-    return f"{status} {told.get('status' if status < 300 else 'code', '')}".rstrip()
+    return f"{status} {reply.get('status' if status < 300 else 'code', '')}".rstrip()

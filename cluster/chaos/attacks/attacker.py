@@ -37,12 +37,12 @@ def _attack(name: str, ground: Ground, seconds: float, counts: Connection) -> No
     async def work() -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(tell())
-            tasks.create_task(_endless(name, ground))
+            tasks.create_task(_attack_forever(name, ground))
 
     asyncio.run(work())
 
 
-async def _endless(name: str, ground: Ground) -> None:
+async def _attack_forever(name: str, ground: Ground) -> None:
     await ATTACKS[name].run(ground)
     raise RuntimeError(f"the attack {name} ended too early")
 

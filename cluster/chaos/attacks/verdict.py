@@ -81,7 +81,7 @@ def _ms(seconds: float) -> int | None:
 def violations(rows: Sequence[Row]) -> list[Violation]:
     """One violation for each limit that an attack broke."""
     return [
-        Violation(f"bound: {RULES[breach]}", f"{row['attack']}: {_shown(row, breach)}")
+        Violation(f"bound: {RULES[breach]}", f"{row['attack']}: {_describe_breach(row, breach)}")
         for row in rows
         for breach in row["breaches"]
     ]
@@ -104,7 +104,7 @@ _REMEDIES = {
 }
 
 
-def _shown(row: Row, breach: str) -> str:
+def _describe_breach(row: Row, breach: str) -> str:
     if breach == "idle":
         return f"nothing was sent within {START_S_MAX:g} s"
     if breach == "slow":
