@@ -18,7 +18,9 @@ MIRRORED = Metric(
 
 
 @contextlib.asynccontextmanager
-async def answering(bind: str | None, kind: str, metric: Metric, read: Callable[[], int | None]) -> AsyncIterator[None]:
+async def serve_metric(
+    bind: str | None, kind: str, metric: Metric, read: Callable[[], int | None]
+) -> AsyncIterator[None]:
     """Answer GET /metrics at `bind` (host:port) while the body of `async with` runs. If `bind` is None, do nothing.
 
     `read` gives the metric's value, or None while there is none. Raises OSError if the port is taken.

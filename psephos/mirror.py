@@ -7,7 +7,7 @@ from pathlib import Path
 import uvloop
 
 from cluster.network import ClusterError
-from outside.metrics import MIRRORED, answering
+from outside.metrics import MIRRORED, serve_metric
 from outside.mirror.mirror import HEAD, Mirror
 from outside.mirror.publications import PublicationReader
 from outside.mirror.sqlite import SqliteStore
@@ -58,7 +58,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 async def _serve(mirror: Mirror, metrics: str | None) -> None:
-    async with answering(metrics, "mirror", MIRRORED, lambda: mirror.newest_s):
+    async with serve_metric(metrics, "mirror", MIRRORED, lambda: mirror.newest_s):
         await mirror.run()
 
 

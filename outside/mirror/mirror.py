@@ -21,7 +21,7 @@ PAUSE_S_MAX = 30.0
 WAIT_S = 5.0  # timeout when waiting for a new block, so that publications are read even on an idle chain
 NEAR_BLOCKS = 16  # a mirror this close to the head has caught up
 PUBLICATIONS_EVERY_S = 60.0
-TOLD_EVERY_S = 2.0  # how often progress is logged during catch-up
+PROGRESS_EVERY_S = 2.0  # how often progress is logged during catch-up
 
 
 class Mirror:
@@ -43,7 +43,7 @@ class Mirror:
         self._writing: asyncio.Task[None] | None = None
         self.newest_s: int | None = None  # timestamp of the newest block in the database
         self._records = 0
-        self._began_s = self._told_s = time.monotonic()
+        self._began_s = self._logged_s = time.monotonic()
 
     async def run(self) -> None:
         """Mirror up to the height `until`. Raises MirrorError, or StoreUnavailable if the database never answered."""
@@ -80,21 +80,21 @@ class Mirror:
         try:
             while self._until is None or walk.head.header.number < self._until:
                 rows = await self._next_rows(walk)
-                await self._written()
+                await self._await_write()
                 if rows is not None:
                     self._writing = asyncio.create_task(self._write(rows, walk.head.header.timestamp))
-                    self._tell(rows)
+                    self._log_progress(rows)
                 if 0 <= self._source.pool.best_height() - walk.head.header.number < NEAR_BLOCKS:
                     await self._finish_loading(walk)
             await self._finish_loading(walk, is_last=True)
         finally:
-            await self._written()
+            await self._await_write()
 
     async def _write(self, rows: Rows, newest_s: int) -> None:
         await self._store.write(rows)
         self.newest_s = newest_s
 
-    async def _written(self) -> None:
+    async def _await_write(self) -> None:
         """Wait for the pending database write, if there is one. Raises MirrorError or StoreUnavailable."""
         if (writing := self._writing) is not None:
             try:
@@ -134,18 +134,18 @@ class Mirror:
             return None
         return await asyncio.to_thread(Rows, blocks, self._network)  # in a thread, so that the follower need not wait
 
-    def _tell(self, rows: Rows) -> None:
+    def _log_progress(self, rows: Rows) -> None:
         self._records += rows.records
         now_s = time.monotonic()
-        if not self._indexed and now_s - self._told_s > TOLD_EVERY_S:
-            self._told_s = now_s
+        if not self._indexed and now_s - self._logged_s > PROGRESS_EVERY_S:
+            self._logged_s = now_s
             rate = self._records / (now_s - self._began_s)
             head = self._source.follower.head.header.number
             log.info("block %d of %d: %d records, %.0f a second", rows.height, head, self._records, rate)
 
     async def _finish_loading(self, walk: Walk, *, is_last: bool = False) -> None:
         """Create the indexes, once. From time to time, also read which blocks were published in public chains."""
-        await self._written()
+        await self._await_write()
         if not self._indexed:
             await self._store.make_indexes()
             self._indexed = True

@@ -15,7 +15,7 @@ SCHEMA = "psephos"
 CONNECT_S = 10.0
 # Transient errors: the server is unreachable, starting, stopping or out of resources. Any other error while opening the
 # database needs an operator's attention.
-_PASSING = (
+_TRANSIENT_ERRORS = (
     OSError,
     TimeoutError,
     asyncpg.InterfaceError,
@@ -36,7 +36,7 @@ class PostgresStore:
         """See `MirrorStore`."""
         await self.close()
         try:
-            with _told():
+            with _wrap_transient_errors():
                 return await self._open(domain)
         except asyncpg.PostgresError as error:
             raise MirrorError(f"PostgreSQL says: {error}") from None
@@ -44,7 +44,7 @@ class PostgresStore:
     async def write(self, rows: Rows) -> None:
         """See `MirrorStore`."""
         try:
-            with _told():
+            with _wrap_transient_errors():
                 await self._write(rows)
         except asyncpg.UniqueViolationError:
             raise second_mirror(rows.height) from None
@@ -58,22 +58,22 @@ class PostgresStore:
             "$7::timestamptz WHERE EXISTS (SELECT 1 FROM blocks WHERE number = $2 AND hash = $8) ON CONFLICT DO NOTHING"
         )
         try:
-            with _told():
+            with _wrap_transient_errors():
                 rows = [(*publication_row(one), one.named.block_hash) for one in found]
-                await self._ready().executemany(insert, rows)
+                await self._require_connection().executemany(insert, rows)
         except asyncpg.PostgresError as error:
             raise StoreUnavailable(f"PostgreSQL says: {error}") from None
 
     async def make_indexes(self) -> None:
         """See `MirrorStore`."""
-        with _told():
-            await self._ready().execute(_script("indexes.sql"))
+        with _wrap_transient_errors():
+            await self._require_connection().execute(_script("indexes.sql"))
 
     async def close(self) -> None:
         """End the connection."""
         connection, self._connection = self._connection, None
         if connection is not None:
-            with suppress(*_PASSING):
+            with suppress(*_TRANSIENT_ERRORS):
                 await connection.close(timeout=CONNECT_S)
 
     async def _open(self, domain: Domain) -> bytes | None:
@@ -92,7 +92,7 @@ class PostgresStore:
         return last
 
     async def _write(self, rows: Rows) -> None:
-        connection = self._ready()
+        connection = self._require_connection()
         async with connection.transaction():
             for table, columns in COLUMNS.items():
                 if rows.tables[table]:
@@ -101,18 +101,18 @@ class PostgresStore:
                 update = f"UPDATE elections SET {column} = $1 WHERE id = $2"  # nosec B608 # a column of our own
                 await connection.execute(update, value, election)
 
-    def _ready(self) -> asyncpg.Connection:
+    def _require_connection(self) -> asyncpg.Connection:
         if self._connection is None or self._connection.is_closed():
             raise StoreUnavailable("the connection to PostgreSQL has ended")
         return self._connection
 
 
 @contextmanager
-def _told() -> Iterator[None]:
+def _wrap_transient_errors() -> Iterator[None]:
     """Turn temporary errors of PostgreSQL into StoreUnavailable."""
     try:
         yield
-    except _PASSING as error:
+    except _TRANSIENT_ERRORS as error:
         raise StoreUnavailable(f"PostgreSQL: {error or type(error).__name__}") from None
 
 

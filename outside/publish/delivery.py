@@ -36,13 +36,13 @@ class Deliveries:
             if time.monotonic() < self._again_s[gateway] or (latest is not None and latest >= _height(documents)):
                 continue
             try:
-                await self._give(gateway, documents)
+                await self._send_missing(gateway, documents)
             except (httpx.HTTPError, ValueError, KeyError, TypeError) as error:
                 reason = str(error) or type(error).__name__
                 log.warning("⚠ gateway %s does not take publications: %s", host_of(gateway), reason)
                 self._latest[gateway], self._again_s[gateway] = None, time.monotonic() + AGAIN_S
 
-    async def _give(self, gateway: str, documents: list[Path]) -> None:
+    async def _send_missing(self, gateway: str, documents: list[Path]) -> None:
         url = f"{gateway.rstrip('/')}/api/publications"
         if (latest := self._latest[gateway]) is None:
             answer = await self._http.get(url, params={"network": self._network, "after": CHAIN_ID_MAX})

@@ -31,28 +31,28 @@ _TRANSACTIONS = {  # by type
 _BYTES = frozenset(("to", "from", "input", "sourceHash"))
 
 
-class NotShown(ValueError):
+class BadEvidence(ValueError):
     """An endpoint's answer fails verification, or has fields that this version does not know."""
 
 
 def encode_header(block: Mapping[str, Any]) -> bytes:
-    """The RLP of a block's header. Raises NotShown if its hash differs from the block's `hash` field."""
+    """The RLP of a block's header. Raises BadEvidence if its hash differs from the block's `hash` field."""
     names = [name for name in _HEADER if block.get(name) is not None]
     encoded = rlp.encode([_number(block[name]) if name in _HEADER_NUMBERS else _data(block[name]) for name in names])
     if keccak256(encoded) != _data(block["hash"]):
-        raise NotShown("the block's header has fields that this version of psephos does not know")
+        raise BadEvidence("the block's header has fields that this version of psephos does not know")
     return encoded
 
 
 def encode_transaction(shown: Mapping[str, Any]) -> bytes:
-    """The signed bytes of a transaction. Raises NotShown if its type is unknown, or if the bytes have another hash."""
+    """The signed bytes of a transaction. Raises BadEvidence if its type is unknown, or if the bytes have another hash."""
     kind = kind_of(shown)
     if kind not in _TRANSACTIONS:
-        raise NotShown(f"this version of psephos does not know transactions of type {kind:#x}")
-    body = rlp.encode([_part(name, shown) for name in _TRANSACTIONS[kind].split()])
+        raise BadEvidence(f"this version of psephos does not know transactions of type {kind:#x}")
+    body = rlp.encode([_encode_field(name, shown) for name in _TRANSACTIONS[kind].split()])
     encoded = bytes((kind,)) + body if kind else body
     if keccak256(encoded) != _data(shown["hash"]):
-        raise NotShown(f"transaction {shown['hash']} of type {kind:#x} has another form than expected")
+        raise BadEvidence(f"transaction {shown['hash']} of type {kind:#x} has another form than expected")
     return encoded
 
 
@@ -66,20 +66,20 @@ def make_publication(
 ) -> Publication:
     """The evidence that a block has the transaction with the hash `wanted`.
 
-    `transactions`: the signed bytes of all transactions that the block's root covers. Raises NotShown.
+    `transactions`: the signed bytes of all transactions that the block's root covers. Raises BadEvidence.
     """
     header, hashes = encode_header(block), [keccak256(raw) for raw in transactions]
     if wanted not in hashes:
-        raise NotShown("the block does not have this transaction")
+        raise BadEvidence("the block does not have this transaction")
     keys = [rlp.encode(rlp.encode_int(index)) for index in range(len(transactions))]
     root, nodes = patricia.update(lambda _: None, patricia.EMPTY_ROOT, dict(zip(keys, transactions, strict=True)))
     if root != _data(block["transactionsRoot"]):
-        raise NotShown("the root of the block's transactions is not the one in its header")
+        raise BadEvidence("the root of the block's transactions is not the one in its header")
     index = hashes.index(wanted)
     return Publication(network, header, index, tuple(patricia.prove(nodes.get, root, keys[index])), gas_used)
 
 
-def _part(name: str, shown: Mapping[str, Any]) -> rlp.Item:
+def _encode_field(name: str, shown: Mapping[str, Any]) -> rlp.Item:
     value = shown.get(name)
     if name == "accessList":
         return [[_data(one["address"]), [_data(slot) for slot in one["storageKeys"]]] for one in value or ()]
@@ -103,7 +103,7 @@ def _data(value: Any) -> bytes:
     if value is None:
         return b""
     if not isinstance(value, str) or not value.startswith("0x"):
-        raise NotShown(f"{str(value)[:80]!r} is no hex data")
+        raise BadEvidence(f"{str(value)[:80]!r} is no hex data")
     return bytes.fromhex(value[2:])
 
 

@@ -7,7 +7,7 @@ from light.publication import BlockName
 from light.rpc_client import RpcFailure, ValidatorRefusal, hex_int
 from outside.publish.config import PublishConfig
 from outside.publish.endpoints import Endpoints, Unsure, host_of
-from outside.publish.evidence import NotShown
+from outside.publish.evidence import BadEvidence
 from outside.publish.fees import GWEI
 from outside.publish.memory import FinalTransaction
 from outside.publish.publisher import read_publication
@@ -28,7 +28,7 @@ async def try_endpoints(config: PublishConfig, account: str) -> AsyncIterator[Fi
     try:
         for url in endpoints.urls:
             try:
-                async for finding in _try_one(config, endpoints, url):
+                async for finding in _try_endpoint(config, endpoints, url):
                     yield finding._replace(words=f"{host_of(url)}: {finding.words}")
             except (RpcFailure, ValidatorRefusal, KeyError, TypeError) as error:
                 yield Finding(False, f"{host_of(url)}: {error or type(error).__name__}")
@@ -39,7 +39,7 @@ async def try_endpoints(config: PublishConfig, account: str) -> AsyncIterator[Fi
         await endpoints.close()
 
 
-async def _try_one(config: PublishConfig, endpoints: Endpoints, url: str) -> AsyncIterator[Finding]:
+async def _try_endpoint(config: PublishConfig, endpoints: Endpoints, url: str) -> AsyncIterator[Finding]:
     chain_id = hex_int(await endpoints.ask(url, "eth_chainId"))
     yield Finding(chain_id == config.chain_id, f"is on chain {chain_id}; the configuration names {config.chain_id}")
     head = hex_int(await endpoints.ask(url, "eth_blockNumber"))
@@ -59,7 +59,7 @@ async def _try_one(config: PublishConfig, endpoints: Endpoints, url: str) -> Asy
     wanted = FinalTransaction(final["transactions"][0], 0, final["hash"])
     try:
         await read_publication(endpoints, url, config.chain_id, wanted, 0)
-    except NotShown as error:
+    except BadEvidence as error:
         yield Finding(False, f"block {hex_int(final['number'])} cannot be proven offline: {error}")
     else:
         yield Finding(True, f"evidence of a transaction in block {hex_int(final['number'])} can be made")

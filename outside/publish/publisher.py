@@ -18,7 +18,7 @@ from merkle import rlp
 from merkle.keccak import keccak256
 from outside.publish.config import PublishConfig
 from outside.publish.endpoints import Endpoints, Unsure
-from outside.publish.evidence import NotShown, encode_transaction, kind_of, make_publication
+from outside.publish.evidence import BadEvidence, encode_transaction, kind_of, make_publication
 from outside.publish.fees import GWEI, Market, Offer, choose_offer
 from outside.publish.memory import FinalTransaction, Signed, load_memory
 from serving.files import make_folder, sync_folder, write_atomically
@@ -51,7 +51,7 @@ class Publisher:
 
         Raises ConfigError if the state file belongs to another account.
         """
-        self._config, self._key, self._endpoints, self._look = config, key, endpoints, look
+        self._config, self._key, self._endpoints, self._fetch_head = config, key, endpoints, look
         self.account = "0x" + key.address.hex()
         self.memory = load_memory(config.state, self.account, config.chain_id)
         self.affordable: int | None = None  # publications that the account could pay for at the last check
@@ -59,13 +59,13 @@ class Publisher:
     async def step(self, now_s: float) -> str:
         """Check the public chain and take the next action. Returns a status line. Raises OSError if a disk fails."""
         try:
-            await self._prove()
+            await self._write_evidence()
             if self.memory.sent:
-                return await self._follow(now_s)
+                return await self._track_pending(now_s)
             last = self.memory.last
             if last is not None and now_s - last.at_s < self._config.interval_s:
                 return f"block {last.height} is published"
-            found = await self._look()
+            found = await self._fetch_head()
             if last is not None and found.logs == last.logs:
                 return f"no new records since block {last.height}, which is published"
             nonce = await self._endpoints.number("eth_getTransactionCount", self.account, "latest")
@@ -147,13 +147,13 @@ class Publisher:
 
     # -- following -----------------------------------------------------------------------------------------------------
 
-    async def _follow(self, now_s: float) -> str:
+    async def _track_pending(self, now_s: float) -> str:
         """Check whether one of the pending transactions is in a block, and whether that block is final."""
         memory, newest = self.memory, self.memory.sent[-1]
         for signed in reversed(memory.sent):
             block_hash = await self._endpoints.text("eth_getTransactionReceipt", signed.hash, field="blockHash")
             if block_hash is not None:
-                return await self._settle(signed, block_hash)
+                return await self._confirm_if_final(signed, block_hash)
         used = await self._endpoints.number("eth_getTransactionCount", self.account, await self._final_tag())
         if used > memory.nonce:
             log.error("✗ somebody else uses the key of %s, and took nonce %d: use a new key", self.account, used - 1)
@@ -162,7 +162,7 @@ class Publisher:
             return "starting again, since somebody else uses the key"
         refusal = await self._broadcast(newest)  # send it again, since a reorganisation may have dropped it
         if refusal is not None or now_s - newest.at_s >= self._config.raise_after_s:
-            return await self._send(now_s, memory.nonce, await self._look())
+            return await self._send(now_s, memory.nonce, await self._fetch_head())
         return f"waiting until a public block names block {newest.height}"
 
     async def _final_tag(self) -> str:
@@ -170,7 +170,7 @@ class Publisher:
             return "finalized"
         return hex(max(await self._endpoints.number("eth_blockNumber") - self._config.confirmations, 0))
 
-    async def _settle(self, signed: Signed, block_hash: str) -> str:
+    async def _confirm_if_final(self, signed: Signed, block_hash: str) -> str:
         ask, memory = self._endpoints, self.memory
         text = await ask.text("eth_getBlockByHash", block_hash, False, field="number")
         final = await ask.number("eth_getBlockByNumber", await self._final_tag(), False, field="number")
@@ -182,17 +182,17 @@ class Publisher:
         memory.unproven.append(FinalTransaction(signed.hash, signed.height, block_hash))
         memory.sent, memory.last, memory.nonce = [], signed, memory.nonce + 1
         memory.save(self._config.state)
-        await self._prove()
+        await self._write_evidence()
         return f"✓ published block {signed.height} in block {number} of {self._config.network}"
 
     # -- evidence ------------------------------------------------------------------------------------------------------
 
-    async def _prove(self) -> None:
+    async def _write_evidence(self) -> None:
         """Write the missing evidence. A failure, such as a new block format after a fork, must not stop publishing."""
         for settled in list(self.memory.unproven):
             try:
                 publication = await self._publication(settled)
-            except (NotShown, Unsure) as error:
+            except (BadEvidence, Unsure) as error:
                 log.debug("no evidence of %s yet: %s", settled.hash, error)
                 continue
             make_folder(self._config.folder)
@@ -203,13 +203,13 @@ class Publisher:
             self.memory.save(self._config.state)
 
     async def _publication(self, settled: FinalTransaction) -> Publication:
-        """Evidence from the first endpoint whose block has the right hashes. Raises NotShown or Unsure."""
+        """Evidence from the first endpoint whose block has the right hashes. Raises BadEvidence or Unsure."""
         gas_used = await self._endpoints.number("eth_getTransactionReceipt", settled.hash, field="gasUsed")
-        fault = NotShown("no endpoint serves the block")
+        fault = BadEvidence("no endpoint serves the block")
         for url in self._endpoints.urls:
             try:
                 return await read_publication(self._endpoints, url, self._config.chain_id, settled, gas_used)
-            except NotShown as error:
+            except BadEvidence as error:
                 fault = error
         raise fault
 
@@ -217,27 +217,27 @@ class Publisher:
 async def read_publication(
     endpoints: Endpoints, url: str, chain_id: int, settled: FinalTransaction, gas_used: int
 ) -> Publication:
-    """Make the evidence of a transaction from the block that one endpoint serves. Raises NotShown."""
+    """Make the evidence of a transaction from the block that one endpoint serves. Raises BadEvidence."""
     try:
         block = await endpoints.ask(url, "eth_getBlockByHash", settled.block_hash, True)
         if not isinstance(block, dict) or block["hash"] != settled.block_hash:
-            raise NotShown("the endpoint does not serve the block")
+            raise BadEvidence("the endpoint does not serve the block")
         transactions = []
         for index, shown in enumerate(block["transactions"]):
             if (raw := await _raw(endpoints, url, settled.block_hash, index, shown)) is not None:
                 transactions.append(raw)
         return make_publication(chain_id, block, transactions, hex_bytes(settled.hash), gas_used)
-    except NotShown:
+    except BadEvidence:
         raise
     except Exception as error:  # endpoints are not trusted: after any malformed answer, the next one is asked
-        raise NotShown(f"{type(error).__name__}: {error}") from None
+        raise BadEvidence(f"{type(error).__name__}: {error}") from None
 
 
 async def _raw(endpoints: Endpoints, url: str, block_hash: str, index: int, shown: dict[str, Any]) -> bytes | None:
     """The signed bytes of a block's transaction; None if the block's transactions root does not include it."""
     try:
         return encode_transaction(shown)
-    except NotShown:
+    except BadEvidence:
         # Some transaction types exist on one chain only. We cannot encode them, so ask for the signed bytes.
         method = "eth_getRawTransactionByBlockHashAndIndex"
         try:
@@ -248,7 +248,7 @@ async def _raw(endpoints: Endpoints, url: str, block_hash: str, index: int, show
             return raw
         if shown["from"] == _ZERO_ADDRESS:  # a state sync of Polygon, which the block's root does not cover
             return None
-        raise NotShown(f"psephos does not know transactions of type {kind_of(shown):#x}") from None
+        raise BadEvidence(f"psephos does not know transactions of type {kind_of(shown):#x}") from None
 
 
 def _hash(raw: bytes) -> str:

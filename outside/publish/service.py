@@ -10,7 +10,7 @@ from light.proofs import account_from_proof
 from light.publication import BlockName
 from light.rpc_client import hex_bytes
 from light.source import Source
-from outside.metrics import AFFORDABLE, answering
+from outside.metrics import AFFORDABLE, serve_metric
 from outside.publish.config import PublishConfig
 from outside.publish.delivery import Deliveries
 from outside.publish.endpoints import Endpoints
@@ -29,7 +29,10 @@ async def publish(config: PublishConfig, key: SigningKey, source: Source, api_ke
     log.info("publishing in %s (chain %d) from account %s", config.network, config.chain_id, publisher.account)
     said = ""
     try:
-        async with answering(config.metrics, "publisher", AFFORDABLE, lambda: publisher.affordable), source.running():
+        async with (
+            serve_metric(config.metrics, "publisher", AFFORDABLE, lambda: publisher.affordable),
+            source.running(),
+        ):
             while True:
                 before, said = said, await publisher.step(time.time())
                 if said != before:

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from merkle.keccak import keccak256
-from outside.publish.evidence import NotShown, encode_header, encode_transaction, make_publication
+from outside.publish.evidence import BadEvidence, encode_header, encode_transaction, make_publication
 from outside.publish.fees import Market, Offer, choose_offer
 from tests.support.processes import ROOT
 
@@ -17,14 +17,14 @@ ANSWERS = json.loads((ROOT / "tests/data/public-chains/answers.json").read_text(
 @pytest.mark.parametrize("shown", ANSWERS["transactions"], ids=lambda shown: f"type {shown['type']}")
 def test_a_transaction_of_each_type_gets_its_hash(shown: dict[str, object]) -> None:
     assert "0x" + keccak256(encode_transaction(shown)).hex() == shown["hash"]
-    with pytest.raises(NotShown):
+    with pytest.raises(BadEvidence):
         encode_transaction(shown | {"value": "0xffff"})
 
 
 def test_a_header_gets_its_hash_and_one_with_another_field_none() -> None:
     block = ANSWERS["block"]
     assert "0x" + keccak256(encode_header(block)).hex() == block["hash"]
-    with pytest.raises(NotShown, match="does not know"):
+    with pytest.raises(BadEvidence, match="does not know"):
         encode_header(block | {"requestsHash": "0x" + "00" * 32})
 
 
@@ -33,7 +33,7 @@ def test_a_transaction_is_shown_only_in_its_own_block() -> None:
     raw = [encode_transaction(shown) for shown in block["transactions"]]
     assert make_publication(1337, block, raw, keccak256(raw[0]), 21_000).index == 0
     other = encode_transaction(ANSWERS["transactions"][2])
-    with pytest.raises(NotShown, match="not the one in its header"):
+    with pytest.raises(BadEvidence, match="not the one in its header"):
         make_publication(1337, block, [*raw, other], keccak256(other), 21_000)
 
 

@@ -2,14 +2,17 @@
 
 import httpx
 
-from outside.metrics import MIRRORED, answering
+from outside.metrics import MIRRORED, serve_metric
 from tests.support.processes import free_ports
 
 
 async def test_a_value_is_told_as_soon_as_there_is_one() -> None:
     known: list[int | None] = [None, 1_800_000_000]
     port = free_ports(1)
-    async with answering(f"127.0.0.1:{port}", "mirror", MIRRORED, lambda: known.pop(0)), httpx.AsyncClient() as client:
+    async with (
+        serve_metric(f"127.0.0.1:{port}", "mirror", MIRRORED, lambda: known.pop(0)),
+        httpx.AsyncClient() as client,
+    ):
         pages = [(await client.get(f"http://127.0.0.1:{port}/metrics")).text for _ in range(2)]
     assert f"\n{MIRRORED.name} " not in pages[0]
     assert f"\n{MIRRORED.name} 1.8e+09\n" in pages[1]
