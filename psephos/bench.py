@@ -40,28 +40,28 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     votes.add_argument(
         "--kind", dest="ballots", choices=("open", "secret"), default="open", help="secret: encrypted ballots"
     )
-    _common(votes)
-    _load(votes)
+    _add_common_options(votes)
+    _add_load_options(votes)
     transactions = kinds.add_parser("transactions", help="Ethereum transfers by JSON-RPC")
-    _common(transactions)
-    _load(transactions, gateway=False)
+    _add_common_options(transactions)
+    _add_load_options(transactions, gateway=False)
     anchors = kinds.add_parser("anchors", help="Merkle roots through the gateway")
-    _common(anchors)
-    _load(anchors, modes=False)
+    _add_common_options(anchors)
+    _add_load_options(anchors, modes=False)
 
     catch_up = kinds.add_parser(
         "catch-up", help="the time that a validator with an empty database needs to reach the head"
     )
-    _common(catch_up)
+    _add_common_options(catch_up)
     catch_up.add_argument("--of", choices=("ballots", "transactions"), default="ballots", help="default: ballots")
     growth = kinds.add_parser("growth", help="one large election: cost per ballot, disk, memory, start-up")
-    _common(growth)
+    _add_common_options(growth)
     growth.add_argument(
         "--ballot-bytes", type=int, default=150, metavar="N", help="size of a packed record, with its 69-byte header"
     )
 
 
-def _common(parser: argparse.ArgumentParser) -> None:
+def _add_common_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--count", type=int, metavar="N", help="how many records (default: some seconds of work)")
     parser.add_argument("--runs", type=int, default=1, metavar="N", help="number of runs, each on a fresh network")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the results of every run as JSON")
@@ -76,7 +76,7 @@ def _common(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _load(parser: argparse.ArgumentParser, *, modes: bool = True, gateway: bool = True) -> None:
+def _add_load_options(parser: argparse.ArgumentParser, *, modes: bool = True, gateway: bool = True) -> None:
     if modes:
         parser.add_argument("--mode", choices=("single", "batch"), default="single", help="default: single")
         parser.add_argument("--batch", type=int, metavar="N", help="records per request in --mode batch")
@@ -105,21 +105,21 @@ def run(options: argparse.Namespace) -> int:
     console = Console(highlight=False)
     where = report.describe_machine(_synced_write_ms(options.folder))
     if options.kind in OTHERS:
-        told = report.document(uvloop.run(run_others(options, console)), where)
+        summary = report.document(uvloop.run(run_others(options, console)), where)
         show, plot = OTHERS[options.kind]
-        show(console, told["median"])
+        show(console, summary["median"])
         if options.plot is not None:
-            options.plot.write_bytes(plot(told["runs"][-1]))
+            options.plot.write_bytes(plot(summary["runs"][-1]))
     else:
         runs = uvloop.run(run_loads(options, console))
-        told = report.document([(one.figures, one.problems) for one in runs], where)
-        report.show(console, told)
+        summary = report.document([(one.figures, one.problems) for one in runs], where)
+        report.show(console, summary)
         if options.plot is not None:
             options.plot.write_bytes(report.plot(runs[-1]))
-    report.show_checks(console, told)
+    report.show_checks(console, summary)
     if options.json is not None:
-        report.write_json(options.json, told)
-    return 1 if any(one["problems"] for one in told["runs"]) else 0
+        report.write_json(options.json, summary)
+    return 1 if any(one["problems"] for one in summary["runs"]) else 0
 
 
 def check(options: argparse.Namespace) -> None:

@@ -74,9 +74,9 @@ def run(options: argparse.Namespace) -> int:
         raise ClusterError(f"{strangers[0]} is on another host: chaos needs all processes on this machine")
     seed = secrets.randbelow(1 << 32) if options.seed is None else options.seed
     kinds, names = parse_kinds(options.faults), parse_attacks(options.attack) if options.attack else ()
-    with _alone(table):
+    with _lock_data_dir(table):
         chaos = Chaos(network, table, console)
-        result = _besiege(chaos, options, seed, names) if names else _break(chaos, options, seed, kinds)
+        result = _run_attacks(chaos, options, seed, names) if names else _run_faults(chaos, options, seed, kinds)
         folder = table.data_dir / "chaos" / f"{time.strftime('%Y%m%d-%H%M%S')}-seed-{seed}"
         report = chaosreport.make(result, network)
         chaosreport.write(folder, result, network, report)
@@ -85,7 +85,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 @contextlib.contextmanager
-def _alone(table: ProcessTable) -> Iterator[None]:
+def _lock_data_dir(table: ProcessTable) -> Iterator[None]:
     """Lock the data directory: two runs at once would blame the network for each other's faults."""
     folder = table.data_dir / "run"
     folder.mkdir(exist_ok=True)
@@ -97,7 +97,7 @@ def _alone(table: ProcessTable) -> Iterator[None]:
         yield
 
 
-def _break(chaos: Chaos, options: argparse.Namespace, seed: int, kinds: Sequence[str]) -> RunResult:
+def _run_faults(chaos: Chaos, options: argparse.Namespace, seed: int, kinds: Sequence[str]) -> RunResult:
     """Cause random faults under load."""
     plan = draw_plan(seed, options.duration * FAULTS_SHARE, kinds, chaos.network, every_s=options.every)
     chaos.tell(f"chaos: seed {seed}, {options.duration:g} s, {len(plan)} faults")
@@ -111,7 +111,7 @@ def _break(chaos: Chaos, options: argparse.Namespace, seed: int, kinds: Sequence
     return uvloop.run(work)
 
 
-def _besiege(chaos: Chaos, options: argparse.Namespace, seed: int, names: Sequence[str]) -> RunResult:
+def _run_attacks(chaos: Chaos, options: argparse.Namespace, seed: int, names: Sequence[str]) -> RunResult:
     """Run attacks under load."""
     key = SigningKey(secrets.token_bytes(32))
     ground = ground_of(chaos.network, chaos.genesis, key.secret)

@@ -44,7 +44,7 @@ def run(options: argparse.Namespace) -> int:
         ("gateway", options.gateway, ports.gateway),
     ]
     processes = [
-        _remote(kind, index if kind == "validator" or len(texts) > 1 else None, text, port)
+        _parse_process(kind, index if kind == "validator" or len(texts) > 1 else None, text, port)
         for kind, texts, port in groups
         for index, text in enumerate(texts, 1)
     ]
@@ -62,7 +62,7 @@ def run(options: argparse.Namespace) -> int:
     return 0
 
 
-def _remote(kind: ProcessKind, number: int | None, text: str, default: int) -> Process:
+def _parse_process(kind: ProcessKind, number: int | None, text: str, default: int) -> Process:
     """Parse a process given as ADDRESS@HOST[:PORT].
 
     PORT is the p2p port of a validator, or the HTTP port of any other process. A bootnode is given as HOST[:PORT],

@@ -61,7 +61,7 @@ def run(options: argparse.Namespace) -> int:
             document = election_document(node, options.election)
         else:
             document = summary(node, bar)
-        verdict = verify(node, options.scratch, _advancing(bar)) if options.verify else None
+        verdict = verify(node, options.scratch, _progress_callback(bar)) if options.verify else None
     if verdict is not None:
         document["integrity"] = _verdict_document(verdict)
     if options.json:
@@ -191,7 +191,7 @@ def block_line(node: Offline, block: Block, domain: Domain) -> Document:
     }
 
 
-def _advancing(bar: Progress) -> Any:
+def _progress_callback(bar: Progress) -> Any:
     def advance(what: str, done: int, total: int) -> None:
         bar.update(bar.task_ids[0], description=what, completed=done, total=total)
 

@@ -177,21 +177,21 @@ def _compare(stored: LevelDB, anew: LevelDB, verdict: Verdict, advance: Advance)
             elif other is None or (one is not None and one[0] < other[0]):
                 assert one is not None
                 if one[0] not in PRUNING_KEYS:
-                    verdict.fault(f"{name}: {_shown(one[0])} is stored, but no block creates it")
+                    verdict.fault(f"{name}: {_describe_key(one[0])} is stored, but no block creates it")
                 one = next(left, None)
             elif one is None or other[0] < one[0]:
                 if pruned and name == "state":
                     verdict.forgotten += 1
                 else:
-                    verdict.fault(f"{name}: {_shown(other[0])} is missing")
+                    verdict.fault(f"{name}: {_describe_key(other[0])} is missing")
                 other = next(right, None)
             else:
-                verdict.fault(f"{name}: {_shown(one[0])} differs from what the blocks create")
+                verdict.fault(f"{name}: {_describe_key(one[0])} differs from what the blocks create")
                 one, other = next(left, None), next(right, None)
             if len(verdict.faults) >= FAULTS_MAX:
                 return
 
 
-def _shown(key: bytes) -> str:
+def _describe_key(key: bytes) -> str:
     by_height = (keyspace.BLOCK, keyspace.CERTIFICATE, keyspace.RECEIPTS, keyspace.VALIDATORS)
     return f"height {int.from_bytes(key[1:], 'big')}" if key[:1] in by_height else f"key 0x{key[1:].hex()}"

@@ -73,12 +73,12 @@ def _new(options: argparse.Namespace) -> int:
     if options.genesis is not None:
         join(options.folder, options.kind, address, options.genesis)
     if options.password_file is not None:
-        _tell_password_file(options.folder / KEY_FILES[options.kind], options.password_file)
+        _print_password_hint(options.folder / KEY_FILES[options.kind], options.password_file)
     print(address)
     return 0
 
 
-def _tell_password_file(path: Path, password_file: Path) -> None:
+def _print_password_hint(path: Path, password_file: Path) -> None:
     print(f'{path} is a keystore: set key_password_file = "{password_file.resolve()}"', file=sys.stderr)
 
 
@@ -108,7 +108,7 @@ def _import(options: argparse.Namespace) -> int:
     if options.kind == "gateway":
         finish_gateway(options.folder)
     if options.new_password_file is not None:
-        _tell_password_file(path, options.new_password_file)
+        _print_password_hint(path, options.new_password_file)
     print("0x" + key.address.hex())
     return 0
 

@@ -89,9 +89,9 @@ class LeafFile:
             first = next(rows, None)
             if first is None:
                 return
-            make = self._reader_of(first)
+            make = self._make_row_parser(first)
             width, blank = len(first), 0
-            for row in rows if self.header else _with(first, rows):
+            for row in rows if self.header else _prepend(first, rows):
                 if not "".join(row).strip():
                     blank = blank or lines.number
                     continue
@@ -104,7 +104,7 @@ class LeafFile:
         except csv.Error as error:
             raise ClusterError(f"{self.path}:{lines.number}: {error}") from None
 
-    def _reader_of(self, first: list[str]) -> Callable[[list[str]], object]:
+    def _make_row_parser(self, first: list[str]) -> Callable[[list[str]], object]:
         """Return a function that converts a row to a leaf. Also decides whether the first line is a heading."""
         separator = next((one for one in ";\t|" if one in first[0]), None) if len(first) == 1 else None
         if self.delimiter is None and separator is not None:
@@ -114,7 +114,7 @@ class LeafFile:
             )
         if self.header is None:
             is_named = self.column is not None and (self.column in first or not self.column.isdecimal())
-            self.header = is_named or self._ask(first)
+            self.header = is_named or self._ask_if_heading(first)
         if self.header:
             if len(set(first)) != len(first):
                 raise ClusterError(f"{self.path}:1: the heading has the same name twice: {', '.join(first)}")
@@ -138,7 +138,7 @@ class LeafFile:
             raise ClusterError(f"--delimiter {self.delimiter!r}: expected one character, or tab")
         return delimiter
 
-    def _ask(self, first: list[str]) -> bool:
+    def _ask_if_heading(self, first: list[str]) -> bool:
         """Ask the user whether the first line is a heading, since the file does not say."""
         shown = ", ".join(first)[:80]
         if not sys.stdin.isatty():
@@ -173,6 +173,6 @@ class _Lines:
             yield line
 
 
-def _with(first: list[str], rest: Iterable[list[str]]) -> Iterator[list[str]]:
+def _prepend(first: list[str], rest: Iterable[list[str]]) -> Iterator[list[str]]:
     yield first
     yield from rest

@@ -95,7 +95,7 @@ def build(options: argparse.Namespace) -> int:
     tree = options.tree or options.file.with_name(options.file.name + ".tree")
     # An expected root may come from an older version of psephos, which wrote some numbers in leaves differently.
     for text_of in (leaf_of,) if expected is None else (older_leaf_of, leaf_of):
-        taken = _Taken(source, text_of)
+        taken = _LeafReader(source, text_of)
         with _progress(options.file.stat().st_size) as progress:
             hashes = map(how.leaf_hash, taken.leaves(progress))
             if how.safe:
@@ -123,7 +123,7 @@ def build(options: argparse.Namespace) -> int:
     return 0
 
 
-class _Taken:
+class _LeafReader:
     """Passes the leaves of a file to the tree, and remembers the first and the last one to show them to the user."""
 
     def __init__(self, source: LeafFile, text_of: Callable[[object], bytes]) -> None:

@@ -17,7 +17,7 @@ from light.receipt import InvalidReceipt, LogHead
 from light.receipt_check import verify_head
 from merkle.errors import InvalidProof
 from merkle.log import verify_consistency
-from psephos.trust import add_trust_options, believed_overrides, trusted_domain
+from psephos.trust import add_trust_options, trusted_domain, trusted_overrides
 from serving.files import write_atomically
 
 TIMEOUT_S = 20.0
@@ -61,13 +61,13 @@ def run(options: argparse.Namespace) -> int:
     state = options.state or Path(f"monitor-{url.rpartition('/')[2]}.json")
     with httpx.Client(timeout=TIMEOUT_S, trust_env=False) as client:
         while True:
-            code = _look(client, url, state, options)
+            code = _check_log(client, url, state, options)
             if options.every_s is None or code == DISHONEST:
                 return code
             time.sleep(options.every_s)
 
 
-def _look(client: httpx.Client, url: str, state: Path, options: argparse.Namespace) -> int:
+def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Namespace) -> int:
     last = _load(state)
     try:
         head = parse_any(_get(client, f"{url}/head"))
@@ -76,7 +76,7 @@ def _look(client: httpx.Client, url: str, state: Path, options: argparse.Namespa
         trusted = trusted_domain(options, head.chain_id) or _network_of(last)
         if trusted is None:
             raise ClusterError("the network is unknown: give --genesis FILE or --genesis-hash HASH, from a safe source")
-        verify_head(head, trusted, overrides=believed_overrides(options, trusted))
+        verify_head(head, trusted, overrides=trusted_overrides(options, trusted))
         seen = _seen(head)
         if seen.log != url.rpartition("/")[2]:
             raise InvalidReceipt("the head", f"it belongs to the log {seen.log}")

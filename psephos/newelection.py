@@ -58,7 +58,7 @@ def run(options: argparse.Namespace) -> int:
     if options.texts is not None:
         body["texts"] = _texts(options.texts)
     moments = {"opens_at": options.opens, "closes_at": options.closes}
-    body |= {name: _moment(text, now) for name, text in moments.items() if text is not None}
+    body |= {name: _parse_time(text, now) for name, text in moments.items() if text is not None}
     rules = {"min": options.min, "max": options.max, "ballots_min": options.ballots_min}
     rules |= {"blank": options.blank or None, "credentials": "codes" if options.codes else None}
     body |= {name: value for name, value in rules.items() if value is not None}
@@ -66,11 +66,11 @@ def run(options: argparse.Namespace) -> int:
         made = gateway.post("/api/elections", body)
     print(f"✓ election {made['election_id']} is created: {made['title']}")
     if made["kinds"] == "secret":
-        _advise(made, options.codes)
+        _print_next_steps(made, options.codes)
     return 0
 
 
-def _advise(made: dict[str, Any], codes: bool) -> None:
+def _print_next_steps(made: dict[str, Any], codes: bool) -> None:
     if made["encryption"] is None:
         print("  It opens once the trustees have made their key: `psephos trustee status` shows who is missing.")
     if codes and not made["credentials_final"]:
@@ -89,7 +89,7 @@ def _texts(path: Path) -> Any:
         raise ClusterError(f"{path} cannot be read as JSON: {error}") from None
 
 
-def _moment(text: str, now: float) -> int:
+def _parse_time(text: str, now: float) -> int:
     """The Unix time of a local time, or of a duration after `now`. Raises ClusterError."""
     if found := _DURATION.fullmatch(text):
         return int(now) + int(found[1]) * _SECONDS[found[2]]

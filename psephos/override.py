@@ -42,7 +42,7 @@ def run(options: argparse.Namespace) -> int:
     """Make, sign or show an override."""
     if options.action == "make":
         return _make_override(options)
-    (found,) = _one(read_overrides(options.file))
+    (found,) = _require_one(read_overrides(options.file))
     if options.action == "sign":
         for path in options.key:
             found = found.signed(open_key(path, options.password_file))
@@ -50,7 +50,7 @@ def run(options: argparse.Namespace) -> int:
     return _show_override(found)
 
 
-def _one(overrides: tuple[Override, ...]) -> tuple[Override, ...]:
+def _require_one(overrides: tuple[Override, ...]) -> tuple[Override, ...]:
     if len(overrides) != 1:
         raise ClusterError(f"the file holds {len(overrides)} overrides; expected exactly one")
     return overrides

@@ -62,7 +62,7 @@ def trusted_domain(options: argparse.Namespace, chain_id: int | None) -> Domain 
     return domain_of(load_genesis(options.genesis))
 
 
-def believed_overrides(options: argparse.Namespace, trusted: Domain | None) -> tuple[Override, ...]:
+def trusted_overrides(options: argparse.Namespace, trusted: Domain | None) -> tuple[Override, ...]:
     """The overrides that the options name, after a check of their signatures. Raises ClusterError."""
     found: list[Override] = []
     if trusted is None:

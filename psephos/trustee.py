@@ -17,7 +17,7 @@ from node.config import NodeConfig, load_config
 from node.trustee.duties import Kept
 from node.trustee.secretsfile import read_kept, write_kept
 from psephos.nodeclient import NodeClient
-from psephos.trustees import ROUNDS, CeremonyShown, newest_ceremonies, read_ceremony
+from psephos.trustees import ROUNDS, CeremonyStatus, newest_ceremonies, read_ceremony
 from serving.files import sync_folder, write_atomically
 from serving.keyfiles import describe_key
 
@@ -99,12 +99,12 @@ def _status(options: argparse.Namespace) -> int:
         print(f"  Height {height}. The validators have not voted for this trustee, or have replaced it.")
         print("  Until they vote for it, their nodes refuse to connect to it, so its height does not grow.")
     elif newest.phase is not Phase.CONFIRMED:
-        _tell_ceremony(newest, address)
-    _tell_shares(kept, in_force, options.folder)
+        _print_ceremony(newest, address)
+    _print_shares(kept, in_force, options.folder)
     return 0
 
 
-def _tell_ceremony(newest: CeremonyShown, address: str) -> None:
+def _print_ceremony(newest: CeremonyStatus, address: str) -> None:
     print(f"  A new key is being made: {ROUNDS[newest.phase]}.", end=" ")
     if address in newest.awaited:
         print("This trustee will do its part automatically.")
@@ -112,7 +112,7 @@ def _tell_ceremony(newest: CeremonyShown, address: str) -> None:
         print(f"This trustee has done its part, and waits for {', '.join(newest.awaited)}.")
 
 
-def _tell_shares(kept: Kept, in_force: CeremonyShown | None, folder: Path) -> None:
+def _print_shares(kept: Kept, in_force: CeremonyStatus | None, folder: Path) -> None:
     for number in kept.shares:
         use = "new elections" if in_force is not None and number == in_force.number else "elections not yet counted"
         print(f"✓ This trustee has its share of key {number}, for {use}.")
@@ -154,7 +154,7 @@ def _rehearse(options: argparse.Namespace) -> int:
     faults = 0
     with closing(NodeClient(options.rpc or f"http://{config.rpc.bind}")) as node:
         for number, share in kept.shares.items():
-            fits = multiply_base(share) == _expected(node, number, address)
+            fits = multiply_base(share) == _read_public_share(node, number, address)
             faults += not fits
             print(f"✓ can decrypt under key {number}" if fits else f"✗ has a wrong share of key {number}")
         (newest,) = node.read(CONTRACT, "keyInForce")
@@ -163,7 +163,7 @@ def _rehearse(options: argparse.Namespace) -> int:
     return int(faults > 0 or newest not in kept.shares)
 
 
-def _expected(node: NodeClient, number: int, address: str) -> bytes | None:
+def _read_public_share(node: NodeClient, number: int, address: str) -> bytes | None:
     """Verify the proofs in a ceremony's document, and return the public key of this trustee's share."""
     members = read_ceremony(node, number).members
     (text,) = node.read(CONTRACT, "document", number)

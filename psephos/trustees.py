@@ -23,7 +23,7 @@ ROUNDS = {
 }
 
 
-class CeremonyShown(NamedTuple):
+class CeremonyStatus(NamedTuple):
     """A key ceremony as a node reports it; addresses are 0x-hex."""
 
     number: int
@@ -66,20 +66,20 @@ def run(options: argparse.Namespace) -> int:
         if options.action == "list":
             show(node, names)
             return 0
-        members, threshold = _wanted(options, node)
+        members, threshold = _read_proposed_set(options, node)
         keys = voting_keys(options, node.ask("poa_getValidators")["next"])
         _vote(node, keys, members, threshold, names)
     return 0
 
 
-def read_ceremony(node: NodeClient, number: int) -> CeremonyShown:
+def read_ceremony(node: NodeClient, number: int) -> CeremonyStatus:
     """The ceremony with this number."""
     members, threshold, phase, awaited, _ = node.read(CONTRACT, "ceremony", number)
     members, awaited = (tuple("0x" + each.hex() for each in addresses) for addresses in (members, awaited))
-    return CeremonyShown(number, members, threshold, Phase(phase), awaited)
+    return CeremonyStatus(number, members, threshold, Phase(phase), awaited)
 
 
-def newest_ceremonies(node: NodeClient) -> tuple[CeremonyShown | None, CeremonyShown | None]:
+def newest_ceremonies(node: NodeClient) -> tuple[CeremonyStatus | None, CeremonyStatus | None]:
     """Return the ceremony that made the current key, and the most recent ceremony. Either may be None."""
     (newest,), (in_force,) = node.read(CONTRACT, "ceremonyCount"), node.read(CONTRACT, "keyInForce")
     return tuple(read_ceremony(node, number) if number else None for number in (in_force, newest))  # type: ignore[return-value]
@@ -112,7 +112,7 @@ def _print_members(members: Iterable[str], names: dict[str, str]) -> None:
         print(f"  {name_address(member, names)}")
 
 
-def _wanted(options: argparse.Namespace, node: NodeClient) -> tuple[tuple[bytes, ...], int]:
+def _read_proposed_set(options: argparse.Namespace, node: NodeClient) -> tuple[tuple[bytes, ...], int]:
     """The trustees to vote for, and how many of them are needed to decrypt. Raises ClusterError."""
     if options.action == "renew":
         newest = newest_ceremonies(node)[1]

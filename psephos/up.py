@@ -54,15 +54,15 @@ def run(options: argparse.Namespace) -> int:
                 f"{strange[0]} belongs on another host: run it there with `psephos "
                 f"{COMMANDS[network.named(strange[0]).kind]} --config …`"
             )
-        network = _adjust(options, network, table)
+        network = _apply_options(options, network, table)
         console.print(f"resuming the network in {table.data_dir}: chain {network.chain_id}", soft_wrap=True)
-    key = _open_or_close(network, table, wanted=options.lan)
+    key = _set_lan_access(network, table, wanted=options.lan)
     with own_foreground():
         supervisor = Supervisor(network, table, console, ready_timeout_s=options.ready_timeout_s, admin_key=key)
         return supervisor.run(detach=options.detach)
 
 
-def _open_or_close(network: Network, table: ProcessTable, *, wanted: bool) -> str:
+def _set_lan_access(network: Network, table: ProcessTable, *, wanted: bool) -> str:
     """Open the gateway to other machines, or close it. Returns the API key for an open gateway, else an empty text."""
     gateway = network.gateway
     if gateway is None:
@@ -76,7 +76,7 @@ def _open_or_close(network: Network, table: ProcessTable, *, wanted: bool) -> st
     return key
 
 
-def _adjust(options: argparse.Namespace, network: Network, table: ProcessTable) -> Network:
+def _apply_options(options: argparse.Namespace, network: Network, table: ProcessTable) -> Network:
     """Apply the requested ports and block interval to an existing network.
 
     Raises ClusterError if the options ask for any other change.

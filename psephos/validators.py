@@ -39,11 +39,11 @@ def _propose(options: argparse.Namespace, node: NodeClient) -> None:
     after = change.apply(now)
     print(f"now:   {strength(len(now))}")
     print(f"after: {strength(len(after))}")
-    _check_reach(options, node, after, now)
+    _check_active_quorum(options, node, after, now)
     vote(node, keys, change, known_names(options.data_dir))
 
 
-def _check_reach(options: argparse.Namespace, node: NodeClient, after: set[str], now: Collection[str]) -> None:
+def _check_active_quorum(options: argparse.Namespace, node: NodeClient, after: set[str], now: Collection[str]) -> None:
     """Warn about each inactive validator in `after`.
 
     Raises ClusterError if the active validators are not a quorum, unless --yes is given.

@@ -14,7 +14,7 @@ from light.product import Checkable, ProductReceipt, TreeProof, check_any, check
 from light.publication import Published, check_publication, parse_publication
 from light.receipt import InvalidReceipt, LogHead, Receipt
 from light.receipt_check import Step
-from psephos.trust import add_trust_options, believed_overrides, parse_hash, parse_proof, read_document, trusted_domain
+from psephos.trust import add_trust_options, parse_hash, parse_proof, read_document, trusted_domain, trusted_overrides
 
 HONEST_LIMIT = (
     "This holds unless a quorum of former validators works together to forge later blocks; "
@@ -57,7 +57,7 @@ def run(options: argparse.Namespace) -> int:
         trusted = trusted_domain(options, _chain_id(found))
         if trusted is None and not isinstance(found, TreeProof):
             raise ClusterError("the network is unknown: give --genesis FILE or --genesis-hash HASH, from a safe source")
-        overrides = believed_overrides(options, trusted)
+        overrides = trusted_overrides(options, trusted)
         checkpoint, published = _read_checkpoint(options.checkpoint, trusted)
         steps = check_any(found, trusted, checkpoint=checkpoint, overrides=overrides)
         for step in steps if published is None else chain(steps, _public_steps(found, published)):

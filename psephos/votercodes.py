@@ -53,14 +53,14 @@ def run(options: argparse.Namespace) -> int:
     ids = [read_election_id(text) for text in options.elections]
     source = open_source(options)
     unchecked = options.out.with_name(options.out.name + UNCHECKED)
-    codes = _codes(options, unchecked)
+    codes = _load_or_make_codes(options, unchecked)
     expected = {}
     for id_ in ids:
         uuid = uuid_of(source.domain, id_)
         expected[id_] = sorted(point_text(public_credential(uuid, code)) for code in codes)
     with closing(find_gateway(options)) as gateway:
         for id_, listed in expected.items():
-            _give(gateway, id_, listed)
+            _register_voters(gateway, id_, listed)
     asyncio.run(_compare(source, expected))
     if unchecked.exists():
         unchecked.replace(options.out)
@@ -80,7 +80,7 @@ def read_election_id(text: str) -> int:
 # --- codes -------------------------------------------------------------------------------------------------------
 
 
-def _codes(options: argparse.Namespace, unchecked: Path) -> list[str]:
+def _load_or_make_codes(options: argparse.Namespace, unchecked: Path) -> list[str]:
     """Load the codes of an earlier run. If there are none, generate new codes and sync them to disk."""
     for path in (options.out, unchecked):
         if path.exists():
@@ -120,7 +120,7 @@ def _read(path: Path) -> list[str]:
 # --- lists -------------------------------------------------------------------------------------------------------
 
 
-def _give(gateway: GatewayClient, id_: int, listed: list[str]) -> None:
+def _register_voters(gateway: GatewayClient, id_: int, listed: list[str]) -> None:
     """Send the codes' public keys to the gateway, continuing where an earlier run ended."""
     path = f"/api/elections/{id_}"
     shown = gateway.get(path)
