@@ -61,7 +61,7 @@ class TextFormatter(logging.Formatter):
         """The line; a stack trace follows on lines of its own."""
         moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(record.created))
         asked = f" [{request_id}]" if (request_id := REQUEST_ID.get()) else ""
-        message = _CONTROL.sub(_spelt, record.getMessage())
+        message = _CONTROL.sub(_escape_control, record.getMessage())
         line = f"{moment},{record.msecs:03.0f} {record.levelname:<7} {self._name} {message}{asked}"
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
@@ -110,5 +110,5 @@ def _is_a_failure(record: logging.LogRecord) -> bool:
     return type(error).__module__ != "aiohttp.http_exceptions"  # compared by name, since not every process has aiohttp
 
 
-def _spelt(match: re.Match[str]) -> str:
+def _escape_control(match: re.Match[str]) -> str:
     return match[0].encode("unicode_escape").decode()

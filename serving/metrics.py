@@ -142,7 +142,7 @@ class MetricsServer:
         """Listen, and watch the event loop. Raises OSError when the port is taken, or the URL cannot be written."""
         host, port = self._bind
         self._server = await asyncio.start_server(self._serve, host, port, limit=REQUEST_BYTES_MAX)
-        self._watching = asyncio.create_task(self._watch(), name="lag")
+        self._watching = asyncio.create_task(self._measure_loop_lag(), name="lag")
         port = self._server.sockets[0].getsockname()[1]
         self.url = f"http://[{host}]:{port}/metrics" if ":" in host else f"http://{host}:{port}/metrics"
         if self._url_file is not None:
@@ -165,7 +165,7 @@ class MetricsServer:
             page.put_distribution(LOOP_LAG, self._lag)
             return await asyncio.to_thread(page.text)  # in a thread, since it takes some milliseconds
 
-    async def _watch(self) -> None:
+    async def _measure_loop_lag(self) -> None:
         loop = asyncio.get_running_loop()
         while True:
             due_s = loop.time() + LAG_EVERY_S

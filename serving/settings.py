@@ -108,7 +108,7 @@ def load_settings(model: type[Model], path: Path) -> Model:
         raise ConfigError(f"environment variable {variable}: {error}; lists and tables must be JSON") from None
     except ValidationError as error:
         raise ConfigError(f"{path}: {'; '.join(_faults(error))}") from None
-    return _placed(settings, path.resolve().parent)
+    return _resolve_paths(settings, path.resolve().parent)
 
 
 def load_genesis(path: Path) -> Genesis:
@@ -142,27 +142,27 @@ def make_folders(part: BaseModel) -> None:
 def _faults(error: ValidationError) -> Iterator[str]:
     for fault in error.errors(include_url=False):
         where = ".".join(map(str, fault["loc"])) or "file"
-        yield f"{where}{_found(fault)}: {fault['msg']}"
+        yield f"{where}{_format_value(fault)}: {fault['msg']}"
 
 
-def _found(fault: Mapping[str, Any]) -> str:
+def _format_value(fault: Mapping[str, Any]) -> str:
     """Format the invalid value for an error message. Tables, lists and API keys are never shown."""
     value = fault.get("input")
-    is_told = isinstance(value, str | int | float) and fault["loc"][:1] != ("api_keys",)
-    return f" = {value!r}" if is_told else ""
+    may_show = isinstance(value, str | int | float) and fault["loc"][:1] != ("api_keys",)
+    return f" = {value!r}" if may_show else ""
 
 
-def _placed(part: Part, folder: Path) -> Part:
+def _resolve_paths(part: Part, folder: Path) -> Part:
     """Copy the settings, resolving all relative paths against `folder`. This includes paths in tables and lists."""
-    placed = {name: _moved(getattr(part, name), folder) for name in type(part).model_fields}
+    placed = {name: _resolve_value(getattr(part, name), folder) for name in type(part).model_fields}
     return part.model_copy(update=placed)
 
 
-def _moved(value: Any, folder: Path) -> Any:
+def _resolve_value(value: Any, folder: Path) -> Any:
     if isinstance(value, Path):
         return folder / value
     if isinstance(value, BaseModel):
-        return _placed(value, folder)
+        return _resolve_paths(value, folder)
     if isinstance(value, tuple | list):
-        return type(value)(_moved(one, folder) for one in value)
+        return type(value)(_resolve_value(one, folder) for one in value)
     return value
