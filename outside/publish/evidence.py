@@ -45,7 +45,7 @@ def encode_header(block: Mapping[str, Any]) -> bytes:
 
 
 def encode_transaction(shown: Mapping[str, Any]) -> bytes:
-    """The signed bytes of a transaction. Raises BadEvidence if its type is unknown, or if the bytes have another hash."""
+    """The signed bytes of a transaction. Raises BadEvidence if its type is unknown, or its hash does not match."""
     kind = kind_of(shown)
     if kind not in _TRANSACTIONS:
         raise BadEvidence(f"this version of psephos does not know transactions of type {kind:#x}")
