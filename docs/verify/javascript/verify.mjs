@@ -21,7 +21,8 @@ function must(holds, what) {
 const integer = (value) => hexlify(toBeArray(value)) // RLP's integers: no leading zeros, 0 is empty
 const word = (value) => toBeHex(value, 32)
 
-// The forms of documents. A document has each field of its form once, and no other; each value has only one spelling.
+// Document schemas, called forms here. Every field must occur exactly once, and unknown fields are refused.
+// Each value has only one valid encoding.
 const [data, hash, address] = [/^0x([0-9a-f]{2})*$/, /^0x[0-9a-f]{64}$/, /^0x[0-9a-f]{40}$/]
 const [quantity, decimal, plain, text] = [/^0x(0|[1-9a-f][0-9a-f]{0,63})$/, /^(0|[1-9][0-9]{0,77})$/, /^[0-9a-f]{64}$/, /^[^]*$/]
 const orNull = (form) => ({ orNull: form })
@@ -29,7 +30,7 @@ const certificate = { round: Number, seals: [/^0x[0-9a-f]{130}$/] }
 const slot = { key: hash, value: quantity, proof: [data] }
 const entry = { index: Number, leafHash: hash, inclusionProof: [hash] }
 const anchorRecord = { batchId: hash, merkleRoot: hash, leafCount: decimal, algorithm: /^[\x00-\x7f]*$/ }
-const KINDS = ['open', 'sealed', 'secret'] // of ballots, by their numbers in a leaf
+const KINDS = ['open', 'sealed', 'secret'] // ballot kinds, indexed by the kind byte of a leaf
 const ballotRecord = { nullifier: hash, recordId: hash, kind: /^(open|sealed|secret)$/, content: data }
 const treeProof = { format: /^psephos-tree-proof$/, version: Number, algorithm: text, leaf: orNull(text), leaf_hash: plain,
   index: Number, tree_size: Number, proof: [plain], root: plain }
@@ -130,7 +131,7 @@ async function proven(root, key, proof) {
   return value === null ? '0x' : hexlify(value)
 }
 
-// Check the log's size and root, which are in two storage slots of its contract, in the state of that block.
+// Check the log's size and root against the block's state. The log's contract stores them in two slots.
 async function checkLog({ log, state }, block) {
   const anchors = log.of === 'anchors'
   const contract = hexlify(concat([toUtf8Bytes('psephos'), new Uint8Array(12), anchors ? '0x02' : '0x01']))
@@ -148,7 +149,7 @@ async function checkLog({ log, state }, block) {
   console.log(`the log of ${anchors ? 'anchors' : `election ${log.election}`} has ${log.size} entries, root ${log.root}`)
 }
 
-// The root to which a leaf's proof leads (RFC 9162, 2.1.3.2); nodes are joined by `join`.
+// Compute the root from a leaf's inclusion proof (RFC 9162, 2.1.3.2). `join` hashes two nodes into their parent.
 function climb(index, size, leafHash, proof, join) {
   let [fn, sn, digest] = [BigInt(index), BigInt(size) - 1n, leafHash]
   must(fn <= sn, 'the index is outside the tree')
@@ -196,7 +197,8 @@ function checkProduct({ algorithm, leaf, leaf_hash, index, tree_size: size, proo
   const [hashLeaf, join] = TREES[algorithm]
   must(leaf === null || hashLeaf(toUtf8Bytes(leaf)) === `0x${leaf_hash}`, "the leaf's text does not have the leaf's hash")
   const levels = size > 1 ? (size - 1).toString(2).length : 0
-  const repeats = !['rfc6962-sha256', 'sha256-sorted-pairs'].includes(algorithm) // a level's last node, if it is alone
+  // Some algorithms duplicate the last node of a level if it has no sibling.
+  const repeats = !['rfc6962-sha256', 'sha256-sorted-pairs'].includes(algorithm)
   must(!repeats || (index < size && proof.length === levels), 'the proof has the wrong length')
   const found = climb(index, repeats ? 2 ** levels : size, `0x${leaf_hash}`, proof.map((part) => `0x${part}`), join)
   must(found === `0x${root}`, 'the proof does not lead to the root of the batch')

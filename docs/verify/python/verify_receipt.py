@@ -21,11 +21,12 @@ from eth_account import Account
 from eth_utils import keccak
 from trie import HexaryTrie
 
-Join = Callable[[bytes, bytes], bytes]  # two nodes → the one above them
+Join = Callable[[bytes, bytes], bytes]  # hashes two nodes into their parent
 
 HALF_ORDER = 0x7FFFFFFFFFFFFFFFFFFFFFFFFFFFFFFF5D576E7357A4501DDFE92F46681B20A0  # the largest s of a seal (secp256k1)
 
-# The forms of documents. A document has each field of its form once, and no other; each value has only one spelling.
+# Document schemas, called forms here. Every field must occur exactly once, and unknown fields are refused.
+# Each value has only one valid encoding.
 DATA, HASH, ADDRESS = "0x([0-9a-f]{2})*", "0x[0-9a-f]{64}", "0x[0-9a-f]{40}"
 QUANTITY, DECIMAL, PLAIN, TEXT = "0x(0|[1-9a-f][0-9a-f]{0,63})", "0|[1-9][0-9]{0,77}", "[0-9a-f]{64}", r"[\s\S]*"
 CERTIFICATE = {"round": int, "seals": ["0x[0-9a-f]{130}"]}
@@ -81,7 +82,7 @@ def word(value: int) -> bytes:
 
 
 def form_of(document: Any) -> Any:
-    """The expected form of the document. Exits if it is no JSON object."""
+    """The expected form of the document. Exits if it is not a JSON object."""
     must(isinstance(document, dict), "the document is no JSON object")
     if document.get("format") == "psephos-tree-proof":
         return TREE_PROOF
@@ -96,7 +97,11 @@ def form_of(document: Any) -> Any:
 
 
 def fits(value: Any, form: Any, name: str) -> None:
-    """Check that a value has a form: int, a regular expression, [items' form], (form or null,), or {name: form}."""
+    """Check that a value matches a form.
+
+    A form is `int`, a regular expression, `[form]` for a list, `(form,)` for a nullable value, or `{name: form}` for
+    an object.
+    """
     if isinstance(form, tuple):
         if value is not None:
             fits(value, form[0], name)
@@ -181,7 +186,7 @@ def check_block(receipt: dict[str, Any], genesis: bytes, checkpoint: str | None)
 
 
 def check_log(receipt: dict[str, Any], block: Header) -> None:
-    """Check the log's size and root, which are in two storage slots of its contract, in the state of the block."""
+    """Check the log's size and root against the block's state. The log's contract stores them in two slots."""
     log, state = receipt["log"], receipt["state"]
     anchors = log["of"] == "anchors"
     contract = b"psephos" + bytes(12) + (b"\x02" if anchors else b"\x01")
@@ -198,7 +203,7 @@ def check_log(receipt: dict[str, Any], block: Header) -> None:
 
 
 def climb(index: int, size: int, digest: bytes, proof: list[str], join: Join) -> bytes:
-    """The root to which a leaf's proof leads (RFC 9162, 2.1.3.2)."""
+    """Compute the root from a leaf's inclusion proof (RFC 9162, 2.1.3.2)."""
     fn, sn = index, size - 1
     must(fn <= sn, "the index is outside the tree")
     for sibling in map(raw, proof):
