@@ -4,4 +4,4 @@ description: A proof-of-authority validator network with a gateway for ballots a
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-kubeVersion: ">=1.31.0-0"     # StatefulSets whose pods are numbered from any number
+kubeVersion: ">=1.31.0-0"     # needed for `ordinals.start` in StatefulSets

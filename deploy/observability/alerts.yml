@@ -25,7 +25,7 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "nobody has heard {{ $labels.validator }} for {{ $value | humanizeDuration }}"
+          summary: "no node has heard from {{ $labels.validator }} for {{ $value | humanizeDuration }}"
       - alert: PsephosNodeBehind
         expr: psephos_behind_blocks > 20
         for: 2m
@@ -48,7 +48,7 @@ groups:
         expr: psephos_equivocations_total > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has caught a validator that signed two things at one step"
+          summary: "{{ $labels.instance }} has caught a validator that signed two conflicting statements"
       - alert: PsephosGuardLost
         expr: psephos_guard_lost == 1
         for: 1m
@@ -60,7 +60,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "more transactions wait at {{ $labels.instance }} than blocks take"
+          summary: "the mempool of {{ $labels.instance }} is filling faster than blocks can drain it"
       - alert: PsephosDiskSlow
         expr: histogram_quantile(0.95, sum by (instance, what, le) (rate(psephos_disk_sync_seconds_bucket[5m]))) > 0.25
         for: 5m
@@ -78,13 +78,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is {{ $value | humanizeDuration }} behind its work"
+          summary: "the event loop of {{ $labels.instance }} lags by {{ $value | humanizeDuration }}"
       - alert: PsephosGatewayNoQuorum
         expr: psephos_gateway_level == 3
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps what it takes in its journal: no quorum can be reached"
+          summary: "{{ $labels.instance }} cannot reach a quorum, and is queueing records in its journal"
       - alert: PsephosGatewayStorage
         expr: psephos_gateway_level >= 4
         labels: {severity: critical}
@@ -95,7 +95,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "a record has waited {{ $value | humanizeDuration }} at {{ $labels.instance }}, with a quorum there"
+          summary: "a record has waited {{ $value | humanizeDuration }} at {{ $labels.instance }}, despite a quorum"
       - alert: PsephosAnchorsFailed
         expr: psephos_gateway_anchors_failed > 0
         for: 5m
@@ -107,7 +107,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "no public chain has named a block for {{ $value | humanizeDuration }}, and records come"
+          summary: "no block has been published for {{ $value | humanizeDuration }}, although new records arrive"
       - alert: PsephosPublisherPoor
         expr: psephos_publisher_affordable < 48
         labels: {severity: warning}

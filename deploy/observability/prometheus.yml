@@ -10,7 +10,8 @@ scrape_configs:
   - job_name: psephos-node
     static_configs:
       - targets: ["validator-1:9700", "validator-2:9700", "validator-3:9700"]
-    dns_sd_configs:  # there only with its own profile: nobody is missed while its name means nothing
+    # The observer is optional. With DNS discovery, an absent observer does not count as down.
+    dns_sd_configs:
       - {names: [observer], type: A, port: 9700}
   - job_name: psephos-gateway
     static_configs:

@@ -3,7 +3,7 @@
 {app.kubernetes.io/part-of: psephos, app.kubernetes.io/component: {{ . }}}
 {{- end }}
 
-{{- /* A changed configuration restarts the pods that read it, one by one; Prometheus finds their metrics. */ -}}
+{{- /* Pod annotations. The checksum triggers a rolling restart when the configuration changes. */ -}}
 {{- define "annotations" -}}
 configuration: {{ . | sha256sum }}
 prometheus.io/scrape: "true"
@@ -32,7 +32,7 @@ livenessProbe: {httpGet: {path: /health, port: http}, periodSeconds: 10, timeout
 readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 2, timeoutSeconds: 4}
 {{- end }}
 
-{{- /* Settings by name: those of values.yaml (the first) come before the chart's own (the second). */ -}}
+{{- /* Merges two maps of environment variables. The first (from values.yaml) overrides the second (defaults). */ -}}
 {{- define "env" -}}
 {{- range $name, $value := merge (dict) (first .) (last .) }}
 - {name: {{ $name }}, value: {{ $value | quote }}}

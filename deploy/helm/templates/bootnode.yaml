@@ -23,7 +23,8 @@ spec:
             - {name: configuration, mountPath: /network/bootnode/bootnode.toml, subPath: bootnode.toml}
             - {name: configuration, mountPath: /network/bootnode/genesis.json, subPath: genesis.json}
       volumes:
-        - {name: data, emptyDir: {sizeLimit: 64Mi}}     # the validators tell it again what it forgets
+        # The bootnode needs no persistent volume, since validators announce their records again.
+        - {name: data, emptyDir: {sizeLimit: 64Mi}}
         {{- include "volumes" . | nindent 8 }}
 ---
 apiVersion: v1

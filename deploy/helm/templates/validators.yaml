@@ -39,7 +39,8 @@ spec:
             {{- $own := dict "PSEPHOS_NODE_P2P__ADVERTISE" (print $host ":30303") "PSEPHOS_NODE_RPC__HOSTS" ($hosts | toJson) }}
             {{- include "env" (list .env (set $own "PSEPHOS_NODE_METRICS__BIND" "0.0.0.0:9700")) | trim | nindent 12 }}
           ports: [{name: p2p, containerPort: 30303}, {name: http, containerPort: 8001}, {name: metrics, containerPort: 9700}]
-          # Only this volume has the sign guard. Without it, a validator asks the others from which height it may sign.
+          # The sign guard is stored only on the `data` volume. If that volume is lost, the validator asks its peers
+          # for their heads, to find a safe height at which to resume signing.
           volumeMounts:
             - {name: data, mountPath: /network/validator}
             - {name: tmp, mountPath: /tmp}
@@ -62,7 +63,8 @@ metadata: {name: validators}
 spec: {clusterIP: None, selector: {{ include "labels" "node" }}, ports: [{name: http, port: 8001}]}
 {{- range $number := untilStep (int .first) (int (add .first .count)) 1 }}
 ---
-# Makes a validator's host name from genesis work before its pod is ready: to become ready, validators need each other.
+# Validators must connect to each other before they become ready. So this Service routes a validator's host name
+# to its pod even while the pod is not ready.
 apiVersion: v1
 kind: Service
 metadata: {name: validator-{{ $number }}}
