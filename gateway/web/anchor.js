@@ -1,4 +1,4 @@
-// The page of one batch: its anchor's status, and labels for its products, which this browser makes.
+// The page of one batch: shows its anchor's status, and generates product labels in the browser.
 
 import { Refusal, ask, useApiKey } from './api.js'
 import { fragmentOf, productsIn } from './batch.js'
@@ -15,7 +15,7 @@ let made = null
 let first = 0
 /** @type {import('./api.js').Anchor | null} the gateway's answer about the batch */
 let anchor = null
-let timer = 0, site = location.origin // the address at which phones reach these pages
+let timer = 0, site = location.origin // `site` is the base URL for the links on labels
 
 const WORDS = {
   pending: ['warn', 'Waiting.', 'It is kept safely. It is final once the validators have agreed on it: mostly within a second.'],
@@ -24,7 +24,7 @@ const WORDS = {
   failed: ['bad', 'Failed.', 'It is not on the chain. It is tried again by itself; you can do so now.'],
 }
 
-/** A button that tries a failed anchor again, and asks for an API key if the gateway needs one. */
+/** A button that retries a failed anchor, and asks for an API key if the gateway needs one. */
 function again() {
   const key = h('input', { type: 'password', autocomplete: 'off', 'aria-label': 'API key', placeholder: 'API key', hidden: true })
   const said = h('p', { role: 'alert' })
@@ -62,7 +62,7 @@ async function load() {
   byId('make').hidden = anchor.status !== 'completed' || !SAFE.test(anchor.algorithm)
 }
 
-/** Load the anchor again until it is final. */
+/** Poll the anchor until it is final. */
 async function watch() {
   clearTimeout(timer)
   try {

@@ -37,7 +37,8 @@ async function facts() {
 const told = (/** @type {Error} */ error) => say('notice', error.message)
 const renew = seldom(async () => {
   await facts().catch(() => { byId('facts').hidden = true })
-  const isRead = isPaged || byId('anchors').contains(document.activeElement) // then nothing moves
+  // Do not reload the list while the user is reading it, since its rows would move.
+  const isRead = isPaged || byId('anchors').contains(document.activeElement)
   if (!isRead) await load().catch(told)
 })
 onPress('older', () => {

@@ -5,19 +5,20 @@
  * @import { Draw, Point, Proof, Table } from './group.js'
  * @typedef {{ question: string, answers: string[], min: number, max: number, blank?: boolean }} Question
  * @typedef {{ uuid: string, fingerprint: string, key: Table, question: Question }} Election
- * @typedef {[number, number]} Branch a claim: the number of a ciphertext, or SUM, and what it encrypts
- * @typedef {{ prefix: string, branches: Branch[] }} Statement one of the claims is true, and nobody learns which
+ * @typedef {[number, number]} Branch [i, value] claims that ciphertext i encrypts this value; i may be SUM
+ * @typedef {{ prefix: string, branches: Branch[] }} Statement claims that one branch is true, without revealing which
  * @typedef {{ values: Map<number, number>, randoms: Map<number, bigint> }} Hidden the plaintext and the random number of each ciphertext and of their sum
  */
 
 import { BASE, GENERATOR, ORDER, add, draw as drawn, fingerprint, hashToScalar, hexDigest, isValid, modulo, multiply,
   pointTexts, proofDocument, readPoint, tableOf } from './group.js'
 
-const SUM = -1 // stands for the sum of all options' ciphertexts, without that for blank ballots
+const SUM = -1 // a special index for the sum of the options' ciphertexts, excluding the "blank" ciphertext
 
 /**
- * Parse an election's text exactly as the chain has it: proofs include the text's hash. Slow, so do it only once.
- * Throws an Error if the text has no valid key or another kind of question.
+ * Parse an election's text. This is slow, so do it only once.
+ * Pass the exact text from the chain, since the proofs include its hash.
+ * Throws an Error if the key is invalid or the question type is not supported.
  * @param {string} text @returns {Election}
  */
 export function readElection(text) {
@@ -34,7 +35,8 @@ export function readElection(text) {
 export const deriveCredential = (uuid, code) =>
   BigInt(`0x${[0, 1].map((i) => hexDigest(`derive_credential|${uuid}|${i}|${code}`)).join('')}`) % ORDER
 
-/** The public credentials of these codes in an election, which identify their ballots. @param {string} uuid @param {string[]} codes */
+/** Derive each code's public credential, which identifies the voter's ballot in this election.
+ * @param {string} uuid @param {string[]} codes */
 export const publicCredentials = (uuid, codes) =>
   pointTexts(codes.map((code) => multiply(BASE, deriveCredential(uuid, code))))
 
@@ -55,7 +57,7 @@ function statements({ fingerprint, question }, voter, pairs, total) {
 }
 
 /**
- * The 0 or 1 that each ciphertext encrypts: first that for "blank", if the question allows it, then one per option.
+ * The plaintexts to encrypt: a 0 or 1 for each option. If blank ballots are allowed, a mark for "blank" comes first.
  * @param {Question} question @param {number[]} choices
  */
 function marksOf({ answers, min, max, blank }, choices) {
@@ -71,7 +73,7 @@ function marksOf({ answers, min, max, blank }, choices) {
 
 /**
  * Encrypt a choice, and return the ballot's JSON. Throws an Error if the question forbids the choice.
- * @param {Election} election @param {string} code the voter's, as `readCode` returns it
+ * @param {Election} election @param {string} code the voter's code, as `readCode` returns it
  * @param {number[]} choices numbers of options; none for a blank ballot @param {Draw} [draw] only for tests
  */
 export function makeBallot(election, code, choices, draw = drawn) {
@@ -101,7 +103,8 @@ export function makeBallot(election, code, choices, draw = drawn) {
 }
 
 /**
- * Prove that one branch is true. All branches' challenges add up to a hash; those of false branches are random.
+ * Prove that one branch is true. The false branches get random challenges. The true branch's challenge is then
+ * chosen so that all challenges add up to the hash.
  * @param {Table} key @param {Statement} statement @param {Hidden} hidden @param {Draw} draw
  */
 function prove(key, { prefix, branches }, { values, randoms }, draw) {

@@ -15,7 +15,8 @@ function levelsOf(products) {
   return levels
 }
 
-/** The possible lists of products in a file: its lines, or one of its columns, with or without a heading. @param {string} text @returns {Generator<string[]>} */
+/** Yield each way to read a file as a product list: whole lines or a single column, with or without a header row.
+ * @param {string} text @returns {Generator<string[]>} */
 function* listsIn(text) {
   const lines = text.replace(/^\uFEFF/, '').split(/\r?\n/).filter((line) => line !== '')
   const columns = Math.max(0, ...lines.slice(0, 10).map((line) => line.split(/[,;\t]/).length))

@@ -9,7 +9,7 @@ const PAGE = 60
 const ROWS_WANTED = 12 // non-empty blocks to load before the reader must ask for more
 const PAGES_MAX = 5 // the most pages that are loaded at a time
 
-/** @typedef {{ first: number, last: number, time: number, row: HTMLTableRowElement }} Run of empty blocks */
+/** @typedef {{ first: number, last: number, time: number, row: HTMLTableRowElement }} Run consecutive empty blocks */
 
 const nameOf = await validatorNames()
 /** The runs of empty blocks at both ends of the list, which may still grow. @type {{ top: Run | null, bottom: Run | null }} */
@@ -66,7 +66,8 @@ async function older() {
 
 async function newer() {
   const { blocks } = await ask(`/api/blocks?limit=${PAGE}`)
-  if (blocks.length && blocks[blocks.length - 1].height > newest + 1) { // the page was hidden for long: load the list again
+  // If blocks were missed, for example while the tab was hidden, reload the whole list.
+  if (blocks.length && blocks[blocks.length - 1].height > newest + 1) {
     byId('blocks').replaceChildren()
     before = null
     await older()

@@ -1,11 +1,11 @@
-// Bytes, their hex text, and RLP as Ethereum writes it.
+// Helpers for byte arrays, hex strings and Ethereum's RLP encoding.
 
 /** @typedef {Uint8Array | any[]} Item what RLP encodes: bytes, or a list */
 
 /** @param {Uint8Array} bytes */
 export const hexOf = (bytes) => `0x${Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')}`
 
-/** The bytes of lower-case hex digits, with or without 0x. @param {string} hex */
+/** Decode lower-case hex, with or without 0x. @param {string} hex */
 export function bytesOf(hex) {
   const digits = hex.startsWith('0x') ? hex.slice(2) : hex
   if (digits.length % 2 || !/^[0-9a-f]*$/.test(digits)) throw new Error('bytes are written in hex, two digits each')
@@ -29,13 +29,13 @@ export const textBytes = (text) => new TextEncoder().encode(text)
 /** @param {Uint8Array} a @param {Uint8Array} b */
 export const same = (a, b) => a.length === b.length && a.every((byte, i) => byte === b[i])
 
-/** The number in big-endian bytes. @param {Uint8Array} bytes */
+/** Decode a big-endian integer. @param {Uint8Array} bytes */
 export const numberOf = (bytes) => (bytes.length ? BigInt(hexOf(bytes)) : 0n)
 
-/** A number in `length` big-endian bytes. @param {bigint | number | string} value @param {number} length */
+/** Encode a number as `length` big-endian bytes. @param {bigint | number | string} value @param {number} length */
 export const word = (value, length = 32) => bytesOf(BigInt(value).toString(16).padStart(2 * length, '0'))
 
-/** A number as RLP has it: big-endian without leading zeros, so 0 is empty. @param {bigint | number | string} value */
+/** Encode a number for RLP: big-endian without leading zeros, so 0 is empty. @param {bigint | number | string} value */
 export function integer(value) {
   const digits = BigInt(value).toString(16)
   return digits === '0' ? new Uint8Array() : bytesOf(digits.padStart(digits.length + (digits.length % 2), '0'))

@@ -1,4 +1,4 @@
-// Voters' codes of secret elections: makes them in the organiser's browser, and reads those that voters type.
+// Generates and parses voters' codes for secret elections. Codes are generated in the organiser's browser.
 
 const SYMBOLS = '123456789ABCDEFGHJKLMNPQRSTUVWXYZ' // no 0, I and O, which look like other symbols
 const FORM = /^(.{5})(.{6})(.{5})(.{6})$/
@@ -11,13 +11,13 @@ export function newCode() {
   let symbols = ''
   while (symbols.length < 22) {
     const [byte] = crypto.getRandomValues(new Uint8Array(1))
-    symbols += SYMBOLS[byte >> 2] ?? '' // 33 of 64 values are a symbol: all are equally likely
+    symbols += SYMBOLS[byte >> 2] ?? '' // rejection sampling keeps all 33 symbols equally likely
   }
   return grouped(symbols)
 }
 
 /**
- * A typed code in its normal form: capital letters, hyphens and no spaces. Returns null if the text is no code.
+ * Normalise a code that a voter entered: upper case, with hyphens, without spaces. Returns null if it is malformed.
  * @param {string} text
  */
 export function readCode(text) {

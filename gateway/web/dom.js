@@ -4,7 +4,8 @@ const SVG = 'http://www.w3.org/2000/svg'
 
 /** @typedef {Node | string | number | null | undefined | false} Child */
 /** @typedef {Child | Child[] | Child[][]} Children */
-/** @typedef {Record<string, any> | null} Attributes texts; true for an attribute without a value; a function if the name begins with "on" */
+/** @typedef {Record<string, any> | null} Attributes values are strings, or true for a boolean attribute.
+ * A name that begins with "on" takes an event handler. */
 
 /**
  * @template {Element} E
@@ -38,14 +39,14 @@ export const h = (tag, attributes = null, ...children) => filled(document.create
 export const s = (tag, attributes = null, ...children) =>
   filled(document.createElementNS(SVG, tag), attributes, children)
 
-/** The element with an id, which the page must have. @param {string} id */
+/** Find an element by id. Throws an Error if it is missing. @param {string} id */
 export function byId(id) {
   const found = document.getElementById(id)
   if (!found) throw new Error(`the page has no element #${id}`)
   return found
 }
 
-/** Put new content into the element with an id, and show it. @param {string} id @param {Children[]} children */
+/** Replace an element's content, and unhide the element. @param {string} id @param {Children[]} children */
 export function show(id, ...children) {
   const element = byId(id)
   element.hidden = false
@@ -59,7 +60,8 @@ export function say(id, text) {
   if (element.textContent !== text) element.textContent = text
 }
 
-/** Run `work` when a button is pressed, but never twice at the same time. @param {string} id @param {() => Promise<void>} work never fails */
+/** Run `work` when a button is pressed, but never twice at the same time.
+ * @param {string} id @param {() => Promise<void>} work must not reject */
 export function onPress(id, work) {
   let isBusy = false
   byId(id).addEventListener('click', async () => {
@@ -106,7 +108,7 @@ export function copyable(text) {
     try {
       await navigator.clipboard.writeText(text)
       button.textContent = 'Copied'
-    } catch { // no clipboard on plain http: mark the text, so that one key copies it
+    } catch { // plain HTTP has no clipboard API, so select the text for the user to copy
       getSelection()?.selectAllChildren(code)
       button.textContent = 'Marked: now copy'
     }

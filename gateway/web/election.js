@@ -1,4 +1,4 @@
-// The page of one election: its turnout, the result once it is public, and a recount by anybody.
+// The page of one election: its turnout, the result once it is public, and a recount that anybody can run.
 
 import { Refusal, ask, useApiKey } from './api.js'
 import { byId, copyable, count, counted, h, moment, s, say, show } from './dom.js'
@@ -133,4 +133,5 @@ async function load() {
 
 const again = seldom(load)
 again()
-follow({ blocks: again }) // all open pages ask at the same time, so that the gateway reads the chain only once
+// Reload on new blocks. All open pages then ask at the same time, so the gateway reads the chain only once.
+follow({ blocks: again })

@@ -1,4 +1,4 @@
-// Strict parsing of the documents that pages check: every field must be known, and occur once in its only valid form.
+// Strictly parses receipts and related documents. Refuses unknown fields, duplicate fields and non-canonical values.
 
 export const BYTES_MAX = 16 * 2 ** 20
 const data = /^0x([0-9a-f]{2})*$/, hash = /^0x[0-9a-f]{64}$/, address = /^0x[0-9a-f]{40}$/
@@ -18,7 +18,7 @@ const product = { format: /^psephos-tree-proof$/, version: whole, algorithm: tex
 
 const publication = { format: text, version: whole, network: whole, header: data, index: whole, proof: [data], gas_used: whole }
 
-/** The form that a document should have, by its `format`. @param {any} document @returns {any} */
+/** Choose a document's schema by its `format` field. @param {any} document @returns {any} */
 function formOf(document) {
   if (document?.format === 'psephos-tree-proof') return product
   if (document?.format === 'psephos-publication') return publication

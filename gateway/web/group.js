@@ -1,10 +1,10 @@
 /**
- * The prime-order group of Ed25519 in BigInt, with the texts, hashes and proofs of Belenios: `chain/secret/group.py` for
- * browsers. BigInt's speed depends on the secrets, but only a program on the voter's own device could measure that.
+ * The prime-order group of Ed25519, with Belenios' encodings, hashes and proofs. A port of `chain/secret/group.py`.
+ * BigInt arithmetic is not constant-time, but only a program on the voter's own device could measure the timing.
  *
  * @typedef {[bigint, bigint, bigint, bigint]} Point X, Y, Z and T of RFC 8032, section 5.1.4
- * @typedef {[bigint, bigint, bigint]} Multiple y - x, y + x and 2dxy of a point: what adding it needs
- * @typedef {Multiple[][]} Table multiples of a point: row i has those by 16^i, 2 * 16^i, and so on up to 15 * 16^i
+ * @typedef {[bigint, bigint, bigint]} Multiple y - x, y + x and 2dxy of a point, precomputed for fast addition
+ * @typedef {Multiple[][]} Table precomputed multiples of a point P: row i holds k * 16^i * P for k = 1 to 15
  * @typedef {{ challenge: bigint, response: bigint }} Proof
  * @typedef {() => bigint} Draw a source of fresh, uniformly random scalars
  */
@@ -47,7 +47,8 @@ export function add([x, y, z, t], right) {
   return [(e * f) % PRIME, (g * h) % PRIME, (f * g) % PRIME, (e * h) % PRIME]
 }
 
-/** x and y of each point, by one division for all of them. @param {Point[]} points @returns {[bigint, bigint][]} */
+/** Convert points to affine (x, y), with a single inversion for the whole batch.
+ * @param {Point[]} points @returns {[bigint, bigint][]} */
 function affine(points) {
   /** @type {bigint[]} */
   const before = []
@@ -72,7 +73,7 @@ export const pointTexts = (points) =>
   affine(points).map(([x, y]) => (y | ((x & 1n) << 255n)).toString(16).padStart(64, '0'))
 
 /**
- * The point that `pointTexts` wrote. Throws an Error if the text is no point of the curve.
+ * Parse a point in the format of `pointTexts`. Throws an Error if the text is not a point on the curve.
  * @param {unknown} text @returns {Point}
  */
 export function readPoint(text) {
@@ -129,7 +130,8 @@ export const BASE = tableOf(GENERATOR)
 
 /** A fresh random scalar, from the browser's random number generator. */
 export function draw() {
-  const bytes = crypto.getRandomValues(new Uint8Array(48)) // 128 bits more than the order, so all scalars are equally likely
+  // Draw 128 bits more than the order has, to make the modulo bias negligible.
+  const bytes = crypto.getRandomValues(new Uint8Array(48))
   return BigInt(`0x${hex(bytes)}`) % ORDER
 }
 

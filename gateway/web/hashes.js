@@ -1,4 +1,4 @@
-// SHA-256 in plain JavaScript: browsers have no crypto.subtle on plain http, which phones in a local network use.
+// SHA-256 in plain JavaScript. Phones on a local network use plain HTTP, where crypto.subtle is not available.
 
 const PRIMES = /** @type {number[]} */ ([])
 for (let n = 2; PRIMES.length < 64; n++) if (PRIMES.every((prime) => n % prime)) PRIMES.push(n)

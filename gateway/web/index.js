@@ -24,7 +24,7 @@ async function latest() {
   show('latest', rows.length ? rows : h('li', { class: 'soft' }, 'None in the last blocks.'))
 }
 
-/** Open the page of the typed id, or list the matches if there are several. @param {Event} event */
+/** Search for the entered id. Open a single match directly, or list several matches. @param {Event} event */
 async function find(event) {
   event.preventDefault()
   const wanted = /** @type {HTMLInputElement} */ (byId('wanted')).value.trim()

@@ -22,7 +22,8 @@ for (let step = 0, x = 1, y = 0; step < 24; step++) {
   MOVES.push([x + 5 * y, (((step + 1) * (step + 2)) / 2) % 64])
 }
 
-/** The half `one` of a lane after the lane is rotated to the left; `other` is the lane's other half. @param {number} one @param {number} other @param {number} by bits */
+/** Rotate a lane left, and return the new value of its half `one`. `other` is the lane's other 32-bit half.
+ * @param {number} one @param {number} other @param {number} by bits */
 const half = (one, other, by) => (by === 0 ? one : (one << by) | (other >>> (32 - by)))
 
 /** @param {Int32Array} a low and high halves of 25 lanes @param {Int32Array} c */

@@ -2,13 +2,15 @@
 
 const AGAIN_MS = 1000
 const AGAIN_MS_MAX = 15000
-const SELDOM_MS = 4000 // if a hundred open pages asked after each block, the gateway would be busy
+const SELDOM_MS = 4000 // minimum time between reloads, so that many open pages do not overload the gateway
 
 /** @typedef {import('./api.js').Got<'/api/transactions/hash'>['block']} LiveBlock */
 
 /**
- * Calls `blocks` with new final blocks (the last 120 at first), `network` with the answer of /api/network when it
- * changes, and `away` while the gateway does not answer.
+ * Subscribe to live updates, with these handlers:
+ * - `blocks` receives new final blocks. The first call gets the last 120.
+ * - `network` receives the response of /api/network whenever it changes.
+ * - `away` is called while the gateway is unreachable.
  * @param {{ blocks?: (news: LiveBlock[]) => void, network?: (network: import('./api.js').Network) => void, away?: () => void }} handlers
  */
 export function follow({ blocks, network, away }) {
@@ -52,7 +54,7 @@ export function follow({ blocks, network, away }) {
 }
 
 /** Throttles a function that loads something: it runs at once, and then at most every four seconds.
- * @param {() => Promise<void>} load never fails */
+ * @param {() => Promise<void>} load must not reject */
 export function seldom(load) {
   let isResting = false, isDue = false
   return async function run() {

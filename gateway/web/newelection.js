@@ -1,5 +1,5 @@
 // The organiser's page: a question, a preview of the ballot, and the voters' codes to print. Codes of secret elections
-// are made here: the gateway gets only their public halves.
+// are generated in the browser: the gateway gets only their public keys.
 
 import { Refusal, apiKey, ask, settle, useApiKey } from './api.js'
 import { publicCredentials } from './ballot.js'
@@ -73,7 +73,8 @@ async function create() {
   throw new Refusal('No free number was found for this election. Please try again.', 409, 'no-number', {})
 }
 
-/** Make a secret election's codes here; the chain lists their public halves. @param {any} election @param {number} wanted */
+/** Generate a secret election's codes in the browser, and register their public keys on the chain.
+ * @param {any} election @param {number} wanted */
 async function listCodes({ election_id: id, uuid }, wanted) {
   /** @type {string[]} */
   const codes = []
@@ -99,7 +100,8 @@ async function listCodes({ election_id: id, uuid }, wanted) {
   return codes
 }
 
-/** The voters' codes, made here or by the gateway; none if the organiser's own service casts the votes. @param {any} election @param {number} wanted */
+/** Create the voters' codes. A sealed election gets none, since the organiser's own service casts its votes.
+ * @param {any} election @param {number} wanted */
 async function codesOf(election, wanted) {
   if (election.kinds === 'secret') return listCodes(election, wanted)
   if (election.kinds === 'sealed') return []

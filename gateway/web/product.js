@@ -1,4 +1,4 @@
-// The page behind a product's label: genuine, not genuine, or unknown for now. This browser does the check.
+// The page that a product's label links to. It checks in the browser whether the product is genuine.
 
 import { Refusal, ask } from './api.js'
 import { readFragment } from './batch.js'

@@ -1,4 +1,5 @@
-// Checks the proof that a public chain names a receipt's block. The reader must then look up one hash on that chain. docs/PUBLISH.md has the rules.
+// Checks the proof that a receipt's block was published on a public chain.
+// The user must then look up one block hash on that chain. docs/PUBLISH.md has the rules.
 
 import { bytesOf, decode, encode, hexOf, integer, joined, numberOf, same, textBytes, word } from './bytes.js'
 import { must } from './form.js'
@@ -7,8 +8,8 @@ import { steps } from './receipt.js'
 import { signer } from './secp256k1.js'
 import { reached } from './trie.js'
 
-const LATE_S_MAX = 2 * 86400 // beyond this, a block could have been forged long after its timestamp
-/** @type {Record<number, [string, string]>} by chain id, as light/publication.py has them */
+const LATE_S_MAX = 2 * 86400 // maximum publication delay; a longer delay would leave time to forge the block
+/** @type {Record<number, [string, string]>} name and explorer URL by chain id, as in light/publication.py */
 const NETWORKS = {
   1: ['ethereum', 'https://etherscan.io/block/'],
   10: ['optimism', 'https://optimistic.etherscan.io/block/'],
@@ -56,7 +57,7 @@ function* publicSteps(publication, receipt) {
   yield `Look up block ${number} of ${name}, which must have the hash ${hexOf(keccak256(theirs))}: ${explorer ? explorer + number : `ask any node of ${name}`}`
 }
 
-/** Yield each successful step in words, for a receipt and the publication of its block, if there is one. Throws as `steps` does.
+/** Verify a receipt and its optional publication. Yields and throws in the same way as `steps`.
  * @param {any[]} documents as `readDocument` gives them @param {string} genesisHash the trusted hash of block 0 @returns {Generator<string>} */
 export function* allSteps(documents, genesisHash) {
   const receipts = documents.filter(({ format }) => format !== 'psephos-publication')

@@ -6,7 +6,7 @@ import { s } from './dom.js'
 const BYTES = [10, 16, 26, 18, 24, 16, 18, 22, 22, 26, 30, 22, 22, 24, 24, 28, 28, 26, 26, 26, 26, ...Array(19).fill(28)]
 const BLOCKS = [1, 1, 1, 2, 2, 4, 4, 4, 5, 5, 5, 8, 9, 9, 10, 10, 11, 13, 14, 16, 17, 17, 18, 20, 21, 23, 25, 26, 28, 29, 31, 33,
   35, 37, 38, 40, 43, 45, 47, 49]
-const LEVEL = 0 // the bits that stand for M
+const LEVEL = 0 // the format bits for error correction level M
 const QUIET = 4 // empty modules around the picture
 
 const EXP = new Uint8Array(510), LOG = new Uint8Array(256) // powers and logarithms in the field GF(256)
@@ -101,7 +101,8 @@ function setVersion(rows, version) {
 function codewords(text, version) {
   const blocks = BLOCKS[version - 1], extra = BYTES[version - 1], all = capacity(version), room = all - blocks * extra
   const length = version < 10 ? [text.length] : [text.length >> 8, text.length & 255]
-  const whole = [4, ...length, ...text, 0] // the mode "bytes" (4) takes only half a byte, so everything else moves by four bits
+  // The mode indicator (4 means byte mode) has only four bits, so all later bytes are shifted by four bits.
+  const whole = [4, ...length, ...text, 0]
   const data = whole.slice(1).map((byte, i) => ((whole[i] & 15) << 4) | (byte >> 4)).slice(0, room)
   for (let i = 0; data.length < room; i++) data.push(i % 2 ? 0x11 : 0xec)
   const short = Math.floor(room / blocks), longer = room % blocks
@@ -136,7 +137,7 @@ function filled(bytes, version, mask) {
   return /** @type {boolean[][]} */ (rows)
 }
 
-/** The number of 2×2 squares of equal modules. Cameras read the mask with the fewest best. @param {boolean[][]} rows */
+/** Count the single-colour 2×2 squares. Fewer squares make a code easier to scan. @param {boolean[][]} rows */
 const lumps = (rows) => rows.slice(1).reduce((sum, row, y) =>
   sum + row.filter((one, x) => x && one === row[x - 1] && one === rows[y][x] && one === rows[y][x - 1]).length, 0)
 

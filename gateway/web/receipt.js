@@ -36,7 +36,7 @@ function checkSeals({ hash, number, miner }, { round, seals }, validators, { cha
   return signers.length
 }
 
-/** The validators who decided the receipt's block, from all changes of validators since block 0, which is trusted.
+/** Verify each validator change since the trusted block 0. Returns the validators of the receipt's block.
  * @param {any} receipt @param {Header} block */
 function validatorsOf(receipt, block) {
   /** @type {string[]} */
@@ -92,7 +92,7 @@ function recordWords({ log, record }) {
   return 'It is the sealed ballot in this file.'
 }
 
-/** Yield each successful step in words. At the first failure, throws an Error that says what is wrong.
+/** Verify a document, and yield a description of each step that passes. Throws an Error at the first failure.
  * @param {any} document as `readDocument` gives it @param {string} genesisHash the trusted hash of block 0 @returns {Generator<string>} */
 export function* steps(document, genesisHash) {
   if (document.format === 'psephos-tree-proof') {

@@ -21,7 +21,7 @@ function hashOf(mark, ...parts) {
   return sha256(data)
 }
 
-/** The root of a log that grows (RFC 9162, section 2.1.1). */
+/** Computes a Merkle log's root incrementally (RFC 9162, section 2.1.1). */
 export class Log {
   /** @type {{ hash: Uint8Array, size: number }[]} */
   #trees = []

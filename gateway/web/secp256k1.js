@@ -50,7 +50,7 @@ function add(one, other) {
   return [x, mod(r * (v - x) - s1 * hhh), (h * one[2] * other[2]) % P]
 }
 
-/** a·G + b·R, both at once. @param {bigint} a @param {bigint} b @param {Point} R */
+/** Compute a·G + b·R in a single pass. @param {bigint} a @param {bigint} b @param {Point} R */
 function combined(a, b, R) {
   const choices = [NOWHERE, G, R, add(G, R)]
   let sum = NOWHERE
@@ -58,7 +58,7 @@ function combined(a, b, R) {
   return sum
 }
 
-/** The address whose key made a seal: r, s and the parity of y. A high s is refused: otherwise, a seal would have two forms.
+/** Recover the signer's address from a seal (r, s, parity of y). Refuses a high s, to prevent signature malleability.
  * @param {Uint8Array} digest @param {Uint8Array} seal */
 export function signer(digest, seal) {
   const r = numberOf(seal.subarray(0, 32)), s = numberOf(seal.subarray(32, 64))

@@ -5,12 +5,13 @@ import { h, show } from './dom.js'
 import { qr } from './qr.js'
 import { reader } from './texts.js'
 
-const DRAWN_AT_ONCE = 10 // so that the page still reacts between the portions
+const DRAWN_AT_ONCE = 10 // slips are drawn in small batches to keep the page responsive
 
 /** The link to a voter's page. The code comes after the #, a part that no browser sends to a server. @param {string} site @param {number | string} id @param {string} code */
 const addressOf = (site, id, code) => `${site}/v/${id}#${code}`
 
-/** The network's mark, which voters can compare between their slip and the page. @param {{ genesis_hash: string }} network */
+/** A short fingerprint of the network. Voters can check that their slip and the page show the same value.
+ * @param {{ genesis_hash: string }} network */
 export const networkMark = ({ genesis_hash: hash }) => hash.slice(0, 18)
 
 /**

@@ -36,7 +36,8 @@ export function stateOf(network) {
   return { tone: 'good', away, title: `All ${network.deciding} validators take part.`, text: 'Records are final within a second.' }
 }
 
-/** Show the network's state in the notice with this id, and the commands that help if `commands` is set. @param {string} id @param {import('./api.js').Network} network */
+/** Show the network's state in the element `id`. If `commands` is set, also show the recovery commands.
+ * @param {string} id @param {import('./api.js').Network} network */
 export function showState(id, network, commands = false) {
   const { tone, title, text, away } = stateOf(network)
   const lines = away.map((one) => h('li', {},
@@ -44,7 +45,7 @@ export function showState(id, network, commands = false) {
     !one.why && copyable(`psephos start ${one.name}`)))
   const notice = h('div', {}, h('strong', {}, title), h('p', {}, text), commands && lines.length ? h('ul', { class: 'list' }, lines) : null)
   const place = document.getElementById(id)
-  if (place?.textContent === notice.textContent) return // unchanged: a screen reader would repeat it
+  if (place?.textContent === notice.textContent) return // screen readers would repeat an unchanged notice
   show(id, ...notice.childNodes).className = `notice ${tone}`
 }
 

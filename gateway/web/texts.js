@@ -3,7 +3,7 @@
 /** @typedef {Record<keyof typeof ENGLISH, string>} Texts */
 
 /**
- * Makes a function that gives a text by its name, with values in the places of {their names}.
+ * Returns a function that looks up a text by name, and fills in its {placeholders}.
  * @param {Partial<Texts>} [own] the organiser's texts; missing ones stay English
  */
 export const reader = (own = {}) => (/** @type {keyof Texts} */ name, /** @type {Record<string, string | number>} */ values = {}) =>

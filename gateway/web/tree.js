@@ -27,7 +27,7 @@ export const SAFE = 'rfc6962-sha256'
 /** Whether this page knows how an algorithm builds trees. @param {string} algorithm */
 export const isKnown = (algorithm) => Object.hasOwn(TREES, algorithm)
 
-/** The root to which a leaf's proof leads (RFC 9162, 2.1.3.2).
+/** Compute the root from a leaf's inclusion proof (RFC 9162, 2.1.3.2).
  * @param {number} index @param {number} size @param {Uint8Array} leaf @param {Uint8Array[]} proof @param {Join} [join] */
 export function climb(index, size, leaf, proof, join = node) {
   let fn = BigInt(index), sn = BigInt(size) - 1n, hash = leaf

@@ -8,8 +8,8 @@ const EMPTY_ROOT = '0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e3
 /** @param {Uint8Array} bytes */
 const nibbles = (bytes) => Array.from(bytes).flatMap((byte) => [byte >> 4, byte & 15])
 
-/** The next node on the path, or the value at its end: null if the key is not in the trie.
- * @param {any} node @param {number[]} path the rest of the key, from which this node's part is removed
+/** Take one step down the trie. Returns the next node, or the key's value. The value is null if the key is absent.
+ * @param {any} node @param {number[]} path the key's remaining nibbles; this call removes the nibbles that it matches
  * @returns {{ next?: any, value?: Uint8Array | null }} */
 function enter(node, path) {
   if (node.length === 17) {
@@ -26,10 +26,12 @@ function enter(node, path) {
   return { value: path.length ? null : node[1] }
 }
 
-/** The value of a key of the state; see `reached`. @param {Uint8Array} root @param {Uint8Array} key @param {string[]} proof */
+/** Like `reached`, but hashes the key first, as state and storage tries do.
+ * @param {Uint8Array} root @param {Uint8Array} key @param {string[]} proof */
 export const proven = (root, key, proof) => reached(root, keccak256(key), proof)
 
-/** The value at a path below a root; null if the proof shows that there is none. Throws an Error for surplus nodes.
+/** Verify a proof, and return the value at the key `way`, or null if the key is absent.
+ * Throws an Error if the proof is invalid or has extra nodes.
  * @param {Uint8Array} root @param {Uint8Array} way @param {string[]} proof @returns {Uint8Array | null} */
 export function reached(root, way, proof) {
   if (!proof.length && same(root, bytesOf(EMPTY_ROOT))) return null
@@ -40,7 +42,7 @@ export function reached(root, way, proof) {
     const data = bytesOf(hex)
     if (!same(keccak256(data), wanted)) throw new Error('a node of a state proof is not the one that its parent names')
     wanted = decode(data)
-    while (!(wanted instanceof Uint8Array)) { // a node of less than 32 bytes is part of its parent
+    while (!(wanted instanceof Uint8Array)) { // a node of less than 32 bytes is embedded in its parent
       const { next, value } = enter(wanted, path)
       if (value !== undefined) {
         if (at < proof.length - 1) throw new Error('a state proof has more nodes than it needs')

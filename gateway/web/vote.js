@@ -1,4 +1,5 @@
-// The voter's page: asks for the code and the choice, casts the ballot, and shows its place. Encrypts secret ballots.
+// The voter's page: asks for the code and the choice, casts the ballot, and shows its position on the chain.
+// Secret ballots are encrypted in the browser.
 
 import { Refusal, ask, pause, settle } from './api.js'
 import { makeBallot, readElection } from './ballot.js'
@@ -16,7 +17,7 @@ let text = reader() // the voter's texts, in the organiser's language once the e
 
 /**
  * @typedef {{ title: string, options: string[], min: number, max: number, blank: boolean }} Paper the ballot paper
- * @typedef {{ code?: string, choice?: number, encrypted_vote?: string }} Ballot the request to cast it, the same at each repetition
+ * @typedef {{ code?: string, choice?: number, encrypted_vote?: string }} Ballot the request body, reused for retries
  */
 
 /** Show a notice at the top of the page. @param {'good' | 'warn' | 'bad' | ''} tone @param {string} title @param {import('./dom.js').Children[]} text */
@@ -24,21 +25,23 @@ function tell(tone, title, ...text) {
   show('notice', h('strong', {}, title), text.length ? h('p', {}, ...text) : null).className = `notice ${tone}`
 }
 
-/** The ballot paper. In a secret election, it shows the encrypted ballot's question. @param {any} election @returns {Paper} */
+/** Build the ballot paper. In a secret election, the question comes from the text that is used for encryption.
+ * @param {any} election @returns {Paper} */
 function paperOf(election) {
   if (!election.encryption) return { title: election.title, options: election.options, min: 1, max: 1, blank: false }
   const { question, answers, min, max, blank = false } = JSON.parse(election.encryption).questions[0]
   return { title: question, options: answers, min, max, blank }
 }
 
-/** A typed code in the form that is sent, or null if the text cannot be a code. @param {any} election @param {string} typed */
+/** Normalise a code that the voter entered. Returns null if it is malformed.
+ * @param {any} election @param {string} typed */
 function codeOf(election, typed) {
   if (election.encryption) return readCode(typed)
   const symbols = typed.toUpperCase().replace(/[-\s]/g, '')
   return symbols.length === 16 ? symbols : null
 }
 
-/** Load the election again until it takes ballots. Meanwhile, say why it does not. */
+/** Poll the election until it accepts ballots. Meanwhile, tell the voter why voting is not possible. */
 async function opened() {
   for (;;) {
     const election = await ask(path).catch((error) => error)
@@ -117,14 +120,14 @@ function choiceFrom({ title, options, min, max, blank }) {
   })
 }
 
-/** Send a ballot again and again, until it is final or refused. @param {Ballot} ballot @returns {Promise<any>} */
+/** Send a ballot, and retry until it is final or refused. @param {Ballot} ballot @returns {Promise<any>} */
 function cast(ballot) {
   byId('form').hidden = true
   tell('', text('sending'))
   return settle(`${path}/ballot`, ballot, (fault) => tell('warn', text(fault ? 'not_sent' : 'kept'), text('keep_open')))
 }
 
-/** The ballot's place on the chain, in words. @param {any} ballot the gateway's answer */
+/** Describe the ballot's position on the chain. @param {any} ballot the gateway's answer */
 const placeOf = ({ block_number: block, ballot_index: index }) => text('place', { block: count(block), ballot: count(index + 1) })
 
 /** Say that the ballot counts, and offer its receipt. @param {Ballot} ballot @param {any} found */
@@ -164,7 +167,7 @@ async function ballotOf(election, code, choices) {
   if (!election.encryption) return { code, choice: choices[0] }
   byId('form').hidden = true
   tell('', text('encrypting'))
-  await pause(50) // so that the browser shows the text before the encryption blocks it
+  await pause(50) // let the browser render the notice before encryption blocks the main thread
   return { encrypted_vote: makeBallot(readElection(election.encryption), code, choices) }
 }
 
@@ -177,7 +180,7 @@ async function main() {
   for (;;) {
     const code = await codeFrom(election, fault), kept = `ballot ${election.creator} ${id} ${code}`
     try {
-      // A reloaded page sends the same ballot again: another one would be refused, since the code is used.
+      // After a reload, resend the saved ballot. A new ballot would be refused, since the code is already used.
       const sent = sessionStorage.getItem(kept)
       const ballot = sent ? JSON.parse(sent) : await ballotOf(election, code, await choiceFrom(paper))
       sessionStorage.setItem(kept, JSON.stringify(ballot))
