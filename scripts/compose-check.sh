@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds and starts the composed network, votes in it while its containers die, and takes everything down.
+# Builds and starts the Compose network, casts votes while killing containers, and then removes the network.
 #   compose-check.sh [ENGINE]   ENGINE: a script that manages a Docker engine, with the actions up, seal and down
-# If there is no engine (`ENGINE up` exits with code 3), says that nothing was tested; fails if REQUIRE_COMPOSE=1.
+# If there is no engine (`ENGINE up` exits with code 3), the test is skipped. REQUIRE_COMPOSE=1 makes it fail instead.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 engine=${1:-}
@@ -10,14 +10,14 @@ python=.venv/bin/python
 
 not_run() {
     echo "compose: NOT RUN: $1"
-    [ "${REQUIRE_COMPOSE:-}" != 1 ] || { echo "compose: and REQUIRE_COMPOSE=1 asks for it"; exit 1; }
+    [ "${REQUIRE_COMPOSE:-}" != 1 ] || { echo "compose: failed, because REQUIRE_COMPOSE=1 forbids skipping"; exit 1; }
     exit 0
 }
 
 if [ -n "$engine" ]; then
     code=0
     "$engine" up || code=$?
-    [ "$code" != 3 ] || not_run "no Docker engine can be had on this machine"
+    [ "$code" != 3 ] || not_run "no Docker engine is available on this machine"
     [ "$code" = 0 ] || { echo "compose: the engine did not start (exit code $code)"; exit 1; }
 elif ! docker info > /dev/null 2>&1; then
     not_run "no Docker engine answers and nothing here can start one"
@@ -37,11 +37,11 @@ finish() {
 }
 trap finish EXIT
 
-docker compose version > /dev/null 2>&1 || not_run "there is an engine, and no compose of version 2"
+docker compose version > /dev/null 2>&1 || not_run "Docker is running, but Compose v2 is not installed"
 "${compose[@]}" build
 [ -z "$engine" ] || "$engine" seal
 "${compose[@]}" up --detach --wait
-# Send requests as a backend does: from a container, by the gateway's network name; then through the published port.
+# Act as a backend twice: first from a container on the Docker network, then from the host through the published port.
 "${compose[@]}" run --rm --no-deps -T --entrypoint python bootnode - http://blockchain-service:8003 4242 20 \
     < scripts/compose_client.py
 "$python" scripts/compose_client.py "http://$("${compose[@]}" port gateway 8003)" 4243 20

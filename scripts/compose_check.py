@@ -1,6 +1,6 @@
-"""Tests the composed network on a Docker engine: `compose_check.py COMPOSE…`, where COMPOSE is the compose command.
+"""Tests the Compose network on a Docker engine: `compose_check.py COMPOSE…`, where COMPOSE is the compose command.
 
-The network must be up and healthy. All requests use the published ports, as those of a backend on this machine would.
+The network must be up and healthy. All requests use the published ports, like a backend on the host.
 """
 
 import json
@@ -120,7 +120,7 @@ class Composed:
         say(f"{while_}: votes are confirmed")
 
     def all_is_well(self) -> None:
-        """Wait until the gateway reaches all validators, these hold one chain, and no vote is missing."""
+        """Wait until the gateway reaches all validators, their chains match, and no vote is missing."""
         until(
             lambda: self.http.get(f"{self.url('gateway', 8003)}/ready", params={"max_level": 1}).is_success, "level 1"
         )
@@ -171,7 +171,7 @@ def hardening(composed: Composed, services: tuple[str, ...]) -> None:
 
 
 def secrets_stay(composed: Composed) -> None:
-    """Check that the gateway's key and secret are outside its data, and that no log shows a secret."""
+    """Check that the gateway's key and secret are on a separate volume, and that no log shows a secret."""
     listing = composed.run("exec", "-T", "gateway", "find", "/network", "-name", "*.key", "-o", "-name", "*.secret")
     assert {Path(line).parent.name for line in listing.split()} == {"gateway-secrets"}, listing
     logs = composed.run("logs", "--no-color")
@@ -184,9 +184,9 @@ def secrets_stay(composed: Composed) -> None:
 
 
 def killed(composed: Composed) -> None:
-    """Check that a dead process is restarted at once, and a killed container by `docker compose up`."""
+    """Check that Docker restarts a crashed process, and that `docker compose up` restarts a killed container."""
     before = composed.inspect("validator-2")["RestartCount"]
-    # Kill the validator itself: the container's first process only supervises it, and ends when it ends.
+    # Kill the validator, which is the child of the container's init process. The container then exits.
     composed.run("exec", "-T", "validator-2", "sh", "-c", "kill -9 $(cat /proc/1/task/1/children)")
     composed.votes_go_on("a validator's process killed")
     until(lambda: composed.inspect("validator-2")["RestartCount"] > before, "validator-2 is restarted")
@@ -209,7 +209,7 @@ def paused(composed: Composed) -> None:
     composed.docker("start", composed.container("gateway"))
     composed.run("unpause", "validator-2", "validator-3")
     composed.all_is_well()
-    say("two validators paused, then the gateway killed: what was pending is confirmed")
+    say("two validators paused, then the gateway killed: the pending votes are confirmed")
 
 
 def cut_off(composed: Composed) -> None:

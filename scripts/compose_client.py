@@ -1,4 +1,4 @@
-"""A test backend for the composed network: sends ballots and an anchor. `compose_client.py URL ELECTION BALLOTS`."""
+"""A test backend for the Compose network: sends ballots and an anchor. `compose_client.py URL ELECTION BALLOTS`."""
 
 import sys
 import time

@@ -31,10 +31,10 @@ wanted=$(fingerprint "$lock")
 dev=$(fingerprint "$root/requirements-dev.lock")
 stamp=$(cat "$venv/.psephos" 2>/dev/null || true)
 
-# If .venv is a link to the environment of another checkout, leave it alone: a new one would overwrite that checkout's.
-# Its command `psephos` then runs the code of the other checkout.
+# If .venv is a symlink into another checkout, leave it alone: a rebuild would overwrite that checkout's environment.
+# In this case, .venv/bin/psephos runs the other checkout's code.
 if [ -L "$venv" ] && [ "${stamp#"$root"/}" = "$stamp" ]; then
-    [ -x "$venv/bin/python" ] || fail "$venv is a link to what is no environment"
+    [ -x "$venv/bin/python" ] || fail "$venv is a symlink, but not to a virtual environment"
     exit 0
 fi
 if [ -x "$venv/bin/python" ] && { [ "$stamp" = "$wanted" ] || [ "$stamp" = "$dev" ]; }; then
@@ -75,7 +75,8 @@ only_binary='--only-binary=:all:'
 [ "${PSEPHOS_ALLOW_BUILD:-}" = 1 ] && only_binary=''
 total=$(grep -c '^[A-Za-z0-9._-]*==' "$lock" || true)
 log=$venv/install.log
-show() { # pip's lines in, one line of progress out
+# Copies pip's output to stdout, and reports progress on stderr.
+show() {
     count=0
     while IFS= read -r line; do
         printf '%s\n' "$line"
@@ -102,15 +103,15 @@ show() { # pip's lines in, one line of progress out
 } | show > "$log"
 if ! rm "$venv/.installed" 2>/dev/null; then
     grep -m 3 '^ERROR' "$log" >&2 || tail -n 3 "$log" >&2
-    fail "installing the locked packages failed (all of it: $log)." \
+    fail "installing the locked packages failed (full log: $log)." \
         "Is the package index reachable? Platforms without wheels: docs/adr/0002-plyvel-platforms.md"
 fi
 
-# Install the project itself: its folder on the path, and a console script. No build tool is downloaded for this.
+# Install the project itself: add its folder to sys.path, and write a console script. This needs no build tool.
 site=$("$venv/bin/python" -c 'import sysconfig; print(sysconfig.get_path("purelib"))')
 printf '%s\n' "$root" > "$site/psephos.pth"
 {
-    printf '#!/bin/sh\n# -P: the folder in which it is called must not hide a module.\n'
+    printf '#!/bin/sh\n# -P: files in the working directory must not shadow modules.\n'
     printf "exec '%s' -P -m psephos \"\$@\"\n" "$(printf %s "$venv/bin/python" | sed "s/'/'\\\\''/g")"
 } > "$venv/bin/psephos"
 chmod +x "$venv/bin/psephos"

@@ -1,4 +1,4 @@
-"""Writes docs/LICENCES.md: the licence of each locked package that Psephos runs with, as it is installed here.
+"""Writes docs/LICENCES.md, which lists the licence of each runtime dependency. Reads the installed packages' metadata.
 
 `licences.py` writes the file; `licences.py --check` fails if it is out of date. Both fail at a licence that is not
 known to be compatible, so that nobody adds one without having read it.
@@ -13,7 +13,7 @@ ROOT = Path(__file__).resolve().parent.parent
 LOCK = ROOT / "requirements.lock"
 DOCUMENT = ROOT / "docs" / "LICENCES.md"
 
-# Licence names outside SPDX that packages use, and their SPDX equivalents.
+# Maps non-standard licence names in package metadata to SPDX expressions.
 SAID = {
     "Apache 2.0": "Apache-2.0",
     "BSD License": "BSD-3-Clause",
@@ -75,7 +75,7 @@ def licence_of(name: str, version: str) -> str:
     try:
         found = distribution(name)
     except PackageNotFoundError:
-        raise LicenceError(f"{name} is locked and not installed here: run `make environment-dev`") from None
+        raise LicenceError(f"{name} is in the lock file, but not installed: run `make environment-dev`") from None
     if found.version != version:
         raise LicenceError(f"{name} {version} is locked and {found.version} installed: run `make environment-dev`")
     metadata = found.metadata

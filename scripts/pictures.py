@@ -1,7 +1,7 @@
-"""Makes the pictures of the pages in docs/pictures, from the local network that runs in --data-dir (`make up`).
+"""Takes the screenshots in docs/pictures. Needs a running local network in --data-dir (`make up`).
 
-It casts ballots, anchors a batch of products, kills validator-2 to show the page without it, and starts it again.
-The requirements are those of `make test-pages`.
+The script casts ballots and anchors a batch of products. It also kills validator-2 to show an outage, and restarts it.
+Like `make test-pages`, it needs chromium.
 """
 
 import argparse

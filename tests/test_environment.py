@@ -94,7 +94,7 @@ def test_a_link_to_the_environment_of_another_tree_is_left_alone(checkout: Path,
     (checkout / ".venv").symlink_to(theirs)
     done = run(checkout, sys.executable)
     assert (done.returncode, done.stdout) == (1, "")
-    assert "is a link to what is no environment" in done.stderr
+    assert "is a symlink, but not to a virtual environment" in done.stderr
     python = theirs / "bin" / "python"
     python.symlink_to(sys.executable)
     done = run(checkout, sys.executable)
