@@ -27,7 +27,7 @@ LABEL org.opencontainers.image.title="psephos" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.version="0.1.0" \
       org.opencontainers.image.documentation="docs/OPERATIONS.md"
-# Remove the package installers. Create the folders of all volumes, since a new volume takes its owner from them.
+# Remove the package installers. Create all mount points, since a new volume inherits its mount point's owner.
 RUN python -m pip uninstall --yes --quiet --root-user-action=ignore pip setuptools wheel \
     && groupadd --system --gid 10001 psephos \
     && useradd --system --uid 10001 --gid psephos --home-dir /network --no-create-home --shell /usr/sbin/nologin psephos \

@@ -1,6 +1,8 @@
 # `make up` starts a network; `make check test` checks a change.
-# Variables: PYTHON=/path/to/python3.11 chooses the interpreter, ARGS="--validators 4" goes to psephos up,
-# TESTS="tests/merkle -k log" to pytest.
+# Variables:
+#   PYTHON=/path/to/python3.11    the interpreter
+#   ARGS="--validators 4"         arguments for the command, such as `psephos up`
+#   TESTS="tests/merkle -k log"   arguments for pytest
 .PHONY: bench-targets bench-peers profile help up down status check test test-clients test-pages test-evm test-netns test-kubernetes test-long sim mutants fuzz compose clean environment environment-dev
 .DEFAULT_GOAL := help
 
@@ -15,14 +17,14 @@ help:
 	@echo "make test-evm      all of Ethereum's public state tests, and random contracts compared with its specification: half a minute"
 	@echo "make test-netns    partitions between real processes (needs root, ip and iptables)"
 	@echo "make test-kubernetes  the Helm chart on a real cluster, while pods and hosts die (needs kubectl and helm)"
-	@echo "make test-long     kill a validator at each sync, and 200 processes in one run: a quarter of an hour"
+	@echo "make test-long     kill a validator at each disk sync, and kill processes 200 times (15 minutes)"
 	@echo "make sim      simulate whole networks with faults, reproducibly from seeds (ARGS='--seeds 1000 --from 0')"
 	@echo "make mutants  put bugs into the code, and check that the simulator finds them"
 	@echo "make fuzz     fuzz framing, codecs and JSON-RPC, guided by coverage (ARGS='--seconds 600')"
-	@echo "make bench-targets  measure each figure that has a target five times (40 minutes, on a quiet machine)"
+	@echo "make bench-targets  run each benchmark of bench/targets.md five times (40 minutes, on a quiet machine)"
 	@echo "make bench-peers    send the same transactions to psephos and to anvil (needs Node.js 20)"
 	@echo "make profile        show the CPU time of a record in each process, by part of the code"
-	@echo "make compose  run the same five services with docker compose"
+	@echo "make compose  run the same network as 'make up' with docker compose"
 	@echo "make clean    remove .venv and caches (never ./data)"
 
 environment:

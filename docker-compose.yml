@@ -106,7 +106,7 @@ services:
     pids_limit: 64
     depends_on:
       init: {condition: service_completed_successfully}
-    healthcheck: {disable: true}  # watch the metric with the age of the last publication instead
+    healthcheck: {disable: true}  # use the alert PsephosPublicationOld instead
     environment:
       PSEPHOS_PUBLISH_METRICS: "0.0.0.0:9700"
     volumes:
@@ -122,7 +122,7 @@ services:
     pids_limit: 64
     depends_on:
       init: {condition: service_completed_successfully}
-    healthcheck: {disable: true}  # watch the metric with the age of the last block instead
+    healthcheck: {disable: true}  # use the alert PsephosMirrorBehind instead
     volumes: ["network:/network:ro", "mirror:/network/mirror"]
 
   gateway:
@@ -140,7 +140,7 @@ services:
     # Lets the gateway listen on all interfaces without API keys. Its published port is open to this machine only.
     environment:
       PSEPHOS_GATEWAY_ALLOW_ANONYMOUS: "true"
-    # Other containers reach the gateway at http://blockchain-service:8003, and this machine at port 8000.
+    # Other containers reach the gateway at http://blockchain-service:8003. From the host, use port 8000.
     ports: ["127.0.0.1:${PSEPHOS_GATEWAY_PORT:-8000}:8003"]
     networks:
       default:
