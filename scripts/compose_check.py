@@ -111,7 +111,7 @@ class Composed:
         self.acknowledged += answer.status_code in (200, 202)
         return answer
 
-    def votes_go_on(self, while_: str) -> None:
+    def check_votes_confirm(self, while_: str) -> None:
         """Check that three votes are confirmed."""
         for _ in range(3):
             answer = self.vote()
@@ -119,7 +119,7 @@ class Composed:
             assert answer.json()["status"] == "confirmed", f"{while_}: {answer.text}"
         say(f"{while_}: votes are confirmed")
 
-    def all_is_well(self) -> None:
+    def wait_until_healthy(self) -> None:
         """Wait until the gateway reaches all validators, their chains match, and no vote is missing."""
         until(
             lambda: self.http.get(f"{self.url('gateway', 8003)}/ready", params={"max_level": 1}).is_success, "level 1"
@@ -137,7 +137,7 @@ class Composed:
         return int(results["total"]) if results["verified"] and not results["stale"] else -1
 
 
-def hardening(composed: Composed, services: tuple[str, ...]) -> None:
+def check_hardening(composed: Composed, services: tuple[str, ...]) -> None:
     """Check that the containers are hardened: read-only files, no privileges, and bounded resources."""
     owners: dict[str, str] = {}
     for service in services:
@@ -170,7 +170,7 @@ def hardening(composed: Composed, services: tuple[str, ...]) -> None:
     say(f"{len(services)} containers are hardened as promised")
 
 
-def secrets_stay(composed: Composed) -> None:
+def check_secrets(composed: Composed) -> None:
     """Check that the gateway's key and secret are on a separate volume, and that no log shows a secret."""
     listing = composed.run("exec", "-T", "gateway", "find", "/network", "-name", "*.key", "-o", "-name", "*.secret")
     assert {Path(line).parent.name for line in listing.split()} == {"gateway-secrets"}, listing
@@ -183,51 +183,51 @@ def secrets_stay(composed: Composed) -> None:
         assert composed.run("exec", "-T", service, "stat", "-c", "%a", path) == "600", path
 
 
-def killed(composed: Composed) -> None:
+def check_kill(composed: Composed) -> None:
     """Check that Docker restarts a crashed process, and that `docker compose up` restarts a killed container."""
     before = composed.inspect("validator-2")["RestartCount"]
     # Kill the validator, which is the child of the container's init process. The container then exits.
     composed.run("exec", "-T", "validator-2", "sh", "-c", "kill -9 $(cat /proc/1/task/1/children)")
-    composed.votes_go_on("a validator's process killed")
+    composed.check_votes_confirm("a validator's process killed")
     until(lambda: composed.inspect("validator-2")["RestartCount"] > before, "validator-2 is restarted")
-    composed.all_is_well()
+    composed.wait_until_healthy()
     composed.docker("kill", composed.container("gateway"))
     composed.docker("kill", composed.container("validator-3"))
     composed.run("up", "--detach", "--wait")
-    composed.all_is_well()
-    composed.votes_go_on("gateway and a validator killed, and up again")
+    composed.wait_until_healthy()
+    composed.check_votes_confirm("gateway and a validator killed, and up again")
 
 
-def paused(composed: Composed) -> None:
+def check_pause(composed: Composed) -> None:
     """Votes must go on with one validator paused. With two paused, no vote is lost, even if the gateway is killed."""
     composed.pause("validator-3")
-    composed.votes_go_on("a validator paused")
+    composed.check_votes_confirm("a validator paused")
     composed.pause("validator-2")
     answers = [composed.vote(wait_s=1) for _ in range(3)]
     assert {answer.status_code for answer in answers} == {202}, [answer.text for answer in answers]
     composed.docker("kill", composed.container("gateway"))
     composed.docker("start", composed.container("gateway"))
     composed.run("unpause", "validator-2", "validator-3")
-    composed.all_is_well()
+    composed.wait_until_healthy()
     say("two validators paused, then the gateway killed: the pending votes are confirmed")
 
 
-def cut_off(composed: Composed) -> None:
+def check_partition(composed: Composed) -> None:
     """Check that votes go on while one validator has no network, and that it catches up afterwards."""
     network = next(iter(composed.inspect("validator-1")["NetworkSettings"]["Networks"]))
     composed.docker("network", "disconnect", network, composed.container("validator-1"))
-    composed.votes_go_on("a validator cut off")
+    composed.check_votes_confirm("a validator cut off")
     composed.docker("network", "connect", "--alias", "validator-1", network, composed.container("validator-1"))
-    composed.all_is_well()
+    composed.wait_until_healthy()
     say("the validator that was cut off has caught up")
 
 
-def observed(composed: Composed) -> None:
+def check_observer(composed: Composed) -> None:
     """Check that the observer follows the chain without a vote or a sign guard."""
     profile = Composed([*composed.compose, "--profile", "observer"])
     profile.run("up", "--detach", "--wait", "observer")
-    hardening(profile, ("observer",))
-    composed.votes_go_on("with an observer")
+    check_hardening(profile, ("observer",))
+    composed.check_votes_confirm("with an observer")
     height = composed.height("validator-1")
     until(lambda: profile.height("observer") >= height, "the observer follows")
     blocks = [each.call(name, "eth_getBlockByNumber", hex(height), False)["hash"]
@@ -242,29 +242,29 @@ def observed(composed: Composed) -> None:
     profile.run("rm", "--stop", "--force", "observer")
 
 
-def down_and_up(composed: Composed) -> None:
+def check_down_and_up(composed: Composed) -> None:
     """Check that the chain survives `docker compose down`."""
     height = composed.height("validator-1")
     composed.run("down", "--timeout", "20")
     composed.run("up", "--detach", "--wait")
-    composed.all_is_well()
+    composed.wait_until_healthy()
     assert composed.height("validator-1") >= height, f"the chain is below its earlier height {height}"
-    composed.votes_go_on("after down and up")
+    composed.check_votes_confirm("after down and up")
 
 
-def profiles(composed: Composed) -> None:
+def check_profiles(composed: Composed) -> None:
     """Check that the profiles parse. They are not started, since their images are not available everywhere."""
     text = composed.run("--profile", "observability", "--profile", "observer", "config", "--format", "json")
     services: dict[str, dict[str, Any]] = json.loads(text)["services"]
     for name, service in services.items():
         assert service["read_only"], name
         assert service["cap_drop"] == ["ALL"], name
-        for source in _bound(service):
+        for source in _bind_mounts(service):
             assert source.exists(), f"{name} mounts {source}, which is not there"
     say(f"{len(services)} services in all profiles")
 
 
-def _bound(service: dict[str, Any]) -> Iterator[Path]:
+def _bind_mounts(service: dict[str, Any]) -> Iterator[Path]:
     for volume in service.get("volumes", []):
         if volume["type"] == "bind":
             yield Path(volume["source"])
@@ -273,12 +273,12 @@ def _bound(service: dict[str, Any]) -> Iterator[Path]:
 def main(compose: list[str]) -> int:
     """Run all checks. Returns exit code 0 if they pass; a failed check raises AssertionError."""
     composed = Composed(compose)
-    profiles(composed)
-    composed.votes_go_on("after the start")
-    composed.all_is_well()
-    hardening(composed, SERVICES)
-    secrets_stay(composed)
-    for trial in (killed, paused, cut_off, observed, down_and_up):
+    check_profiles(composed)
+    composed.check_votes_confirm("after the start")
+    composed.wait_until_healthy()
+    check_hardening(composed, SERVICES)
+    check_secrets(composed)
+    for trial in (check_kill, check_pause, check_partition, check_observer, check_down_and_up):
         trial(composed)
     say(f"passed: {composed.acknowledged} acknowledged votes, each counted once")
     return 0

@@ -14,7 +14,7 @@ LOCK = ROOT / "requirements.lock"
 DOCUMENT = ROOT / "docs" / "LICENCES.md"
 
 # Maps non-standard licence names in package metadata to SPDX expressions.
-SAID = {
+SPDX_ALIASES = {
     "Apache 2.0": "Apache-2.0",
     "BSD License": "BSD-3-Clause",
     "BSD, Public Domain": "BSD-2-Clause AND LicenseRef-Public-Domain",
@@ -84,7 +84,7 @@ def licence_of(name: str, version: str) -> str:
     ]
     fields = (metadata.get_all(field) for field in ("License-Expression", "License"))
     said = next((str(field[0]) for field in fields if field), "") or " AND ".join(classifiers)
-    expression = SAID.get(said, said)
+    expression = SPDX_ALIASES.get(said, said)
     parts = set(re.findall(r"[A-Za-z0-9.-]+", expression)) - {"AND", "OR", "WITH"}
     if not parts or not parts <= COMPATIBLE:
         raise LicenceError(f"{name} {version} is under {said!r}, which is not known to be compatible: read the licence")

@@ -28,7 +28,7 @@ WIDE, PHONE = (960, 590), (360, 640)
 
 
 @contextmanager
-def opened(browser: Browser, url: str, size: tuple[int, int], *, dark: bool = False) -> Iterator[Page]:
+def open_page(browser: Browser, url: str, size: tuple[int, int], *, dark: bool = False) -> Iterator[Page]:
     """Open a page in its own window."""
     window = browser.new_context(
         viewport={"width": size[0], "height": size[1]}, color_scheme="dark" if dark else "light", locale="en-GB"
@@ -40,7 +40,7 @@ def opened(browser: Browser, url: str, size: tuple[int, int], *, dark: bool = Fa
     window.close()
 
 
-def take(page: Page, name: str) -> None:
+def save_screenshot(page: Page, name: str) -> None:
     """Save a picture of the window. Raises SystemExit if the file is too large for a document."""
     tools = page.context.new_cdp_session(page)
     shown = tools.send("Page.captureScreenshot", {"format": "webp", "quality": QUALITY})
@@ -61,7 +61,7 @@ def cast(client: httpx.Client, count: int) -> str:
     return name
 
 
-def label(client: httpx.Client) -> str:
+def anchor_product(client: httpx.Client) -> str:
     """Anchor a batch of one product, and return the link on the product's label."""
     batch, product = str(uuid.uuid4()), "SN-2027-00417"
     root = client.post("/v1/merkle/build", json={"leaves": [product], "proofs": False}).json()["merkle_root"]
@@ -91,23 +91,23 @@ def main() -> None:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-sandbox"])
         last = cast(client, 12)
         receipt = client.get("/api/votes/receipt", params={"election_id": 1, "transaction_id": last, "choice": 1})
-        with opened(browser, url + label(client), PHONE) as page:
+        with open_page(browser, url + anchor_product(client), PHONE) as page:
             expect(page.get_by_role("heading", name="GENUINE", exact=True)).to_be_visible()
-            take(page, "product")
-        with opened(browser, f"{url}/check", PHONE, dark=True) as page:
+            save_screenshot(page, "product")
+        with open_page(browser, f"{url}/check", PHONE, dark=True) as page:
             file = {"name": "receipt.json", "mimeType": "application/json", "buffer": receipt.content}
             page.locator("input[type=file]").set_input_files(file)
             expect(page.get_by_role("heading", name="Valid", exact=True)).to_be_visible()
             page.locator("#verdict").scroll_into_view_if_needed()
-            take(page, "check")
-        with opened(browser, f"{url}/network", WIDE) as page:
+            save_screenshot(page, "check")
+        with open_page(browser, f"{url}/network", WIDE) as page:
             expect(page.get_by_role("status")).to_contain_text("take part")
             try:
                 psephos("kill")
                 expect(page.get_by_text("psephos start validator-2")).to_be_visible()
                 cast(client, 12)
                 expect(page.locator(".took").first).to_be_visible()
-                take(page, "network")
+                save_screenshot(page, "network")
             finally:
                 psephos("start")
 
