@@ -48,15 +48,15 @@ function formOf(document) {
   if (document?.format === 'psephos-log-head') return head
   return { ...head, log: { ...log, ...entry }, record: orNull(anchors ? anchorRecord : ballotRecord) }
 }
-function fits(value, form, name) {
-  if (form.orNull) return value === null || fits(value, form.orNull, name)
+function checkForm(value, form, name) {
+  if (form.orNull) return value === null || checkForm(value, form.orNull, name)
   if (form === Number) return must(Number.isSafeInteger(value) && value >= 0, `${name} is no whole number`)
   if (form instanceof RegExp) return must(typeof value === 'string' && form.test(value), `${name} has the wrong form`)
   must(value !== null && typeof value === 'object' && Array.isArray(value) === Array.isArray(form), `${name} has the wrong form`)
-  if (Array.isArray(form)) return value.forEach((item, at) => fits(item, form[0], `${name}[${at}]`))
+  if (Array.isArray(form)) return value.forEach((item, at) => checkForm(item, form[0], `${name}[${at}]`))
   for (const key of new Set([...Object.keys(form), ...Object.keys(value)])) {
     must(Object.hasOwn(form, key) && Object.hasOwn(value, key), `the field ${key} of ${name} is missing or unknown`)
-    fits(value[key], form[key], `${name}.${key}`)
+    checkForm(value[key], form[key], `${name}.${key}`)
   }
   if (Object.hasOwn(form, 'version')) must(value.version === 1, `${name} is not of version 1`)
 }
@@ -68,7 +68,7 @@ function read(bytes) {
   const strings = /"(?:[^"\\]|\\.)*"(\s*:)?/g
   must([...source.matchAll(strings)].filter((found) => found[1]).length === names(document), 'an object has the same name twice')
   must(!/\d[.eE]/.test(source.replace(strings, '')), 'a number is not written as a whole one')
-  fits(document, formOf(document), 'the document')
+  checkForm(document, formOf(document), 'the document')
   return document
 }
 

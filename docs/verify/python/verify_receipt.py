@@ -96,7 +96,7 @@ def form_of(document: Any) -> Any:
     return HEAD | {"log": log | ENTRY, "record": (ANCHOR if anchors else BALLOT,)}
 
 
-def fits(value: Any, form: Any, name: str) -> None:
+def check_form(value: Any, form: Any, name: str) -> None:
     """Check that a value matches a form.
 
     A form is `int`, a regular expression, `[form]` for a list, `(form,)` for a nullable value, or `{name: form}` for
@@ -104,7 +104,7 @@ def fits(value: Any, form: Any, name: str) -> None:
     """
     if isinstance(form, tuple):
         if value is not None:
-            fits(value, form[0], name)
+            check_form(value, form[0], name)
     elif form is int:
         must(type(value) is int and 0 <= value < 1 << 53, f"{name} is no whole number")
     elif isinstance(form, str):
@@ -112,15 +112,15 @@ def fits(value: Any, form: Any, name: str) -> None:
     elif isinstance(form, list):
         must(isinstance(value, list), f"{name} is no list")
         for at, item in enumerate(value):
-            fits(item, form[0], f"{name}[{at}]")
+            check_form(item, form[0], f"{name}[{at}]")
     else:
         must(isinstance(value, dict) and value.keys() == form.keys(), f"{name} has a missing or unknown field")
         for key in form:
-            fits(value[key], form[key], f"{name}.{key}")
+            check_form(value[key], form[key], f"{name}.{key}")
         must(value.get("version", 1) == 1, f"{name} is not of version 1")
 
 
-def once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def refuse_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     must(len(dict(pairs)) == len(pairs), "an object has the same name twice")
     return dict(pairs)
 
@@ -297,8 +297,8 @@ def check_match(proof: dict[str, Any], anchor: dict[str, Any]) -> None:
 
 def main(file: str, genesis_hash: str, checkpoint: str | None = None) -> None:
     with open(file, "rb") as opened:
-        document = json.loads(opened.read().decode(), object_pairs_hook=once)
-    fits(document, form_of(document), "the document")
+        document = json.loads(opened.read().decode(), object_pairs_hook=refuse_duplicates)
+    check_form(document, form_of(document), "the document")
     if document["format"] == "psephos-tree-proof":
         check_product(document)
     elif document["format"] == "psephos-product-receipt":
