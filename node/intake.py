@@ -11,14 +11,13 @@ from chain.errors import InvalidTransaction, PeerError
 from chain.state import State
 from chain.transaction import Transaction, decode_transaction
 from node.mempool import Mempool
-from node.rpc.pacing import Pace, Turn, Turns
+from node.rpc.pacing import SMALL_BATCH_MAX, Pace, Turn, Turns
 from node.storage.ledger import Ledger
 from serving.shares import Budget, FairQueue
 
-FEW = 16  # up to this many transactions are checked without waiting for a turn; they take a millisecond
-FEW_SLICE_S = 0.0001  # time for small batches in one pass of the event loop; more would delay consensus messages
-# While transactions of members (validators and gateways) wait, checking the signatures of other senders may take this
-# share of a core. All later work on the transactions of these senders then takes about twice this share in addition.
+SMALL_SLICE_S = 0.0001  # time for small batches in one pass of the event loop; more would delay consensus messages
+# Members (validators and gateways) have priority. While their transactions wait, the signatures of other senders get
+# only this share of a core. Executing and storing those senders' transactions costs about twice as much on top.
 SHARE_BESIDE_MEMBERS = 0.05
 
 
@@ -37,8 +36,8 @@ class Recovery:
         """
         self._turns = Turns(Budget(SHARE_BESIDE_MEMBERS, 0.0, do_members_wait))
         self._member_turns = Turns()
-        self._few: FairQueue[tuple[Sequence[Transaction], asyncio.Future[None]]] = FairQueue()
-        self._few_s = 0.0  # time spent on small batches in this pass of the event loop
+        self._small: FairQueue[tuple[Sequence[Transaction], asyncio.Future[None]]] = FairQueue()
+        self._small_s = 0.0  # time spent on small batches in this pass of the event loop
         self._is_members = is_members
 
     async def of_block(self, transactions: Sequence[Transaction]) -> None:
@@ -50,8 +49,8 @@ class Recovery:
         unknown = [transaction for transaction in transactions if not transaction.is_sender_known]
         if not unknown:
             return
-        if len(unknown) <= FEW:
-            await self._of_few(unknown)
+        if len(unknown) <= SMALL_BATCH_MAX:
+            await self._schedule_small(unknown)
             return
         rest = iter(unknown)
         if self._is_from_member(next(rest)):  # a gateway's transactions must not wait behind strangers'
@@ -69,34 +68,34 @@ class Recovery:
         _learn_sender(transaction)
         return transaction.is_sender_known and self._is_members(transaction)
 
-    async def _of_few(self, transactions: Sequence[Transaction]) -> None:
-        """Recover a few transactions' senders now, or in a later pass of the event loop if this one has no time."""
-        if not self._few and self._few_s < FEW_SLICE_S:
-            self._recover_few(transactions)
+    async def _schedule_small(self, transactions: Sequence[Transaction]) -> None:
+        """Recover a few transactions' senders now, or in a later pass of the event loop if this pass is full."""
+        if not self._small and self._small_s < SMALL_SLICE_S:
+            self._recover_small(transactions)
             return
         loop = asyncio.get_running_loop()
-        if not self._few:
-            loop.call_soon(self._go_on)
+        if not self._small:
+            loop.call_soon(self._recover_queued)
         done = loop.create_future()
-        self._few.put((transactions, done))
+        self._small.put((transactions, done))
         await done
 
-    def _recover_few(self, transactions: Sequence[Transaction]) -> None:
+    def _recover_small(self, transactions: Sequence[Transaction]) -> None:
         began_s = time.monotonic()
         for transaction in transactions:
             _learn_sender(transaction)
-        self._few_s += time.monotonic() - began_s
+        self._small_s += time.monotonic() - began_s
 
-    def _go_on(self) -> None:
+    def _recover_queued(self) -> None:
         """Recover queued senders for one slice of time; the rest follows in later passes of the event loop."""
-        self._few_s = 0.0
-        while self._few and self._few_s < FEW_SLICE_S:
-            transactions, done = self._few.take()
+        self._small_s = 0.0
+        while self._small and self._small_s < SMALL_SLICE_S:
+            transactions, done = self._small.take()
             if not done.done():  # the caller still waits
-                self._recover_few(transactions)
+                self._recover_small(transactions)
                 done.set_result(None)
-        if self._few:
-            asyncio.get_running_loop().call_soon(self._go_on)
+        if self._small:
+            asyncio.get_running_loop().call_soon(self._recover_queued)
 
 
 async def _recover(transactions: Iterable[Transaction], pace: Pace | Turn) -> None:

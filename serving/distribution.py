@@ -42,12 +42,12 @@ class Distributions:
         self._bounds = bounds
         self._by_label: dict[str, Distribution] = {}
 
-    def observe(self, label: str, value: float) -> None:
+    def observe(self, label: str, value: float, times: int = 1) -> None:
         """Record a value under a label."""
         one = self._by_label.get(label)
         if one is None:
             one = self._by_label[label] = Distribution(self._bounds)
-        one.observe(value)
+        one.observe(value, times)
 
     def __iter__(self) -> Iterator[tuple[str, Distribution]]:
         return iter(sorted(self._by_label.items()))
@@ -60,8 +60,8 @@ class Calls:
         self.seconds = Distributions()
         self.failed: Counter[str] = Counter()
 
-    def note(self, name: str, seconds: float, *, failures: int = 0) -> None:
-        """Record one call, or a batch that was answered together. The number of different names must stay small."""
-        self.seconds.observe(name, seconds)
+    def note(self, name: str, seconds: float, *, failures: int = 0, times: int = 1) -> None:
+        """Record `times` calls that each took `seconds`. The number of different names must stay small."""
+        self.seconds.observe(name, seconds, times)
         if failures:
             self.failed[name] += failures

@@ -43,6 +43,7 @@ class Dispatcher:
         turns: Turns | None = None,
     ) -> None:
         self._methods = methods
+        self._bulk_names = [name.encode() for name, method in methods.items() if method.bulk is not None]
         self._limits = limits
         self._elsewhere = elsewhere
         self._calls = calls or Calls()
@@ -65,6 +66,21 @@ class Dispatcher:
             return await self._answer_one(message.items[0], limits.response_bytes_max, deadline_s)
         return await self._answer_batch(message.items, deadline_s, is_awaited)
 
+    def read_bulk_call(self, body: bytes) -> Request | None:
+        """Parse a message if it is a single call of a method with a bulk handler. Returns None for other messages."""
+        for name in self._bulk_names:
+            if name in body:  # this quick test keeps other messages from being parsed twice
+                (item, *_), is_batch = self._read(body)
+                if not is_batch and isinstance(item, Request) and item.method.encode() == name:
+                    return item
+        return None
+
+    async def answer_together(self, requests: Sequence[Request]) -> list[bytes | None]:
+        """Execute results of `read_bulk_call` as one batch. Returns an answer for each, or None for a notification."""
+        deadline_s = asyncio.get_running_loop().time() + self._limits.call_timeout_s
+        outcomes = await self._bulk_outcomes(requests, deadline_s, is_batch=False)
+        return [_write(request, outcomes[at], self._limits.response_bytes_max) for at, request in enumerate(requests)]
+
     def _read(self, body: bytes) -> jsonrpc.RpcMessage:
         limits = self._limits
         return jsonrpc.read(body, batch_items_max=limits.batch_items_max, depth_max=limits.json_depth_max)
@@ -77,7 +93,7 @@ class Dispatcher:
     async def _answer_batch(
         self, items: Sequence[Request | Invalid], deadline_s: float, is_awaited: Callable[[], bool]
     ) -> bytes | None:
-        bulk = await self._bulk_outcomes(items, deadline_s)
+        bulk = await self._bulk_outcomes(items, deadline_s, is_batch=True)
         responses: list[bytes] = []
         left = self._limits.response_bytes_max
         resumed_s = time.monotonic()
@@ -99,18 +115,18 @@ class Dispatcher:
     async def _outcome(self, request: Request, deadline_s: float) -> object:
         """The result of a request, or the RpcError with which it failed."""
         began_s = time.perf_counter()
-        outcome = await self._called(request, deadline_s)
+        outcome = await self._call(request, deadline_s)
         name = request.method if request.method in self._methods else UNKNOWN
         self._note(name, began_s, int(isinstance(outcome, RpcError)), 1)
         return outcome
 
-    def _note(self, name: str, began_s: float, failures: int, count: int) -> None:
+    def _note(self, name: str, began_s: float, failures: int, count: int, is_batch: bool = False) -> None:
         seconds = time.perf_counter() - began_s
-        self._calls.note(name, seconds, failures=failures)
+        self._calls.note(name, seconds, failures=failures, times=1 if is_batch else count)
         if logger.isEnabledFor(logging.DEBUG) and REQUEST_ID.get():  # log only calls whose caller sent a request id
             logger.debug("%d × %s in %.1f ms, %d failed", count, name, seconds * 1000, failures)
 
-    async def _called(self, request: Request, deadline_s: float) -> object:
+    async def _call(self, request: Request, deadline_s: float) -> object:
         try:
             method, arguments = self._resolve(request)
             if method.bulk is not None:
@@ -122,8 +138,13 @@ class Dispatcher:
         except Exception as error:
             return _as_rpc_error(error, request.method)
 
-    async def _bulk_outcomes(self, items: Sequence[Request | Invalid], deadline_s: float) -> dict[int, object]:
-        """Answer requests whose methods have a bulk handler, one call per method. Returns each outcome by its index."""
+    async def _bulk_outcomes(
+        self, items: Sequence[Request | Invalid], deadline_s: float, *, is_batch: bool
+    ) -> dict[int, object]:
+        """Answer requests whose methods have a bulk handler, one call per method. Returns each outcome by its index.
+
+        The metrics count a client's batch as one call, and requests that arrived separately as one call each.
+        """
         outcomes: dict[int, object] = {}
         groups: dict[str, list[tuple[int, list[object]]]] = {}
         for position, item in enumerate(items):
@@ -136,13 +157,14 @@ class Dispatcher:
                 groups.setdefault(item.method, []).append((position, method.arguments(item.params)))
             except RpcError as error:
                 outcomes[position] = error
+                self._calls.note(item.method, 0.0, failures=1)
         for name, calls in groups.items():
             began_s = time.perf_counter()
             try:
                 results = await self._call_bulk(self._methods[name], [arguments for _, arguments in calls], deadline_s)
             except Exception as error:
                 results = [_as_rpc_error(error, name)] * len(calls)
-            self._note(name, began_s, sum(isinstance(result, RpcError) for result in results), len(results))
+            self._note(name, began_s, sum(isinstance(result, RpcError) for result in results), len(results), is_batch)
             outcomes.update({position: result for (position, _), result in zip(calls, results, strict=True)})
         return outcomes
 

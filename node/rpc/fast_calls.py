@@ -1,5 +1,10 @@
-"""JSON-RPC in the fast lane (`serving.fast_requests`). Each call or batch is answered in a task of its own."""
+"""JSON-RPC in the fast lane (`serving.fast_requests`).
 
+Each call or batch is answered in its own task. Single transactions are the exception: if several arrive from one client
+at the same time, they share a task and enter the mempool as one batch (docs/adr/0007).
+"""
+
+import asyncio
 from typing import Any
 
 from aiohttp import hdrs
@@ -7,46 +12,95 @@ from aiohttp.http import RawRequestMessage
 from multidict import istr
 
 from node.rpc.dispatch import Dispatcher
+from node.rpc.jsonrpc import Request
+from node.rpc.pacing import SMALL_BATCH_MAX
 from serving.connections import ConnectionGuard
 from serving.fast_requests import FastHandler, PendingRequest
 from serving.hosts import Hosts
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
 from serving.shares import CLIENT
 
+GROUPED_BYTES_MAX = 2_048  # a larger call joins no group, because checking it could delay the group's other calls
+
 _REQUEST_ID = istr(REQUEST_ID_HEADER)  # an `istr` makes look-ups in the headers faster
+
+_Group = list[tuple[FastHandler, PendingRequest, Request]]
+
+
+class CallGroups:
+    """Groups the single transactions that one client sends during one pass of the event loop.
+
+    A group starts in the next pass, as the task of a lone call would. So grouping adds no waiting time.
+    """
+
+    def __init__(self, dispatcher: Dispatcher) -> None:
+        self.dispatcher = dispatcher
+        self._open: dict[str, tuple[_Group, asyncio.Task[None]]] = {}  # groups that have not started, by client
+
+    def add(self, client: str, handler: FastHandler, call: PendingRequest, request: Request) -> asyncio.Task[None]:
+        """Add a call to the client's group, or to a new group if that one is full. Returns the group's task."""
+        group, task = self._open.get(client) or ([], None)
+        if task is None or len(group) == SMALL_BATCH_MAX:
+            group = []
+            task = asyncio.create_task(self._serve(client, group))
+            self._open[client] = group, task
+        group.append((handler, call, request))
+        return task
+
+    async def _serve(self, client: str, group: _Group) -> None:
+        self._open.pop(client, None)
+        CLIENT.set(client)
+        try:
+            answers = await self.dispatcher.answer_together([request for _, _, request in group])
+            for (handler, call, _), answer in zip(group, answers, strict=True):
+                _send(handler, call, answer)
+        except BaseException:  # close the connections: otherwise, the client would wait for answers
+            for handler, _, _ in group:
+                handler.force_close()
+            raise
 
 
 class FastCallHandler(FastHandler):
     """Handles one connection. Answers JSON-RPC that arrives in one piece for an allowed host; aiohttp does the rest."""
 
-    __slots__ = ("_body_bytes_max", "_dispatcher", "_hosts")
+    __slots__ = ("_body_bytes_max", "_dispatcher", "_groups", "_hosts")
 
     def __init__(
         self,
         guard: ConnectionGuard,
         hosts: Hosts,
-        dispatcher: Dispatcher,
+        groups: CallGroups,
         body_bytes_max: int,
         *arguments: Any,
         **settings: Any,
     ) -> None:
         super().__init__(guard, ("/",), *arguments, **settings)
-        self._hosts, self._dispatcher, self._body_bytes_max = hosts, dispatcher, body_bytes_max
+        self._hosts, self._body_bytes_max = hosts, body_bytes_max
+        self._groups, self._dispatcher = groups, groups.dispatcher
 
     def begin(self, message: RawRequestMessage, body: bytes) -> PendingRequest | None:
-        """Answer a message in a new task. Returns None if aiohttp must do it: for a large message or another host."""
+        """Answer a message in a task. Returns None if aiohttp must do it: for a large message or another host."""
         if len(body) > self._body_bytes_max or not self._hosts.allow(message.headers.get(hdrs.HOST)):
             return None
         call = PendingRequest(self, message)
-        call.task = self._loop.create_task(self._serve(call, body))
+        client = "" if call.connection is None else call.connection.address
+        # A call with a request id needs its own task, so that its log lines show this id.
+        may_join = len(body) <= GROUPED_BYTES_MAX and _REQUEST_ID not in message.headers
+        if may_join and (request := self._dispatcher.read_bulk_call(body)):
+            call.task = self._groups.add(client, self, call, request)
+        else:
+            call.task = self._loop.create_task(self._serve(client, call, body))
         return call
 
-    async def _serve(self, call: PendingRequest, body: bytes) -> None:
+    async def _serve(self, client: str, call: PendingRequest, body: bytes) -> None:
         REQUEST_ID.set(read_request_id(call.message.headers.get(_REQUEST_ID)))
-        CLIENT.set("" if call.connection is None else call.connection.address)
+        CLIENT.set(client)
         try:
-            answer = await self._dispatcher.answer(body, lambda: self.transport is not None)
-            self.answer(call, 204 if answer is None else 200, answer or b"")
+            _send(self, call, await self._dispatcher.answer(body, lambda: self.transport is not None))
         except BaseException:  # close the connection: otherwise, the client would wait for an answer
             self.force_close()
             raise
+
+
+def _send(handler: FastHandler, call: PendingRequest, answer: bytes | None) -> None:
+    handler.answer(call, 204 if answer is None else 200, answer or b"")

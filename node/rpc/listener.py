@@ -11,7 +11,7 @@ from aiohttp import WSCloseCode, hdrs, web
 from node.rpc import jsonrpc
 from node.rpc.api import Api
 from node.rpc.dispatch import Dispatcher
-from node.rpc.fast_calls import FastCallHandler
+from node.rpc.fast_calls import CallGroups, FastCallHandler
 from node.rpc.jsonrpc import RpcError
 from node.rpc.limits import Limits
 from node.rpc.methods import Method, methods_of
@@ -103,7 +103,8 @@ class RpcListener:
 
         make: Callable[..., web.RequestHandler] = web.RequestHandler
         if self._secret is None:
-            make = partial(FastCallHandler, self._guard, self._hosts, self._dispatcher, self._limits.body_bytes_max)
+            groups = CallGroups(self._dispatcher)
+            make = partial(FastCallHandler, self._guard, self._hosts, groups, self._limits.body_bytes_max)
 
         def connection() -> web.RequestHandler:
             return make(

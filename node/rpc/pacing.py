@@ -17,6 +17,8 @@ READ_SLICE_S = 0.002
 _PAUSE_S = 0.000_05
 AT_ONCE_S = 0.0005  # how long a short read may run before it needs a turn
 
+SMALL_BATCH_MAX = 16  # this many transactions take a millisecond to check, so they need not wait for a turn
+
 T = TypeVar("T")
 
 

@@ -10,8 +10,9 @@ from chain.signing import recover as real
 from chain.transaction import Transaction, decode_transaction
 from merkle import rlp
 from node import intake
-from node.intake import FEW, Recovery
+from node.intake import Recovery
 from node.rpc import pacing
+from node.rpc.pacing import SMALL_BATCH_MAX
 from tests.support.ledgers import CHAIN_ID, RICH_KEY, transfer
 
 _NUMBERS = [rlp.encode_int(number) for number in (CHAIN_ID, 7, 0, 0, 21_000)]
@@ -49,11 +50,11 @@ async def most_in_a_pass(callers: list[asyncio.Task[None]], recovered: Callable[
 
 
 async def test_between_two_turns_of_others_one_caller_has_one_slice(recovered: Callable[[], int]) -> None:
-    recovery, batches = Recovery(), [fresh(FEW + 1) for _ in range(8)]
+    recovery, batches = Recovery(), [fresh(SMALL_BATCH_MAX + 1) for _ in range(8)]
     callers = [asyncio.create_task(recovery.of_submitted(batch)) for batch in batches]
     await asyncio.sleep(0)  # each caller's first signature shows whether the sender is a member
     assert await most_in_a_pass(callers, recovered) == 1
-    assert recovered() == 8 * (FEW + 1)
+    assert recovered() == 8 * (SMALL_BATCH_MAX + 1)
     assert {each.sender for batch in batches for each in batch} == {RICH_KEY.address}
 
 
@@ -62,10 +63,10 @@ async def test_a_few_wait_for_nobodys_turn(recovered: Callable[[], int]) -> None
     recovery = Recovery(lambda: True)
     flood = asyncio.create_task(recovery.of_submitted(fresh(100)))
     await asyncio.sleep(0)
-    few = fresh(FEW)
+    few = fresh(SMALL_BATCH_MAX)
     before = recovered()
     await recovery.of_submitted(few)
-    assert recovered() - before == FEW
+    assert recovered() - before == SMALL_BATCH_MAX
     assert not flood.done()
     flood.cancel()
 
@@ -84,7 +85,7 @@ async def test_a_members_many_do_not_wait_behind_strangers(recovered: Callable[[
 async def test_small_requests_share_each_pass_of_the_loop_and_known_transactions_wait_for_none(
     recovered: Callable[[], int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(intake, "FEW_SLICE_S", 1e-9)  # a slice ends after one request
+    monkeypatch.setattr(intake, "SMALL_SLICE_S", 1e-9)  # a slice ends after one request
     recovery = Recovery()
     callers = [asyncio.create_task(recovery.of_submitted(fresh(1, nonce))) for nonce in range(9)]
     await asyncio.sleep(0)
@@ -96,7 +97,7 @@ async def test_small_requests_share_each_pass_of_the_loop_and_known_transactions
 
 async def test_a_block_does_not_wait_behind_callers(recovered: Callable[[], int]) -> None:
     recovery, block = Recovery(), fresh(10)
-    callers = [asyncio.create_task(recovery.of_submitted(fresh(FEW + 1))) for _ in range(8)]
+    callers = [asyncio.create_task(recovery.of_submitted(fresh(SMALL_BATCH_MAX + 1))) for _ in range(8)]
     await asyncio.sleep(0)
     before = recovered()
     await recovery.of_block(block)

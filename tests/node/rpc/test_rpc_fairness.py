@@ -212,7 +212,7 @@ async def test_a_batch_ends_when_its_caller_has_gone(
 ) -> None:
     """Callers must not keep a node busy by sending batches and leaving. Tests both HTTP and the fast lane."""
     calls, begun, over = list[object](), asyncio.Event(), asyncio.Event()
-    called, answer = Dispatcher._called, Dispatcher.answer
+    called, answer = Dispatcher._call, Dispatcher.answer
 
     async def slow(self: Dispatcher, request: Request, deadline_s: float) -> object:
         calls.append(request)
@@ -226,7 +226,7 @@ async def test_a_batch_ends_when_its_caller_has_gone(
         finally:
             over.set()
 
-    monkeypatch.setattr(Dispatcher, "_called", slow)
+    monkeypatch.setattr(Dispatcher, "_call", slow)
     monkeypatch.setattr(Dispatcher, "answer", noted)
     assert server.address is not None
     _, writer = await asyncio.open_connection(*server.address)
