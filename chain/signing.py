@@ -1,6 +1,9 @@
 """secp256k1 signatures (recoverable, low-s, deterministic by RFC 6979), and the addresses of their signers."""
 
-from coincurve import PrivateKey, PublicKey
+from functools import lru_cache
+
+from coincurve import GLOBAL_CONTEXT, PrivateKey, PublicKey
+from coincurve._libsecp256k1 import ffi, lib  # type: ignore[import-not-found]
 
 from chain.errors import InvalidSignature
 from merkle.keccak import keccak256
@@ -9,6 +12,9 @@ ORDER = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
 HALF_ORDER = ORDER // 2
 _HALF_ORDER_BYTES = HALF_ORDER.to_bytes(32, "big")
 SIGNATURE_BYTES = 65  # r (32) ‖ s (32) ‖ y parity (1 byte, 0 or 1)
+_CONTEXT = GLOBAL_CONTEXT.ctx
+_PARSED_SIGNATURE = ffi.typeof("secp256k1_ecdsa_recoverable_signature *")
+_PARSED_KEY = ffi.typeof("secp256k1_pubkey *")
 
 
 class SigningKey:
@@ -48,14 +54,26 @@ def recover(digest: bytes, signature: bytes) -> bytes:
     """
     if len(signature) != SIGNATURE_BYTES:
         raise InvalidSignature(f"a signature must have {SIGNATURE_BYTES} bytes, not {len(signature)}")
+    if len(digest) != 32:
+        raise InvalidSignature(f"a digest must have 32 bytes, not {len(digest)}")
     if signature[64] > 1:
         raise InvalidSignature(f"y parity must be 0 or 1, not {signature[64]}")
     if signature[32:64] > _HALF_ORDER_BYTES:
         raise InvalidSignature("s is in the upper half of the order")
-    try:
-        return _address(PublicKey.from_signature_and_message(signature, digest, hasher=None))
-    except ValueError as error:  # coincurve raises it if r or s is 0 or too large, or if no point has this r
-        raise InvalidSignature(f"no public key matches this signature ({error})") from None
+    # This calls libsecp256k1 directly, because coincurve's classes would add a tenth to the time.
+    parsed, key = ffi.new(_PARSED_SIGNATURE), ffi.new(_PARSED_KEY)
+    if not (
+        lib.secp256k1_ecdsa_recoverable_signature_parse_compact(_CONTEXT, parsed, signature, signature[64])
+        and lib.secp256k1_ecdsa_recover(_CONTEXT, key, parsed, digest)
+    ):
+        raise InvalidSignature("no public key matches this signature")
+    return _cached_address(ffi.buffer(key)[:])
+
+
+@lru_cache(maxsize=1024)
+def _cached_address(key: bytes) -> bytes:
+    """The address of a public key, given in libsecp256k1's internal format. Cached, since most signers sign often."""
+    return _address(PublicKey(ffi.new(_PARSED_KEY, [key])))
 
 
 def _address(key: PublicKey) -> bytes:

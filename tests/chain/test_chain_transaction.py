@@ -330,3 +330,9 @@ def test_a_key_never_shows_its_secret() -> None:
         SigningKey(SECRET[1:])
     with pytest.raises(ValueError, match="greater than 0"):
         SigningKey(bytes(32))
+
+
+@pytest.mark.parametrize("length", [0, 31, 33])
+def test_a_digest_of_the_wrong_length_never_reaches_the_c_library(length: int) -> None:
+    with pytest.raises(InvalidSignature, match=f"a digest must have 32 bytes, not {length}"):
+        recover(bytes(length), SigningKey(bytes([1] * 32)).sign(bytes(32)))
