@@ -89,6 +89,8 @@ def read_archive(data: bytes) -> tuple[int, list[Event]]:
         while at < len(data):
             name = data[at : at + 100].rstrip(b"\0").decode()
             size = int(data[at + 124 : at + 135], 8)
+            if size < 0:
+                raise ValueError(f"the entry {name!r} has the size {size}, expected 0 or more")
             text = data[at + 512 : at + 512 + size].decode()
             at += 512 + size + -size % 512
             if name == "BELENIOS":

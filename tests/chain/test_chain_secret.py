@@ -375,3 +375,10 @@ def test_multiplication_distributes_also_where_the_result_is_the_identity(left: 
 @pytest.mark.parametrize(("count", "most"), [(0, 0), (0, 10), (10, 10), (99_999, 100_000), (7, 6)])
 def test_a_count_is_found_within_its_bound(count: int, most: int) -> None:
     assert count_of(group.multiply_base(count), most) == (count if count <= most else None)
+
+
+@pytest.mark.parametrize("size", [-1, -512])
+def test_an_archive_entry_with_a_negative_size_is_refused(size: int) -> None:
+    """A size of -512 would make the parser read the same entry forever."""
+    with pytest.raises(InvalidArchive, match=f"has the size {size}"):
+        read_archive((b"x".ljust(124, b"\0") + b"%011o" % size).ljust(512, b"\0"))
