@@ -9,7 +9,8 @@ other voter can use a copied ballot.
 import hashlib
 import json
 from collections.abc import Mapping, Sequence
-from functools import reduce
+from functools import lru_cache, reduce
+from itertools import chain
 from typing import Any, NamedTuple
 
 from chain.errors import PeerError
@@ -27,6 +28,7 @@ from chain.secret.group import (
     multiply,
     multiply_base,
     point_text,
+    proof_document,
     prove_knowledge,
     read_point,
     read_proof,
@@ -243,7 +245,7 @@ def _prove(
 def ballot_text(election: BallotForm, ballot: EncryptedBallot) -> str:
     """The ballot as Belenios' JSON: the one text that is hashed, published and archived."""
     unsigned = _unsigned_text(election, ballot)
-    signature = f'{{"hash":"{fingerprint(unsigned)}","proof":{_proof_text(ballot.signature)}}}'
+    signature = compact_json({"hash": fingerprint(unsigned), "proof": proof_document(ballot.signature)})
     return f'{unsigned[:-1]},"signature":{signature}}}'
 
 
@@ -253,20 +255,24 @@ def signed_text(election: BallotForm, ballot: EncryptedBallot) -> str:
 
 
 def _unsigned_text(election: BallotForm, ballot: EncryptedBallot) -> str:
-    # `json` would take three times as long to make this text, which every process makes and hashes for each ballot.
-    count = len(ballot.ciphertexts)
-    choices = [f'{{"alpha":"{point_text(one.alpha)}","beta":"{point_text(one.beta)}"}}' for one in ballot.ciphertexts]
-    proofs = [f"[{','.join(map(_proof_text, row))}]" for row in ballot.proofs]
-    blank = f',"blank_proof":{proofs[count + 1]}' if election.question.blank else ""
-    return (
-        f'{{"election_uuid":{compact_json(election.uuid)},"election_hash":"{election.fingerprint}",'
-        f'"credential":"{point_text(ballot.credential)}","answers":[{{"choices":[{",".join(choices)}],'
-        f'"individual_proofs":[{",".join(proofs[:count])}],"overall_proof":{proofs[count]}{blank}}}]}}'
-    )
+    points = map(point_text, chain((ballot.credential,), *ballot.ciphertexts))
+    return unsigned_template(election) % (*points, *chain(*chain(*ballot.proofs)))
 
 
-def _proof_text(proof: Proof) -> str:
-    return f'{{"challenge":"{proof.challenge}","response":"{proof.response}"}}'
+@lru_cache(maxsize=16)
+def unsigned_template(election: BallotForm) -> str:
+    """The JSON text of an unsigned ballot, with a placeholder for each point (%s) and each scalar (%d).
+
+    Every process builds and hashes this text for each ballot. Filling in a template is much faster than using `json`.
+    """
+    count = election.question.ciphertext_count
+    proofs = [[{"challenge": "%d", "response": "%d"}] * len(claim.branches) for claim in statements(election, "")]
+    choices = [{"alpha": "%s", "beta": "%s"}] * count
+    answer = {"choices": choices, "individual_proofs": proofs[:count], "overall_proof": proofs[count]}
+    if election.question.blank:
+        answer["blank_proof"] = proofs[count + 1]
+    head = {"election_uuid": election.uuid.replace("%", "%%"), "election_hash": election.fingerprint}
+    return compact_json({**head, "credential": "%s", "answers": [answer]})
 
 
 def read_ballot(election: BallotForm, text: str) -> EncryptedBallot:

@@ -228,13 +228,15 @@ class Products(NamedTuple):
 def cancel(left: Products, right: Products, coins: bytes, columns: int = 1) -> list[bytes] | None:
     """Check that all points are in the prime-order subgroup, and that the sum of all scalar × point is the identity.
 
-    The left points are a table of `columns` columns, row by row. Returns each column's sum (leaving out an incomplete
-    last row), or None if the check fails or memory is short. `coins`: COIN_BYTES random bytes for each bit of one left
-    and one right scalar. The points must not depend on `coins`, the scalars of `right`, or the XOR of left scalars.
+    The left points form a table with `columns` columns, stored row by row. Returns the sum of each column, ignoring an
+    incomplete last row. Returns None if the check fails or memory is short.
 
-    To check the subgroup, the points whose scalars have bit i set are added up, for each i. If a point is outside the
-    subgroup, one of these sums is outside, too. Then 128 random selections of the sums are added up. If a sum is
-    outside, each total is outside with a chance of 1/2. So it is enough to test these 128 totals.
+    `coins` holds COIN_BYTES random bytes for each bit position of the left and right scalars. Three inputs must be
+    unpredictable when the points are chosen: `coins`, the right scalars, and the XOR of any set of left scalars.
+
+    The subgroup check has two steps. First, for each bit position, it adds up the points whose scalar has that bit set.
+    If any point is outside the subgroup, so is one of these sums. Second, it tests 128 random combinations of the sums.
+    Each combination exposes a bad sum with a probability of 1/2.
     """
     with _instance() as module:
         if module is None or not _cancel(module, left, right, coins):

@@ -1,15 +1,16 @@
-;; Sums of many points of Edwards25519, for `edwards.py`, which writes the code for [formulas] and their LOCALS.
+;; Adds up many points of Edwards25519. `edwards.py` expands the formulas in square brackets and declares their locals.
 ;;
-;; A point of a sum has the elements x, y, z, t (Hisil and others 2008). One that is added is "ready": plus (y + x), minus
-;; (y - x), product (2d t) and double (2z). Where z is 1, as in decoded points, double begins with -1: this saves a product.
-;; Parameters are addresses, or counts, which are never 0.
+;; Points have two representations. A running sum uses the extended coordinates x, y, z, t (Hisil and others 2008).
+;; A point that is about to be added uses the "ready" form: plus = y + x, minus = y - x, product = 2d t, double = 2z.
+;; Decoded points have z = 1. They store -1 in the first word of `double`, so that $add can skip one multiplication.
+;; All parameters are memory addresses or counts. A count must not be 0.
 (module
 (memory (export "memory") PAGES)
 (global $point i32 (i32.const 160))    ;; bytes
-(global $ready i32 (i32.const 1024))   ;; addresses: three points,
+(global $ready i32 (i32.const 1024))   ;; the addresses of three temporary points
 (global $total i32 (i32.const 1184))
 (global $other i32 (i32.const 1344))
-(global $buckets i32 (i32.const 4096)) ;; and one for each value of a byte
+(global $buckets i32 (i32.const 4096)) ;; the address of 256 buckets, one per byte value
 (data (i32.const 0) "\ed\d3\f5\5c\1a\63\12\58\d6\9c\f7\a2\de\f9\de\14\00\00\00\00\00\00\00\00\00\00\00\00\00\00\00\10")
 (data (i32.const 32) "\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff\ff")
 
@@ -38,9 +39,10 @@
 (func $is_identity (param $p i32) (result i32) LOCALS
   [a = p.y - p.z] (i32.and [p.x is 0] [a is 0]))
 
-;; A ready point from its 32 bytes; 0 where these are no point, or x is 0 and they are not the identity's. Others that can be
-;; written in two ways, with a y below 19 or that plus p, are outside the prime-order subgroup.
-;; x is u v³ (u v⁷)^((p - 5) / 8), or that times the root of -1, where x² is u / v (RFC 8032, 5.1.3).
+;; Decode 32 bytes into a ready point (RFC 8032, 5.1.3). Returns 0 if the bytes do not encode a point of the curve.
+;; If x is 0, only the canonical encoding of the identity is accepted. All other non-canonical encodings belong to points
+;; outside the prime-order subgroup, so the subgroup check refuses them later.
+;; With x² = u / v, the root x is u v³ (u v⁷)^((p - 5) / 8), multiplied by the square root of -1 if necessary.
 (func $decode_one (param $from i32) (param $q i32) (result i32) LOCALS
   (local.set $y0 (i64.and (i64.load (local.get $from)) (i64.const 0x7ffffffffffff)))
   (local.set $y1 (i64.and (i64.shr_u (i64.load offset=6 (local.get $from)) (i64.const 3)) (i64.const 0x7ffffffffffff)))
@@ -75,8 +77,9 @@
 (func $bucket (param $value i32) (result i32)
   (i32.add (global.get $buckets) (i32.mul (local.get $value) (global.get $point))))
 
-;; For each bit of scalars that have `size` bytes, the sum of the ready points whose scalar has it, made ready. A point is
-;; added once for eight bits, to the bucket of their value; then buckets are added.
+;; For each bit position, add up the points whose scalar has that bit set. Each scalar has `size` bytes.
+;; This is the bucket method: one byte of the scalar selects a bucket, and the point is added to that bucket. The buckets
+;; are then combined into eight sums, one per bit. Both the points and the sums are in the ready form.
 (func (export "sum_by_bits") (param $points i32) (param $scalars i32) (param $count i32) (param $size i32) (param $to i32)
   (local $byte i32) (local $i i32) (local $p i32) (local $scalar i32) (local $bit i32) (local $value i32)
   (loop $next_byte
@@ -95,7 +98,7 @@
       (local.set $scalar (i32.add (local.get $scalar) (local.get $size)))
       (br_if $next (local.tee $i (i32.sub (local.get $i) (i32.const 1)))))
     (local.set $bit (i32.const 128))
-    (loop $next_bit ;; the highest first: each bucket that has it is added to the sum, and to the bucket without it
+    (loop $next_bit ;; highest bit first: sum the upper half of the buckets, then merge it into the lower half
       (call $clear (global.get $total))
       (local.set $i (local.get $bit))
       (loop $next
@@ -134,7 +137,7 @@
       (then (local.set $sum (local.get $to))))
     (br_if $next (local.tee $count (i32.sub (local.get $count) (i32.const 1))))))
 
-;; Whether the sums of two groups of scalars' bits, each with the weight of its bit, are 0 together.
+;; Whether two results of sum_by_bits add up to the identity. The sum for bit i has the weight 2^i.
 (func (export "cancel") (param $left i32) (param $left_bits i32) (param $right i32) (param $right_bits i32) (result i32)
   (call $weigh (local.get $left) (global.get $point) (i32.const 32) (local.get $left_bits) (global.get $total))
   (call $weigh (local.get $right) (global.get $point) (i32.const 32) (local.get $right_bits) (global.get $other))

@@ -13,8 +13,10 @@ follow from hashes, so unpacking gives Belenios' exact text again.
 
 import base64
 import binascii
+import struct
 from collections.abc import Sequence
 from functools import lru_cache
+from itertools import chain, islice
 from typing import NamedTuple
 
 from chain.secret.ballot import (
@@ -27,10 +29,10 @@ from chain.secret.ballot import (
     check_shape,
     check_signature,
     encrypt_with_commitments,
-    signed_text,
     statements,
+    unsigned_template,
 )
-from chain.secret.group import ORDER, Draw, Proof, add, hash_to_scalar, multiply, multiply_base
+from chain.secret.group import ORDER, Draw, Proof, add, fingerprint, hash_to_scalar, multiply, multiply_base
 
 
 class Shape(NamedTuple):
@@ -93,28 +95,44 @@ def unpack_ballot(election: BallotForm, packed: bytes) -> EncryptedBallot:
 
     The result must be checked like any other ballot: its challenges come from commitments that may be false.
     """
+    shape, scalars = shape_of(election), unpack_scalars(election, packed)
+    proofs = map(Proof, scalars[::2], scalars[1::2])
+    rows = tuple(tuple(islice(proofs, count)) for count in shape.branches)
+    credential, *points = split(packed[: 32 * (1 + 2 * shape.ciphertexts)], 32)
+    return EncryptedBallot(credential, tuple(map(Ciphertext, points[::2], points[1::2])), rows, next(proofs))
+
+
+def unpack_scalars(election: BallotForm, packed: bytes) -> list[int]:
+    """The challenge and the response of each branch, and then of the signature. Raises InvalidBallot."""
     _check_length(election, packed)
     shape = shape_of(election)
-    scalars = [int.from_bytes(packed[at : at + 32], "little") for at in range(32 * shape.points, len(packed), 32)]
-    if max(scalars) >= ORDER:
+    points_end = 32 * shape.points
+    stored = split_integers(packed[points_end:], 32)
+    if max(stored) >= ORDER:
         raise InvalidBallot("the packed ballot has a scalar that is not below the group's order")
-    texts = packed[: 32 * shape.points][::-1].hex(",", 32).split(",")[::-1]
-    behind = 1 + 2 * shape.ciphertexts
-    pairs = [f"{texts[at]},{texts[at + 1]}" for at in range(1, behind + 2, 2)]
-    rows, at, used = [], behind + 2, 0
-    for statement in statements(election, texts[0], pairs[:-1], pairs[-1]):
-        count = len(statement.branches)
-        challenges = scalars[used : used + count - 1]
-        whole = hash_to_scalar(statement.prefix + ",".join(texts[at : at + 2 * count]))
-        challenges.append((whole - sum(challenges)) % ORDER)
-        responses = scalars[used + count - 1 : used + 2 * count - 1]
-        rows.append(tuple(map(Proof, challenges, responses)))
+    texts = packed[:points_end][::-1].hex(",", 32).split(",")[::-1]
+    sum_at = 1 + 2 * shape.ciphertexts
+    pairs = [f"{texts[at]},{texts[at + 1]}" for at in range(1, sum_at + 2, 2)]
+    challenges, responses, at, used = [], [], sum_at + 2, 0
+    for prefix, branches in statements(election, texts[0], pairs[:-1], pairs[-1]):
+        count = len(branches)
+        given = stored[used : used + count - 1]
+        challenges += [*given, (hash_to_scalar(prefix + ",".join(texts[at : at + 2 * count])) - sum(given)) % ORDER]
+        responses += stored[used + count - 1 : used + 2 * count - 1]
         at, used = at + 2 * count, used + 2 * count - 1
-    points = [packed[at : at + 32] for at in range(0, 32 * behind, 32)]
-    ciphertexts = tuple(map(Ciphertext, points[1::2], points[2::2]))
-    unsigned = EncryptedBallot(points[0], ciphertexts, tuple(rows), Proof(0, 0))
-    challenge = hash_to_scalar(signed_text(election, unsigned) + texts[-1])
-    return unsigned._replace(signature=Proof(challenge, scalars[-1]))
+    scalars = list(chain(*zip(challenges, responses, strict=True)))
+    unsigned = unsigned_template(election) % (*texts[:sum_at], *scalars)
+    return [*scalars, hash_to_scalar(f"sig|{fingerprint(unsigned)}|{texts[-1]}"), stored[-1]]
+
+
+def split(data: bytes, size: int) -> tuple[bytes, ...]:
+    """Split `data` into pieces of `size` bytes."""
+    return struct.unpack(f"{size}s" * (len(data) // size), data)
+
+
+def split_integers(data: bytes, size: int) -> list[int]:
+    """Decode `data` as little-endian integers of `size` bytes each."""
+    return list(map(int.from_bytes, split(data[::-1], size)))[::-1]  # the default byte order is big-endian
 
 
 def packed_in(election: BallotForm, text: str) -> bytes | None:

@@ -1,5 +1,6 @@
 """Tests the check of many secret ballots at once: it must judge each ballot like a check with libsodium."""
 
+import json
 import secrets
 from collections.abc import Callable
 from itertools import chain
@@ -259,3 +260,8 @@ def test_where_no_memory_is_left_libsodium_does_it_all(monkeypatch: pytest.Monke
     assert not batch._all_hold(found, packed)
     assert faults_together(found, packed) == {}
     assert batch.add_to_sums([ballots.Ciphertext(group.GENERATOR, found.key)] * 3, points) == sums
+
+
+def test_a_uuid_may_contain_the_placeholders_of_the_ballot_template() -> None:
+    found = election()._replace(uuid='%s "%d" 100%')
+    assert json.loads(ballots.ballot_text(found, check_packed(found, honest(found))))["election_uuid"] == found.uuid
