@@ -37,7 +37,7 @@ class PeerTable:
         return address in self._connected
 
     def hear(self, message: Message, sender: bytes, now_ms: int) -> None:
-        """Note an authentic message of a current or future height from a validator."""
+        """Note an authentic message from a validator."""
         self.note_alive(sender, now_ms)
         held = self._latest.get(sender)
         statement = message.statement

@@ -122,7 +122,7 @@ class Syncer:
             case FetchFailed(peer, reason):
                 self._expel(peer, reason)
             case HeadAdvanced(head):
-                self._advance(head.header.number)
+                self._advance(head.header.number, head.header.hash)
             case Tick():
                 pass
         self._expire(now_ms)
@@ -176,7 +176,6 @@ class Syncer:
                 self._strike(peer, known, "has none of the blocks that it reported")
                 return
             known.strikes = 0
-            self._faults.pop(peer, None)
         first = items[0][0].number if items else 0
         room = asked.count if asked and solicited else self._policy.range_blocks_max
         for offset, (block, certificate) in enumerate(items):
@@ -216,11 +215,13 @@ class Syncer:
         if known.strikes >= self._policy.strikes_max:
             self._expel(peer, f"{reason}, {known.strikes} times in a row")
 
-    def _advance(self, height: int) -> None:
+    def _advance(self, height: int, head_hash: bytes) -> None:
         if height <= self._head_height:
             return
         self._head_height = height
         self._behind_ms = None
+        if height in self._held and self._held[height][1].hash == head_hash:
+            self._faults.pop(self._held[height][0], None)  # the peer has served a good block
         for each in [each for each in self._held if each <= height]:
             self._release(each)
 

@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from chain.block import Block
 from chain.finality import Certificate, MessageKind, Statement
 from node.consensus.events import Head, HeadAdvanced, PeerGone, PeerStatus, Tick
@@ -225,3 +227,21 @@ def test_who_failed_often_is_not_asked_while_another_can_be_also_after_it_came_b
     follower.step(PeerStatus(good, 9))
     follower.step(PeerStatus(bad, 9))
     assert {fetch.peer for fetch in follower.asked} == {good}
+
+
+@pytest.mark.parametrize("serves_a_good_block", [False, True])
+def test_only_a_good_block_clears_the_faults_of_a_peer(serves_a_good_block: bool) -> None:
+    council = Council(4)
+    follower = Follower(council, POLICY)
+    bad, good = sorted(council.validators[1:3])
+    [(block, certificate)] = make_chain(council, 1)
+    forged = Certificate(1, 0, block.hash, ())
+    for served in [forged] * (POLICY.faults_max + 1) + [certificate] * serves_a_good_block:
+        follower.step(PeerStatus(bad, 99))
+        follower.step(Fetched(bad, ((block, served),)))
+        follower.apply()
+    follower.step(PeerGone(bad))
+    follower.asked.clear()
+    follower.step(PeerStatus(good, 99))
+    follower.step(PeerStatus(bad, 99))
+    assert (bad in {fetch.peer for fetch in follower.asked}) is serves_a_good_block
