@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Set
 from dataclasses import dataclass
 from enum import IntEnum
 from itertools import islice
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 from chain.errors import InvalidTransaction
 from chain.evm.room import check_contract_transaction, is_for_code
@@ -74,7 +74,8 @@ class MempoolLimits:
     parked_share: float = 0.25  # share of a non-member rank's room for transactions that lack an earlier nonce
 
 
-class _Entry(NamedTuple):
+@dataclass(slots=True)
+class _Entry:
     transaction: Transaction
     tip: int  # wei per gas
     cost: int  # wei
@@ -152,7 +153,11 @@ class Mempool:
 
     def should_announce(self, transaction_hash: bytes) -> bool:
         """Whether to announce a waiting transaction now: only if it can run, or if a member sent it."""
-        return transaction_hash in self._by_hash and not any(transaction_hash in each for each in self._parkings)
+        transaction = self._by_hash.get(transaction_hash)
+        if transaction is None:
+            return False
+        sender = self._senders[transaction.sender]
+        return transaction.nonce < sender.ready_end or sender.rank is Rank.MEMBER
 
     def follow(self, *, members: Set[bytes], gas_max: int) -> None:
         """Set the members (the addresses of validators and gateways) and the highest gas limit, as of the head."""

@@ -17,9 +17,6 @@ class Parking:
         self._parked: OrderedDict[bytes, tuple[int, int]] = OrderedDict()  # by hash: arrival time, size in bytes
         self._bytes_count = 0
 
-    def __contains__(self, transaction_hash: object) -> bool:
-        return transaction_hash in self._parked
-
     def put(self, transaction_hash: bytes, size: int, *, now_ms: int) -> None:
         """Park a transaction without checking the limits. If it is new to the mempool, call `make_room` first."""
         self._parked[transaction_hash] = now_ms, size

@@ -59,6 +59,9 @@ JWT = "the secret of the operators' tokens"  # how error messages refer to the J
 
 CLIENT_VERSION = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
 FILES_SPARE = 1_536  # file descriptors kept for other uses than JSON-RPC; LevelDB opens up to a thousand files
+# These messages share one queue. If announcements could overtake transactions, a busy node would request transactions
+# that are already in its queue.
+GOSSIP_KINDS = (FrameKind.TRANSACTIONS, FrameKind.TRANSACTION_HASHES)
 
 
 def run(config_path: Path, log_format: Format | None = None) -> int:
@@ -239,7 +242,7 @@ class Service:
         except* Exception as failures:  # a failed disk, or a bug of ours: going on could harm final data
             exit_code = 1
             for failure in failures.exceptions:
-                log.critical("cannot go on: %s", failure or type(failure).__name__, exc_info=failure)
+                log.critical("cannot go on: %s", str(failure) or type(failure).__name__, exc_info=failure)
         return exit_code
 
     async def _loop(self) -> None:
@@ -261,8 +264,12 @@ class Service:
             if not isinstance(event, FrameReceived):
                 continue
             try:
-                raws = payloads.unpack_transactions(event.payload)
-                await self._runtime.intake.submit(raws, from_client=False)
+                if event.kind is FrameKind.TRANSACTIONS:
+                    await self._runtime.intake.submit(payloads.unpack_transactions(event.payload), from_client=False)
+                else:
+                    self._inbox.put(event)
+            except InboxFull:
+                self._metrics.inbox_dropped += 1
             except PeerError as error:
                 self._network.drop(event.peer, str(error))
 
@@ -274,7 +281,7 @@ class Service:
 
     def _on_peer_event(self, event: PeerEvent) -> None:
         try:
-            if isinstance(event, FrameReceived) and event.kind is FrameKind.TRANSACTIONS:
+            if isinstance(event, FrameReceived) and event.kind in GOSSIP_KINDS:
                 self._peer_transactions.put(event)
             else:
                 self._inbox.put(event)
