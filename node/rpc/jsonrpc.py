@@ -16,6 +16,8 @@ RESPONSE_TOO_LARGE = -32003
 LIMIT_EXCEEDED = -32005  # EIP-1474
 REVERTED = 3  # geth's code for a refused call; `data` is the ABI-encoded error
 
+_CONTAINERS = frozenset({list, dict})
+
 Id: TypeAlias = str | int | float | None
 Params: TypeAlias = list[Any] | dict[str, Any]
 
@@ -65,7 +67,7 @@ def read(body: bytes, *, batch_items_max: int, depth_max: int) -> RpcMessage:
         document = orjson.loads(body)
     except orjson.JSONDecodeError as error:
         return _refused(PARSE_ERROR, f"parse error: {error}")
-    if body.count(b"[") + body.count(b"{") > depth_max and _is_deeper(document, depth_max):
+    if _is_deeper(document, depth_max):
         return _refused(INVALID_REQUEST, f"nested too deeply: at most {depth_max} levels of arrays and objects")
     if not isinstance(document, list):
         return RpcMessage((_read_request(document),), is_batch=False)
@@ -76,15 +78,16 @@ def read(body: bytes, *, batch_items_max: int, depth_max: int) -> RpcMessage:
     return RpcMessage(tuple(map(_read_request, document)), is_batch=True)
 
 
-def _is_deeper(document: object, depth_max: int) -> bool:
+def _is_deeper(document: Any, depth_max: int) -> bool:
     """Whether arrays and objects nest deeper than `depth_max`. Later code may recurse, and the stack is limited."""
-    level = [document]
+    level = [document] if type(document) in _CONTAINERS else []
     for _ in range(depth_max):
-        inner: list[object] = []
-        for value in level:
-            if isinstance(value, (list, dict)):
-                inner += value if isinstance(value, list) else value.values()
-        level = [value for value in inner if isinstance(value, (list, dict))]
+        level = [
+            inner
+            for outer in level
+            for inner in (outer if type(outer) is list else outer.values())
+            if type(inner) in _CONTAINERS
+        ]
         if not level:
             return False
     return True

@@ -29,8 +29,7 @@ RUN_KEYS = 1 << 16
 PAGE_KEYS = 64
 KEY_BYTES = 38  # prefix, the log's number (u32), "n" (id) or "r" (record id), and the id itself (32)
 VALUE_BYTES = 6
-_PAIR_BYTES = KEY_BYTES - 1 + VALUE_BYTES  # without the prefix, which all keys share
-# A pair begins with the log's number and "n" or "r". These bytes are the same for all keys of a page.
+# After its prefix, a key has the log's number and "n" or "r". These bytes are the same for all keys of a page.
 _KIND_BYTES = 5
 _MARK_BYTES = 4  # a page stores only the last bytes of each id, as a fingerprint
 _ITEM_BYTES = _MARK_BYTES + VALUE_BYTES
@@ -90,7 +89,6 @@ class _Packed(NamedTuple):
 
     height: int
     pairs: dict[bytes, bytes]
-    block: bytes
     spans: Spans
     closes_run: bool
 
@@ -108,21 +106,19 @@ class RecordIndex:
         for number in range(self._runs):
             self._append(_Run(number, None))
         self._recent: dict[bytes, bytes] = {}  # the ids for the next run; the last group's filter has them already
-        self._blocks: list[bytes] = []  # the ids of `_recent`, sorted, as one item for each block
         self._spans = _unpack(state[4:])  # where these ids are in the logs
         self._packed: _Packed | None = None
         for pairs in self._stored_ids(self._spans):
-            self._keep(pairs, _sorted(pairs))
+            self._keep(pairs)
 
     def get(self, key: bytes) -> bytes | None:
         """The value of `key`: from this index if it is an id's key, otherwise from the database."""
         if len(key) != KEY_BYTES or key[0] != _PREFIX:
             return self._database.get(key)
-        value = self._recent.get(key)
-        if value is not None:
-            return value
         for group in self._groups:
             if key in group.filter or group.unread_count:
+                if (value := self._recent.get(key)) is not None:
+                    return value
                 for run in group.runs:
                     if run.filter is None or key in run.filter:
                         value = self._search(run, key)
@@ -136,8 +132,7 @@ class RecordIndex:
         Raises ValueError for an id whose value does not have VALUE_BYTES bytes.
         """
         pairs = {key: value for key, value in writes.items() if len(key) == KEY_BYTES and key[0] == _PREFIX}
-        block = _sorted(pairs)
-        if len(block) != len(pairs) * _PAIR_BYTES:
+        if set(map(len, pairs.values())) - {VALUE_BYTES}:
             raise ValueError(f"a record that block {height} stores under an id must have {VALUE_BYTES} bytes")
         for key in pairs:
             del writes[key]
@@ -150,7 +145,7 @@ class RecordIndex:
             writes |= self._run()
         if is_run_due or pairs:
             writes[_STATE] = (self._runs + is_run_due).to_bytes(4, "big") + _pack(spans)
-        self._packed = _Packed(height, pairs, block, spans, is_run_due)
+        self._packed = _Packed(height, pairs, spans, is_run_due)
         return writes
 
     def add(self, height: int) -> None:
@@ -161,9 +156,9 @@ class RecordIndex:
         if packed.closes_run:
             self._append(_Run(self._runs, _filter(self._recent)))
             self._runs += 1
-            self._recent, self._blocks = {}, []
+            self._recent = {}
         self._spans = packed.spans
-        self._keep(packed.pairs, packed.block)
+        self._keep(packed.pairs)
 
     def fill(self) -> Iterator[None]:
         """Rebuild the filters of stored runs in small steps, yielding after each. Filters speed up look-ups of new ids.
@@ -209,17 +204,14 @@ class RecordIndex:
         if len(group.runs) == RUNS_A_GROUP:
             self._groups.append(_Group(self._run_keys))
 
-    def _keep(self, pairs: Mapping[bytes, bytes], block: bytes) -> None:
+    def _keep(self, pairs: Mapping[bytes, bytes]) -> None:
         """Keep new ids in memory and in the last group's filter, until they form the next run."""
         self._recent.update(pairs)
-        self._blocks.append(block)
         self._groups[-1].filter.update(pairs)
 
     def _run(self) -> dict[bytes, bytes]:
         """The writes that store all recent ids as a run."""
-        items = sorted(
-            [block[at : at + _PAIR_BYTES] for block in self._blocks for at in range(0, len(block), _PAIR_BYTES)]
-        )
+        items = sorted([key[1:] + value for key, value in self._recent.items()])
         start = _Run(self._runs, None).start
         writes = {_spans_key(self._runs): _pack(self._spans)}
         at = 0
@@ -244,10 +236,6 @@ class RecordIndex:
                 at = page.find(mark, at + 1)
             break  # only the last page that begins at or before the key can hold it
         return None
-
-
-def _sorted(pairs: Mapping[bytes, bytes]) -> bytes:
-    return b"".join(sorted([key[1:] + value for key, value in pairs.items()]))
 
 
 def _filter(keys: Collection[bytes]) -> Bloom:
