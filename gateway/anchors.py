@@ -26,6 +26,9 @@ from light.records import UNSPECIFIED, Anchor, Place
 from light.rpc_client import RpcFailure, ValidatorRefusal
 
 AT_ONCE = 250  # batch ids in one call
+# After a call with several lookups, the next call is delayed by this time per lookup, so that it collects more of them.
+# The gateway is not idle meanwhile: it needs longer than this to process each anchor.
+LOOKUP_PAUSE_S = 0.000_15
 
 
 class AnchorLookups:
@@ -75,6 +78,7 @@ class AnchorLookups:
             for futures, is_there in zip(asked.values(), reported, strict=True):
                 for future in futures:
                     _answer(future, is_there)
+            await asyncio.sleep(LOOKUP_PAUSE_S * (len(asked) - 1))
 
     async def _query_validators(self, batch_ids: list[bytes]) -> list[bool | None]:
         """Whether each batch has an anchor; None if unknown.

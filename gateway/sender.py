@@ -122,7 +122,10 @@ log = logging.getLogger(__name__)
 POST_BYTES_MAX = 4 << 20
 POST_COUNT_MAX = 500
 BUSY_PAUSE_S = 0.3
-GATHER_S = 0.01  # after sending several transactions at once, wait this long for more: each request costs CPU time
+# Each request costs CPU time. So after a request with several transactions, the next one waits to collect more.
+GATHER_S = 0.01
+GATHER_BUSY_S = 0.025  # the longer wait that applies if BUSY_COUNT or more transactions are in flight
+BUSY_COUNT = 256
 # A lone transaction is first sent only to the next proposer. The other validators get it after this delay.
 ALONE_S = 0.1
 STALLED_S = 5.0
@@ -140,7 +143,7 @@ class Parcel:
     attempts: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Included:
     """A parcel's transaction in a final block that was checked."""
 
@@ -409,7 +412,7 @@ class Sender:
                 continue
             self._note_answers(validator, due, answers)
             if len(due) > 1:
-                await asyncio.sleep(GATHER_S)
+                await asyncio.sleep(GATHER_S if len(self._in_flight) < BUSY_COUNT else GATHER_BUSY_S)
 
     def _note_answers(self, validator: Validator, due: Sequence[_Sent], answers: Sequence[object]) -> None:
         now = asyncio.get_running_loop().time()

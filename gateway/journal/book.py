@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections import Counter, OrderedDict, deque
+from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 from weakref import WeakKeyDictionary
@@ -233,7 +233,7 @@ class Book:
 
     def __init__(self, recent_max: int = RECENT_MAX, room_min: int = 0) -> None:
         self._room_min = room_min
-        self._room: Counter[object] = Counter()  # room taken by each election, kind of record and caller
+        self._room: dict[object, int] = {}  # room taken by each election, kind of record and caller
         self.room = 0  # the total room that is taken
         self._items: dict[RecordKey, Item] = {}
         self._by_record_id: dict[bytes, Item] = {}
@@ -241,7 +241,7 @@ class Book:
         self._aliases: OrderedDict[bytes, Item] = OrderedDict()  # other record ids of equal ballots
         self._done: deque[Item] = deque()  # oldest first; some may no longer be in `_items`
         self._recent_max = recent_max
-        self._pending_ballots: Counter[int] = Counter()  # by election
+        self._pending_ballots: dict[object, int] = {}  # by election
         self.pending_bytes = 0
         self.pending_count = 0
         self.last_ballot_ms = 0  # Unix time at which the newest ballot was received
@@ -276,34 +276,29 @@ class Book:
         """Stop counting items as pending, since they have their `place` or `reason` now. Notifies no callers."""
         for item in items:
             self._count(item, -1)
-            if item.place is not None:
+            if self._anchors and item.place is not None:
                 self._forget_anchor(item)
         self._remember(items)
 
     def exceeds_quota(self, item: Item, room_max: int) -> bool:
         """Whether the item's caller or election already holds its full share of `room_max`."""
         free = room_max - self.room
-        if item.caller and self._room[item.caller] > CALLER_SHARE * free:
+        if item.caller and self._room.get(item.caller, 0) > CALLER_SHARE * free:
             return True
-        return self._room[_group(item.record)] > GROUP_SHARE * free
+        return self._room.get(_group(item.record), 0) > GROUP_SHARE * free
 
     def _count(self, item: Item, by: int) -> None:
         record = item.record
         weight = _weight(record)
         self.pending_count += by
         self.pending_bytes += by * weight
-        room = by * max(weight, self._room_min)
+        room = by * (weight if weight > self._room_min else self._room_min)
         self.room += room
-        for owner in (_group(record), item.caller) if item.caller else (_group(record),):
-            self._room[owner] += room
-            if not self._room[owner]:
-                del self._room[owner]
+        _add(self._room, _group(record), room)
+        if item.caller:
+            _add(self._room, item.caller, room)
         if isinstance(record, Ballot):
-            left = self._pending_ballots[record.election] + by
-            if left:
-                self._pending_ballots[record.election] = left
-            else:
-                del self._pending_ballots[record.election]
+            _add(self._pending_ballots, record.election, by)
 
     def _remember(self, items: Sequence[Item]) -> None:
         self._done.extend(items)
@@ -315,7 +310,8 @@ class Book:
             del self._anchors[item.record.batch_id]
 
     def _drop(self, item: Item) -> None:
-        self._forget_anchor(item)
+        if self._anchors:
+            self._forget_anchor(item)
         record = item.record
         key = record_key(record)
         if self._items.get(key) is item:
@@ -381,12 +377,20 @@ class Book:
 
     def pending_ballots(self, election: int) -> int:
         """How many ballots of an election wait here."""
-        return self._pending_ballots[election]
+        return self._pending_ballots.get(election, 0)
 
 
 def anchor_order(item: Item) -> tuple[int, bytes]:
     """The sort key for listing pending anchors. The order is stable across restarts."""
     return item.received_at_ms, item.record.batch_id if isinstance(item.record, Anchor) else b""
+
+
+def _add(totals: dict[object, int], key: object, amount: int) -> None:
+    """Add to a total, and delete the total if it becomes 0. A `Counter` would take twice as long."""
+    if total := totals.get(key, 0) + amount:
+        totals[key] = total
+    else:
+        del totals[key]
 
 
 def _group(record: Record) -> object:
