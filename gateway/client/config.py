@@ -60,7 +60,7 @@ def _find_config() -> Path:
         return Path(given)
     here = Path.cwd()
     places = [*(folder / "data" / "client.toml" for folder in (here, *here.parents)), here / "client.toml"]
-    places.append(Path(__file__).resolve().parent.parent / "data" / "client.toml")
+    places.append(Path(__file__).resolve().parents[2] / "data" / "client.toml")
     for place in places:
         if place.is_file():
             return place

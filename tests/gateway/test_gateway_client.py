@@ -292,3 +292,11 @@ def test_importing_it_loads_no_server_and_no_database() -> None:
     root = Path(__file__).resolve().parents[2]
     done = subprocess.run([sys.executable, "-c", code], cwd=root, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
+
+
+def test_the_checkouts_configuration_is_found_from_any_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    expected = Path(__file__).resolve().parents[2] / "data" / "client.toml"
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv(CONFIG_VARIABLE, raising=False)
+    monkeypatch.setattr(Path, "is_file", lambda path: path == expected)
+    assert _find_config() == expected
