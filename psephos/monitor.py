@@ -125,7 +125,7 @@ def _get(client: httpx.Client, url: str) -> bytes:
     try:
         response = client.get(url)
     except (httpx.HTTPError, httpx.InvalidURL) as error:
-        raise Unavailable(f"no answer: {error or type(error).__name__}") from None
+        raise Unavailable(f"no answer: {str(error) or type(error).__name__}") from None
     if response.status_code != 200:
         raise Unavailable(f"status {response.status_code}: {response.text[:200]}")
     return response.content

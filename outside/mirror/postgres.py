@@ -113,7 +113,7 @@ def _wrap_transient_errors() -> Iterator[None]:
     try:
         yield
     except _TRANSIENT_ERRORS as error:
-        raise StoreUnavailable(f"PostgreSQL: {error or type(error).__name__}") from None
+        raise StoreUnavailable(f"PostgreSQL: {str(error) or type(error).__name__}") from None
 
 
 def _script(name: str) -> str:

@@ -38,7 +38,7 @@ class PublicationReader:
             documents = answer.raise_for_status().json()["publications"]
             found = [check_publication(parse_publication(json.dumps(one).encode()), self._domain) for one in documents]
         except (httpx.HTTPError, InvalidReceipt, ValueError, KeyError, TypeError) as error:
-            log.warning("⚠ the gateway serves no publications: %s", error or type(error).__name__)
+            log.warning("⚠ the gateway serves no publications: %s", str(error) or type(error).__name__)
             return []
         if len(found) >= FULL_PAGE:
             self._after = found[-1].named.height - 1

@@ -31,7 +31,7 @@ async def try_endpoints(config: PublishConfig, account: str) -> AsyncIterator[Fi
                 async for finding in _try_endpoint(config, endpoints, url):
                     yield finding._replace(words=f"{host_of(url)}: {finding.words}")
             except (RpcFailure, ValidatorRefusal, KeyError, TypeError) as error:
-                yield Finding(False, f"{host_of(url)}: {error or type(error).__name__}")
+                yield Finding(False, f"{host_of(url)}: {str(error) or type(error).__name__}")
         yield await _try_account(config, endpoints, account)
     except Unsure as error:
         yield Finding(False, str(error))
