@@ -44,8 +44,10 @@ def main(url: str, election: int, ballots: int) -> int:
         }
         answer = client.post("/v1/anchor", json=anchor)
         assert answer.is_success, answer.text
-        found = client.get(f"/v1/anchor/{anchor['batch_id']}")
-        assert found.is_success, found.text
+        deadline = time.monotonic() + DEADLINE_S
+        while (found := client.get(f"/v1/anchor/{anchor['batch_id']}").json())["status"] != "completed":
+            assert time.monotonic() < deadline, found
+            time.sleep(0.1)
     print(f"{url}: {ballots} ballots and an anchor confirmed, a second vote refused")  # noqa: T201
     return 0
 
