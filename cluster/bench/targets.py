@@ -320,7 +320,7 @@ def at_full_speed(target: Target, figures: Sequence[dict[str, Any]], full_ms: fl
 
 def lines_of(row: Row, found: Found, before: Mapping[str, str], full_ms: float) -> Iterator[str]:
     """Yield a table line for each target of a row. An unmeasured target keeps its previous line from `before`."""
-    command = " ".join(row.command).replace("-P -m psephos", "psephos").replace("-m bench.peers", "cluster.bench.peers")
+    command = " ".join(row.command).replace("-P -m psephos", "psephos").replace("-m cluster.", "python -m cluster.")
     for target in row.targets:
         wanted = f"{'≥' if target.at_least else '≤'} {shown(target.bound, target.unit)}"
         values = values_of(target, found.figures)

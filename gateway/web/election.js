@@ -80,7 +80,7 @@ async function countAgain(button, said, election) {
     const found = await recount(id, election.options.length, (done, all) => { said.textContent = `${count(done)} of ${counted(all, 'ballot')} …` })
     const words = election.options.map((/** @type {string} */ name, /** @type {number} */ i) => `${name} ${count(found.counts[i])}`)
     said.className = 'good'
-    said.textContent = `✓ Counted here: ${words.join(', ')}. The ${counted(found.all, 'ballot')} are those of the chain.`
+    said.textContent = `✓ Counted here: ${words.join(', ')}. The Merkle root of the ${counted(found.all, 'ballot')} matches the root that this gateway reports.`
   } catch (error) {
     said.className = 'bad'
     said.textContent = `The recount failed: ${/** @type {Error} */ (error).message}`

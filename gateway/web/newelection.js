@@ -150,7 +150,7 @@ form.addEventListener('submit', async (event) => {
   if (field('key').value) useApiKey(field('key').value)
   button.disabled = true
   try {
-    tell('', 'The network is taking the election down …')
+    tell('', 'The network is creating the election …')
     const network = await ask('/api/network'), election = await create()
     const codes = await codesOf(election, wanted)
     if (codes.length) await handOut(election, codes, network)

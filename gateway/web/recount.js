@@ -1,4 +1,4 @@
-// Counts an election's ballots again in the browser, and checks them against the log's root on the chain.
+// Counts an election's ballots again in the browser, and checks them against the log's root, as the gateway reports it.
 
 import { ask } from './api.js'
 import { sha256 } from './hashes.js'
@@ -44,7 +44,7 @@ export class Log {
 }
 
 /**
- * Count an election's ballots again. Throws an Error if their root is not the one on the chain.
+ * Count an election's ballots again. Throws an Error if their root differs from the reported root.
  * @param {string | number} id @param {number} options the number of options @param {(done: number, all: number) => void} progress
  */
 export async function recount(id, options, progress) {
@@ -61,6 +61,6 @@ export async function recount(id, options, progress) {
     at += leaves.length
     progress(at, all)
   }
-  if (checked.root() !== log.root) throw new Error('these are not the ballots of which the chain has the root')
+  if (checked.root() !== log.root) throw new Error('the ballots do not match the Merkle root that this gateway reports')
   return { counts, all, root: log.root, block }
 }

@@ -18,7 +18,7 @@ class Limits:
     batch_items_max: Annotated[int, "Most requests in a batch."] = 2_000
     call_timeout_s: Annotated[float, "Time limit of a call or a whole batch; keep it above poll_wait_ms_max."] = 45.0
     code_timeout_s: Annotated[float, "How long contracts' code may run for one call."] = 5.0
-    reading_share: Annotated[float, "Share of a core for long reads; after a pause, 1 s of them is unlimited."] = 0.2
+    reading_share: Annotated[float, "Share of a core for long reads. A burst of up to 1 s is not throttled."] = 0.2
     response_bytes_max: Annotated[int, "Largest response, in bytes. A batch has one response."] = 64 << 20
     log_blocks_max: Annotated[int, "Widest block range of eth_getLogs."] = 100_000
     logs_max: Annotated[int, "Most event logs in one answer of eth_getLogs."] = 20_000

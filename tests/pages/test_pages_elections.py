@@ -128,7 +128,7 @@ def test_an_open_election_with_typed_codes_and_its_recount(network: Cluster, ope
     shown = open_page(address.replace("/v/", "/elections/"))
     expect(shown.get_by_role("listitem").filter(has_text="نخلة")).to_contain_text("1 (100 %)")
     shown.get_by_role("button", name="Count all ballots here").click()
-    expect(shown.get_by_text("are those of the chain")).to_contain_text("نخلة 1")
+    expect(shown.get_by_text("matches the root that this gateway reports")).to_contain_text("نخلة 1")
 
 
 def test_voters_read_nothing_but_their_own_language(network: Cluster, open_page: OpenPage) -> None:
