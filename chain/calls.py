@@ -70,22 +70,22 @@ def call(
     header: Header,
     message: CallMessage,
     domain: Domain,
-    breathe: Callable[[], None] = lambda: None,
+    on_tick: Callable[[], None] = lambda: None,
     tracer: Tracer | None = None,
 ) -> CallResult:
     """Run a message on the state after `header`'s block, as if inside that block, and discard its changes.
 
-    Every fraction of a millisecond, the EVM calls `breathe`. This callback can yield to urgent work, or raise to abort
+    Every fraction of a millisecond, the EVM calls `on_tick`. This callback can yield to urgent work, or raise to abort
     the call.
 
     Raises InvalidTransaction when the message cannot start: it has no recipient, too little gas, or more value than the
     sender owns.
     """
-    return _simulate(reader, header, message, domain, breathe, in_transaction=False, tracer=tracer)
+    return _simulate(reader, header, message, domain, on_tick, in_transaction=False, tracer=tracer)
 
 
 def estimate_gas(
-    reader: Reader, header: Header, message: CallMessage, domain: Domain, breathe: Callable[[], None] = lambda: None
+    reader: Reader, header: Header, message: CallMessage, domain: Domain, on_tick: Callable[[], None] = lambda: None
 ) -> int:
     """Find the lowest gas limit with which a transaction succeeds on this state.
 
@@ -95,7 +95,7 @@ def estimate_gas(
     """
 
     def tried(gas: int) -> CallResult:
-        return _simulate(reader, header, replace(message, gas=gas), domain, breathe, in_transaction=True)
+        return _simulate(reader, header, replace(message, gas=gas), domain, on_tick, in_transaction=True)
 
     high = min(message.gas, usable_gas(header.gas_limit))
     result = tried(high)
@@ -122,7 +122,7 @@ def _simulate(
     header: Header,
     message: CallMessage,
     domain: Domain,
-    breathe: Callable[[], None],
+    on_tick: Callable[[], None],
     *,
     in_transaction: bool,
     tracer: Tracer | None = None,
@@ -130,7 +130,7 @@ def _simulate(
     sender, to, value, gas = message.sender, message.to, message.value, message.gas
     state = State(reader, header.state_root)
     context = BlockContext(state, header.number, header.timestamp, domain, rules_of(state))
-    room = contract_room(context, header.miner, header.gas_limit, breathe)
+    room = contract_room(context, header.miner, header.gas_limit, on_tick)
     if not to and room is None:
         raise InvalidTransaction(CREATION_REFUSED, NO_EVM)
     for address, override in message.overrides.items():

@@ -144,7 +144,7 @@ def build_block(
     override: Sequence[bytes] | None = None,
     known: Values | None = None,
     upgrade_ready: Callable[[int], bool] = lambda _: True,
-    breathe: Callable[[], None] = lambda: None,
+    on_tick: Callable[[], None] = lambda: None,
 ) -> BuiltBlock:
     """Build a block on `parent`, the head of `reader`. Takes `transactions` in order, if they are valid and fit.
 
@@ -152,7 +152,7 @@ def build_block(
     `override` and `known` are as in `apply_block`. With an override, the block is empty and no transaction is dropped.
     `upgrade_ready` says whether a quorum supports a rules version. If an upgrade is due and supported, the result is an
     empty block that activates the upgrade.
-    `breathe` is called every fraction of a millisecond while EVM code runs. It may raise InvalidTransaction to drop the
+    `on_tick` is called every fraction of a millisecond while EVM code runs. It may raise InvalidTransaction to drop the
     transaction.
     """
     state = State(reader, parent.state_root, known)
@@ -163,7 +163,7 @@ def build_block(
     if override is not None or due is not None:
         transactions = ()
     if run.room is not None:
-        run.room.breathe = breathe
+        run.room.on_tick = on_tick
     taken: list[Transaction] = []
     dropped: list[tuple[Transaction, InvalidTransaction]] = []
     bytes_left = genesis.block_bytes_max - HEADER_BYTES_MAX
@@ -197,20 +197,20 @@ def replay(
     *,
     domain: Domain,
     tracer: Tracer,
-    breathe: Callable[[], None],
+    on_tick: Callable[[], None],
 ) -> TransactionReceipt:
     """Trace the transaction at `position` of a final block, and return its receipt.
 
     The block's earlier transactions are replayed first. `reader` has the state after `parent`, the previous block.
-    `breathe` is as in `chain.calls.call`.
+    `on_tick` is as in `chain.calls.call`.
     """
     header = block.header
     run = _start(State(reader, parent.state_root), parent, header.timestamp, header.miner, domain, None)
     if run.room is not None:
-        run.room.breathe = breathe
+        run.room.on_tick = on_tick
     for transaction in block.transactions[:position]:
         run_transaction(run, transaction)
-        breathe()
+        on_tick()
     if run.room is not None:
         run.room.tracer = tracer
     run_transaction(run, block.transactions[position])

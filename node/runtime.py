@@ -319,7 +319,7 @@ class Runtime:
             miner=self._key.address,
             timestamp=max(self._ledger.head.timestamp, self._time_s()),
             upgrade_ready=ready,
-            breathe=time.refuse_slow_code,
+            on_tick=time.refuse_slow_code,
         )
         self._code_turns.end(len(self._ledger.next_validators))
         for transaction, refusal in built.dropped:

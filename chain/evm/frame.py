@@ -100,7 +100,7 @@ class Execution:
 
     `code_gas` is a separate budget for storing code, and is spent before a frame's own gas. It allows large contracts
     to be deployed despite the low gas limit for computation. `code_gas_used` is the total gas spent on storing code.
-    For `breathe`, see `chain.calls.call`.
+    For `on_tick`, see `chain.calls.call`.
     """
 
     state: State
@@ -111,7 +111,7 @@ class Execution:
     code_gas: int = 0
     code_gas_used: int = 0
     may_create: bool = True  # whether the transaction may create contracts, directly or through other contracts
-    breathe: Callable[[], None] = lambda: None
+    on_tick: Callable[[], None] = lambda: None
     tracer: Tracer | None = None
     warm: dict[Any, bool] = field(default_factory=dict)  # addresses and (address, slot) pairs that are cheap to access
     original: dict[tuple[bytes, int], int] = field(default_factory=dict)  # values of slots before the transaction

@@ -7,8 +7,8 @@ from chain.evm import calls
 from chain.evm.code import Program, Programs, find_destinations
 from chain.evm.frame import CALLING, ENDED, Ending, Frame, Halt, Tracer
 
-PIECES_A_BREATH = 256  # call `breathe` after this many pieces, about every 0.2 ms
-TURNS_A_BREATH = 32  # also call `breathe` after this many switches between frames
+PIECES_PER_TICK = 256  # call `on_tick` after this many pieces, about every 0.2 ms
+TURNS_PER_TICK = 32  # also call `on_tick` after this many switches between frames
 _PROGRAMS = Programs()
 
 
@@ -22,8 +22,8 @@ def run(first: Frame) -> None:
     frames = [first]
     _begin(first)
     for turn in count(1):
-        if not turn % TURNS_A_BREATH:
-            first.execution.breathe()
+        if not turn % TURNS_PER_TICK:
+            first.execution.on_tick()
         frame = frames[-1]
         if frame.pc != ENDED:
             try:
@@ -88,7 +88,7 @@ def _interpret(frame: Frame) -> None:
         return
     pieces = program.pieces
     while True:
-        for _ in range(PIECES_A_BREATH):
+        for _ in range(PIECES_PER_TICK):
             piece = pieces.get(frame.pc)
             if piece is None:
                 if frame.pc < 0:
@@ -102,7 +102,7 @@ def _interpret(frame: Frame) -> None:
                 raise Halt("stack underflow or overflow")
             for handler, argument in steps:
                 handler(frame, stack, argument)
-        execution.breathe()
+        execution.on_tick()
 
 
 def _interpret_traced(frame: Frame, tracer: Tracer) -> None:
@@ -124,4 +124,4 @@ def _interpret_traced(frame: Frame, tracer: Tracer) -> None:
             raise
         finally:
             tracer.after(frame, error)
-        frame.execution.breathe()
+        frame.execution.on_tick()

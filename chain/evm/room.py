@@ -42,7 +42,7 @@ class ContractRoom:
     gas_max: int
     gas_left: int
     code_gas_left: int = GAS_LIMIT_MAX
-    breathe: Callable[[], None] = lambda: None
+    on_tick: Callable[[], None] = lambda: None
     tracer: Tracer | None = None
 
     def check(self, state: State, transaction: Transaction, gas_left: int) -> None:
@@ -75,13 +75,13 @@ class ContractRoom:
             computing_gas_max=self.gas_max,
             builtins=self.builtins,
             may_create=may_deploy,
-            breathe=self.breathe,
+            on_tick=self.on_tick,
             tracer=self.tracer,
         )
 
 
 def contract_room(
-    context: BlockContext, miner: bytes, gas_limit: int, breathe: Callable[[], None] = lambda: None
+    context: BlockContext, miner: bytes, gas_limit: int, on_tick: Callable[[], None] = lambda: None
 ) -> ContractRoom | None:
     """Create a block's gas budget for EVM code. Returns None if the network has no EVM."""
     state = context.state
@@ -97,7 +97,7 @@ def contract_room(
         block_hash=partial(terms.hash_of, state),
     )
     builtins = PRECOMPILES | natives_of(context, registry.contracts_of(context.rules.version))
-    return ContractRoom(block, builtins, gas, gas, breathe=breathe)
+    return ContractRoom(block, builtins, gas, gas, on_tick=on_tick)
 
 
 def is_for_code(state: CodeReader, to: bytes) -> bool:

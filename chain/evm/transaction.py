@@ -60,7 +60,7 @@ def execute(
     computing_gas_max: int = GAS_LIMIT_MAX,
     builtins: Mapping[bytes, Builtin] = PRECOMPILES,
     may_create: bool = True,
-    breathe: Callable[[], None] = lambda: None,
+    on_tick: Callable[[], None] = lambda: None,
     tracer: Tracer | None = None,
 ) -> ContractOutcome:
     """Run a message. The caller has increased the sender's nonce and checked that the balance covers value and gas.
@@ -77,7 +77,7 @@ def execute(
         builtins=builtins,
         code_gas=code_gas,
         may_create=may_create,
-        breathe=breathe,
+        on_tick=on_tick,
         tracer=tracer,
         warm=_warm_from_the_start(message, block),
     )

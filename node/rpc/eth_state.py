@@ -54,7 +54,7 @@ AT_ONCE_BYTES = 16 << 10
 AT_ONCE_SLOTS = 16
 
 T = TypeVar("T")
-Breathe = Callable[[], None]
+OnTick = Callable[[], None]
 Overrides = Mapping[bytes, AccountOverride]
 
 _ADDRESS = Param("address", ADDRESS, "The account.")
@@ -148,8 +148,8 @@ class StateMethods:
         gas = header.gas_limit if request.gas is None else min(request.gas, header.gas_limit)
         self._check_funds(header, request, request.gas or 0)
 
-        def simulate(message: CallMessage, breathe: Breathe) -> bytes:
-            result = call(self._chain, header, message, self._chain.domain, breathe)
+        def simulate(message: CallMessage, on_tick: OnTick) -> bytes:
+            result = call(self._chain, header, message, self._chain.domain, on_tick)
             if not result.succeeded:
                 raise CallRefused(result.output, result.reason)
             return result.output
@@ -161,23 +161,23 @@ class StateMethods:
         """The least gas limit with which a transaction succeeds; up to 2 % more if it runs contracts' code."""
         header = self._blocks.state_header(ref)
 
-        def simulate(message: CallMessage, breathe: Breathe) -> int:
-            return estimate_gas(self._chain, header, message, self._chain.domain, breathe)
+        def simulate(message: CallMessage, on_tick: OnTick) -> int:
+            return estimate_gas(self._chain, header, message, self._chain.domain, on_tick)
 
         message = message_of(request, request.gas or header.gas_limit, overrides)
         gas = await self._simulate(simulate, header, message)
         self._check_funds(header, request, gas)
         return quantity(gas)
 
-    async def _simulate(self, simulate: Callable[[CallMessage, Breathe], T], header: Header, message: CallMessage) -> T:
+    async def _simulate(self, simulate: Callable[[CallMessage, OnTick], T], header: Header, message: CallMessage) -> T:
         """Run `simulate` for a call. Cheap calls run on the event loop, expensive ones in a thread. Raises RpcError.
 
         Contracts' code always runs in a thread of its own, for a limited time.
         """
         try:
             if self._chain.genesis.evm is not None and self._is_for_code(header, message):
-                breathe = give_way_until(time.monotonic() + self._limits.code_timeout_s)
-                return await self.code_thread.run(partial(simulate, message, breathe))
+                on_tick = give_way_until(time.monotonic() + self._limits.code_timeout_s)
+                return await self.code_thread.run(partial(simulate, message, on_tick))
             little = message.intrinsic_gas + AT_ONCE_GAS
             if len(message.data) <= AT_ONCE_BYTES:
                 try:

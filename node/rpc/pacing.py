@@ -62,12 +62,12 @@ def give_way_until(deadline_s: float) -> Callable[[], None]:
     The function raises TimeoutError after `deadline_s`, a time of `time.monotonic`.
     """
 
-    def breathe() -> None:
+    def on_tick() -> None:
         if time.monotonic() > deadline_s:
             raise TimeoutError
         time.sleep(_PAUSE_S)  # else the event loop would wait up to 5 ms for the interpreter lock, each time
 
-    return breathe
+    return on_tick
 
 
 class Turn:

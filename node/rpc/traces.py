@@ -13,7 +13,7 @@ from chain.execution import replay
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
 from node.rpc.blocks import Blocks
-from node.rpc.eth_state import Breathe, StateMethods, message_of
+from node.rpc.eth_state import OnTick, StateMethods, message_of
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.limits import Limits
 from node.rpc.methods import BadValue, JsonSchema, JsonType, Param, optional, rpc, shown
@@ -22,7 +22,7 @@ from node.rpc.params import BLOCK, CALL, HASH, LATEST, BlockRef, CallRequest
 from node.rpc.ports import NodePort
 from node.rpc.views import View
 
-Traced = Callable[[StepTracer | CallTracer, Breathe], tuple[bool, int]]  # returns (success, gas used)
+Traced = Callable[[StepTracer | CallTracer, OnTick], tuple[bool, int]]  # returns (success, gas used)
 _FLAGS = ("disableStack", "enableMemory", "disableMemory", "disableStorage", "enableReturnData", "disableReturnData")
 _OTHERS = ("tracer", "tracerConfig", "timeout", "reexec", "limit")
 
@@ -78,9 +78,9 @@ class TraceMethods:
         loaded = await self._blocks.load(height)
         transaction, gas = loaded.block.transactions[position], loaded.gas_used(position)
 
-        def run(tracer: StepTracer | CallTracer, breathe: Breathe) -> tuple[bool, int]:
+        def run(tracer: StepTracer | CallTracer, on_tick: OnTick) -> tuple[bool, int]:
             domain = self._chain.domain
-            receipt = replay(self._chain, parent, loaded.block, position, domain=domain, tracer=tracer, breathe=breathe)
+            receipt = replay(self._chain, parent, loaded.block, position, domain=domain, tracer=tracer, on_tick=on_tick)
             return receipt.succeeded, gas
 
         return await self._trace(choice, run, _message_of(transaction))
@@ -97,8 +97,8 @@ class TraceMethods:
         header: Header = self._blocks.state_header(ref)
         message = message_of(request, request.gas or header.gas_limit, {})
 
-        def run(tracer: StepTracer | CallTracer, breathe: Breathe) -> tuple[bool, int]:
-            result = call(self._chain, header, message, self._chain.domain, breathe, tracer)
+        def run(tracer: StepTracer | CallTracer, on_tick: OnTick) -> tuple[bool, int]:
+            result = call(self._chain, header, message, self._chain.domain, on_tick, tracer)
             return result.succeeded, result.gas_used
 
         return await self._trace(choice, run, message)
@@ -110,9 +110,9 @@ class TraceMethods:
             if choice.calls
             else StepTracer(with_stack=choice.stack, with_memory=choice.memory, with_storage=choice.storage)
         )
-        breathe = give_way_until(time.monotonic() + self._limits.code_timeout_s)
+        on_tick = give_way_until(time.monotonic() + self._limits.code_timeout_s)
         try:
-            succeeded, gas_used = await self._state.code_thread.run(partial(run, tracer, breathe))
+            succeeded, gas_used = await self._state.code_thread.run(partial(run, tracer, on_tick))
         except TraceTooLong:
             raise RpcError(
                 SERVER_ERROR, "the trace is too long: set disableStack and disableStorage, or use callTracer"

@@ -94,11 +94,11 @@ class Ledger:
         miner: bytes,
         timestamp: int,
         upgrade_ready: Callable[[int], bool] = lambda _: True,
-        breathe: Callable[[], None] = lambda: None,
+        on_tick: Callable[[], None] = lambda: None,
     ) -> BuiltBlock:
         """Build a block of these transactions on the head. Those that cannot be included are in the result's `dropped`.
 
-        `upgrade_ready` and `breathe` are explained at `build_block`.
+        `upgrade_ready` and `on_tick` are explained at `build_block`.
         """
         built = build_block(
             self,
@@ -111,7 +111,7 @@ class Ledger:
             override=self.override.validators if self.override else None,
             known=self._values(),
             upgrade_ready=upgrade_ready,
-            breathe=breathe,
+            on_tick=on_tick,
         )
         self._remember(built.executed)
         return built

@@ -197,15 +197,15 @@ def test_code_can_be_ended_from_outside(code: bytes) -> None:
     chain = Chain(WITH_CODE)
     spinner = create(chain, code)
 
-    def breathe() -> None:
+    def on_tick() -> None:
         raise InvalidTransaction("execution timeout")
 
     with pytest.raises(InvalidTransaction, match="timeout"):
-        call(chain.database, chain.head, ask(chain, spinner), chain.domain, breathe)
+        call(chain.database, chain.head, ask(chain, spinner), chain.domain, on_tick)
     sent = [chain.sign(POOR, spinner, gas_limit=GAS), chain.sign(RICH, spinner, gas_limit=GAS)]
     built = build_block(
         chain.database, chain.head, sent, miner=chain.validators[0], timestamp=0, genesis=chain.genesis,
-        domain=chain.domain, breathe=breathe,
+        domain=chain.domain, on_tick=on_tick,
     )  # fmt: skip
     assert [transaction for transaction, _ in built.dropped] == sent
     assert built.executed.block == chain.build(()).block
