@@ -86,7 +86,7 @@ class Engine:
             self._handle(event, now_ms, out)
         self._recover_guard()
         if self._signer.heard_out != self._head.validators:
-            self._hear_out(now_ms, out)
+            self._enable_signing(now_ms, out)
         self._agreement.advance(now_ms, out)
         guard = self._signer.guard
         return out.ready(guard.flush() if guard is not None else ())
@@ -94,7 +94,7 @@ class Engine:
     def is_needless(self, statement: Statement, sender: bytes, *, now_ms: int) -> bool:
         """Whether a late statement can be dropped without a signature check. If so, marks `sender` as alive.
 
-        Nothing is dropped until `_hear_out` has succeeded, since the statement may be one of our own, sent back
+        Nothing is dropped until `_enable_signing` has succeeded, since the statement may be one of our own, sent back
         by another validator. The first statement from each sender at a height is always checked.
         """
         latest = self._peers.latest(sender)
@@ -251,7 +251,7 @@ class Engine:
         if guard is not None and override is not None:
             guard.note_override(override.height + 1, override.digest)
 
-    def _hear_out(self, now_ms: int, out: ReadyBuilder) -> None:
+    def _enable_signing(self, now_ms: int, out: ReadyBuilder) -> None:
         """After a start or a change of validators, sign nothing until the others have sent back our newest statements.
 
         The guard may be an old copy, which only the other validators can reveal. On connecting, each validator echoes

@@ -401,7 +401,7 @@ class Signer:
         self.address = address
         self.guard = guard if address is not None else None
         self.heard_out: Sequence[bytes] = ()
-        """The validator set that has had time to echo this node's earlier statements (see `Engine._hear_out`)."""
+        """The validator set that has had time to echo our earlier statements (see `Engine._enable_signing`)."""
 
     def active(self, height: int, validators: Sequence[bytes]) -> bool:
         """Whether this node may sign at `height`. The guard must be intact, and checked against the peers' echoes."""
