@@ -257,3 +257,9 @@ def test_pages_make_no_markup_of_text(path: Path) -> None:
     for number, line in enumerate(path.read_text().splitlines(), 1):
         assert not (path.suffix != ".css" and REFUSED.search(line)), f"{shown(path)}:{number}: {line.strip()}"
         assert not re.search(r"(src|href|url\()\W*https?:", line), f"{shown(path)}:{number} loads from another host"
+
+
+def test_no_message_relies_on_an_exception_being_false() -> None:
+    """An exception is true even if its text is empty, so a fallback text needs `str(error) or ...`."""
+    for path in MODULES:
+        assert not re.search(r"\b(\w+) or type\(\1\)", path.read_text()), shown(path)
