@@ -143,7 +143,7 @@ def _bytes(item: rlp.Decoded, name: str, lengths: tuple[int, ...] = ()) -> bytes
 
 
 def _integer(item: rlp.Decoded, bytes_max: int = 8) -> int:
-    """Decode an integer of at most `bytes_max` bytes. `rlp.decode_int` is slower, so it only raises the errors."""
+    """Decode an integer of at most `bytes_max` bytes. Only invalid input goes to the slower `rlp.decode_int`."""
     if len(item) <= bytes_max and isinstance(item, bytes) and item[:1] != b"\0":
         return int.from_bytes(item, "big")
     return rlp.decode_int(item, bits_max=bytes_max * 8)

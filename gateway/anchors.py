@@ -25,8 +25,8 @@ from light.reads import ChainRecord
 from light.records import UNSPECIFIED, Anchor, Place
 from light.rpc_client import RpcFailure, ValidatorRefusal
 
-AT_ONCE = 250  # batch ids in one call
-# After a call with several lookups, the next call is delayed by this time per lookup, so that it collects more of them.
+AT_ONCE = 250  # the maximum number of batch ids to look up in one RPC call
+# After an RPC call, pause this long for each of its lookups but the first. More lookups can then join the next call.
 # The gateway is not idle meanwhile: it needs longer than this to process each anchor.
 LOOKUP_PAUSE_S = 0.000_15
 
@@ -83,7 +83,7 @@ class AnchorLookups:
     async def _query_validators(self, batch_ids: list[bytes]) -> list[bool | None]:
         """Whether each batch has an anchor; None if unknown.
 
-        Reads the log: a call of the contract would cost a validator twenty times as much.
+        This queries the anchor log directly. Calling the contract would be twenty times as much work for a validator.
         """
         ids = ["0x" + batch_id.hex() for batch_id in batch_ids]
         for validator in self._pool.ordered():
@@ -132,7 +132,7 @@ def status_of(item: Item) -> str:
 
 
 class BadCursor(ValueError):
-    """A cursor that no page has returned."""
+    """The pagination cursor is invalid: it is not the `next_cursor` of any page."""
 
 
 @dataclass(frozen=True, slots=True)

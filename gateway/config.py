@@ -22,8 +22,8 @@ class ValidatorConfig(Table):
     """One validator that the gateway talks to."""
 
     name: Annotated[str, Field(min_length=1, max_length=64)]
-    rpc_url: Annotated[str, Field(pattern=r"^https?://[^\s]+$", description="the URL of its JSON-RPC")]
-    p2p_url: Annotated[str, Field(description="host:port of its p2p listener; shown, never dialled")] = ""
+    rpc_url: Annotated[str, Field(pattern=r"^https?://[^\s]+$", description="the validator's JSON-RPC URL")]
+    p2p_url: Annotated[str, Field(description="the validator's p2p host:port; used only for display")] = ""
 
 
 class ElectionsConfig(Table):
@@ -58,7 +58,7 @@ class LimitsConfig(Table):
     """Limits on requests to the gateway."""
 
     wait_s: Annotated[
-        float, Field(ge=0, le=60, description="seconds that a request waits for finality, unless it names a time")
+        float, Field(ge=0, le=60, description="seconds to wait for finality if a request has no `Prefer: wait` header")
     ] = 2.0
     wait_s_max: Annotated[float, Field(ge=0, le=300, description="the longest wait that a caller may request")] = 30.0
     body_bytes_max: Annotated[int, Field(ge=1 << 17, le=64 << 20, description="largest request body")] = 8 << 20
@@ -90,7 +90,7 @@ class ValidatorCallsConfig(Table):
 class AnchorsConfig(Table):
     """When anchors count as completed, and how refused ones are retried."""
 
-    attempts_max: Annotated[int, Field(ge=1, le=20, description="refusals after which an anchor has failed")] = 5
+    attempts_max: Annotated[int, Field(ge=1, le=20, description="an anchor fails after this many refusals")] = 5
     backoff_ms: Annotated[
         int, Field(ge=1, le=60_000, description="pause after the first refusal; doubles with each one after it")
     ] = 500
@@ -98,7 +98,7 @@ class AnchorsConfig(Table):
     stats_refresh_s: Annotated[float, Field(gt=0, description="how often the statistics are logged")] = 600.0
     completed: Annotated[
         Literal["final", "published"],
-        Field(description="when an anchor is completed: once final here, or once published by `psephos publish`"),
+        Field(description="whether an anchor counts as completed once final, or only after `psephos publish`"),
     ] = "final"
 
 
@@ -135,7 +135,7 @@ Scope = Literal["vote", "anchor", "read", "admin"]
 class ApiKeyConfig(Table):
     """An API key. Only its hash is stored. A plain hash is enough, since the key is 32 random bytes."""
 
-    name: Annotated[str, Field(min_length=1, max_length=64, description="the name of its holder in logs")]
+    name: Annotated[str, Field(min_length=1, max_length=64, description="the key holder's name, as shown in logs")]
     sha256: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", description="SHA-256 of the key")]
     scopes: Annotated[tuple[Scope, ...], Field(min_length=1, description="the holder's permissions; admin: everything")]
 
@@ -143,9 +143,9 @@ class ApiKeyConfig(Table):
 class RatesConfig(Table):
     """Rate limits. 0 means no limit; that is the default, since a whole backend is one caller."""
 
-    client_per_s: Annotated[float, Field(ge=0, description="requests a second of one API key, or of one address")] = 0.0
+    client_per_s: Annotated[float, Field(ge=0, description="most requests a second per API key or IP address")] = 0.0
     client_burst: Annotated[int, Field(ge=1, description="how many requests may come at once")] = 100
-    voter_per_minute: Annotated[float, Field(ge=0, description="votes a minute of one voter in one election")] = 0.0
+    voter_per_minute: Annotated[float, Field(ge=0, description="most votes a minute per voter and election")] = 0.0
     voter_burst: Annotated[int, Field(ge=1, description="how many votes may come at once")] = 5
 
 
@@ -184,7 +184,7 @@ class PagesConfig(Table):
         tuple[str, ...],
         Field(
             max_length=100,
-            description="reading calls that never need an API key; by default those that the pages use",
+            description="read-only API paths that need no API key; by default, the paths that the web pages use",
         ),
     ] = PUBLIC
     url: Annotated[
@@ -249,7 +249,7 @@ class GatewayConfig(Settings):
     callbacks: CallbacksConfig = CallbacksConfig()
     api_keys: Annotated[tuple[ApiKeyConfig, ...], Field(max_length=1000)] = ()
     allow_anonymous: Annotated[
-        bool, Field(description="serve callers without an API key on other addresses than loopback, too")
+        bool, Field(description="allow running without API keys even if `bind` is not a loopback address")
     ] = False
     rates: RatesConfig = RatesConfig()
     pages: PagesConfig = PagesConfig()

@@ -98,7 +98,7 @@ def make_app(gateway: Gateway) -> web.Application:
 
 
 def _route(path: str) -> str:
-    """Convert a path to an aiohttp route whose parameters may contain braces, as some UUIDs do.
+    """Convert a path to an aiohttp route. Parameter values may contain braces, since a UUID may be written in braces.
 
     The route /v1/verify/{batch_id} must not match /v1/verify/proof.
     """
@@ -158,7 +158,7 @@ def check_public(config: GatewayConfig) -> None:
 
 
 def open_gateway(config: GatewayConfig) -> Gateway:
-    """Create a gateway from the files that its configuration names. Raises the errors of reading them."""
+    """Create a gateway from the files that its configuration names. Errors from reading the files propagate."""
     check_public(config)
     genesis = load_genesis(config.genesis)
     key = load_key(config.key, config.key_password_file, what="the gateway's key")
@@ -174,7 +174,7 @@ async def serve(config: GatewayConfig) -> None:
     if config.limits.connections_max > files - FILES_SPARE:
         limits = config.limits.model_copy(update={"connections_max": max(files - FILES_SPARE, FILES_SPARE)})
         config = config.model_copy(update={"limits": limits})
-        log.warning("only %d files may be open, so at most %d connections", files, limits.connections_max)
+        log.warning("only %d files may be open, so the connection limit is %d", files, limits.connections_max)
     gateway = open_gateway(config)
     gateway.stop_signal = StopSignal(config.drain_s)
     await gateway.start()

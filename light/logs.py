@@ -158,7 +158,7 @@ class Logs:
         return await self._pool.first_proof("that the log only grew", ask)
 
     async def leaves(self, election: int | None, first: int, count: int) -> tuple[int, list[Leaf]]:
-        """The log's size at the verified head, and leaves from `first` on, maybe fewer than `count`."""
+        """Return the log's size at the verified head, and up to `count` leaves starting at index `first`."""
         state = await self._state(election)
         if first >= state.size or count == 0:
             return state.size, []

@@ -120,7 +120,7 @@ class ChainReader:
                 return found
             # Another gateway may have made the election in a block that has not arrived here yet.
             if not await self._follower.wait_for(header.number + 1, end_s - loop.time()):
-                raise NoValidator(f"election {id_} is in no block that has been seen here yet")
+                raise NoValidator(f"election {id_} is reported by a validator, but its block has not arrived yet")
 
     async def _is_election_reported(self, id_: int) -> bool:
         """Whether a validator says that the election exists. Not proven."""
@@ -147,7 +147,10 @@ class ChainReader:
         return await self._look_up(ELECTIONS, name, ELECTIONS_ABI.encode_call(name, election, key), find, sure)
 
     async def anchor(self, batch_id: bytes, *, sure: bool = False) -> ChainRecord | None:
-        """The checked anchor of a batch. None and `sure` have the same meaning as in `ballot`."""
+        """Look up a batch's anchor, and verify it. Returns None if no responding validator has it.
+
+        With `sure`, this raises NoValidator unless the anchor is found or a quorum reports it as missing.
+        """
 
         def find(block: FinalBlock, stored: Any) -> ChainRecord:
             return self._find_anchor(block, batch_id)
@@ -163,7 +166,7 @@ class ChainReader:
         return (await self._slots(self._follower.head.header, VALIDATORS, [VERSION_SLOT]))[0] or 1
 
     async def anchors(self, first: int, count: int) -> list[ChainRecord]:
-        """The anchors at these indexes of their log, each checked in its block. The log must have all of them."""
+        """Read `count` anchors starting at log index `first`, and verify each against its block. All must exist."""
         call = ANCHORS_ABI.encode_call("anchors", first, count)
         parameters = ({"to": "0x" + ANCHORS.hex(), "data": "0x" + call.hex()}, "latest")
 
@@ -174,10 +177,10 @@ class ChainReader:
         return await self._pool.first_proof("these anchors", ask)
 
     async def _check_anchor_list(self, first: int, count: int, result: bytes) -> list[ChainRecord]:
-        """Check a validator's list of these anchors. Raises NoValidator if it is not complete."""
+        """Verify that a validator's `result` lists the `count` anchors from index `first` on. Raises NoValidator."""
         (stored,) = _decoded("anchors", result)
         if [int(one[0]) for one in stored] != list(range(first, first + count)):
-            raise NoValidator("its list has other anchors than those asked for")
+            raise NoValidator("the validator did not list exactly the requested anchors")
         at_once = asyncio.Semaphore(BLOCKS_AT_ONCE)
 
         async def check(one: Any) -> ChainRecord:
@@ -275,12 +278,15 @@ class ChainReader:
         )
 
     async def proven(self, reading: Callable[[ProvenSlots], T]) -> T:
-        """Run `reading`, a contract's own code, on proven slots of the verified head's state. Returns its result."""
+        """Call `reading`, a function that reads contract storage, and return its result.
+
+        Every slot that the function reads is proven against the verified head's state root.
+        """
         header = self._follower.head.header
         return await ProvenSlots().read(partial(self._slots, header), reading)
 
     async def trustees(self, ceremony: int, key: bytes) -> str:
-        """Fetch the trustees' document for a ceremony, and check that it proves `key`. Raises NoValidator."""
+        """Fetch the trustees' document for a ceremony, and check that their joint key is `key`. Raises NoValidator."""
         call = TRUSTEES_ABI.encode_call("document", ceremony)
         try:
             (text,) = TRUSTEES_ABI.decode_result("document", await self._view(TRUSTEES, call))

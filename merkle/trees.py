@@ -1,4 +1,4 @@
-"""Merkle trees of batches by several algorithms: their roots, proofs and known weaknesses.
+"""Computes Merkle roots and proofs for batches. Supports several algorithms, and lists their known weaknesses.
 
 New batches always use `rfc6962-sha256`, the tree of RFC 6962 and 9162. The other algorithms are those of existing
 services. They are here so that the roots of old batches can still be checked.
@@ -151,9 +151,9 @@ def _steps(how: Algorithm, levels: Iterable[Sequence[bytes]], index: int) -> lis
 
 
 def steps_of(index: int, size: int, hashes: Sequence[bytes]) -> list[ProofStep]:
-    """The steps of an RFC 9162 inclusion proof, whose sides are computed from index and size.
+    """Convert an RFC 9162 inclusion proof to steps. `index` and `size` determine if each hash goes left or right.
 
-    Raises InvalidProof when a proof for this index and size has another length.
+    Raises InvalidProof if the number of hashes is wrong for this index and size.
     """
     if not 0 <= index < size:
         raise InvalidProof(f"a tree of {size} leaves has no leaf {index}")
@@ -184,12 +184,12 @@ def leaf_index(how: Algorithm, steps: Sequence[ProofStep], size: int) -> int | N
         raise InvalidProof(f"a tree of {size} leaves has no leaf")
     if not how.sided:
         if len(steps) not in _path_lengths(size):
-            raise InvalidProof(f"no leaf of a tree of {size} has a proof of {len(steps)} hashes")
+            raise InvalidProof(f"in a tree of {size} leaves, no leaf has a proof of {len(steps)} hashes")
         return None
     if how.lone == "repeated":
         index = sum((step.position == "left") << level for level, step in enumerate(steps))
         if len(steps) != (size - 1).bit_length() or index >= size:
-            raise InvalidProof(f"the proof is not that of a leaf in a tree of {size}")
+            raise InvalidProof(f"the proof does not fit any leaf in a tree of {size} leaves")
         return index
     first, count = 0, size  # the leaves below the current node, on the way down from the root
     for step in reversed(steps):
@@ -198,7 +198,7 @@ def leaf_index(how: Algorithm, steps: Sequence[ProofStep], size: int) -> int | N
             raise InvalidProof(f"the proof is too long for its leaf in a tree of {size} leaves")
         first, count = (first + split, count - split) if step.position == "left" else (first, split)
     if count != 1:
-        raise InvalidProof(f"the proof begins at a node above {count} leaves of a tree of {size}, not at a leaf")
+        raise InvalidProof(f"the proof begins at an interior node (covering {count} of {size} leaves), not at a leaf")
     return first
 
 

@@ -8,7 +8,8 @@ from chain.transaction import Transaction
 from node import payloads
 from node.p2p.kinds import FrameKind
 
-# New transactions are batched for this long before they are sent. A delay of 5 ms costs 4 µs more CPU per transaction.
+# New transactions are batched for this long before they are sent.
+# Shortening this delay to 5 ms would cost 4 µs more CPU per transaction.
 GOSSIP_AFTER_S = 0.02
 # Delay before a gateway's transactions are announced. By then, most have reached every validator, and many are final.
 ANNOUNCE_AFTER_S = 0.05
@@ -30,7 +31,7 @@ class Waiting(Protocol):
 
 
 class Gossip:
-    """Clients' transactions that have not been announced to peers yet.
+    """Queues new transactions until they are forwarded or announced to peers.
 
     A client's transaction is forwarded after GOSSIP_AFTER_S. A gateway sends its transactions to every validator,
     so peers get only the hashes of those that still wait after ANNOUNCE_AFTER_S. If peers forwarded them in full, each
@@ -84,7 +85,7 @@ class Offers:
         self._due_ms = 0
 
     def put(self, transactions: Iterable[Transaction], *, now_ms: int) -> None:
-        """Take in transactions that have entered the mempool. `now_ms` is monotonic, here and below."""
+        """Schedule offers for transactions that have entered the mempool. `now_ms` is a monotonic time."""
         if self.deadline_ms() is None:
             self._due_ms = now_ms + OFFER_EVERY_MS
         self._levels[0] += [transaction.hash for transaction in transactions]
@@ -98,7 +99,7 @@ class Offers:
         return self._due_ms if any(self._levels) else None
 
     def tick(self, *, now_ms: int) -> Messages:
-        """The messages that are due now, each for all peers."""
+        """Return the offers that are due now. The caller sends each message to all peers."""
         if now_ms < self._due_ms:
             return iter(())
         self._due_ms = now_ms + OFFER_EVERY_MS

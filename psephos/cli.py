@@ -39,7 +39,7 @@ COMMANDS = {
     "guard": "show a stopped validator's sign guard; if it was lost, let the validator sign again",
     "override": "replace the validators after a quorum is lost for good",
     "init": "write one self-contained folder per process, and start nothing",
-    "genesis": "make a network from addresses; the keys stay on their hosts",
+    "genesis": "make a network from its members' addresses; private keys stay on their hosts",
     "keys": "make, list, import and export the keys of validators and gateways",
     "verify": "check a receipt, offline",
     "monitor": "follow a log of ballots or anchors over HTTP, and check that it only grows",

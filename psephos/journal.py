@@ -16,7 +16,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     verify = actions.add_parser(
         "verify",
         help="check the hash chain of a gateway's journal and spool",
-        description="Reads every frame and link. Exit code 0: all are valid; 1: something is damaged, as shown.",
+        description="Checks every journal entry, and the hashes that link the entries. "
+        "Exit code 0: all are valid; 1: something is damaged, and the output says what.",
     )
     verify.add_argument("folder", type=Path, metavar="FOLDER", help="the gateway's folder, or its journal's")
     verify.add_argument("--genesis", type=Path, metavar="FILE", help="the genesis of the journal's network")

@@ -44,7 +44,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     build.add_argument(
         "--header",
         action=argparse.BooleanOptionalAction,
-        help="CSV: whether the first line is a heading (default: ask, unless --column decides)",
+        help="CSV: whether the first line is a heading (default: ask, unless --column implies the answer)",
     )
     build.add_argument(
         "--column",
@@ -56,14 +56,17 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     build.add_argument("--tree", type=Path, metavar="OUT", help="the file for the tree (default: FILE.tree)")
     build.add_argument("--proofs", type=Path, metavar="OUT", help="also write every leaf's proof, as a line of JSON")
     build.add_argument(
-        "--algorithm", choices=tuple(trees.ALGORITHMS), default=trees.RFC6962, help="unsafe ones are only for old roots"
+        "--algorithm",
+        choices=tuple(trees.ALGORITHMS),
+        default=trees.RFC6962,
+        help="the tree's algorithm; unsafe algorithms can only check an existing root (--expect-root)",
     )
     build.add_argument("--expect-root", metavar="ROOT", help="the expected root; exit code 1 if the root differs")
     prove = actions.add_parser("prove", help="print the proof of one leaf, or a product's whole receipt")
     prove.add_argument("tree", type=Path, metavar="TREE", help="the tree that `merkle build` wrote")
     prove.add_argument("--index", type=int, metavar="N", help="the leaf's number, from 0")
     prove.add_argument("--leaf", metavar="TEXT", help="instead of --index: the leaf's text or JSON value")
-    prove.add_argument("--anchor", type=Path, metavar="FILE", help="add this receipt of the batch's anchor")
+    prove.add_argument("--anchor", type=Path, metavar="FILE", help="the batch's anchor receipt, to add to the proof")
     verify = actions.add_parser("verify", help="check a proof, offline")
     verify.add_argument("proof", type=Path, metavar="FILE", help="the output of `merkle prove`; - for standard input")
     verify.add_argument("--leaf", metavar="TEXT", help="the text that the leaf must have")

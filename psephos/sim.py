@@ -15,8 +15,9 @@ SIMULATOR = Path("tests", "sim", "run.py")
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
-        "Simulates one network for each seed, on all cores: real nodes, with a simulated clock, network and disk that "
-        "fail. A failed run prints its seed and the fewest faults that cause it. Exit code 0: every invariant held; "
+        "Simulates one network for each seed, on all cores. The nodes run the real code, but their clocks, network "
+        "and disks are simulated, with injected faults. A failed run prints its seed and the fewest faults that "
+        "reproduce the failure. Exit code 0: every invariant held; "
         "1: an invariant failed, or this is not a checkout of the repository with the packages for its tests."
     )
     parser.add_argument("--seeds", type=int, default=100, metavar="N", help="the number of seeds (default: 100)")

@@ -97,7 +97,7 @@ def _status(options: argparse.Namespace) -> int:
         in_force, newest = newest_ceremonies(node)
     if newest is None or address not in newest.members:
         print(f"  Height {height}. The validators have not voted for this trustee, or have replaced it.")
-        print("  Until they vote for it, their nodes refuse to connect to it, so its height does not grow.")
+        print("  This trustee gets no new blocks: the validators refuse its connections until they vote for it.")
     elif newest.phase is not Phase.CONFIRMED:
         _print_ceremony(newest, address)
     _print_shares(kept, in_force, options.folder)
@@ -118,7 +118,7 @@ def _print_shares(kept: Kept, in_force: CeremonyStatus | None, folder: Path) -> 
         print(f"✓ This trustee has its share of key {number}, for {use}.")
     if kept.shares:
         print(f"  Back up after each new key: psephos trustee backup --folder {folder} --out /media/stick/trustee")
-        print("  Destroy each copy that has only shares of older keys: enough of these could decrypt old ballots.")
+        print("  Destroy backups that hold only shares of older keys: enough old shares could decrypt old ballots.")
 
 
 # --- copies ------------------------------------------------------------------------------------------------------

@@ -167,7 +167,7 @@ def load_key(path: Path, password_file: Path | None = None, *, what: str = "the 
         except ValueError:
             raise SecretError(f"{what} {path} holds 64 hexadecimal digits that are not a valid secp256k1 key") from None
     if password_file is None:
-        raise SecretError(f"{what} {path} is a keystore: name the file with its password (key_password_file)")
+        raise SecretError(f"{what} {path} is a keystore: set key_password_file to the file that holds its password")
     password = read_password(password_file)
     log.info("opening the keystore %s, which takes a second or two …", path)
     try:

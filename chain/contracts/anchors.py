@@ -72,7 +72,7 @@ def anchor_of(state: State, batch_id: bytes) -> Anchor | None:
 
 
 def anchor_at(state: State, index: int) -> Anchor:
-    """The anchor at an index below the log's size. Raises LedgerError if that anchor is missing."""
+    """Read the anchor at `index`, which must be less than the log's size. Raises LedgerError if it is missing."""
     return _decode(index, flatlog.entry_at(state, ANCHORS_LOG, index))
 
 

@@ -63,7 +63,7 @@ def initialise(
     anyone_creates_elections: bool,
     accounts: tuple[bytes, ...] | None = None,
 ) -> None:
-    """Write these values into block 0, whose state root commits to them. `accounts` is None for an open network."""
+    """Write the initial members and settings into the genesis state. `accounts` is None for an open network."""
     write_addresses(state, VALIDATORS, _CURRENT, validators)
     write_addresses(state, VALIDATORS, _NEXT, validators)
     write_addresses(state, VALIDATORS, _GATEWAYS, gateways)
@@ -107,7 +107,10 @@ def membership(state: Slots, role: Role, address: bytes) -> Membership:
 
 
 def is_gateway(state: Slots, address: bytes) -> bool:
-    """Whether `address` is a gateway, which may anchor, and cast in elections that list no registrars."""
+    """Whether `address` is a gateway.
+
+    Gateways may add anchors. They may also cast ballots in any election that lists no registrars.
+    """
     return _is_set(state, _GATEWAY_MEMBERSHIP, address)
 
 
@@ -155,7 +158,7 @@ def begin_block(state: Slots) -> None:
 
 
 def override_validators(state: Slots, validators: Sequence[bytes]) -> None:
-    """Activate the validators from an operator override instead of the elected validators. Replaces `begin_block`."""
+    """Replace the elected validators with those named in an operator override. Call this instead of `begin_block`."""
     chosen = tuple(sorted(validators))
     standing = next_validators(state)
     _replace(state, Role.VALIDATOR, set(standing) - set(chosen), set(chosen) - set(standing), chosen)

@@ -46,7 +46,10 @@ def without_markers(gateways: tuple[bytes, ...]) -> tuple[bytes, ...]:
 
 
 def decided(state: Slots, version: int) -> Upgrade | None:
-    """The next decided upgrade above `version`, with the first height that may apply it; None if there is none."""
+    """Find the next upgrade beyond `version` that the validators have approved. Returns None if there is none.
+
+    The result includes the earliest height at which the upgrade may be activated.
+    """
     found = []
     for address in members.gateways(state):
         upgrade = read_marker(address)

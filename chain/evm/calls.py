@@ -1,4 +1,4 @@
-"""Instructions that call and create contracts, and how a frame begins and ends.
+"""EVM instructions that call and create contracts. This module also starts and finishes their call frames.
 
 `machine.run` keeps the frames of nested calls in a list, so that 1,024 of them need no deep recursion.
 """

@@ -65,7 +65,7 @@ def exp(f: Frame, s: Stack, _a: object) -> None:
     base, exponent = s.pop(), s.pop()
     f.charge(50 * ((exponent.bit_length() + 7) >> 3))
     power = 1
-    while exponent:  # ten times as fast as `pow` with a modulus, which divides at each step
+    while exponent:  # this loop is ten times as fast as `pow` with a modulus, which divides at each step
         if exponent & 1:
             power = power * base & WORD_MAX
         base = base * base & WORD_MAX

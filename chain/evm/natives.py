@@ -32,7 +32,10 @@ def without_texts(abi: Abi, error: bytes) -> bytes:
 
 
 def _answer(block: BlockContext, contract: NativeContract, views: frozenset[bytes], frame: Frame) -> BuiltinAnswer:
-    """Answer a view. Besides the view's own gas, each returned word costs as much as reading a slot."""
+    """Run a view function of a native contract.
+
+    The caller pays the function's gas, plus the gas of one storage read for each returned word.
+    """
     data = bytes(frame.data)
     call = Call(block, frame.caller, frame.value, data, frame.gas, in_transaction=False)
     try:

@@ -112,7 +112,7 @@ def _read_setup(event: Event) -> tuple[BallotForm, tuple[TrusteeGroup, ...], dic
         raise InvalidArchive("the setup's hashes do not match its election, trustees and credentials")
     election, groups = read_election(election_text), read_trustees(trustees_text)
     if common_key(groups) != election.key:
-        raise InvalidArchive("the election does not encrypt to the key of its trustees")
+        raise InvalidArchive("the election's public key is not the key of its trustees")
     weights: dict[bytes, int] = {}
     listed = json.loads(credentials_text)
     for entry in listed:
@@ -179,7 +179,8 @@ def _open(
             raise InvalidArchive("a decryption does not match the hash in its event")
         if type(owner) is not int or not 1 <= owner <= len(shares) or owner in decryptions:
             raise InvalidArchive(
-                f"a decryption is by trustee {owner!r}, expected 1 to {len(shares)}, each once at most"
+                f"a decryption is by trustee {owner!r}, who is unknown or has already decrypted; "
+                f"the trustees are numbered 1 to {len(shares)}"
             )
         decryptions[owner] = parse_decryption(text)
         try:

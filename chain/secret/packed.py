@@ -132,7 +132,8 @@ def split(data: bytes, size: int) -> tuple[bytes, ...]:
 
 def split_integers(data: bytes, size: int) -> list[int]:
     """Decode `data` as little-endian integers of `size` bytes each."""
-    return list(map(int.from_bytes, split(data[::-1], size)))[::-1]  # the default byte order is big-endian
+    # `int.from_bytes` defaults to big-endian. So reverse the bytes first, and then restore the integers' order.
+    return list(map(int.from_bytes, split(data[::-1], size)))[::-1]
 
 
 def packed_in(election: BallotForm, text: str) -> bytes | None:

@@ -68,7 +68,7 @@ class Comparison:
         differ = any(len(digests) > 1 for digests in self.signed.values())
         return [
             *(["✗ the nodes did not get the same requests"] if differ else []),
-            *(f"{node}: the generator was the limit in a run of {mode}" for node, mode in sorted(limited)),
+            *(f"{node}: the load generator was the bottleneck in a {mode}-mode run" for node, mode in sorted(limited)),
             *self.failures,
         ]
 
@@ -89,7 +89,7 @@ def install() -> None:
         raise ClusterError("anvil needs Node.js 20 with npm")
     lock, stamp = FOLDER / "package-lock.json", MODULES / ".installed-lock.json"
     if not (stamp.is_file() and stamp.read_bytes() == lock.read_bytes()):
-        if subprocess.run([npm, "ci", "--ignore-scripts"], cwd=FOLDER, check=False).returncode:  # nosec B603 # fixed words
+        if subprocess.run([npm, "ci", "--ignore-scripts"], cwd=FOLDER, check=False).returncode:  # nosec B603 # no shell
             raise ClusterError("npm cannot install anvil: see its messages above")
         shutil.copyfile(lock, stamp)
 
@@ -180,8 +180,9 @@ def text_of(found: Comparison, count: int, where: str) -> str:
     digests = ", ".join(f"{mode} {next(iter(found.signed[mode]), '–')[:16]}…" for mode in MODES)
     remarks = (
         f"{count:,} transfers, {CLIENTS} connections. Each cell shows the median, and in brackets the least and the "
-        "greatest value. Ratios compare the two nodes within one run. CPU µs: for a single transfer; for one "
-        "in a batch (both without the generator). Only runs in which every transfer took effect count.",
+        "greatest value. Ratios compare the two nodes within one run. The column CPU µs shows the CPU time per "
+        "transfer, first in single calls and then in batches. It excludes the load generator. "
+        "Only runs in which every transfer took effect count.",
         f"SHA-256 of the bytes of all requests: {digests}.",
         where,
         "\n".join(f"- {problem}." for problem in found.problems()),

@@ -343,7 +343,7 @@ def remarks_of(row: Row, found: Found) -> Iterator[str]:
     yield from (f"{row.name}: {failure}" for failure in found.failures)
     limited = sum(bool(one.get("generator_was_limit")) for one in found.figures)
     if limited:
-        yield f"{row.name}: the generator was the limit in {limited} of {len(found.figures)} runs."
+        yield f"{row.name}: the load generator was the bottleneck in {limited} of {len(found.figures)} runs."
     others = [one["machine"]["others_cores"] or 0.0 for one in found.figures if "machine" in one]
     if others and statistics.median(others) > OTHERS_CORES:
         yield f"{row.name}: other programs used {statistics.median(others):.2f} cores meanwhile: figures are too low."
@@ -370,7 +370,7 @@ class RunSeries:
     """Runs the commands of several rows one after the other, and calls `tell` after each run."""
 
     def __init__(self, rows: Sequence[Row], runs: int, ends_s: float, tell: Callable[[], None]) -> None:
-        """`ends_s` is the deadline on the time.monotonic clock. A run is skipped if it would probably miss it."""
+        """`ends_s` is the deadline on the time.monotonic clock. Runs that would probably end later are skipped."""
         self._ends_s, self._tell = ends_s, tell
         self._left = [*rows] * runs
         self._count = len(self._left)

@@ -33,7 +33,7 @@ class Injector:
     ) -> None:
         self._network, self._table = network, table
         self._now_s, self._tell = now_s, tell
-        # One thread, so that nothing else changes the table while a call waits for a process to end.
+        # Use a single thread, so that nothing changes the process table while a call waits for a process to end.
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="inject")
         self._holds: dict[str, int] = {}
         self.done: list[Done] = []

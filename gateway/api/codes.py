@@ -27,7 +27,7 @@ from light.records import CallRecord
 CODES_AT_ONCE = 10_000
 _CAST = {
     200: Reply(answers.CodedVoteAnswer, "The ballot is in a final block that was checked."),
-    202: Reply(answers.CodedVoteAnswer, "The ballot is kept, not final yet: send it again for its outcome.", PENDING),
+    202: Reply(answers.CodedVoteAnswer, "The ballot is stored but not final. Resend it to get its outcome.", PENDING),
 }
 AGAIN_S = 3_600
 # An attempt to issue codes fails if another gateway has just issued the same codes, so it is retried.
@@ -39,7 +39,7 @@ class CodesBody(Body):
 
     count: Annotated[
         int,
-        Field(ge=1, le=CODES_AT_ONCE, description="how many codes; include spares for lost slips"),
+        Field(ge=1, le=CODES_AT_ONCE, description="how many codes to issue; include spares for voters who lose theirs"),
         BeforeValidator(whole_number),
     ]
     first: Annotated[
@@ -83,7 +83,7 @@ class BallotBody(Body):
     waits=True,
 )
 async def issue(request: web.Request) -> web.Response:
-    """Issue voters' codes: each casts one ballot. Once an election has codes, it accepts no `voter_id`.
+    """Issue codes for voters. Each code allows one ballot. Once an election has codes, it accepts no `voter_id`.
 
     Codes are not stored, and not shown again. An election's first codes must be issued before its first ballot.
     """
@@ -100,7 +100,7 @@ async def issue(request: web.Request) -> web.Response:
                 raise Problem(409, "secret-election", detail)
             first = election.codes if body.first is None else body.first
             call = gateway.elections.codes_call("issue", id_, first, body.count)
-            # Only a caller that sends `first` may get the codes of an earlier call again. Other callers want new ones.
+            # A request with `first` may be a retry, which gets the same codes again. Other requests get new codes.
             known = None if body.first is None else _issued_lately(gateway, call)
             item = known or await gateway.call(call)
             await item.wait(wait_s(request, gateway))

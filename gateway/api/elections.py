@@ -39,7 +39,7 @@ _CREATED = {
     201: Reply(answers.ElectionChanged, "The election is final."),
     202: _WAITS,
 }
-_ENDED = {200: Reply(answers.ElectionChanged, "The change is final, now or since an earlier call."), 202: _WAITS}
+_ENDED = {200: Reply(answers.ElectionChanged, "The change is final. An earlier call may have made it."), 202: _WAITS}
 _EXAMPLE = {"election_id": 1, "title": "Board 2026", "options": ["Ada", "Grace"], "kinds": "both"}
 
 

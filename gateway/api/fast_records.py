@@ -42,7 +42,7 @@ _REQUEST_ID = istr(REQUEST_ID_HEADER)
 
 
 class FastRecords:
-    """Takes votes and anchors for all connections of an application."""
+    """Accepts votes and anchors in the fast lane. All HTTP connections of the application share one instance."""
 
     def __init__(self, app: web.Application) -> None:
         self.gateway: Gateway = app[GATEWAY]
@@ -78,7 +78,7 @@ class FastRecords:
             return None
 
     def read_anchor(self, raw: bytes) -> Anchor | None:
-        """The anchor in a body; None if `anchors.submit` has to handle it."""
+        """Parse an anchor from a request body. Returns None if `anchors.submit` has to handle the request."""
         try:
             body = AnchorBody.model_validate(orjson.loads(raw))
         except (orjson.JSONDecodeError, ValidationError):
@@ -112,7 +112,7 @@ class PendingAnchor(PendingRecord):
     refusal: Exception
 
     async def rest(self, _: web.Request) -> web.StreamResponse:
-        """Raise the refusal; `problems` turns it into the answer."""
+        """Raise the exception in `refusal`. The `problems` middleware turns it into an error response."""
         try:
             raise self.refusal
         finally:
@@ -169,7 +169,7 @@ class FastRecordHandler(RequestHandler, FastHandler):
         self.records = records
 
     def begin(self, message: RawRequestMessage, body: bytes) -> PendingRecord | None:
-        """Take a vote or an anchor; None if aiohttp has to handle the request."""
+        """Start processing a vote or an anchor. Returns None if aiohttp has to handle the request."""
         began_s = time.perf_counter()
         if len(body) > self.records.gateway.config.limits.body_bytes_max:
             return None

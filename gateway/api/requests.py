@@ -193,26 +193,28 @@ class VoteBody(Body):
     voter_id: Annotated[
         TextId | None,
         Field(
-            description="1 to 256 bytes in UTF-8; never leaves the gateway. Left out only with an `encrypted_vote` in "
-            "an election whose voters have codes"
+            description="1 to 256 bytes in UTF-8; never leaves the gateway. Omit it only if you send an "
+            "`encrypted_vote` and the election's voters have codes"
         ),
     ] = None
     election_id: ElectionId
     choice: Annotated[
         WholeNumber | str | None,
         Field(
-            description="the option's number, from 0, or its name (a string of digits is a name if an option has it)"
+            description="the option's number, from 0, or its name. A string of digits is read as a name if an option "
+            "has that name, and otherwise as a number"
         ),
     ] = None
     choices: Annotated[
         list[WholeNumber | str] | None,
-        Field(max_length=64, description="secret elections: options by number or name; empty for a blank ballot"),
+        Field(max_length=64, description="options chosen in a secret election, by number or name; empty to vote blank"),
     ] = None
     encrypted_vote: Annotated[
         EncryptedVote,
         Field(
-            description=f"any text of at most {CONTENT_BYTES_MAX:,} bytes; in secret elections a ballot of Belenios, "
-            "as JSON, or packed (`docs/SECRET_BALLOTS.md`) in Base64. Instead of JSON text, you may send the object "
+            description=f"any text of at most {CONTENT_BYTES_MAX:,} bytes. A secret election needs a Belenios ballot, "
+            "either as JSON or packed and Base64-encoded (`docs/SECRET_BALLOTS.md`). "
+            "Instead of JSON text, you may send the object "
             "itself, if all its numbers are whole and at most 2^53 - 1"
         ),
     ] = None
@@ -271,7 +273,7 @@ class ElectionBody(Body):
         Field(
             min_length=2,
             max_length=64,
-            description=f"names that differ, each of 1 to {OPTION_BYTES_MAX} bytes in UTF-8",
+            description=f"the options' names; each must be unique and have 1 to {OPTION_BYTES_MAX} bytes in UTF-8",
             json_schema_extra={"uniqueItems": True},
         ),
     ]
@@ -281,17 +283,19 @@ class ElectionBody(Body):
     ] = "both"
     min: Annotated[int, Field(ge=0, le=64), BeforeValidator(whole_number)] = 1
     max: Annotated[
-        int, Field(ge=1, le=64, description="secret: the most options in a ballot"), BeforeValidator(whole_number)
+        int,
+        Field(ge=1, le=64, description="in a secret election, the most options that a voter may choose"),
+        BeforeValidator(whole_number),
     ] = 1
-    blank: Annotated[bool, Field(description="secret: whether a ballot may choose none of the options")] = False
+    blank: Annotated[bool, Field(description="in a secret election, whether a voter may choose no option")] = False
     ballots_min: Annotated[
         int | None,
-        Field(ge=1, le=(1 << 32) - 1, description="secret: the minimum number of ballots for a count"),
+        Field(ge=1, le=(1 << 32) - 1, description="a secret election is counted only with at least this many ballots"),
         BeforeValidator(whole_number),
     ] = None
     credentials: Annotated[
         Literal["derived", "codes"],
-        Field(description="secret: whether voters are known by `voter_id`, or by codes from the organiser"),
+        Field(description="whether a secret election identifies voters by `voter_id` or by codes from the organiser"),
     ] = "derived"
     opens_at: _Moment | None = None
     closes_at: _Moment | None = None
@@ -300,8 +304,8 @@ class ElectionBody(Body):
         Field(
             ge=0,
             le=AHEAD_MAX_S,
-            description="how long after closing pending ballots may still be delivered; by default an hour "
-            "(5 s for secret elections of development networks)",
+            description="once the election closes, pending ballots may still be delivered for this many seconds; "
+            "by default an hour (5 s for secret elections of development networks)",
         ),
         BeforeValidator(whole_number),
     ] = None
@@ -314,8 +318,8 @@ class ElectionBody(Body):
     voter_key: Annotated[
         Literal["shared", "random"],
         Field(
-            description="the key of voters' nullifiers: `shared` by all gateways, or `random`, which only this gateway "
-            "has and which it erases once the tally is final"
+            description="the key from which voters' nullifiers are derived. All gateways have the `shared` key. "
+            "A `random` key is known only to this gateway, which erases it once the tally is final"
         ),
     ] = "shared"
 
@@ -344,7 +348,8 @@ class AnchorBody(Body):
         str | None,
         Field(
             max_length=2048,
-            description="gets a signed POST when the anchor is completed or has failed; its host must be allowed",
+            description="the gateway sends a signed POST to this URL when the anchor is completed or has failed. "
+            "The gateway's configuration must allow the URL's host",
         ),
     ] = None
 

@@ -14,9 +14,10 @@ from light.records import Anchor, Ballot, Place, Record
 
 RECENT_MAX = 50_000
 FOREVER_S = 1e9
-# An election's pending ballots may use up to this multiple of the free capacity. This leaves room for other elections.
+# An election exceeds its quota once its pending ballots take more than GROUP_SHARE times the capacity that is still
+# free. So a single election can fill about 4/5 of the total capacity, and the rest remains for other elections.
 GROUP_SHARE = 4
-CALLER_SHARE = 9  # the same limit for one caller's pending records
+CALLER_SHARE = 9  # like GROUP_SHARE, but for one caller's pending records
 _OLD_REASON = re.compile(r"([A-Z][A-Za-z]+)\((.+)\)")
 TICK_S = 0.02  # timer resolution: a timeout may fire up to this much too late
 
@@ -40,7 +41,7 @@ class Commit:
         self._done.set()
 
     async def wait(self) -> None:
-        """Return once the group is durable. Raises NotDurable. One waiter's cancellation does not touch the others."""
+        """Wait until the records are synced. Raises NotDurable. Cancelling one waiter does not affect the others."""
         if not self._done.is_set():
             await self._done.wait()
         if self._error is not None:
@@ -234,7 +235,7 @@ class Book:
     def __init__(self, recent_max: int = RECENT_MAX, room_min: int = 0) -> None:
         self._room_min = room_min
         self._room: dict[object, int] = {}  # room taken by each election, kind of record and caller
-        self.room = 0  # the total room that is taken
+        self.room = 0  # the total bytes that pending items are charged for quotas
         self._items: dict[RecordKey, Item] = {}
         self._by_record_id: dict[bytes, Item] = {}
         self._anchors: dict[bytes, Item] = {}  # anchors that are not on the chain, by batch id
@@ -273,7 +274,7 @@ class Book:
         self._drop(item)
 
     def done(self, items: Sequence[Item]) -> None:
-        """Stop counting items as pending, since they have their `place` or `reason` now. Notifies no callers."""
+        """Stop counting these items as pending: they are now final or refused. Does not wake waiting callers."""
         for item in items:
             self._count(item, -1)
             if self._anchors and item.place is not None:
@@ -281,7 +282,7 @@ class Book:
         self._remember(items)
 
     def exceeds_quota(self, item: Item, room_max: int) -> bool:
-        """Whether the item's caller or election already holds its full share of `room_max`."""
+        """Whether the item's caller or election is over its quota. `room_max` is the total capacity in bytes."""
         free = room_max - self.room
         if item.caller and self._room.get(item.caller, 0) > CALLER_SHARE * free:
             return True
@@ -333,7 +334,7 @@ class Book:
         return self._by_record_id.get(record_id)
 
     def alias(self, record_id: bytes, item: Item) -> None:
-        """Make an item known by a second record id: its voter has sent an equal ballot with another transaction id.
+        """Register a second record id for a ballot that its voter has sent again with a different transaction id.
 
         The chain takes only one of the two ballots, so a request with either record id must find the ballot it took.
         """

@@ -105,7 +105,7 @@ export function tableOf(point) {
   return Array.from({ length: 64 }, (_, row) => ready.slice(15 * row, 15 * row + 15))
 }
 
-/** A scalar times the point of a table. @param {Table} table @param {bigint} scalar */
+/** Multiply a point by a scalar. `table` is `tableOf(point)`. @param {Table} table @param {bigint} scalar */
 export const multiply = (table, scalar) => sumOf(table, modulo(scalar, ORDER))
 
 /** @param {Table} table @param {bigint} scalar from 0 to 2^256 - 1 */
@@ -119,7 +119,7 @@ function sumOf(table, scalar) {
   return sum
 }
 
-/** Whether a table's point belongs to the group and is not the identity. @param {Table} table */
+/** Whether a point is in the group and is not the identity. `table` is `tableOf(point)`. @param {Table} table */
 export const isValid = (table) => !isIdentity(sumOf(table, 1n)) && isIdentity(sumOf(table, ORDER))
 
 /** @param {Point} point */

@@ -36,8 +36,8 @@ from node.consensus.pool import FutureMessages
 class Engine:
     """QBFT across heights. It never signs, waits, reads a clock or touches a disk: `step` returns what is to be done.
 
-    `address` is None in an observer, which follows the chain but signs nothing. The engine takes over `guard`: before
-    each signature, it notes the statement there, and returns the record that the shell must sync.
+    `address` is None in an observer, which follows the chain but signs nothing. The engine owns `guard`. Before a
+    statement is signed, the engine notes it in the guard, and returns a record that the caller must sync to disk.
     """
 
     def __init__(
@@ -106,7 +106,7 @@ class Engine:
         return True
 
     def knows(self, statement: Statement, signer: bytes) -> bool:
-        """Whether this statement of the present height has arrived, and counts."""
+        """Whether this statement by `signer` has already been received and counted at the current height."""
         return self._agreement.knows(statement, signer)
 
     def latest(self, signer: bytes) -> Statement | None:
@@ -182,7 +182,7 @@ class Engine:
             self._receive(message, sender, now_ms, out)
 
     def _connect(self, address: bytes, out: ReadyBuilder) -> None:
-        """Send our current messages to a newly connected validator, and echo its own newest statement back to it."""
+        """Send our current messages to a newly connected validator, and the newest statement we have from it."""
         self._peers.connect(address)
         latest = self._peers.latest(address)
         if latest is not None:
@@ -201,7 +201,8 @@ class Engine:
         if statement.height < self.height:
             self._help_lagging_peer(message, sender, now_ms, out)
         elif statement.height > self.height:
-            self._keep_future(message, sender, out)  # a block before that height may make the sender a validator
+            # Do not check membership yet: the sender may become a validator before the message's height.
+            self._keep_future(message, sender, out)
         elif sender not in self._head.validators:
             out.refuse(sender, f"a {statement.kind.name} of height {statement.height} from a non-validator")
         else:
@@ -224,7 +225,10 @@ class Engine:
         return False
 
     def _help_lagging_peer(self, message: Message, sender: bytes, now_ms: int, out: ReadyBuilder) -> None:
-        """Send a final block and its certificate to a peer that still sends messages of that height (Algorithm 3)."""
+        """If a peer is still working on a decided height, send it that block and its certificate.
+
+        This rule is from Algorithm 3 of arXiv 2002.03613.
+        """
         height = message.statement.height
         if sender == self._signer.address or self._is_late(message.statement, now_ms):
             return

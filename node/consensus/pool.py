@@ -46,7 +46,7 @@ class StatementPool:
     def __init__(self, rounds_max: int) -> None:
         self._rounds_max = rounds_max
         self._steps: dict[MessageKind, dict[int, dict[bytes, SignedStatement]]] = {kind: {} for kind in MessageKind}
-        self._accused: set[tuple[bytes, MessageKind]] = set()  # one piece of evidence for each pair is enough
+        self._accused: set[tuple[bytes, MessageKind]] = set()  # report equivocation once per validator and kind
         self.reached: dict[bytes, int] = {}  # the highest round that each validator is known to have reached
 
     def add(self, signed: SignedStatement, signer: bytes) -> Evidence | None:

@@ -33,7 +33,7 @@ class Host(Protocol):
         ...
 
     def opened(self, connection: "PeerConnection") -> None:
-        """The peer's hello has arrived. The host may end the connection."""
+        """Called when the peer's hello has arrived. This method may reject the peer by ending the connection."""
         ...
 
     def received(self, connection: "PeerConnection", kind: FrameKind, payload: bytes) -> None:
@@ -45,7 +45,7 @@ class Host(Protocol):
         ...
 
     def released(self, connection: "PeerConnection") -> None:
-        """The socket is closed. This is the connection's last call."""
+        """Called when the socket has closed. No further callbacks follow for this connection."""
         ...
 
 

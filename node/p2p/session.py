@@ -47,7 +47,7 @@ class Hello:
     head_height: int
     """Height of this side's head."""
     name: str
-    """This side's own name for itself; proves nothing."""
+    """The name that the sender gives itself. It is not verified."""
     endpoint: str
     """`host:port` at which this side can be dialled; empty when it cannot."""
     client: str
@@ -75,7 +75,7 @@ class Incoming:
     """The result of `Session.receive` for one chunk of bytes."""
 
     opened: bool
-    """Whether the peer's hello was in these bytes."""
+    """Whether the peer's hello arrived in the chunk that was just received."""
     messages: list[tuple[FrameKind, bytes]]
     """Messages for the handler, in order."""
     answer: bytes
@@ -219,7 +219,7 @@ def decode_versions(payload: bytes) -> tuple[int, int]:
 
 
 def decode_hello(payload: bytes) -> Hello:
-    """The hello of version 1. Raises InvalidHello, or InvalidEndpoint."""
+    """Decode a hello message of protocol version 1. Raises InvalidHello or InvalidEndpoint."""
     oldest, newest = decode_versions(payload)
     fields = _unpack_list(payload)
     if len(fields) != 6:

@@ -71,7 +71,10 @@ def give_way_until(deadline_s: float) -> Callable[[], None]:
 
 
 class Turn:
-    """A read's turn on the event loop. Without `is_held`, the read runs for AT_ONCE_S before it queues for a turn."""
+    """A read's turn on the event loop.
+
+    If `is_held` is false, the read starts without a turn, and queues for one after running for AT_ONCE_S.
+    """
 
     __slots__ = ("_lock", "_resume_s", "_slice_s", "is_held")
 
@@ -112,12 +115,18 @@ class Turns:
     """
 
     def __init__(self, budget: Budget | None = None) -> None:
-        """`budget` limits the time of all reads except those taken `at_once`. Without it, reads only take turns."""
+        """`budget` limits the time spent on reads. Reads started with `taken(at_once=True)` are exempt.
+
+        Without a budget, reads still take turns, but their total time is not limited.
+        """
         self._lock = Budget(1.0)
         self._budget = budget or self._lock
 
     async def pass_by(self) -> None:
-        """Yield to the event loop, and wait until a turn is free. For callers whose work acquires its own turns."""
+        """Yield to the event loop, and wait until a turn is free, but do not keep the turn.
+
+        Use this before work that calls `taken` itself.
+        """
         await asyncio.sleep(0)
         async with self._budget:
             BEGUN.set(True)

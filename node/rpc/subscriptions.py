@@ -48,14 +48,14 @@ class Subscription(Protocol):
     """One subject that a client follows."""
 
     async def pump(self, tell: Tell) -> bool:
-        """Send some new results, in order. Returns whether more are waiting. Raises TooSlow if too many are."""
+        """Send some new results, in order. Returns whether more are waiting. Raises TooSlow if too many pile up."""
 
     def added(self, transactions: Sequence[Transaction]) -> None:
         """Take in transactions that have just entered the mempool."""
 
 
 class _Follower:
-    """Follows the chain by height: everything below `next_height` was sent, so nothing has to be queued."""
+    """A subscription that follows blocks. It needs no queue: it remembers the height of the next block to send."""
 
     def __init__(self, blocks: Blocks, limits: Limits, next_height: int) -> None:
         self._blocks = blocks
@@ -265,7 +265,7 @@ class Subscriptions:
             await self._news.wait()
             self._news.clear()
             behind = list(self._running.items())
-            while behind:  # in turns, so that a subscription that began in the past does not delay others
+            while behind:  # round-robin, so that a subscription with a long backlog does not delay others
                 behind = [
                     (identifier, subscription)
                     for identifier, subscription in behind

@@ -45,7 +45,7 @@ class Chain(Protocol):
 
 
 def oldest_state(database: Reader) -> int:
-    """The first height whose state is kept; 0 in an archive."""
+    """The first height whose state is kept; 0 if the database was never pruned."""
     return int.from_bytes(database.get(_OLDEST) or b"", "big")
 
 
@@ -55,7 +55,7 @@ def kept_nodes(database: Reader, chain: Chain) -> int:
 
 
 def prune(database: PrunableDatabase, chain: Chain, keep_states: int) -> int:
-    """Keep only the states after the newest `keep_states` blocks (0: all). Returns the first height with a state.
+    """Keep only the states of the newest `keep_states` blocks (0: all). Returns the first height with a state.
 
     Raises LedgerError, and deletes nothing, when a state that must be kept is incomplete.
     """
@@ -97,7 +97,7 @@ def _walk(database: Reader, root: bytes, reached: set[bytes]) -> list[bytes]:
     """Add the nodes of one trie to `reached`. Returns the values in the newly added nodes.
 
     A node in `reached` was walked before, with everything below it. Nodes of state tries and storage tries cannot be
-    mixed up: the values are RLP of a list in the former, and of a string in the latter.
+    mixed up: a state trie's values are RLP lists, and a storage trie's values are RLP strings.
     """
     values: list[bytes] = []
     waiting = [] if root == EMPTY_ROOT or root in reached else [root]

@@ -1,4 +1,4 @@
--- For both databases; made once the mirror has caught up.
+-- Indexes for both SQLite and PostgreSQL. They are created once the mirror has caught up.
 CREATE INDEX IF NOT EXISTS blocks_hash ON blocks (hash);
 CREATE INDEX IF NOT EXISTS blocks_timestamp ON blocks (timestamp);
 CREATE INDEX IF NOT EXISTS transactions_hash ON transactions (hash);

@@ -77,6 +77,7 @@ def load_memory(path: Path, account: str, network: int) -> Memory:
         raise ConfigError(f"state {path} is not a valid publisher's state: {error}") from None
     if (memory.account, memory.network) != (account, network):
         raise ConfigError(
-            f"state {path} is of account {memory.account} on chain {memory.network}: each publisher needs its own"
+            f"state {path} belongs to account {memory.account} on chain {memory.network}: "
+            "each publisher needs its own state file"
         )
     return memory
