@@ -1,4 +1,4 @@
-"""A bounded table with the newest peer record of each address. Members of the network have reserved seats."""
+"""A bounded table with the newest peer record of each address. Space is reserved for the network's members."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -16,7 +16,7 @@ class RecordRefused(PeerError):
 
 
 class Outdated(RecordRefused):
-    """The record is not newer than the stored record of the same address. `standing` is the stored sequence."""
+    """The record is not newer than the one stored for its address. `standing` is the stored sequence number."""
 
     def __init__(self, standing: int) -> None:
         super().__init__(f"sequence: a record with sequence {standing} is stored already")
@@ -82,7 +82,7 @@ class RecordTable:
 
     def _make_room(self, source: str) -> None:
         if self._open_seats == 0:
-            raise RecordRefused("address: has no reserved seat, and there are no open seats")
+            raise RecordRefused("address: this bootnode accepts only genesis validators and allowed addresses")
         if self._open_count < self._open_seats:
             return
         strangers = {address: seat for address, seat in self._seats.items() if address not in self._reserved}

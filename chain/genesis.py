@@ -165,7 +165,7 @@ def genesis_document(genesis: Genesis) -> dict[str, object]:
 
 
 def build_genesis(genesis: Genesis) -> Executed:
-    """Block 0 and what the database has to write for it."""
+    """Build block 0. The result includes the data to write to the database."""
     state = State(_NoDatabase(), EMPTY_ROOT)
     for address, wei in genesis.alloc.items():
         state.set_balance(address, wei)
@@ -290,7 +290,7 @@ def _addresses(document: Mapping[str, object], name: str, count_max: int, rules:
         if counts[address] > 1:
             raise GenesisError(f"genesis field '{name}' has {_hex(address)} more than once; expected each address once")
         if address in registry.contracts_of(rules):
-            raise GenesisError(f"genesis field '{name}' has {_hex(address)}; expected no address of a native contract")
+            raise GenesisError(f"genesis field '{name}' has {_hex(address)}, a native contract; expected an account")
     return tuple(sorted(addresses))
 
 
@@ -314,7 +314,7 @@ def _alloc(value: object) -> dict[bytes, int]:
 
 def _names(value: object) -> dict[bytes, str]:
     if not isinstance(value, dict) or len(value) > VALIDATORS_MAX + GATEWAYS_MAX:
-        raise GenesisError(f"genesis field 'names' is {value!r:.100}; expected an object from address to name")
+        raise GenesisError(f"genesis field 'names' is {value!r:.100}; expected an object mapping addresses to names")
     names: dict[bytes, str] = {}
     for key, name in value.items():
         if not isinstance(name, str) or not 1 <= len(name) <= NAME_CHARS_MAX:

@@ -63,7 +63,10 @@ class Keeper(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The settings of a core: keys and validators; `pending_max` and `pending_bytes_max` limit its waiting records."""
+    """The settings of a `Core`, such as its keys and the validators that it connects to.
+
+    `pending_max` and `pending_bytes_max` limit the number and total size of records that are not final yet.
+    """
 
     domain: Domain
     key: SigningKey
@@ -188,7 +191,7 @@ class Core:
         return 3 if self._sender.stalled else self.pool.level()
 
     def warning(self) -> str | None:
-        """The warning for callers at the current level; None at levels 1 and 2."""
+        """The warning for callers at the current degradation level (see LEVELS); None at levels 1 and 2."""
         level = self.level()
         return self.levels[level] if level >= 3 else None
 
@@ -237,7 +240,10 @@ class Core:
         return self._take(ballot)
 
     def keep_new(self, ballot: Ballot) -> Item | None:
-        """Like `keep`, for new ballots only; None if the nullifier or the record id is known. Raises Problem 503."""
+        """Start to store a new ballot, and return its item without waiting for the disk. Raises Problem 503.
+
+        Returns None, and stores nothing, if the ballot's nullifier or record id is already known.
+        """
         if self.book.ballot(ballot.nullifier) is None and self.book.ballot_by_record_id(ballot.record_id) is None:
             self.touched.add(ballot.election)
             return self._take(ballot)
@@ -250,7 +256,8 @@ class Core:
         the earlier ballot could not be stored.
         """
         await self.durable(found.item)
-        return conflict(found.item) if found.code == "already-cast" else found  # the ballot may be final by now
+        # Build the error again, since the earlier ballot may have become final during the wait.
+        return conflict(found.item) if found.code == "already-cast" else found
 
     async def anchor(self, anchor: Anchor) -> tuple[Item, bool]:
         """Store an anchor durably, unless it is known. Returns its item, and whether it is new.
@@ -282,7 +289,7 @@ class Core:
             raise Problem(503, "journal-full", "Too many records wait to become final; try again later.")
         item = Item(record, time.time_ns() // 1_000_000, CALLER.get())
         if self.book.exceeds_quota(item, plan.pending_bytes_max):
-            raise Problem(503, "journal-full", "Too many records of this election or caller wait; try again later.")
+            raise Problem(503, "journal-full", "This election or caller has too many pending records; try again later.")
         self.book.add(item)
         try:
             item.commit = self.keeper.accept(item)
@@ -313,7 +320,7 @@ class Core:
         self._sender.on_jump()
 
     def log_level(self) -> None:
-        """Log the level if it has changed."""
+        """Log the degradation level (see LEVELS) if it has changed."""
         level = self.level()
         if level != self._logged_level:
             before, self._logged_level = self._logged_level, level
@@ -331,7 +338,7 @@ class Core:
 
 
 def warning_at(level: int) -> str | None:
-    """The warning for callers at a level; None at levels 1 and 2."""
+    """The warning for callers at a degradation level (see LEVELS); None at levels 1 and 2."""
     return LEVELS[level] if level >= 3 else None
 
 

@@ -50,7 +50,7 @@ class Publications:
             raise Problem(422, "not-valid", f"The publication is invalid: {error.reason}.") from None
         height = found.named.height
         if height < 1 or (await chain.block(height)).header.hash != found.named.block_hash:
-            raise Problem(422, "not-valid", f"The publication names another block {height} than this network has.")
+            raise Problem(422, "not-valid", f"The published hash does not match block {height} of this network.")
         for standing in self._of(found.network):
             if standing.named.height == height:
                 if standing.block_hash != found.block_hash:

@@ -89,7 +89,7 @@ class ProvenAccount:
 
 
 def account_from_proof(state_root: bytes, address: bytes, proof: Sequence[bytes]) -> ProvenAccount:
-    """The account that an `eth_getProof` account proof proves under `state_root`. Raises PeerError."""
+    """Verify an account proof from `eth_getProof` against `state_root`, and return the account. Raises PeerError."""
     try:
         encoded = patricia.verify(state_root, keccak256(address), proof)
         if encoded is None:
@@ -103,7 +103,7 @@ def account_from_proof(state_root: bytes, address: bytes, proof: Sequence[bytes]
 
 
 def slot_from_proof(storage_root: bytes, slot: int, proof: Sequence[bytes]) -> int:
-    """The value of a slot that an `eth_getProof` storage proof proves; 0 if the slot is absent. Raises PeerError."""
+    """Verify a storage proof from `eth_getProof`, and return the slot's value (0 if absent). Raises PeerError."""
     try:
         encoded = patricia.verify(storage_root, keccak256(slot.to_bytes(32, "big")), proof)
         return 0 if encoded is None else rlp.decode_int(rlp.decode(encoded))

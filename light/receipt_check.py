@@ -99,7 +99,7 @@ def check_head(
     if checkpoint is not None:
         yield _check_checkpoint(head, checkpoint)
     if log_in_state(head.header, head.election, head.storage) != (head.size, head.root):
-        raise InvalidReceipt("the state of the block", "size and root are not those in its slots")
+        raise InvalidReceipt("the state of the block", "the log's size and root are not those in the storage slots")
     of = "anchors" if head.election is None else f"ballots of election {head.election}"
     yield Step(
         f"The block says that the list of {of} has {head.size} {'entry' if head.size == 1 else 'entries'}.",
@@ -115,14 +115,14 @@ def check_head(
 def verify_receipt(
     receipt: Receipt, trusted: Domain, *, checkpoint: bytes | None = None, overrides: Sequence[Override] = ()
 ) -> list[Step]:
-    """All steps of the check. Raises InvalidReceipt."""
+    """Check a receipt, and return the steps of the check as a list. Raises InvalidReceipt."""
     return list(check_receipt(receipt, trusted, checkpoint=checkpoint, overrides=overrides))
 
 
 def verify_head(
     head: LogHead, trusted: Domain, *, checkpoint: bytes | None = None, overrides: Sequence[Override] = ()
 ) -> list[Step]:
-    """All steps of the check of a log head. Raises InvalidReceipt."""
+    """Check that a log's size and root are final, and return the steps of the check. Raises InvalidReceipt."""
     return list(check_head(head, trusted, checkpoint=checkpoint, overrides=overrides))
 
 
@@ -144,7 +144,7 @@ def _check_validator_sets(
         number = change.header.number
         name = f"the validators after block {number}"
         if not height < number < head.header.number or change.certificate is None:
-            raise InvalidReceipt(name, "they are out of order, or have no certificate")
+            raise InvalidReceipt(name, "this change of validators is out of order, or has no certificate")
         yield from _check_seals(change.header, change.certificate, validators, trusted, name, overrides)
         with _step(name):
             check_validators(change.header, change.validators)

@@ -14,9 +14,9 @@ CHUNK_BLOCKS = 64
 
 
 class Walk:
-    """Keeps `head`, the last block that was checked, and fetches the blocks after it.
+    """Fetches and verifies blocks in order. `head` is the last block verified so far.
 
-    A walk can go as far as the follower's head, since the follower knows the validators of each height up to there.
+    The validator set of each height comes from `follower`. So a walk cannot go beyond the follower's newest block.
     """
 
     def __init__(self, pool: Pool, follower: Follower, head: VerifiedHead, domain: Domain) -> None:

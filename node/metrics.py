@@ -60,9 +60,9 @@ GUARD_LOST = Metric("psephos_guard_lost", "gauge", "1 while the sign guard count
 CLOCK_ERROR = Metric(
     "psephos_clock_error_seconds",
     "gauge",
-    "How far this clock is ahead of most validators' (negative: behind); 0 if it is off by clock_drift_max_s or less.",
+    "This node's clock minus the clock of most validators; 0 if they differ by at most clock_drift_max_s.",
 )
-TWINS = Metric("psephos_keys_used_twice", "gauge", "Peers, this node included, whose key two processes use.")
+TWINS = Metric("psephos_keys_used_twice", "gauge", "Keys of this node or its peers that are in use by two processes.")
 EVIDENCE = Metric("psephos_equivocations_total", "counter", "Pairs of contradictory statements by one validator.")
 BEHIND = Metric("psephos_behind_blocks", "gauge", "Known final blocks that this node lacks.")
 PEERS = Metric("psephos_peers", "gauge", "Open sessions with peers.", ("direction",))
@@ -77,7 +77,7 @@ SYNCS = Metric("psephos_disk_sync_seconds", "histogram", "Time to write and sync
 DATABASE = Metric("psephos_leveldb_bytes", "gauge", "Bytes on disk by kind of entry, estimated.", ("entries",))
 FILES = Metric("psephos_leveldb_files_bytes", "gauge", "Bytes of all of LevelDB's files.")
 RPC = Metric(
-    "psephos_rpc_seconds", "histogram", "Time to answer a JSON-RPC call; poa_getBlocks waits on purpose.", ("method",)
+    "psephos_rpc_seconds", "histogram", "Time to answer a JSON-RPC call; poa_getBlocks uses long polls.", ("method",)
 )
 RPC_FAILED = Metric("psephos_rpc_failed_total", "counter", "JSON-RPC calls answered with an error.", ("method",))
 

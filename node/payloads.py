@@ -17,7 +17,7 @@ from node.p2p.kinds import FrameKind
 HASHES_MAX = 4_096
 TRANSACTIONS_MAX = 4_096
 BLOCKS_MAX = 64
-GOSSIP_RAW_BYTES_MAX = 1_024  # a transaction up to this size is sent without a request
+GOSSIP_RAW_BYTES_MAX = 1_024  # transactions up to this size are gossiped in full, larger ones only by hash
 GOSSIP_BATCH = 1_024  # maximum number of small transactions per message, so at most 1 MiB in total
 BATCH_BYTES_MAX = 1 << 20  # size limit of a batch of transactions; a single transaction always fits
 BLOCKS_BYTES_MAX = 4 << 20  # maximum bytes of blocks per answer; the network's block size limit also applies
@@ -110,7 +110,7 @@ def pack_get_blocks(from_height: int, count: int) -> bytes:
 
 
 def unpack_get_blocks(payload: bytes) -> tuple[int, int]:
-    """(first height, count), where the count is at most BLOCKS_MAX."""
+    """Unpack a request for blocks into (first height, count). The count is capped at BLOCKS_MAX."""
     from_height, count = _unpack(payload, 2)
     return _height(from_height), min(_height(count), BLOCKS_MAX)
 

@@ -42,7 +42,7 @@ from node.storage.ledger import Ledger
 
 log = logging.getLogger(__name__)
 
-STATUS_AFTER_MS = 100  # the STATUS to validators is delayed this long after a block, to cover several blocks at once
+STATUS_AFTER_MS = 100  # delay before reporting a new head to validators, so that one STATUS covers several blocks
 QUEUED_MAX = 16  # maximum number of queued statements that are added to one step of the engine
 BUILD_SHARE = 0.25  # share of round 0's timeout for building a block; the other validators need as long to check it
 
@@ -160,7 +160,7 @@ class Runtime:
             case Connected(peer=peer, info=info):
                 self.readiness.connected(peer, info.newest_rules)
                 await self._step(consensus.PeerConnected(peer))
-                self._greeted[peer] = None  # STATUS must follow the step above, which echoes the peer's statement
+                self._greeted[peer] = None  # allow STATUS only after `_step` has sent the peer's last statement back
                 self._peers.send(peer, FrameKind.STATUS, self._status())
                 self._announce_mempool(peer)
             case Disconnected(peer=peer):
@@ -207,12 +207,12 @@ class Runtime:
         if self.engine.is_needless(message.statement, event.peer, now_ms=self._now_ms()):
             return
         sender = authenticate(self._ledger.domain, message, self._recoverer)
-        if sender not in (event.peer, self._key.address):  # peers relay no messages, since they could alter attachments
+        if sender not in (event.peer, self._key.address):  # no relaying: a relay could alter the unsigned attachments
             raise payloads.BadPayload(f"a statement signed by 0x{sender.hex()}, not by this peer")
         yield consensus.MessageReceived(message, sender)
 
     def _queued_statements(self) -> Iterator[consensus.MessageReceived]:
-        """The statements that wait in the queue now, at most QUEUED_MAX."""
+        """Yield up to QUEUED_MAX consensus messages that are already in the queue."""
         for _ in range(QUEUED_MAX):
             event = self._next_statement()
             if event is None:
@@ -329,7 +329,7 @@ class Runtime:
 
     async def _validate(self, request: consensus.Validate) -> consensus.Validated:
         block = request.block
-        if request.fresh and block.header.timestamp > self._ledger.head.timestamp:  # else it may be the parent's time
+        if request.fresh and block.header.timestamp > self._ledger.head.timestamp:  # else it may not be a clock reading
             self._clocks.observe(block.header.miner, block.header.timestamp, now_ms=self._now_ms())
         try:
             # The head's own timestamp is always allowed, since the next block may not have an earlier one.
@@ -344,7 +344,7 @@ class Runtime:
 
     @property
     def clock_error_s(self) -> int:
-        """Seconds by which the wall clock is ahead of most validators' (negative: behind); 0 if it is right."""
+        """This node's clock minus the clock of most validators, in seconds. 0 if the difference is within tolerance."""
         return self._clocks.error_s(self._ledger.next_validators, self._wall_clock_s(), now_ms=self._now_ms())
 
     def _time_s(self) -> int:
@@ -465,7 +465,7 @@ class Runtime:
         self._notify_added(transactions, from_client)
 
     def _follow_state(self) -> None:
-        """Tell the mempool the state's validators, gateways and highest gas limit, if they have changed."""
+        """Update the mempool's validators, gateways and maximum gas limit if they have changed on the chain."""
         state = self.intake.state()
         rules = rules_of(state)
         now = members.changes(state), rules.version
@@ -477,7 +477,7 @@ class Runtime:
             )
 
     def _announce_mempool(self, peer: bytes) -> None:
-        """Announce all executable transactions to a new peer. Schedule a repeat in case its queue is full."""
+        """Announce all executable transactions to a new peer. Repeat this later, as the peer's queue may be full."""
         hashes = [transaction.hash for transaction in self.mempool if self.mempool.should_announce(transaction.hash)]
         for kind, payload in announcement(hashes):
             self._peers.send(peer, kind, payload)

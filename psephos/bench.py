@@ -62,7 +62,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_common_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--count", type=int, metavar="N", help="how many records (default: some seconds of work)")
+    parser.add_argument("--count", type=int, metavar="N", help="how many records (default: enough for a short run)")
     parser.add_argument("--runs", type=int, default=1, metavar="N", help="number of runs, each on a fresh network")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the results of every run as JSON")
     parser.add_argument("--plot", type=Path, metavar="FILE", help="draw the last run in a PNG file")

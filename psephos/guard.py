@@ -58,10 +58,10 @@ def _show_guard(config: NodeConfig, replayed: tuple[GuardState, int], folder: Pa
     size = config.guard.stat().st_size
     print(f"guard of 0x{state.address.hex()} on chain {state.domain.chain_id}: {config.guard}, {size} bytes")
     if whole_bytes < size:
-        print(f"  torn: the last {size - whole_bytes} bytes are no whole record; no signature relied on them")
+        print(f"  torn: the last {size - whole_bytes} bytes are an incomplete record; no signature relied on them")
     if state.lost:
         print(
-            f"  LOST: signs nothing until other validators' heads show a safe height (`psephos guard resume {folder}`)"
+            f"  LOST: signs nothing until other validators report a safe height (`psephos guard resume {folder}`)"
         )
     if state.floor:
         print(f"  signs nothing at or below height {state.floor}")
@@ -81,13 +81,13 @@ def _resume_guard(options: argparse.Namespace, file: GuardFile) -> int:
     try:
         state = file.state
         if not state.lost:
-            raise ClusterError("this guard is not lost: the node signs without this command")
+            raise ClusterError("the sign guard is not lost, so there is no need to resume it")
         print(_RISK)
         if options.above is None or not options.yes:
             print("Nothing was changed. To resume the guard, add --above HEIGHT --yes")
             return 1
         if options.above < (known := max(state.height, state.floor)):
-            raise ClusterError(f"--above {options.above} is too low: this guard knows of height {known}")
+            raise ClusterError(f"--above {options.above} is too low: the sign guard has already reached height {known}")
         state.note_floor(options.above)
         file.append(state.flush())
         print(f"done: 0x{state.address.hex()} signs only above height {options.above}")

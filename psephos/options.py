@@ -30,7 +30,7 @@ def add_foreground_options(parser: argparse.ArgumentParser) -> None:
     """Add the options of a process that runs in the foreground: --config and --log-format."""
     parser.add_argument("--config", type=Path, required=True, metavar="F", help="the process's TOML file")
     parser.add_argument(
-        "--log-format", choices=("text", "json"), help="lines for people, or JSON for machines (default: as in F)"
+        "--log-format", choices=("text", "json"), help="the format of the log (default: as set in the --config file)"
     )
 
 
@@ -42,7 +42,7 @@ def add_key_options(parser: argparse.ArgumentParser) -> None:
 
 def add_node_options(parser: argparse.ArgumentParser) -> None:
     """Add --rpc and --data-dir, which `find_node` reads."""
-    parser.add_argument("--rpc", metavar="URL", help="the node to ask (default: one of --data-dir)")
+    parser.add_argument("--rpc", metavar="URL", help="the node to ask (default: a node found in --data-dir)")
     add_data_dir(parser)
 
 
@@ -57,7 +57,7 @@ def config_file(folder: Path) -> Path:
 
 
 def add_database_options(parser: argparse.ArgumentParser) -> None:
-    """Add NAME and --data-dir, which name the stopped node for `offline.opened`."""
+    """Add NAME and --data-dir, which select the stopped node whose database `offline.opened` opens."""
     parser.add_argument("name", nargs="?", metavar="NAME", help="validator-2, observer … (default: the first node)")
     parser.add_argument(
         "--data-dir", type=Path, default=Path("data"), metavar="D", help="network's or node's folder (default: ./data)"
@@ -68,7 +68,7 @@ def add_database_options(parser: argparse.ArgumentParser) -> None:
 
 
 def add_network_options(parser: argparse.ArgumentParser) -> None:
-    """Add --chain-id, --block-interval-ms and --evm. If omitted, an existing network keeps its values."""
+    """Add --chain-id, --block-interval-ms and --evm. An existing network keeps its value for any omitted option."""
     parser.add_argument("--chain-id", type=int, metavar="N", help=f"EIP-155 chain id (default: {DEFAULT_CHAIN_ID})")
     parser.add_argument(
         "--block-interval-ms", type=int, metavar="MS", help="minimum pause after a full block (default: 100)"
@@ -79,7 +79,10 @@ def add_network_options(parser: argparse.ArgumentParser) -> None:
 
 
 def add_local_options(parser: argparse.ArgumentParser) -> None:
-    """Add --validators and the ports of a network on one machine. If omitted, an existing network keeps its values."""
+    """Add --validators and the port options, for a network on one machine.
+
+    An existing network keeps its value for any omitted option.
+    """
     parser.add_argument(
         "--validators", type=int, metavar="N", help=f"how many validators, 1 to {VALIDATORS_MAX} (default: 3)"
     )

@@ -38,9 +38,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     propose = actions.add_parser(
         "propose",
-        help="vote for a whole set of trustees; more than half of the validators decide",
-        description="The decision begins a ceremony, in which the trustees make a key together. The old key serves "
-        "until the new one is confirmed. Without --key, the validators' keys below --data-dir vote.",
+        help="vote for a new set of trustees; needs the votes of more than half of the validators",
+        description="Once the vote passes, the trustees generate a new key together. The old key stays in use "
+        "until the new one is confirmed. Without --key, this command votes with the validator keys in --data-dir.",
     )
     propose.add_argument("members", nargs="+", metavar="ADDRESS", help="a trustee's address (`psephos trustee init`)")
     propose.add_argument(
@@ -92,7 +92,7 @@ def show(node: NodeClient, names: dict[str, str]) -> None:
         print("There are no trustees, and secret elections do not open: psephos trustees propose ADDRESS …")
         return
     if in_force is not None:
-        print(f"Key {in_force.number} is in force. Any {in_force.threshold} of these can open the sum of an election:")
+        print(f"Key {in_force.number} is in force. Any {in_force.threshold} of these trustees can decrypt a tally:")
         _print_members(in_force.members, names)
     if newest == in_force:
         return
@@ -104,7 +104,7 @@ def show(node: NodeClient, names: dict[str, str]) -> None:
             name = name_address(member, names)
             print(f"  {name} restarted the ceremony {complained} times, and caused {accused} restarts by others")
     if max(made) >= trustees.COMPLAINTS_MAX:
-        print("  Some shares are always wrong: a trustee named here is faulty or dishonest. Vote for a set without it")
+        print("  Key shares keep failing checks: a trustee named above is faulty or dishonest. Vote to replace it")
 
 
 def _print_members(members: Iterable[str], names: dict[str, str]) -> None:

@@ -1,4 +1,4 @@
-"""The fast lane: answers requests of the usual form without aiohttp's request, response and router.
+"""The fast lane: answers plain JSON POSTs without using aiohttp's router or its request and response objects.
 
 This is much cheaper. aiohttp still parses all requests, and serves the unusual ones: those that arrive in parts, are
 pipelined, or end their connection. docs/adr/0007 lists the requests that take the fast lane, and what each
@@ -49,7 +49,10 @@ class FastHandler(web.RequestHandler):
 
     @abstractmethod
     def begin(self, message: RawRequestMessage, body: bytes) -> PendingRequest | None:
-        """Accept a request of the usual form, which `answer` later finishes; None leaves it to aiohttp."""
+        """Start to handle a JSON POST without aiohttp. Call `answer` later to send the response.
+
+        Return None to let aiohttp handle the request instead.
+        """
 
     def data_received(self, data: bytes) -> None:
         waiter = self._waiter
@@ -79,7 +82,10 @@ class FastHandler(web.RequestHandler):
             waiter.set_result(None)
 
     def _takes_first(self) -> bool:
-        """Accept the waiting request if it is the only one and of the usual form. Returns whether it was accepted."""
+        """Offer the first queued request to `begin`. Returns whether `begin` accepted it.
+
+        The request must be the only one in the queue, and a complete, plain JSON POST to one of `paths`.
+        """
         message, payload = self._messages[0]
         if (
             len(self._messages) > 1
@@ -103,19 +109,19 @@ class FastHandler(web.RequestHandler):
         if self._pending is None:
             self._messages[0] = (message, _refilled(body, self))
             return False
-        self._messages.clear()  # from now on, it holds the requests that come after this one
+        self._messages.clear()  # from now on, the queue holds only the requests that come after this one
         if self._parser is not None:
             self._parser.message_consumed()
         self._request_in_progress = True
         return True
 
     def resume_reading(self, resume_parser: bool = True) -> None:
-        """Resume reading if it was paused. If not, do nothing, since aiohttp's method would cost time."""
+        """Resume reading from the connection. To save time, call aiohttp's method only if reading was paused."""
         if self._reading_paused:
             super().resume_reading(resume_parser)
 
     def answer(self, pending: PendingRequest, status: int, body: bytes, headers: str = "") -> None:
-        """Answer with JSON, or with nothing. `headers` are whole lines, each with its line end."""
+        """Send a response with a JSON body or no body. `headers` holds extra header lines, each ending in CRLF."""
         self._pending = None
         self.guard.end(pending.connection)
         if self.transport is not None:
@@ -164,7 +170,7 @@ class FastHandler(web.RequestHandler):
 
 def _refilled(raw: bytes, handler: FastHandler) -> StreamReader:
     """A new stream with this body, for aiohttp: the request's own stream was read already."""
-    payload = StreamReader(handler, len(raw), loop=handler._loop)  # its limit is its size, so reading never pauses
+    payload = StreamReader(handler, len(raw), loop=handler._loop)  # the whole body fits, so reading never pauses
     payload.feed_data(raw)
     payload.feed_eof()
     return payload
@@ -172,7 +178,7 @@ def _refilled(raw: bytes, handler: FastHandler) -> StreamReader:
 
 @lru_cache(maxsize=2)
 def _dated(now_s: int) -> str:
-    """The last lines of an answer's head, cached since they stay the same for a second."""
+    """The Date and Server headers of a response, and the blank line after them. Cached: they change once a second."""
     moment = time.gmtime(now_s)
     day = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")[moment.tm_wday]
     month = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")[moment.tm_mon - 1]

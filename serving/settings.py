@@ -65,8 +65,8 @@ class MetricsConfig(Table):
 
     bind: Bind | None = Field(
         default=None,
-        description="host:port where GET /metrics is answered, to anyone; off if left out; port 0 picks a free port, "
-        "which `url_file` names",
+        description="host:port that serves GET /metrics without authentication; off if left out; port 0 picks a free "
+        "port, which is written to `url_file`",
     )
     url_file: Path = Field(default=Path("metrics.url"), description="where to write the URL of the metrics")
 

@@ -77,7 +77,7 @@ class Outcome(IntEnum):
     NULLIFIER_USED = 2  # the log has a different ballot with this nullifier
     RECORD_ID_TAKEN = 3  # the log has a ballot with this record id and another nullifier
     CHOICE_OUTSIDE = 4
-    NOT_ALLOWED = 5  # this kind is not allowed, or the content is too large or empty
+    NOT_ALLOWED = 5  # this kind of ballot is not allowed, or its content is too large or empty
 
 
 class Tally(NamedTuple):
@@ -276,7 +276,10 @@ class _BallotBox:
         self._closed_kind, self._closed_sizes = KIND_SECRET, range(bytes_count, bytes_count + 1)
 
     def _is_entitled(self, data: bytes, begin: int) -> bool:
-        """Whether the secret ballot at `begin` has its own credential as nullifier, and that credential may vote."""
+        """Whether the secret ballot at offset `begin` comes from an eligible voter.
+
+        The ballot's credential must equal its nullifier, and must be allowed to vote in this election.
+        """
         content = begin + RECORD_HEAD_BYTES
         nullifier, credential = data[begin : begin + 32], data[content : content + 32]
         return self._secret is not None and nullifier == credential and is_listed(self._state, self._secret, credential)

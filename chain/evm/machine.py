@@ -7,7 +7,7 @@ from chain.evm import calls
 from chain.evm.code import Program, Programs, find_destinations
 from chain.evm.frame import CALLING, ENDED, Ending, Frame, Halt, Tracer
 
-PIECES_PER_TICK = 256  # call `on_tick` after this many pieces, about every 0.2 ms
+PIECES_PER_TICK = 256  # call `on_tick` after this many basic blocks (`frame.Piece`), about every 0.2 ms
 TURNS_PER_TICK = 32  # also call `on_tick` after this many switches between frames
 _PROGRAMS = Programs()
 

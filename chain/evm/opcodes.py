@@ -8,7 +8,9 @@ from chain.evm.frame import Frame, Handler, Value
 
 
 class Instruction(NamedTuple):
-    """`gas` is the constant part of its cost; `pops` and `pushes` count stack items. `argument` goes to the handler.
+    """The definition of one EVM instruction.
+
+    `gas` is the constant part of its cost. `pops` and `pushes` count stack items. `argument` is passed to the handler.
 
     `ends`: the instruction is the last of its basic block (`frame.Piece`), since it ends the frame, calls, jumps, or
     needs to know the exact gas.
@@ -60,7 +62,7 @@ def jumpi(f: Frame, s: Stack, _a: object) -> None:
 
 
 def jumpi_to(f: Frame, s: Stack, to: int) -> None:
-    """JUMPI to a constant destination, which was checked when the piece was made."""
+    """JUMPI to a constant destination, which was already validated when the basic block was decoded."""
     if s.pop():
         f.pc = to
 

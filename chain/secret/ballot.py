@@ -35,7 +35,8 @@ from chain.secret.group import (
     subtract,
 )
 
-SUM = -1  # the number by which a branch names the sum of the options' ciphertexts, without "blank"
+# A special ciphertext index in a proof's branches. It stands for the sum of all ciphertexts except the "blank" one.
+SUM = -1
 OPTIONS_MAX = 64
 
 
@@ -66,7 +67,7 @@ class Question(NamedTuple):
 
 
 class BallotForm(NamedTuple):
-    """The form of an election's ballots. `fingerprint` is the hash of the election's exact text."""
+    """The election data needed to encrypt and check ballots. `fingerprint` is the hash of the election's exact text."""
 
     uuid: str
     fingerprint: str
@@ -85,7 +86,10 @@ class ProvenClaim(NamedTuple):
 
 
 class EncryptedBallot(NamedTuple):
-    """The parts of a ballot. `credential` is the voter's public credential, `proofs` has a row for each statement."""
+    """The parts of an encrypted ballot.
+
+    `credential` is the voter's public credential. `proofs` has one tuple for each claim that `statements` returns.
+    """
 
     credential: bytes
     ciphertexts: tuple[Ciphertext, ...]
@@ -138,7 +142,10 @@ def derive_credential(uuid: str, code: str) -> int:
 def statements(
     election: BallotForm, credential: str, ciphertexts: Sequence[str] = (), total: str = ""
 ) -> list[ProvenClaim]:
-    """The statements that a ballot proves: each option is 0 or 1; then the rules on their sum, and on "blank".
+    """List the claims that a ballot must prove.
+
+    The first claims say that each ciphertext encrypts 0 or 1. The remaining claims say that the ballot chooses an
+    allowed number of options, or is a valid blank ballot.
 
     The credential, the ciphertexts and their sum are given as texts. They are needed only for each claim's `prefix`.
     """
@@ -250,7 +257,7 @@ def ballot_text(election: BallotForm, ballot: EncryptedBallot) -> str:
 
 
 def signed_text(election: BallotForm, ballot: EncryptedBallot) -> str:
-    """The first part of the text that the signature covers. It has the hash of the ballot without the signature."""
+    """The first part of the text that the signature covers. This part contains the unsigned ballot's hash."""
     return f"sig|{fingerprint(_unsigned_text(election, ballot))}|"
 
 
@@ -317,7 +324,10 @@ def _take_proof(document: Any) -> Proof:
 
 
 def _difference(document: dict[str, Any], expected: dict[str, Any]) -> str:
-    """The fault in a ballot with well-formed points and scalars. Usually, the voter's program hashed the wrong text."""
+    """Explain how a ballot's JSON differs from the expected JSON, for an error message.
+
+    The ballot's points and scalars are known to be well-formed. Usually, the voter's program hashed the wrong text.
+    """
     for name, hint in (
         ("election_uuid", "it is for another election"),
         ("election_hash", "the hash of the exact text in 'encryption', which must not be re-encoded"),

@@ -39,7 +39,10 @@ class Requests:
 
 @dataclass(slots=True)
 class RequestLane:
-    """A lane's idle connections and unsent requests. The requests have the numbers `range(first, end, step)`."""
+    """A queue of unsent requests, and the idle connections that may send them.
+
+    The indexes of the unsent requests are `range(first, end, step)`.
+    """
 
     first: int
     step: int
@@ -76,7 +79,7 @@ class Generator:
         self.answered = array("d", bytes(8 * count))  # the time of each answer; 0 if there is none
         self.taken = array("l", bytes(8 * count))  # the number of records that each answer accepts
         self.failures: list[str] = []
-        self.settled = 0  # records that are final, set by the follower; see `in_flight_max`
+        self.settled = 0  # the number of final records, set by `settle`; needed to enforce `in_flight_max`
         self.began_s = 0.0
         self.left = count  # the number of unanswered requests
         self._sent_records = 0

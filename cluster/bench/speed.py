@@ -13,7 +13,7 @@ import time
 from multiprocessing.connection import Connection
 from typing import NamedTuple
 
-LOOPS = 30_000  # the length of the fixed piece of work: some milliseconds
+LOOPS = 30_000  # loop iterations per speed sample; a sample takes a few milliseconds
 PAUSE_S = 0.15
 _END, _LAP = "end", "lap"
 

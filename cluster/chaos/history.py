@@ -112,7 +112,7 @@ def check(
         ("each disk can be read and is consistent", lambda: _check_readable(disks)),
         ("validators hold one chain", lambda: _check_same_chain(disks)),
         ("each voter and each record counts once", lambda: _check_unique(disks)),
-        ("the tally is the count of the log", lambda: _check_tally(disks)),
+        ("the tally matches the ballots in the log", lambda: _check_tally(disks)),
         ("every ballot on a disk was sent by a client", lambda: _check_sent(requests, disks)),
         ("an acknowledged ballot is on each disk exactly once", lambda: _check_acknowledged(requests, disks)),
         ("an acknowledged anchor is on each disk exactly once", lambda: _check_anchors(anchors, disks)),
@@ -121,7 +121,7 @@ def check(
         ("an acknowledged ballot is never denied", lambda: _check_never_denied(requests)),
         ("a ballot confirmed before another was sent is not in a later block", lambda: _check_order(requests, disks)),
         ("tallies never fall", lambda: _check_tallies_grow(tallies)),
-        ("a reported tally is the count at its block", lambda: _check_reported_tallies(tallies, disks)),
+        ("a reported tally matches the ballots up to its block", lambda: _check_reported_tallies(tallies, disks)),
     ]
     return [Violation(rule, detail) for rule, broken in rules for detail in broken()]
 
@@ -314,7 +314,7 @@ def _check_tallies_grow(tallies: Sequence[TallyRead]) -> Found:
         if shrunk or any(now < before for now, before in zip(tally.counts, most, strict=False)):
             yield f"{tally.counts} was reported at {tally.started_s:.3f} s, but {tuple(most)} before"
         if tally.block_number < height:
-            yield f"block {tally.block_number}'s tally was read at {tally.started_s:.3f} s, later than block {height}'s"
+            yield f"at {tally.started_s:.3f} s, the tally went back from block {height} to block {tally.block_number}"
 
 
 def _check_reported_tallies(tallies: Sequence[TallyRead], disks: Sequence[DiskContents]) -> Found:
@@ -334,6 +334,6 @@ def _check_reported_tallies(tallies: Sequence[TallyRead], disks: Sequence[DiskCo
                 height += 1
                 counts = [a + b for a, b in zip(counts, _counts(ballots[height], len(counts)), strict=True)]
             if disk.hashes[tally.block_number] != tally.block_hash:
-                yield f"{disk.name} has another block {tally.block_number} than the one whose tally was reported"
+                yield f"{disk.name}: the hash of block {tally.block_number} differs from the hash reported with a tally"
             elif tuple(counts) != tally.counts:
                 yield f"{disk.name}: block {height} counts {tuple(counts)}, but {tally.counts} was reported"

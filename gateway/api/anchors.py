@@ -54,7 +54,8 @@ def anchor_of(body: AnchorBody) -> Anchor:
 async def take(gateway: Gateway, anchor: Anchor, callback_url: str | None = None) -> tuple[dict[str, Any], int]:
     """Store an anchor durably, unless it is known. Returns the answer and its HTTP status. Raises Problem."""
     known = gateway.book.anchor(anchor.batch_id)
-    # A rejected anchor is looked up like an unknown one: the chain may have a different anchor for its batch.
+    # Ask the chain if the batch is unknown here, or if its last anchor was rejected.
+    # In both cases, the chain may already have a different anchor for this batch.
     unknown = known is None or known.reason is not None
     if unknown:
         await gateway.check_gateway()
@@ -76,7 +77,7 @@ async def _find_on_chain(gateway: Gateway, anchor: Anchor) -> ChainRecord | None
         # If the anchor is on the chain already, the caller must wait until its record is read and proven.
         standing = await gateway.chain.anchor(anchor.batch_id) if is_reported else None
     except NoValidator:
-        return None  # the chain itself refuses a second anchor of a batch
+        return None  # skipping the lookup is safe: the chain refuses a second anchor for the same batch
     if standing is not None and anchor_difference(standing.record, anchor) is not None:
         raise anchor_exists(standing.record, anchor, standing.place)
     return standing

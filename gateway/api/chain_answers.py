@@ -17,7 +17,7 @@ class NetworkValidator(Answer):
     address: str | None = Field(description="null until the validator has answered once", examples=[ADDRESS])
     decides: bool = Field(description="whether the validator may decide the next block", examples=[True])
     status: Literal["healthy", "degraded", "unreachable", "unknown"] = Field(examples=["healthy"])
-    why: str | None = Field(description="why the validator answers but cannot decide blocks", examples=[None])
+    why: str | None = Field(description="the reason, if a reachable validator cannot decide blocks", examples=[None])
     silent_since: int | None = Field(description="seconds since 1970; null if the validator answers", examples=[None])
 
 
@@ -65,7 +65,9 @@ class BlockPage(Answer):
     """Final blocks, newest first."""
 
     blocks: list[BlockLine]
-    next_before: int | None = Field(description="`before` of the next page; null on the last page", examples=[1183])
+    next_before: int | None = Field(
+        description="pass this as `before` to get the next page; null on the last page", examples=[1183]
+    )
     height: Height
 
 
@@ -102,7 +104,9 @@ class ShownBlock(BlockSeals):
     seals: list[str] = Field(examples=[["0x5c1f"]])
     transactions: int = Field(examples=[1])
     contents: list[BlockTransaction]
-    next_first: int | None = Field(description="`first` of the next page; null if there is none", examples=[None])
+    next_first: int | None = Field(
+        description="pass this as `first` to get the next page; null on the last page", examples=[None]
+    )
 
 
 class ShownTransaction(BlockTransaction):

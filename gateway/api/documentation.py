@@ -110,7 +110,7 @@ def openapi(operations: Iterable[Operation], *, body_bytes_max: int) -> dict[str
 def _operation(one: Operation, schemas: _Schemas) -> dict[str, Any]:
     parameters = [_parameter(parameter) for parameter in (*one.parameters, *((_WAIT,) if one.waits else ()))]
     summary, _, rest = one.text.partition(". ")
-    scope = f" Needs the scope `{one.need}` where the gateway asks for API keys." if one.needs_key else ""
+    scope = f" Needs the scope `{one.need}` if the gateway requires API keys." if one.needs_key else ""
     shown: dict[str, Any] = {
         "operationId": one.name,
         "tags": [one.tag],
@@ -154,7 +154,11 @@ def _parameter(parameter: Parameter) -> dict[str, Any]:
 
 def _headers(**more: Any) -> dict[str, Any]:
     return {
-        "X-Request-Id": {"schema": {"type": "string"}, "required": True, "description": "the caller's id, or a new one"}
+        "X-Request-Id": {
+            "schema": {"type": "string"},
+            "required": True,
+            "description": "the request id that the caller sent, or a newly generated id",
+        }
     } | more
 
 

@@ -43,8 +43,8 @@ LEAVES_MAX = 10_000
 VALUES_MAX = 200_000
 AT_ONCE_BYTES = 16 << 10  # a larger body is parsed in a thread, not on the event loop
 PROOFS_MAX = 1_000  # larger batches get only their root; `psephos merkle build` writes their proofs
-OLDER_LEAVES = "the root fits only the leaves in the format of version 0.1.0, which wrote some numbers differently"
-BARE_HASH = "only a hash was given, which may be that of an interior node: give the leaf, or 'tree_size'"
+OLDER_LEAVES = "the root matches only with the leaf format of version 0.1.0, which wrote some numbers differently"
+BARE_HASH = "the given hash could belong to an interior node instead of a leaf: give the leaf, or 'tree_size'"
 INDEX_UNCHECKED = "'index' was not checked: give 'tree_size', too"
 Result = TypeVar("Result")
 _LEAF = ("leaf", "leaf_hash", "product_id")
@@ -61,7 +61,9 @@ class BuildBody(Body):
     leaves: Annotated[list[Any] | None, Field(min_length=1, max_length=LEAVES_MAX)] = None
     leaf_hashes: Annotated[list[Hash] | None, Field(min_length=1, max_length=LEAVES_MAX)] = None
     algorithm: AlgorithmName = trees.RFC6962
-    expected_root: Annotated[Hash | None, Field(description="an old root to check; needed by unsafe algorithms")] = None
+    expected_root: Annotated[
+        Hash | None, Field(description="an existing root to compare with; required if the algorithm is unsafe")
+    ] = None
     proofs: Annotated[bool, Field(description=f"return proofs, if there are at most {PROOFS_MAX} leaves")] = True
 
     @model_validator(mode="after")
@@ -121,7 +123,7 @@ def _loads(raw: bytes) -> object:
     """Parse a body without changing any value, since the values are hashed. Raises Problem 422."""
     orjson.loads(raw)  # if the body is not JSON at all, this raises the usual error
     if sum(map(raw.count, (b",", b"{", b"["))) > VALUES_MAX:
-        detail = f"The body has more than {VALUES_MAX} values: `psephos merkle` takes any number."
+        detail = f"The body has more than {VALUES_MAX} values. For larger batches, use `psephos merkle`."
         raise Problem(422, "not-valid", detail)
     try:
         return loads(raw, bytes_max=len(raw))
@@ -295,7 +297,7 @@ def _steps(body: ProofBody, how: trees.Algorithm, size: int | None) -> tuple[Seq
     if body.index is not None:
         expected = steps_for(how, body.index, size, [step.hash for step in steps])
         if has_sides and how.sided and steps != expected:
-            raise InvalidProof("the positions are not those of this index in a tree of this size")
+            raise InvalidProof("the left and right positions in the proof do not match the index and the tree size")
         return expected, None
     if not has_sides:
         raise Problem(422, "not-valid", "A proof without positions needs 'index'.")

@@ -24,11 +24,11 @@ from light.pool import NoValidator
 from light.records import Ballot
 from serving.workers import compute
 
-AT_ONCE = 200  # packed ballots that are checked together, in a tenth of a second
+AT_ONCE = 200  # maximum number of packed ballots checked in one batch, which takes about 0.1 s
 
 
 class PackedChecks:
-    """Checks packed ballots in batches: a large batch takes little longer than a small one.
+    """Checks packed ballots in batches: a large batch takes only slightly longer than a small one.
 
     While one batch is checked, the next one gathers. A lone ballot is checked at once.
     """
@@ -76,7 +76,7 @@ async def secret_ballot(
     vote: VoteRequest,
     admit: Callable[[bytes], None],
 ) -> tuple[Ballot, str]:
-    """The packed ballot of a vote, and its transaction id. `admit` may refuse the voter.
+    """Return a vote's packed ballot and transaction id. The callback `admit` may raise an error to refuse the voter.
 
     Equal choices encrypt differently. So a repeated vote is recognised only by the caller's own transaction id, or by
     the same `encrypted_vote`. Raises Problem.
@@ -138,7 +138,7 @@ async def _check_listed(voters: Voters, election: ElectionDefinition, secret: Se
         if not secret.has_codes or await voters.may_vote(election.id, credential):
             return
     except NoValidator:
-        return  # the chain will check it: a ballot must not be lost because no validator answers
+        return  # accept the ballot rather than lose it; the chain checks the credential later
     detail = "'encrypted_vote' is made with a code that this election does not have: look for a mistyped letter."
     raise Problem(422, "unlisted-code", detail)
 
@@ -173,7 +173,10 @@ def _find_problems(encryption: Encryption, ballots: Sequence[bytes]) -> dict[int
 
 
 def _belongs_to_voter(encryption: Encryption, credential: bytes, code: str) -> bool:
-    """Whether a credential belongs to the voter's code. True if `code` is empty, since only the voter knows it."""
+    """Whether the credential is derived from the voter's code.
+
+    An empty `code` means that the gateway does not know the voter's code. The result is then always True.
+    """
     return not code or credential == public_credential(encryption.uuid, code)
 
 

@@ -82,7 +82,10 @@ def _validator_fields(
     why: str | None = None,
     silent_since: int | None = None,
 ) -> dict[str, Any]:
-    """A validator's public state. `silent_since`: Unix time. `status`: "unknown" if this gateway has no URL of it."""
+    """A validator's public state.
+
+    `silent_since` is a Unix time. `status` is "unknown" if this gateway has no URL for the validator.
+    """
     return {
         "name": name,
         "address": address,

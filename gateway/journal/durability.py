@@ -67,13 +67,13 @@ class Durability:
         return None if oldest is None else oldest.received_at_ms
 
     def recover(self) -> list[Item]:
-        """All items that journal and spool still know, in order. Call once, before `start`."""
+        """Return all items found in the journal and the spool, in order. Call once, before `start`."""
         merged: dict[RecordKey, Replayed] = dict(self._journal.replay.records)
         for key, spooled in self._spool.replay.records.items():
             known = merged.get(key)
             if known is None or _rank(spooled) >= _rank(known):
                 merged[key] = spooled
-                if known is not None:  # the journal may have an earlier record id of the ballot that the spool lacks
+                if known is not None:  # merge the ballot's record ids, since the spool may lack an earlier one
                     others = (*other_ids(known, spooled.accepted.record), *spooled.others)
                     spooled.others = tuple(dict.fromkeys(others))
         items = [item_of(replayed) for replayed in merged.values()]
@@ -228,7 +228,8 @@ class Durability:
                 journal.write(ends, accepted=0, settled=done)
                 ends, done, size = [], [], 0
         if last[0] or ends:
-            _write_accepted(journal, *last, ends, done)  # one sync for records and outcomes, if the group fits a frame
+            # Write the last records together with the outcomes, so that a small group needs only one disk sync.
+            _write_accepted(journal, *last, ends, done)
 
 
 def _rank(replayed: Replayed) -> int:

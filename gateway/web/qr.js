@@ -43,10 +43,11 @@ function alignments(version) {
 
 /** @type {number[]} */
 const capacities = []
-/** How many bytes a version has for data and their correction together. @param {number} version */
+/** The total number of data and error correction bytes in a QR code of this version. @param {number} version */
 const capacity = (version) => (capacities[version] ??= frame(version).flat().filter((one) => one === null).length >> 3)
 
-/** The parts that are the same for every text: squares, lines, and room for format and version. @param {number} version @returns {Modules} */
+/** Draw a QR code's finder, alignment and timing patterns, and reserve room for its format and version bits.
+ * @param {number} version @returns {Modules} */
 function frame(version) {
   const size = 4 * version + 17
   /** @type {Modules} */

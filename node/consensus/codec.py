@@ -64,7 +64,7 @@ def unpack_bytes(data: bytes) -> object:
 
 
 def pack_signed(signed: SignedStatement) -> list[object]:
-    """[kind, height, round, block hash or empty, prepared round + 1 or 0, signature]."""
+    """Convert a signed statement to a list: the fields from `pack_statement`, followed by the signature."""
     return [*pack_statement(signed.statement), signed.signature]
 
 
@@ -81,7 +81,10 @@ def unpack_signed(packed: object) -> SignedStatement:
 
 
 def pack_statement(statement: Statement) -> list[object]:
-    """[kind, height, round, block hash or empty, prepared round + 1 or 0]."""
+    """Convert a statement to the list [kind, height, round, block hash, prepared round + 1].
+
+    The block hash is empty if the statement has none. The last field is 0 if there is no prepared round.
+    """
     prepared = 0 if statement.prepared_round is None else statement.prepared_round + 1
     return [int(statement.kind), statement.height, statement.round, statement.block_hash or b"", prepared]
 

@@ -166,7 +166,7 @@ def check_block(block: Block, block_hash: bytes | None, round_: int, committee: 
     # that the old validators prepared at this height.
     override = committee.override
     if override is not None and (header.transactions_root, header.extra_data) != (EMPTY_ROOT, override.committed):
-        raise InvalidMessage(f"block {header.number} must do nothing but put the override in place")
+        raise InvalidMessage(f"block {header.number} must be empty and name the override's validators")
 
 
 def check_body(block: Block) -> None:

@@ -16,7 +16,7 @@ from chain.signing import SigningKey
 from node.p2p.identity import InvalidIdentity, PeerIdentity, authority_certificate, issue_leaf, read_leaf
 
 LEAF_LIFE_S = 24 * 3600
-LEAF_BACKDATE_S = 24 * 3600  # so that peers whose clocks are up to a day behind ours accept the leaf
+LEAF_BACKDATE_S = 24 * 3600  # so that peers whose clocks are up to a day behind ours accept our certificate
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,12 +26,13 @@ class Credentials:
     server: ssl.SSLContext
     client: ssl.SSLContext
     made_at_s: int
-    """Unix time at which the leaf was made."""
+    """Unix time at which the leaf certificate was issued."""
 
     def are_current(self, now_s: int) -> bool:
-        """Whether new connections may use this leaf: it is in the first half of its life.
+        """Whether new connections may use this certificate. True during the first half of its lifetime.
 
-        A leaf from the future was made while the clock was ahead, and peers refuse it as not yet valid.
+        False if the certificate's issue time is in the future, which happens if our clock was ahead. Peers may refuse
+        such a certificate as not yet valid.
         """
         return self.made_at_s <= now_s < self.made_at_s + LEAF_LIFE_S // 2
 
@@ -39,7 +40,7 @@ class Credentials:
 def make_credentials(
     node_key: SigningKey, session_key: Ed25519PrivateKey, domain: Domain, *, now_s: int
 ) -> Credentials:
-    """TLS contexts for both directions, with a leaf that is valid for LEAF_LIFE_S from `now_s` (Unix time) on."""
+    """Create server and client TLS contexts. Their new certificate expires LEAF_LIFE_S after `now_s` (Unix time)."""
     leaf = issue_leaf(
         node_key,
         session_key.public_key(),

@@ -49,7 +49,7 @@ from serving.shares import Budget
 PROOF_SLOTS_MAX = 1_024
 # Calls within these limits take up to about 2 ms, and run on the event loop. Larger calls can take over 40 ms, so they
 # run in a thread.
-AT_ONCE_GAS = 50_000  # gas for such a call, besides the intrinsic gas of its data
+AT_ONCE_GAS = 50_000  # gas limit for a call on the event loop, not counting the intrinsic gas of its data
 AT_ONCE_BYTES = 16 << 10
 AT_ONCE_SLOTS = 16
 
@@ -172,7 +172,7 @@ class StateMethods:
     async def _simulate(self, simulate: Callable[[CallMessage, OnTick], T], header: Header, message: CallMessage) -> T:
         """Run `simulate` for a call. Cheap calls run on the event loop, expensive ones in a thread. Raises RpcError.
 
-        Contracts' code always runs in a thread of its own, for a limited time.
+        Calls that execute EVM code always run in a separate thread, with a time limit.
         """
         try:
             if self._chain.genesis.evm is not None and self._is_for_code(header, message):
@@ -183,7 +183,8 @@ class StateMethods:
                 try:
                     return simulate(replace(message, gas=min(message.gas, little)), lambda: None)
                 except CallRefused as refusal:
-                    # Without output, the call may just have lacked gas. It is then repeated below with all its gas.
+                    # A call that failed without output may only have run out of gas under the reduced limit.
+                    # In that case, it is repeated below with its full gas limit.
                     if refusal.output or message.gas <= little:
                         raise
             return await self._blocks.read_in_thread(partial(simulate, message, lambda: None))
@@ -255,7 +256,7 @@ class StateMethods:
         return history
 
     async def _rewards(self, height: int, percentiles: list[float]) -> list[str]:
-        """The tip at each percentile of the block's gas, cheapest first."""
+        """The given percentiles of the tips in a block. Each transaction is weighted by the gas that it used."""
         loaded = await self._blocks.load(height)
         header = loaded.block.header
         tips = sorted(
@@ -275,7 +276,7 @@ class StateMethods:
 
 
 def message_of(request: CallRequest, gas: int, overrides: Overrides) -> CallMessage:
-    """The message of a caller's request, with `gas` as its gas limit."""
+    """Convert a JSON-RPC call request to a CallMessage, with `gas` as its gas limit."""
     return CallMessage(
         sender=request.sender,
         to=request.to,

@@ -53,7 +53,7 @@ class NodeMethods:
 
     @rpc("eth_syncing", result=JsonType({"oneOf": [{"const": False}, PROGRESS.schema]}))
     def syncing(self) -> Any:
-        """False when this node is at the highest height that it knows of, else how far it has come."""
+        """The progress of syncing, or false if this node has reached the highest block that it knows of."""
         progress = self._node.syncing()
         if progress is None:
             return False

@@ -59,7 +59,7 @@ class NodePort(Protocol):
         """Notify `watcher` of events from now on."""
 
     def unwatch(self, watcher: Watcher) -> None:
-        """Stop notifying `watcher`. Does nothing if it was not notified before."""
+        """Stop notifying `watcher`. Does nothing if `watcher` is not registered."""
 
     async def wait_for_height(self, height: int, timeout_s: float) -> bool:
         """Wait until `height` is final here; returns False on timeout."""

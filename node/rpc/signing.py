@@ -78,7 +78,7 @@ class SigningMethods:
 
     @rpc("eth_accounts", result=list_of(ADDRESS))
     def accounts(self) -> list[str]:
-        """The accounts that this node signs for. Only a development network's node on loopback has any."""
+        """The accounts that this node signs for. Empty unless it is a development node that listens on loopback."""
         return [data(address) for address in self._accounts]
 
     @rpc("eth_sendTransaction", _REQUEST, result=HASH)

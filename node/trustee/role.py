@@ -22,7 +22,7 @@ from node.trustee.secretsfile import read_kept, write_kept
 log = logging.getLogger(__name__)
 
 GAS = 100_000_000
-AGAIN_AFTER_S = 10.0  # without this pause, a duty that keeps failing would make many useless blocks
+AGAIN_AFTER_S = 10.0  # delay before retrying a duty, so that repeated failures do not cause many useless blocks
 CLOCK_S = 1.0  # how often to check whether an election has ended
 Submit = Callable[[Sequence[bytes]], Awaitable[list[bytes | InvalidTransaction]]]
 
@@ -62,7 +62,7 @@ class Trustee:
         self._advanced.set()
 
     async def run(self) -> None:
-        """Work until cancelled. Failures are retried, since an error of the trustee must not end its validator."""
+        """Work until cancelled. Failures are retried, since a trustee's error must not stop the whole node."""
         while True:
             try:
                 while await self._work():

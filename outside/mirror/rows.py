@@ -62,7 +62,7 @@ class Rows:
     """
 
     def __init__(self, blocks: Iterable[FinalBlock], network: str) -> None:
-        """`network`: this chain's name in the rows of anchors. The blocks must have been checked."""
+        """Convert verified blocks to rows. `network` is this chain's name, for the column `anchors.network`."""
         self.tables: dict[str, list[Row]] = {name: [] for name in COLUMNS}
         self.changes: list[tuple[str, Any, Decimal]] = []
         self._network = network

@@ -99,7 +99,7 @@ def test_numbers_may_be_written_as_geth_does() -> None:
         ({"validators": ["0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAee"]}, "wrong checksum (EIP-55)"),
         ({"validators": ["0x" + "1 " * 20]}, "expected an address"),
         ({"validators": ["0x" + POOR.address.hex()] * 2}, "more than once"),
-        ({"gateways": ["0x" + ANCHORS.hex()]}, "no address of a native contract"),
+        ({"gateways": ["0x" + ANCHORS.hex()]}, "a native contract; expected an account"),
         ({"gateways": ["0x" + bytes((n + 1,) * 20).hex() for n in range(65)]}, "up to 64"),
         ({"alloc": []}, "'alloc' is []"),
         ({"alloc": {"x": {"balance": 1}}}, "'alloc': expected an address, 0x and 40 hex digits, not 'x'"),

@@ -54,7 +54,7 @@ def test_guard_show(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     before = (folder / "guard").read_bytes()
     assert main(["guard", "show", str(folder / "node.toml")]) == 0
     told = capsys.readouterr().out
-    for part in ("height 7, round 2", "PREPARE", "ab" * 32, "the last 8 bytes are no whole record"):
+    for part in ("height 7, round 2", "PREPARE", "ab" * 32, "the last 8 bytes are an incomplete record"):
         assert part in told
     assert (folder / "guard").read_bytes() == before, "looking changes nothing"
     (folder / "guard").unlink()
@@ -87,7 +87,7 @@ def test_guard_resume_needs_a_lost_guard_a_height_and_a_yes(
     guard.append(guard.state.flush())
     guard.close()
     assert main([*resume, "--above", "4", "--yes"]) == 1
-    assert "this guard knows of height 5" in capsys.readouterr().err
+    assert "the sign guard has already reached height 5" in capsys.readouterr().err
 
 
 def test_an_override_is_made_signed_and_shown(folder: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

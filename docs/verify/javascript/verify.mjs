@@ -1,4 +1,5 @@
-// Checks Psephos receipts without its code, with only ethers (keccak, RLP, secp256k1) and @ethereumjs (state proofs).
+// Checks Psephos receipts without using any code from Psephos.
+// Needs only ethers (keccak, RLP, secp256k1) and @ethereumjs (state proofs).
 //
 //     npm ci && node verify.mjs receipt.json 0xGENESIS_HASH [0xCHECKPOINT_HASH]
 //
@@ -181,7 +182,8 @@ function checkEntry({ chainId, log, record }) {
   console.log('the entry is this record:', JSON.stringify(record))
 }
 
-// How a batch's tree hashes a leaf and joins two nodes. All but the first are unsafe: see docs/RECEIPTS.md.
+// TREES has two functions for each tree algorithm: one hashes a leaf, the other joins two nodes.
+// All algorithms except rfc6962-sha256 are unsafe: see docs/RECEIPTS.md.
 const twice = (value) => sha256(sha256(value))
 const TREES = {
   'rfc6962-sha256': [(leaf) => sha256(concat(['0x00', leaf])), joinLog],

@@ -114,13 +114,13 @@ def test_no_disk_is_no_proof() -> None:
 ACKNOWLEDGED = "an acknowledged ballot is on each disk exactly once"
 UNIQUE = "each voter and each record counts once"
 SENT = "every ballot on a disk was sent by a client"
-COUNTED = "the tally is the count of the log"
+COUNTED = "the tally matches the ballots in the log"
 REFUSED = "a refused ballot is on no disk"
 RECEIPT = "a receipt names the record's place on the chain"
 DENIED = "an acknowledged ballot is never denied"
 ORDER = "a ballot confirmed before another was sent is not in a later block"
 GROW = "tallies never fall"
-TOLD = "a reported tally is the count at its block"
+TOLD = "a reported tally matches the ballots up to its block"
 ONE = "validators hold one chain"
 
 

@@ -127,7 +127,7 @@ def test_only_an_empty_block_that_names_the_chosen_set_is_taken() -> None:
     check_block(good, good.hash, 0, committee)
     full = Block(replace(good.header, transactions_root=bytes(32)))
     for bad in (new_block(0, bytes(32)), full):
-        with pytest.raises(InvalidMessage, match="must do nothing but put the override in place"):
+        with pytest.raises(InvalidMessage, match="must be empty and name the override's validators"):
             check_block(bad, bad.hash, 0, committee)
         check_block(bad, bad.hash, 0, replace(committee, override=None))
     assert good.header.transactions_root == EMPTY_ROOT
@@ -141,7 +141,7 @@ def test_what_was_prepared_among_the_lost_justifies_nothing_even_with_enough_of_
     attached = Attachments(block, (), OLD.prepares(0, block, [0, 1]))
     message = Message(OLD.sign(1, statement), attached)
     check_round_change(message, replace(committee, override=None))
-    with pytest.raises(InvalidMessage, match="must do nothing but put the override in place"):
+    with pytest.raises(InvalidMessage, match="must be empty and name the override's validators"):
         check_round_change(message, committee)
 
 
