@@ -41,8 +41,8 @@ class BuiltBlock:
 class CallResult:
     """The answer to a call that changes nothing. `output` is the return data, or the revert data if refused.
 
-    `ran_code` is true if the call ran contracts' code, not a native contract. Then `gas_needed` is the gas before
-    refunds, and `reason` says why code stopped without revert data.
+    `ran_code` is true if the call ran EVM code rather than a native contract. Then `gas_needed` is the gas used before
+    refunds. If the code failed without revert data, `reason` says why.
     """
 
     succeeded: bool

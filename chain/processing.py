@@ -22,7 +22,7 @@ from chain.transaction import Transaction
 from merkle import rlp
 
 CREATION_REFUSED = "contract creation is not supported"
-NO_EVM = "this network runs only native contracts; one made by `psephos up --evm` runs Solidity contracts, too"
+NO_EVM = "this network runs only native contracts; Solidity contracts need a network made by `psephos up --evm`"
 NONCE_MAX = (1 << 64) - 2  # EIP-2681
 _NO_LOGS: Sequence[EventLog] = ()
 _BLOOM_PREFIX = b"\xb9\x01\x00"
@@ -63,7 +63,7 @@ def check_static(transaction: Transaction, *, chain_id: int, gas_max: int, may_c
     """Check everything that does not depend on the state, except the signature. Returns the intrinsic gas.
 
     `gas_max` is `Rules.transaction_gas_max`. `may_create` says whether the network runs contracts' code.
-    Raises InvalidTransaction, worded as geth does.
+    Raises InvalidTransaction with the same error texts as geth.
     """
     if transaction.chain_id != chain_id:
         raise InvalidTransaction("invalid chain id for signer", f"have {transaction.chain_id} want {chain_id}")
@@ -86,7 +86,7 @@ def check_static(transaction: Transaction, *, chain_id: int, gas_max: int, may_c
 
 
 def check_sender(state: StorageReader, sender: bytes) -> None:
-    """Raise InvalidTransaction, worded as Besu does, if the network is closed and the sender is not listed."""
+    """Raise InvalidTransaction if the network is closed and the sender is not listed. The error text is Besu's."""
     if not (may_send(state, sender) or is_trustee(state, sender)):
         raise InvalidTransaction(
             "sender account not authorized to send transactions",
@@ -95,7 +95,7 @@ def check_sender(state: StorageReader, sender: bytes) -> None:
 
 
 def cost_max(transaction: Transaction) -> int:
-    """The balance that the sender needs, in wei: the value plus the gas limit times the maximum gas price."""
+    """The balance that the sender needs, in wei: value + gas limit × maximum gas price."""
     return transaction.gas_limit * transaction.max_fee_per_gas + transaction.value
 
 
@@ -197,7 +197,7 @@ def run_message(
 ) -> CallResult:
     """Transfer `value` and call `to`. The sender must own `value`, and `gas_limit` must cover `intrinsic_gas`.
 
-    `room` is set if `to` runs contracts' code.
+    `room` is the gas budget for EVM code. It is given if the call to `to` runs in the EVM.
     """
     contract = registry.contracts_of(context.rules.version).get(to)
     if contract is not None:
@@ -241,7 +241,7 @@ def encode_receipt(receipt: TransactionReceipt) -> bytes:
     if event_logs:
         logs = rlp.encode_list([_encode_log(log) for log in event_logs])
         encoded = rlp.encode_list((status, number, _BLOOM_PREFIX, bloom, logs))
-    else:  # the list has 256 + 5 + len(number) bytes, so its length takes two bytes, of which the first is 1
+    else:  # the RLP list has 256 + 5 + len(number) bytes, so its two length bytes are 1 and 5 + len(number)
         encoded = b"\xf9\x01" + _BYTES[len(number) + 5] + status + number + _EMPTY_TAIL
     return _BYTES[type_] + encoded if type_ else encoded
 

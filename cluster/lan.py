@@ -12,7 +12,7 @@ from gateway.access import hash_api_key, new_api_key
 from gateway.config import load_config
 from serving.files import write_atomically
 
-ENVIRONMENT_FILE = "lan.json"  # extra environment variables of an open gateway; in the gateway's folder
+ENVIRONMENT_FILE = "lan.json"  # a file in the gateway's folder: environment variables that open it to the LAN
 KEY_FILE = "admin.key"
 KEY_NAME = "lan"
 _ELSEWHERE = ("192.0.2.1", 9)  # used to find the route out of this machine; nothing is sent there (RFC 5737)

@@ -111,7 +111,7 @@ class ProcessTable:
         return self.data_dir / process.name
 
     def log_file(self, name: str) -> Path:
-        """The file of the process's standard output and error."""
+        """The file that receives the process's standard output and standard error."""
         return self.data_dir / "logs" / f"{name}.log"
 
     def _run_file(self, name: str) -> Path:
@@ -160,7 +160,7 @@ class ProcessTable:
         return [sys.executable, "-P", "-m", "psephos", COMMANDS[process.kind], "--config", str(config)]
 
     def start(self, process: Process) -> ProcessIdentity:
-        """Start a process that does not run. Raises ClusterError if its port is in use or its files are missing."""
+        """Start a stopped process. Raises ClusterError if its port is in use or its files are missing."""
         config = self.folder(process) / CONFIG_FILES[process.kind]
         if not config.is_file():
             raise ClusterError(f"{config} is missing: restore it, or make another network with another --data-dir")

@@ -106,10 +106,10 @@ class _Memory:
         return commit
 
     def settle(self, place: Place, items: list[Item]) -> None:
-        """Do nothing: the core's `book` keeps the place in memory."""
+        """Do nothing: the core's `book` keeps the records' position on the chain in memory."""
 
     def reject(self, item: Item) -> None:
-        """Do nothing: the core's `book` keeps the reason in memory."""
+        """Do nothing: the core's `book` keeps the reason for the rejection in memory."""
 
 
 class _Core(Core):
@@ -123,7 +123,7 @@ class _Core(Core):
 
 
 class _ClientRuntime:
-    """A running client: a core in a thread of its own."""
+    """The running parts of a client: the gateway's core, and the thread in which it runs."""
 
     def __init__(self) -> None:
         self.thread = LoopThread("psephos-client")
@@ -219,7 +219,10 @@ class BlockchainClient:
 
     @_in_its_thread
     async def start(self) -> None:
-        """Start to probe validators and to follow the chain, even if none answers. Does nothing on a running client."""
+        """Start probing validators and following the chain.
+
+        This succeeds even if no validator answers. Does nothing if the client is already running.
+        """
         await self._ensure_core()
 
     async def close(self) -> None:
@@ -274,7 +277,8 @@ class BlockchainClient:
 
         For a secret election, `encrypted_vote` is a ballot in Belenios' JSON format, or a packed ballot in Base64.
 
-        Raises Problem: 409 if the voter has cast another ballot, whose place is `extra["standing"]`; 404; 422.
+        Raises Problem 409 if the voter has cast another ballot; `extra["standing"]` then gives that ballot's position.
+        Raises Problem 404 for an unknown election, and 422 for an invalid vote.
         """
         sealed = _text(encrypted_vote)
         return await self._cast(
@@ -367,7 +371,7 @@ class BlockchainClient:
 
     @_in_its_thread
     async def get_blockchain_state(self, election_id: int | str) -> BlockchainState:
-        """The verified head, the level, and the election with its proven totals. Raises ClientError, NoValidator."""
+        """The verified head, the service level, and the election's proven totals. Raises ClientError, NoValidator."""
         async with self._core_with_deadline() as core:
             results = await self.get_election_results(election_id)
             head = core.follower.head.header

@@ -10,7 +10,9 @@ from serving.metrics import COMMON, DISK_FREE, INFO, Metric, Page, disk_free_byt
 from serving.version import VERSION
 
 LEVEL = Metric(
-    "psephos_gateway_level", "gauge", "1 all validators take part; 2 a quorum; 3 fewer; 4 only spool works; 5 no disk."
+    "psephos_gateway_level",
+    "gauge",
+    "Service level. 1: all validators take part; 2: a quorum does; 3: no quorum; 4: only the spool works; 5: no disk.",
 )
 HEIGHT = Metric("psephos_gateway_height", "gauge", "Height of the newest block that this gateway has verified.")
 HEAD_TIME = Metric("psephos_gateway_head_timestamp_seconds", "gauge", "Unix time of the newest verified block.")
@@ -32,7 +34,7 @@ RECORDS = Metric(
 FINALITY = Metric(
     "psephos_gateway_finality_seconds",
     "histogram",
-    "Time from acceptance to verified finality. Each record counts with the longest time in its transaction.",
+    "Time from acceptance to verified finality. All records of a transaction get the time of its oldest record.",
 )
 FAILED_ANCHORS = Metric("psephos_gateway_anchors_failed", "gauge", "Anchors refused repeatedly, but still retried.")
 IN_FLIGHT = Metric("psephos_gateway_in_flight_transactions", "gauge", "Transactions that are sent and not final.")
@@ -41,7 +43,7 @@ CALLBACKS = Metric("psephos_gateway_callbacks_waiting", "gauge", "Callbacks that
 PUBLISHED = Metric(
     "psephos_gateway_published_timestamp_seconds",
     "gauge",
-    "Unix time of the newest public block that names a block of this network; 0 if there is none.",
+    "Unix time at which a block of this network was last published in a public chain; 0 if never.",
 )
 CONNECTIONS = Metric("psephos_gateway_connections", "gauge", "Open connections of callers.")
 HTTP = Metric("psephos_gateway_http_seconds", "histogram", "Time to answer a request, waits included.", ("route",))

@@ -47,7 +47,7 @@ TITLES = {
 
 
 class Problem(Exception):
-    """An answer that is a problem document. `extra`: its members besides the standard ones."""
+    """An error that is sent to the client as an RFC 9457 problem document. `extra` holds any additional fields."""
 
     def __init__(self, status: int, code: str, detail: str, **extra: Any) -> None:
         super().__init__(detail)

@@ -107,7 +107,7 @@ def check_any(
         yield check_proof(found)
         return
     if trusted is None:
-        raise InvalidReceipt("the network", "name the one that you trust by its genesis")
+        raise InvalidReceipt("the network", "give the genesis of the network that you trust")
     if isinstance(found, ProductReceipt):
         yield check_proof(found.proof)
         yield from check_receipt(found.anchor, trusted, checkpoint=checkpoint, overrides=overrides)
@@ -153,14 +153,14 @@ def mismatch(anchor: object, root: bytes, size: int | None, algorithm: str | Non
     if anchor.merkle_root != root:
         return f"the anchored root is {anchor.merkle_root.hex()}, not {root.hex()}"
     if size is not None and size != anchor.leaf_count:
-        return f"the anchor is of {anchor.leaf_count} leaves, not of {size}"
+        return f"the anchored batch has {anchor.leaf_count} leaves, not {size}"
     if algorithm is not None and anchor.algorithm in trees.ALGORITHMS and anchor.algorithm != algorithm:
         return f"the anchor's algorithm is {anchor.algorithm}, not {algorithm}"
     return None
 
 
 def steps_for(how: trees.Algorithm, index: int, size: int, hashes: Sequence[bytes]) -> list[trees.ProofStep]:
-    """The steps of a proof. Their sides are computed from index and size. Raises InvalidProof."""
+    """Pair each hash of a proof with its side (left or right), computed from index and size. Raises InvalidProof."""
     if how.lone == "promoted":
         return trees.steps_of(index, size, hashes)
     if not 0 <= index < size or len(hashes) != (size - 1).bit_length():

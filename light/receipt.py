@@ -30,7 +30,7 @@ VERSION: Final = 1
 DOCUMENT_BYTES_MAX = 16 << 20
 SETS_MAX = 4_096
 PROOF_NODES_MAX = 64
-_SAFE_MAX = (1 << 53) - 1  # up to here, all JSON parsers read the same number
+_SAFE_MAX = (1 << 53) - 1  # all JSON parsers read integers up to this limit exactly
 _KINDS = {name: number for number, name in KIND_NAMES.items()}
 
 
@@ -94,7 +94,7 @@ class LogHead:
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """One record of a log. `record` is None if the document was made without it; `leaf_hash` is always there."""
+    """The proof that a record is in a log. `record` is None if the receipt omits it; `leaf_hash` is always set."""
 
     head: LogHead
     index: int

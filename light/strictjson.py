@@ -34,7 +34,7 @@ def loads(text: bytes, *, bytes_max: int) -> Any:
     precision are rejected too.
     """
     if len(text) > bytes_max:
-        raise Malformed(f"the document has {len(text)} bytes, at most {bytes_max} are read")
+        raise Malformed(f"the document has {len(text)} bytes, but at most {bytes_max} are allowed")
     _check_depth(text)
     try:
         return _DECODER.decode(text.decode())
@@ -104,7 +104,7 @@ class Fields:
             raise Malformed(f"'{self._prefix}{next(iter(self._rest))!s:.60}' is not a field of this format")
 
     def text(self, name: str) -> str:
-        """A string of characters that can be written in UTF-8."""
+        """Read a string field. The string must be encodable as UTF-8."""
         value = self._take(name)
         if not isinstance(value, str) or any("\ud800" <= character <= "\udfff" for character in value):
             raise self._wrong(name, "text")
@@ -136,7 +136,7 @@ class Fields:
         return int(text, 16)
 
     def data(self, name: str, length: int | None = None) -> bytes:
-        """Bytes in lower-case hex, exactly `length` of them if that is given."""
+        """Read a field of lower-case hex digits as bytes. If `length` is given, there must be that many bytes."""
         return self._data(name, self._take(name), length)
 
     def data_list(self, name: str, low: int, high: int, length: int | None = None) -> list[bytes]:
@@ -148,7 +148,7 @@ class Fields:
         return self._data(name, self._take(name), length, "")
 
     def plain_hexes(self, name: str, low: int, high: int, length: int) -> list[bytes]:
-        """From `low` to `high` byte strings without 0x."""
+        """Read a list of hex strings without 0x. The list must have `low` to `high` items of `length` bytes each."""
         return [self._data(f"{name}[{at}]", item, length, "") for at, item in enumerate(self._list(name, low, high))]
 
     def object(self, name: str) -> "Fields":

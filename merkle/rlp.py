@@ -12,7 +12,7 @@ _BYTES = [bytes((value,)) for value in range(256)]
 
 
 class RlpError(ValueError):
-    """The bytes are not canonical RLP, or they encode something else than expected."""
+    """The bytes are not canonical RLP, or they encode something other than what was expected."""
 
 
 def encode(item: Item) -> bytes:
@@ -95,10 +95,10 @@ def _decode_at(data: bytes, start: int, end: int, depth: int, room: list[int]) -
         if first < 0x80:
             after = begin + 1
             parts.append(data[begin:after])
-        elif first < 0xB8 and first != 0x81:  # short strings: the most common items, so save a call
+        elif first < 0xB8 and first != 0x81:  # short strings are the most common items, so decode them inline
             after = begin + first - 0x7F
             if after > stop:
-                raise RlpError(f"an item of {first - 0x80} bytes has only {stop - begin - 1} left")
+                raise RlpError(f"an item declares {first - 0x80} bytes, but the data has only {stop - begin - 1} left")
             parts.append(data[begin + 1 : after])
         elif first == 0xC0 and depth + 1 < DEPTH_MAX:  # an empty list, as almost every access list is
             after = begin + 1
@@ -121,10 +121,10 @@ def _payload(data: bytes, start: int, end: int, code: int) -> tuple[int, int]:
         begin = start + 1 + code - 55
         size = data[start + 1 : min(begin, end)]
         if len(size) < code - 55:
-            raise RlpError("the data ends inside a length")
+            raise RlpError("the data ends inside a length prefix")
         length = int.from_bytes(size, "big")
         if size[0] == 0 or length < 56:
             raise RlpError("a length is not in its shortest form")
     if begin + length > end:
-        raise RlpError(f"an item of {length} bytes has only {end - begin} left")
+        raise RlpError(f"an item declares {length} bytes, but the data has only {end - begin} left")
     return begin, begin + length

@@ -11,7 +11,8 @@ from chain.transaction import Transaction
 HELD_MAX = 2_000
 # After contract code has run for a time t, no contract code runs for PAUSE × t.
 PAUSE = 16
-ALONE_AFTER_MS = 1_000  # when no other transaction has arrived for this long, code may run at any time
+# If only contract calls have arrived for this long, contract code runs without pauses.
+ALONE_AFTER_MS = 1_000
 
 
 class CodeTurns:
@@ -22,9 +23,9 @@ class CodeTurns:
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
         self._now_ms = now_ms
-        self._began_ms: int | None = None  # when the running code began
-        self._next_ms = now_ms()  # when code may run again
-        self._alone_ms = now_ms()  # when the limit on code is lifted, unless other transactions arrive
+        self._began_ms: int | None = None  # when the current run of contract code began
+        self._next_ms = now_ms()  # when contract code may run again
+        self._alone_ms = now_ms()  # when pauses stop applying, if only contract calls arrive until then
 
     def put_code_last(self, transactions: Iterable[Transaction], state: State, round_: int) -> Iterator[Transaction]:
         """Yield the transactions with the contract calls last. Each sender's nonce order is preserved.
@@ -49,12 +50,12 @@ class CodeTurns:
             yield from held
 
     def begin(self, transactions: Iterable[Transaction], state: State) -> None:
-        """Begin to measure how long the code in another proposer's block runs."""
+        """Start timing the execution of another proposer's block, if the block runs contract code."""
         has_code = any(is_for_code(state, transaction.to) for transaction in transactions)
         self._began_ms = self._now_ms() if has_code else None
 
     def end(self, proposers: int = 1) -> None:
-        """End the measurement after a block was built or executed, and set when code may run again.
+        """Stop timing a block that was built or executed, and set when contract code may run again.
 
         The pause is multiplied by `proposers`: that many validators may run similar code before they see this block.
         """
@@ -68,7 +69,7 @@ class BuildTime:
     """Limits the time to build one block, since every validator needs about as long to check it.
 
     After an outage, enough transactions wait to fill a block up to its gas limit. Each validator would take two seconds
-    to execute it, and rounds would fail until their growing timeout is long enough.
+    to execute such a block. Rounds would then fail until the round timeout has grown long enough.
     """
 
     def __init__(self, now_ms: Callable[[], int], build_ms_max: int) -> None:
@@ -77,7 +78,7 @@ class BuildTime:
         self._began_ms = 0  # when the current transaction began
 
     def limit(self, transactions: Iterable[Transaction]) -> Iterator[Transaction]:
-        """Yield transactions until the time to build is over."""
+        """Yield transactions until the block's build time is used up."""
         self._began_ms = self._now_ms()
         until_ms = self._began_ms + self._build_ms_max
         for transaction in transactions:

@@ -1,4 +1,4 @@
-"""One node as a process: opens what it needs, runs the loop, serves JSON-RPC, and stops cleanly."""
+"""The node's process: opens the key, guard and database, runs the main loop, serves JSON-RPC, and stops cleanly."""
 
 import asyncio
 import logging
@@ -59,8 +59,8 @@ JWT = "the secret of the operators' tokens"  # how error messages refer to the J
 
 CLIENT_VERSION = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
 FILES_SPARE = 1_536  # file descriptors kept for other uses than JSON-RPC; LevelDB opens up to a thousand files
-# These messages share one queue. If announcements could overtake transactions, a busy node would request transactions
-# that are already in its queue.
+# Transactions and announcements of their hashes share one queue. If announcements could overtake transactions, a busy
+# node would request transactions that are already in its queue.
 GOSSIP_KINDS = (FrameKind.TRANSACTIONS, FrameKind.TRANSACTION_HASHES)
 
 

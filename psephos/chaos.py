@@ -51,8 +51,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--attack",
         metavar="LIST",
-        help="attacks in place of faults: all, or names with commas between them (docs/OPERATIONS.md lists them). "
-        "Each runs alone, then all together, within --duration",
+        help="run attacks instead of faults: `all`, or a comma-separated list of names from docs/OPERATIONS.md. "
+        "Within --duration, each attack runs alone, and then all run together",
     )
 
 

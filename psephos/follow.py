@@ -15,9 +15,13 @@ def add_source_options(parser: argparse.ArgumentParser) -> None:
     """Add the options that `open_source` reads: --data-dir, --rpc, --genesis and --override."""
     add_data_dir(parser)
     parser.add_argument(
-        "--rpc", action="append", default=[], metavar="URL", help="a node to query; may be repeated (default: all in D)"
+        "--rpc",
+        action="append",
+        default=[],
+        metavar="URL",
+        help="a node to query; may be repeated (default: all nodes in --data-dir)",
     )
-    parser.add_argument("--genesis", type=Path, metavar="F", help="the network's genesis file (default: the one in D)")
+    parser.add_argument("--genesis", type=Path, metavar="F", help="the genesis file (default: the one in --data-dir)")
     parser.add_argument(
         "--override", type=Path, action="append", default=[], metavar="F", help="the file of an override that you trust"
     )

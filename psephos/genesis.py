@@ -20,8 +20,9 @@ from psephos.options import (
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
-        "Writes one folder per process, without keys. Copy each to its host, beside the key made there by "
-        "`psephos keys new`. Copy a validator's sign guard only once: this copy will not record later signatures."
+        "Writes one folder per process, without keys. Copy each folder to its host, beside the key made there by "
+        "`psephos keys new`. Copy a validator's sign guard only once: a later copy would overwrite the record of "
+        "what the validator has signed since."
     )
     add_data_dir(parser)
     add_network_options(parser)
@@ -79,7 +80,7 @@ def _parse_process(kind: ProcessKind, number: int | None, text: str, default: in
             raise ClusterError(f"{option}: {error}") from None
     host, colon, port = place.partition(":")
     if not re.fullmatch(r"[A-Za-z0-9.-]+", host) or (colon and not port.isdecimal()):
-        raise ClusterError(f"{option}: expected a host name or an IPv4 address, or either with :PORT")
+        raise ClusterError(f"{option}: expected a host name or an IPv4 address, optionally followed by :PORT")
     name = kind if number is None else f"{kind}-{number}"
     ports = Ports()
     chosen = int(port) if colon else default

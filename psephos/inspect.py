@@ -140,7 +140,7 @@ def _height(node: Offline, text: str) -> int:
     head = node.store.head_height()
     if text.isdecimal() and len(text) < 20:  # a hash may be all decimal digits, but it is longer than any height
         if int(text) > head:
-            raise ClusterError(f"there is no block {text}: {node.name} has 0 to {head}")
+            raise ClusterError(f"there is no block {text}: {node.name} has blocks 0 to {head}")
         return int(text)
     try:
         found = node.store.height_of(bytes.fromhex(text.removeprefix("0x")))
@@ -155,7 +155,7 @@ def block_document(node: Offline, height: int) -> Document:
     """One block, with its seals and the effects of its transactions. Raises ClusterError."""
     block, receipts, head = node.store.block(height), node.store.receipts(height), node.store.head_height()
     if block is None or receipts is None:
-        raise ClusterError(f"there is no block {height}: {node.name} has 0 to {head}")
+        raise ClusterError(f"there is no block {height}: {node.name} has blocks 0 to {head}")
     shown = []
     for transaction, receipt in zip(block.transactions, receipts, strict=True):
         one: Document = {
@@ -240,7 +240,7 @@ def _show(document: Document, console: Console) -> None:
             console.print(
                 f"[green]✓[/green] {integrity['blocks']} blocks, {integrity['transactions']} transactions and "
                 f"{integrity['ballots']} ballots executed anew: "
-                f"{integrity['entries'] - integrity['entries_not_kept']} entries match the results"
+                f"{integrity['entries'] - integrity['entries_not_kept']} database entries match the results"
             )
         if integrity["states_from_height"]:
             console.print(

@@ -71,11 +71,11 @@ def _make_override(options: argparse.Namespace) -> int:
     finally:
         database.close()
     if validators == ledger.next_validators:
-        raise ClusterError("these validators decide the next height already: there is nothing to override")
+        raise ClusterError("these are already the validators of the next height: there is nothing to override")
     made = Override(ledger.domain, ledger.head.number, ledger.head.hash, validators)
     print(_FORK)
     write_atomically(options.out, override_text(made))
-    print(f"{options.out}: to be signed by each of its validators: psephos override sign {options.out} --key node.key")
+    print(f"each validator named in {options.out} must now run: psephos override sign {options.out} --key node.key")
     return _show_override(made)
 
 
@@ -90,5 +90,5 @@ def _show_override(found: Override) -> int:
     except OverrideError as error:
         print(f"not complete: {error}")
         return 0
-    print('complete. It holds for a node whose node.toml names it (override = "…"), and for no other node.')
+    print('complete. A node applies the override only if its node.toml names the file (override = "…").')
     return 0

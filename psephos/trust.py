@@ -27,7 +27,7 @@ def add_trust_options(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="FILE",
-        help="the file of an override that you trust; repeat it for each",
+        help="the file of an override that you trust; may be repeated",
     )
 
 

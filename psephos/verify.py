@@ -18,14 +18,14 @@ from psephos.trust import add_trust_options, parse_hash, parse_proof, read_docum
 
 HONEST_LIMIT = (
     "This holds unless a quorum of former validators works together to forge later blocks; "
-    "to rule that out, name a block that you know from another source with --checkpoint."
+    "to rule that out, use --checkpoint to name a block that you know from another source."
 )
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
-        "Checks a receipt of a ballot, an anchor or a product, a log head, or a proof of a batch's tree. "
+        "Checks a document: a receipt (of a ballot, an anchor or a product), a log head, or a product's Merkle proof. "
         "Exit code 0: the document is valid; 1: it is not."
     )
     parser.add_argument("receipt", type=Path, metavar="FILE", help="the document; - for standard input")
@@ -89,7 +89,7 @@ def _read_checkpoint(text: str | None, trusted: Domain | None) -> tuple[bytes | 
 
 
 def _public_steps(found: Checkable, published: Published) -> Iterator[Step]:
-    """The steps from the receipt's block to the block of the public chain.
+    """Yield the verification steps that show that the receipt's block was published in the public chain.
 
     Raises InvalidReceipt if the receipt does not refer to the published block.
     """
@@ -103,6 +103,6 @@ def _public_steps(found: Checkable, published: Published) -> Iterator[Step]:
 
 def _with_proof(found: Checkable, proof: TreeProof) -> ProductReceipt:
     if not isinstance(found, Receipt):
-        raise ClusterError("--proof needs a proof of a batch's tree, and FILE the receipt of the batch's anchor")
+        raise ClusterError("with --proof, FILE must be the receipt of the batch's anchor")
     check_match(proof, found)
     return ProductReceipt(proof, found)

@@ -71,12 +71,12 @@ class Composed:
         return self.run("ps", "--all", "--quiet", service)
 
     def inspect(self, service: str) -> dict[str, Any]:
-        """The engine's description of the container."""
+        """The output of `docker inspect` for the service's container."""
         found: list[dict[str, Any]] = json.loads(self.docker("inspect", self.container(service)))
         return found[0]
 
     def pause(self, service: str) -> None:
-        """Suspend a service. This may take several attempts, since a busy engine can fail to freeze all threads."""
+        """Suspend a service. This may take several attempts: a busy Docker engine can fail to freeze all threads."""
         container = self.container(service)
 
         def is_paused() -> bool:
@@ -223,7 +223,7 @@ def check_partition(composed: Composed) -> None:
 
 
 def check_observer(composed: Composed) -> None:
-    """Check that the observer follows the chain without a vote or a sign guard."""
+    """Check that the observer follows the chain, is not a validator, and has no sign guard."""
     profile = Composed([*composed.compose, "--profile", "observer"])
     profile.run("up", "--detach", "--wait", "observer")
     check_hardening(profile, ("observer",))

@@ -45,7 +45,7 @@ def is_loopback(host: str) -> bool:
 
 
 class Hosts:
-    """The names under which a listener answers, besides addresses and localhost.
+    """The host names that a listener accepts in the Host header, in addition to IP addresses and localhost.
 
     Requests with an IP address, or without the header, are allowed: DNS rebinding needs a host name.
 

@@ -84,7 +84,7 @@ class Page(Collector):
         return self._families.values()
 
     def text(self) -> bytes:
-        """The page in Prometheus's text format, with the operating system's numbers about this process."""
+        """The page in Prometheus's text format, with the standard process metrics such as CPU time and memory."""
         return generate_latest(self) + generate_latest(_PROCESS)
 
 

@@ -49,7 +49,7 @@ _REGISTRARS, _REGISTRAR, COUNTS, SEALED = range(7, 11)
 
 KIND_OPEN = 0
 KIND_SEALED = 1
-KIND_SECRET = 2  # a secret election allows no other kind, and is created by SecretElections
+KIND_SECRET = 2  # a secret election accepts only this kind of ballot; the SecretElections contract creates it
 KIND_NAMES = {KIND_OPEN: "open", KIND_SEALED: "sealed", KIND_SECRET: "secret"}
 KINDS_ALL = 3
 OPTIONS_RANGE = (2, 64)
@@ -88,7 +88,10 @@ def scheduled_state(timestamp: float, opens_at: int, closes_at: int, delivery_gr
 
 @dataclass(frozen=True, slots=True)
 class Election:
-    """The fields of an election that casting needs. Times are in seconds, 0 if not set. `base` is its first slot."""
+    """The fields of an election that are needed to cast a ballot.
+
+    Times are in seconds, and 0 if not set. `base` is the election's first storage slot.
+    """
 
     id: int
     base: int

@@ -30,7 +30,7 @@ def issued(state: StorageReader, election: int) -> int:
 
 
 def texts(state: StorageReader, election: int) -> str:
-    """The texts for voters that an election was created with; empty if it has none."""
+    """The texts that an election shows to its voters, as set at its creation. Empty if it has none."""
     return read_string(state, VOTER_CODES, mapping_slot(election, _TEXTS_SLOT))
 
 

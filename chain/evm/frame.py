@@ -56,7 +56,7 @@ class RunnableCode(Protocol):
     targets: set[int]  # JUMPDESTs that were jumped to
 
     def make_piece(self, start: int) -> Piece:
-        """The piece that begins at `start`."""
+        """Build the basic block that begins at the code offset `start`."""
 
     def check_target(self, to: int) -> None:
         """Raise Halt unless `to` is a valid jump destination."""
@@ -145,7 +145,7 @@ class Execution:
 
 
 class Value(IntEnum):
-    """Indexes into `Frame.values`. These values stay the same while a frame runs, and instructions push them."""
+    """Indexes into `Frame.values`. Each value is constant within a frame; an instruction pushes it onto the stack."""
 
     ADDRESS = 0
     CALLER = 1
@@ -247,7 +247,7 @@ class Frame:
         return bytes(self.memory[at : at + size])
 
     def copy(self, source: bytes | memoryview, to: int, at: int, size: int) -> None:
-        """Copy a piece of `source` into memory, with zeros beyond its end."""
+        """Copy `size` bytes from offset `at` of `source` to memory offset `to`. Pad with zeros if `source` is short."""
         if size:
             self.charge(3 * ((size + 31) >> 5))
             self.ensure_memory(to, size)

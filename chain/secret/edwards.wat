@@ -112,7 +112,8 @@
     (local.set $to (i32.add (local.get $to) (i32.mul (global.get $point) (i32.const 8))))
     (br_if $next_byte (i32.lt_u (local.tee $byte (i32.add (local.get $byte) (i32.const 1))) (local.get $size)))))
 
-;; The sum of 2^i times the i-th point, for each bit that is set; the points are `step` bytes apart.
+;; Compute a weighted sum of points: if bit i of the number at `bits` is set, add 2^i times point i.
+;; The points are `step` bytes apart.
 (func $weigh (param $points i32) (param $step i32) (param $bits i32) (param $count i32) (param $to i32)
   (call $clear (local.get $to))
   (loop $next
@@ -124,7 +125,8 @@
       (then (call $add (local.get $to) (i32.add (local.get $points) (i32.mul (local.get $count) (local.get $step))))))
     (br_if $next (local.get $count))))
 
-;; The sum of each column of `count` ready points, given row by row; the sums begin at `to` and end at `end`.
+;; Add up each column of a table of points. The table is stored row by row, and has `count` points in the ready form.
+;; The column sums fill the memory from `to` up to `end`.
 (func (export "add_up") (param $p i32) (param $count i32) (param $to i32) (param $end i32) (local $sum i32)
   (local.set $sum (local.get $end))
   (loop $next
@@ -145,7 +147,7 @@
   (call $add (global.get $total) (global.get $ready))
   (call $is_identity (global.get $total)))
 
-;; Whether each point times the order is the identity.
+;; Whether all points are in the prime-order subgroup: multiplying each by the subgroup's order must give the identity.
 (func (export "in_subgroup") (param $p i32) (param $count i32) (result i32)
   (loop $next
     (call $weigh (local.get $p) (i32.const 0) (i32.const 0) (i32.const 253) (global.get $total))

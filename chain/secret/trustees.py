@@ -126,12 +126,15 @@ _READERS = {"Single": _read_single, "Pedersen": _read_threshold}
 
 
 def add_polynomials(polynomials: Sequence[Sequence[bytes]]) -> list[bytes]:
-    """Add up polynomials, given as coefficients times the generator. The sum's first coefficient is the common key."""
+    """Add up polynomials. The first coefficient of the sum is the trustees' common key.
+
+    Each coefficient c is given as the point c × generator.
+    """
     return [reduce(add, points) for points in zip(*polynomials, strict=True)]
 
 
 def share_key(polynomial: Sequence[bytes], number: int) -> bytes:
-    """The public key of trustee `number`'s share of a polynomial, given as coefficients times the generator."""
+    """The public key of trustee `number`'s share of a polynomial. Each coefficient c is given as c × generator."""
     value = IDENTITY
     for point in reversed(polynomial):  # Horner's rule
         value = add(multiply(number, value), point)
@@ -155,7 +158,10 @@ def read_share_key(document: Any, signer: bytes, common: Sequence[bytes], number
 
 
 def read_polynomial(document: Any, signer: bytes, number: int, threshold: int) -> list[bytes]:
-    """Trustee `number`'s polynomial (coefficients times the generator), signed by `signer`. Raises InvalidTrustees."""
+    """Parse trustee `number`'s polynomial, and check that `signer` has signed it. Raises InvalidTrustees.
+
+    Each coefficient c is returned as the point c × generator.
+    """
     check_signed(signer, document["message"], document["signature"], f"trustee {number}'s polynomial")
     points = [read_point(point) for point in json.loads(document["message"])["coefexps"]]
     if len(points) != threshold or not all(map(is_valid_point, points)):
@@ -222,7 +228,10 @@ def check_decryption(election: BallotForm, public: bytes, sums: Sequence[Ciphert
 def prove_factors(
     election: BallotForm, share: int, public: bytes, sums: Sequence[Ciphertext], factors: Sequence[bytes], draw: Draw
 ) -> Proof:
-    """Prove that `share` made all `factors` from `sums`. Belenios' own proofs can be forged: see `check_decryption`."""
+    """Prove that all decryption `factors` were computed from `sums` with the secret `share`.
+
+    This extra proof is needed because Belenios' own proofs can be forged: see `check_decryption`.
+    """
     bases = [GENERATOR, *(one.alpha for one in sums)]
     return prove_knowledge(_factors_prefix(election, public, bases, factors), share, draw, bases)
 
@@ -264,9 +273,10 @@ def parse_decryption(text: str) -> Decryption:
 def open_sums(
     groups: Sequence[TrusteeGroup], decryptions: Mapping[int, Decryption], sums: Sequence[Ciphertext]
 ) -> list[bytes]:
-    """Combine the partial decryptions of enough trustees. Returns the generator times each decrypted number.
+    """Combine the partial decryptions of enough trustees. Returns each decrypted number n as n × generator.
 
-    `decryptions` maps each trustee's number, from 1, to its part. Raises InvalidDecryption if there are too few.
+    `decryptions` maps each trustee's 1-based number to its partial decryption.
+    Raises InvalidDecryption if there are too few.
     """
     points = [one.beta for one in sums]
     first = 1
@@ -310,7 +320,8 @@ def _lagrange(number: int, numbers: Sequence[int]) -> int:
 def count_of(point: bytes, most: int) -> int | None:
     """The discrete logarithm of `point`, from 0 to `most`, by baby steps and giant steps (Shanks 1971).
 
-    This takes some 2 √most additions. Returns None if there is no such number: then a decryption factor was false.
+    This takes about 2 * sqrt(most) additions. Returns None if there is no such logarithm, which means that a
+    decryption factor was wrong.
     """
     size = int(most**0.5) + 1
     steps, step = {}, IDENTITY

@@ -157,7 +157,7 @@ def show(console: Console, median: dict[str, Any]) -> None:
     )
     console.print(f"  disk: {max(median['bytes_a_record'].values()):.0f} bytes for each ballot on each validator")
     console.print(
-        f"  memory of a validator: {max(median['resident_bytes'].values()) / 1e6:.0f} MB, at most "
+        f"  memory of a validator: {max(median['resident_bytes'].values()) / 1e6:.0f} MB, peak "
         f"{max(median['resident_peak_bytes'].values()) / 1e6:.0f} MB; without mapped files "
         f"{max(median['anonymous_bytes'].values()) / 1e6:.0f} MB; {median['restarted_bytes'] / 1e6:.0f} MB "
         "after a restart"

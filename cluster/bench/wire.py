@@ -91,7 +91,7 @@ class HttpConnection(asyncio.Protocol):
         self._on_answer(self, self._status, body)
 
     def _read_head(self, buffer: bytes) -> bool:
-        """Read an answer's head. Returns whether the head is complete. A broken answer ends the connection."""
+        """Parse a response's headers, and return whether they are complete. Malformed headers end the connection."""
         end = buffer.find(b"\r\n\r\n")
         if end < 0:
             return False

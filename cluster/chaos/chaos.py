@@ -28,7 +28,7 @@ RECOVERS = "the network recovers after the faults"
 
 
 class Chaos:
-    """Disturbs one network, whose processes `table` can start and signal."""
+    """Injects faults into one network. Uses `table` to start the network's processes and to send them signals."""
 
     def __init__(self, network: Network, table: ProcessTable, console: Console) -> None:
         """Raises ClusterError if the network has no gateway, or if one of the network's processes does not run."""
@@ -53,9 +53,9 @@ class Chaos:
         clients: int,
         waits_s: tuple[int, ...] = WAITS_S,
     ) -> RunResult:
-        """Load the network for `duration_s` while `disturb` works, let it settle, then kill all processes at once.
+        """Put the network under load for `duration_s` while `disturb` runs, then wait for the network to recover.
 
-        After that, read every disk, and start all processes again.
+        After that, kill all processes at once, read every disk, and start all processes again.
         """
         key = self._key(await self._create_election())
         load = Load(self._gateway.url, key, seed, rate, clients, waits_s)

@@ -15,7 +15,7 @@ from serving.hosts import Hosts
 HOSTS: web.AppKey[Hosts] = web.AppKey("hosts", Hosts)
 
 JSON = "application/json"
-SHOWN_MAX = 200  # characters of a refused header that the answer repeats
+SHOWN_MAX = 200  # an error answer quotes at most this many characters of a refused header
 # Header keys are `istr`. A plain `str` would be case-folded at each lookup.
 _FETCH_SITE = istr("Sec-Fetch-Site")
 _OWN = ("same-origin", "none")  # none: the user typed the address or opened a bookmark
@@ -52,7 +52,7 @@ def is_from_web_page(headers: CIMultiDictProxy[str]) -> bool:
 
 
 def _is_own(site: str | None, origin: str | None, host: str | None) -> bool:
-    """Whether a page is of this origin. Sec-Fetch-Site has priority, since a proxy may have changed the Host."""
+    """Whether a request is same-origin. Sec-Fetch-Site has priority, since a proxy may have changed the Host."""
     if site is not None:
         return site in _OWN
     return origin is not None and origin.partition("://")[2].lower() == (host or "").lower()

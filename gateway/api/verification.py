@@ -1,4 +1,4 @@
-"""Routes that check the chain anew: an election's whole chain, an anchor, a transaction."""
+"""HTTP routes that verify an election's whole chain, an anchor or a transaction on request."""
 
 import asyncio
 from typing import Any
@@ -85,7 +85,7 @@ async def verify_chain_progress(request: web.Request) -> web.Response:
     """The progress of a check, or its result."""
     audit = request.app[GATEWAY].auditor.get(request.match_info["job_id"])
     if audit is None:
-        raise Problem(404, "unknown-job", "There is no such check: only recent ones are kept, until a restart.")
+        raise Problem(404, "unknown-job", "There is no such check. Old checks are dropped, and a restart drops all.")
     return answer(_audit(audit))
 
 
@@ -114,7 +114,7 @@ async def verify_anchor(request: web.Request) -> web.Response:
     recorded = item.record if item is not None and isinstance(item.record, Anchor) else None
     wanted = hash_in(request, "merkle_root")
     waits = item is not None and item.durable and item.pending
-    # If the chain refused this anchor, the batch has another one on the chain. Their roots are compared here.
+    # If the chain refused this anchor, the batch already has a different anchor. Read that one to compare the roots.
     standing = None if waits else await gateway.chain.anchor(batch_id, sure=True)
     if standing is None or not isinstance(standing.record, Anchor):
         if item is not None and item.durable and recorded is not None:
@@ -193,7 +193,7 @@ def _not_final(gateway: Gateway, transaction_hash: bytes) -> dict[str, Any]:
     return {
         "valid": False,
         "final": False,
-        "reason": "A quorum of validators knows no final block with this transaction.",
+        "reason": "According to a quorum of validators, no final block contains this transaction.",
         "transaction_id": "0x" + transaction_hash.hex(),
         "confirmations": 0,
         **nothing,

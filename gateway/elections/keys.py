@@ -11,7 +11,7 @@ from gateway.problems import Problem
 from serving.files import make_folder, sync_folder, write_atomically
 from serving.keyfiles import read_secret
 
-KEPT = 1_024  # derived keys in the cache; others are quick to derive again
+KEPT = 1_024  # size of the cache of derived keys; an evicted key is quick to derive again
 RANDOM_MAX = 10_000
 
 _NAME = re.compile(r"(\d{1,78})\.key", re.ASCII)
@@ -37,7 +37,7 @@ class ElectionKeys:
                     self._random[id_] = ElectionKey(read_secret(path, "an election's key"), id_)
 
     def derived(self, id_: int) -> ElectionKey:
-        """The key that every gateway with the master secret derives."""
+        """Derive the election's key from the master secret. All gateways with that secret get the same key."""
         key = self._derived.get(id_)
         if key is None:
             key = ElectionKey(election_key(self._master_secret, self._domain, id_), id_)
@@ -47,11 +47,11 @@ class ElectionKeys:
         return key
 
     def random(self, id_: int) -> ElectionKey | None:
-        """The random key that was made here, if there is one."""
+        """The election's random key, if this gateway has one."""
         return self._random.get(id_)
 
     def random_ids(self) -> list[int]:
-        """The ids of elections with a random key here."""
+        """The ids of the elections for which this gateway has a random key."""
         return list(self._random)
 
     def fitting(self, id_: int, check: bytes | None) -> ElectionKey:
@@ -77,7 +77,7 @@ class ElectionKeys:
             try:
                 await asyncio.to_thread(_write, self._folder / f"{id_}.key", key)
             except OSError as error:
-                detail = f"The election's key cannot be kept: {error.strerror}."
+                detail = f"The election's key cannot be stored: {error.strerror}."
                 raise Problem(503, "not-durable", detail) from None
             self._random[id_] = ElectionKey(key, id_)
             return self._random[id_]

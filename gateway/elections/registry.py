@@ -58,7 +58,10 @@ class TallyResult(NamedTuple):
 
 
 class Elections:
-    """Definitions, keys and results by election id. `accept` makes an item durable and sends it."""
+    """The definitions, keys and results of elections, by election id.
+
+    The callback `accept` stores a record durably, and sends it to the chain.
+    """
 
     def __init__(
         self,
@@ -121,7 +124,7 @@ class Elections:
         if known is not None and not fresh:
             if age_s > STALE_S:
                 await asyncio.wait((reading,), timeout=READ_S)
-            return self._state.elections.get(id_, known)  # a read that still runs will serve the next caller
+            return self._state.elections.get(id_, known)  # an unfinished read will update the cache for later calls
         try:
             return await asyncio.shield(reading)
         except NoValidator:
@@ -174,7 +177,7 @@ class Elections:
             if not self._book.pending_ballots(id_):  # no ballot came while the key was being written
                 return made
             await self.keys.erase(id_)
-        detail = "This election cannot have a random key: ballots taken under the shared key still wait."
+        detail = "This election cannot have a random key: ballots accepted with the shared key are still pending."
         raise Problem(409, "ballots-wait", detail)
 
     async def _erase_useless(self, election: ElectionDefinition) -> None:
@@ -202,7 +205,7 @@ class Elections:
             return None
         if not self.key_fits(known):  # with another key, voters have other nullifiers, and could vote twice
             return "KeyMismatch: this gateway lacks the key that the election was created with"
-        if known.secret is not None and ballot.kind != KIND_SECRET:  # everybody could read the vote on the chain
+        if known.secret is not None and ballot.kind != KIND_SECRET:  # sending it would make the vote public
             return "KindNotAllowed: the gateway did not know yet that this election is secret; send the vote again"
         return ""
 
@@ -271,7 +274,7 @@ class Elections:
         return CallRecord(SECRET_ELECTIONS, SECRET_ABI.encode_call("create", *arguments))
 
     def grace_s(self, body: ElectionBody) -> int:
-        """How long ballots of a new election may be delivered after it has closed."""
+        """The grace period of a new election: for how many seconds after closing ballots may still be delivered."""
         if body.delivery_grace_s is not None:
             return body.delivery_grace_s
         return DEVELOPMENT_GRACE_S if body.kinds == "secret" and self.auto_create else DELIVERY_GRACE_S
@@ -370,7 +373,7 @@ class Elections:
         except NoValidator:
             return
         except InvalidDecryption as error:
-            log.error("the chain has counts of election %d whose proofs do not hold: %s", id_, error)
+            log.error("the trustees' proofs for the counts of election %d are invalid: %s", id_, error)
             return
         self._verified.add(id_)
 

@@ -157,7 +157,7 @@ async function showCounted(ballot, found) {
   byId('counted').querySelector('h2')?.focus()
 }
 
-/** Say that this code has voted already, and where its ballot is. @param {any} standing */
+/** Tell the voter that their code was already used, and where that ballot is. @param {any} standing */
 function tellUsed(standing) {
   tell('warn', text('used'), text('used_help'), standing?.block_number == null ? '' : ` (${placeOf(standing)})`)
 }

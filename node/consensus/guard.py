@@ -144,7 +144,7 @@ class GuardState:
             self._note([_SIGNED, *pack_statement(statement)])
 
     def note_lost(self) -> None:
-        """Record that this validator may have made promises that are missing here."""
+        """Record that this validator may have signed statements that are missing from this guard."""
         self._note([_LOST])
 
     def note_floor(self, height: int, asked: bytes | None = None) -> None:
@@ -165,7 +165,10 @@ class GuardState:
             self._note([_OVERRIDE, height, first_round, digest])
 
     def flush(self) -> tuple[bytes, ...]:
-        """Return everything noted since the last call, as at most one record. Sync it before anything is signed."""
+        """Return one record with all entries added since the last call, or no record if there are none.
+
+        The caller must sync the record to disk before anything is signed.
+        """
         if not self._pending:
             return ()
         self.sequence += 1
@@ -231,7 +234,7 @@ class GuardState:
         self.overridden = Overridden(height, first_round, digest)
 
     def _is_overridden(self, statement: Statement) -> bool:
-        """Whether a statement belongs to the rounds before an override, in which nothing is signed any more."""
+        """Whether a statement is at an override's height, but before its first round. Signing there is forbidden."""
         over = self.overridden
         return over is not None and statement.height == over.height and statement.round < over.first_round
 
@@ -349,7 +352,7 @@ def _payload_at(data: bytes, position: int, mark: bytes) -> bytes | None:
 
 
 def _record_after(data: bytes, position: int, state: GuardState) -> bool:
-    """Whether a whole, later record follows the damaged one at `position`. If so, the damage is no torn write."""
+    """Whether an intact, newer record follows the damaged record at `position`. That would rule out a torn write."""
     position = data.find(state.mark, position + 1)
     while position >= 0:
         payload = _payload_at(data, position, state.mark)
@@ -393,7 +396,10 @@ def _carries(round_change: Statement, prepared: Prepared | None) -> bool:
 
 
 class Signer:
-    """This node's address and guard; an observer has neither. It holds no key: the shell signs what `Ready` lists."""
+    """This node's address and guard; an observer has neither.
+
+    This class holds no key. It requests signatures through `Ready`, and the engine's caller makes them.
+    """
 
     def __init__(self, address: bytes | None, guard: GuardState | None) -> None:
         if address is not None and (guard is None or guard.address != address):
@@ -401,10 +407,14 @@ class Signer:
         self.address = address
         self.guard = guard if address is not None else None
         self.heard_out: Sequence[bytes] = ()
-        """The validator set that has had time to echo our earlier statements (see `Engine._enable_signing`)."""
+        """The validator set that has had time to report what this node signed earlier. See `Engine._enable_signing`."""
 
     def active(self, height: int, validators: Sequence[bytes]) -> bool:
-        """Whether this node may sign at `height`. The guard must be intact, and checked against the peers' echoes."""
+        """Whether this node may sign at `height`.
+
+        The guard must be intact. It must also have been compared with this node's earlier statements, which the peers
+        send back when they connect.
+        """
         guard = self.guard
         return (
             guard is not None

@@ -13,7 +13,7 @@ FORMAT_VERSION = 1
 
 
 class ForeignBook(ValueError):
-    """A stored address book is of another network or format, or is damaged."""
+    """A stored address book belongs to another network, has another format, or is damaged."""
 
 
 @dataclass(slots=True)
@@ -80,7 +80,7 @@ class AddressBook:
         }
 
     def load(self, document: object) -> None:
-        """Load what `document` returned. Raises ForeignBook at the first damaged entry; earlier ones are kept."""
+        """Load a saved address book. Raises ForeignBook at the first damaged entry, but keeps the earlier entries."""
         if not isinstance(document, Mapping) or document.get("version") != FORMAT_VERSION:
             raise ForeignBook(f"expected an address book of version {FORMAT_VERSION}")
         genesis_hash = "0x" + self._domain.genesis_hash.hex()

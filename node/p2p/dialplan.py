@@ -5,12 +5,12 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class DialPolicy:
-    """Waiting times between attempts at one peer."""
+    """Waiting times between attempts to connect to one peer."""
 
     first_ms: int = 100
     """The wait after the first failure, or after a session has ended."""
     cap_ms: int = 5_000
-    """The longest wait. It is short, since a network of few members needs each of them."""
+    """The upper limit of the wait between attempts. It is low, since a small network needs every member."""
     steady_ms: int = 5_000
     """A session that lasts this long resets the back-off."""
 
@@ -24,15 +24,18 @@ class _Target:
 
 
 class DialPlan:
-    """The peers that are wanted, being dialled, or connected. Times are monotonic; `jitter` is from [0, 1)."""
+    """Tracks which peers should be dialled, are being dialled, or are connected.
+
+    Times come from the monotonic clock. The parameter `jitter` is a random number in [0, 1).
+    """
 
     def __init__(self, policy: DialPolicy) -> None:
         self._policy = policy
         self._targets: dict[bytes, _Target] = {}
-        self._opened_ms: dict[bytes, int] = {}  # includes peers that dialled us before we wanted them
+        self._opened_ms: dict[bytes, int] = {}  # includes peers that dialled us before `want` listed them
 
     def want(self, peers: set[bytes], *, now_ms: int) -> None:
-        """Set the peers that are to be connected. New ones are due at once."""
+        """Set the peers to connect to. Newly listed peers are dialled without delay."""
         for peer in peers - self._targets.keys():
             self._targets[peer] = _Target(due_ms=now_ms)
         for peer in self._targets.keys() - peers:
@@ -60,7 +63,7 @@ class DialPlan:
         return due
 
     def failed(self, peer: bytes, *, now_ms: int, jitter: float) -> None:
-        """An attempt ended without a session."""
+        """Record that an attempt to connect has failed, and schedule the next attempt."""
         target = self._targets.get(peer)
         if target is not None:
             target.busy = False
@@ -68,7 +71,7 @@ class DialPlan:
             target.due_ms = now_ms + self._delay_ms(target.failures, jitter)
 
     def opened(self, peer: bytes, *, now_ms: int) -> None:
-        """A session is open, dialled by either side; nothing is due until it closes."""
+        """Record that either side has opened a session. The peer is not dialled again until the session closes."""
         self._opened_ms[peer] = now_ms
 
     def closed(self, peer: bytes, *, now_ms: int, jitter: float) -> None:

@@ -1,4 +1,8 @@
-"""The send queue of one peer: two bounded lanes, the urgent one first, written to the socket in limited pieces."""
+"""The send queue of one peer.
+
+It consists of two bounded queues, called lanes: one for urgent frames, which are sent first, and one for bulk frames.
+Each write to the socket has a size limit.
+"""
 
 from collections import deque
 from dataclasses import dataclass, field
@@ -35,7 +39,7 @@ class Outbox:
         self._rest = memoryview(b"")
 
     def push(self, frame: bytes, *, urgent: bool) -> bool:
-        """Queue one frame; False when its lane has no room."""
+        """Add a frame to the urgent queue or the bulk queue. Returns False if that queue is full."""
         return (self._urgent if urgent else self._bulk).push(frame)
 
     def take(self, bytes_max: int) -> bytes:

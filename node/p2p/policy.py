@@ -1,4 +1,4 @@
-"""Settings of the network shell: deadlines, limits and waiting times."""
+"""Settings of the peer-to-peer connections: deadlines, limits and waiting times."""
 
 from dataclasses import dataclass, field
 
@@ -10,12 +10,12 @@ MEBIBYTE = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class NetworkPolicy:
-    """Defaults fit a network of a few members; tests shorten them."""
+    """Timeouts and limits for connections to peers. The defaults suit a small network; tests use shorter times."""
 
     session: SessionLimits = field(default_factory=SessionLimits)
     dial: DialPolicy = field(default_factory=DialPolicy)
     tick_ms: int = 250
-    """How often deadlines are checked and due peers dialled."""
+    """How often to check deadlines, and to dial the peers whose next attempt is due."""
     handshake_ms_max: int = 5_000
     """Time limit for the TCP connection and the TLS handshake, whichever side dials."""
     handshakes_max: int = 128

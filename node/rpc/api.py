@@ -74,7 +74,7 @@ class Api:
         return Subscriptions(self._node, self._blocks, self._limits)
 
     def close(self) -> None:
-        """Wait for the reads that still run."""
+        """Wait until all running reads have finished."""
         self._blocks.close()
         self._state.code_thread.close()
 

@@ -71,12 +71,12 @@ class BlockMethods:
 
     @rpc("eth_getBlockTransactionCountByNumber", _NUMBER, result=nullable(QUANTITY))
     async def transaction_count_by_number(self, ref: BlockRef) -> str | None:
-        """How many transactions the block at a height has."""
+        """The number of transactions in the block at this height."""
         return await self._transaction_count(ref)
 
     @rpc("eth_getBlockTransactionCountByHash", _HASH, result=nullable(QUANTITY))
     async def transaction_count_by_hash(self, block_hash: bytes) -> str | None:
-        """How many transactions the block with this hash has."""
+        """The number of transactions in the block with this hash."""
         return await self._transaction_count(BlockRef(hash=block_hash))
 
     async def _transaction_count(self, ref: BlockRef) -> str | None:
@@ -87,12 +87,12 @@ class BlockMethods:
 
     @rpc("eth_getUncleCountByBlockNumber", _NUMBER, result=nullable(QUANTITY))
     def uncle_count_by_number(self, ref: BlockRef) -> str | None:
-        """How many uncles the block at a height has: none, since blocks here are final."""
+        """The number of uncles of the block at this height: always 0, since blocks here are final."""
         return None if self._blocks.height_of(ref) is None else quantity(0)
 
     @rpc("eth_getUncleCountByBlockHash", _HASH, result=nullable(QUANTITY))
     def uncle_count_by_hash(self, block_hash: bytes) -> str | None:
-        """How many uncles the block with this hash has: none, since blocks here are final."""
+        """The number of uncles of the block with this hash: always 0, since blocks here are final."""
         return None if self._blocks.height_of(BlockRef(hash=block_hash)) is None else quantity(0)
 
     @rpc("eth_getUncleByBlockNumberAndIndex", _NUMBER, _INDEX, result=nullable(BLOCK_VIEW))
@@ -114,12 +114,12 @@ class BlockMethods:
 
     @rpc("eth_getTransactionByBlockHashAndIndex", _HASH, _INDEX, result=nullable(TRANSACTION))
     async def transaction_by_block_hash(self, block_hash: bytes, index: int) -> View | None:
-        """The transaction at a position of the block with this hash."""
+        """The transaction with this index in the block with this hash."""
         return await self._transaction(BlockRef(hash=block_hash), index)
 
     @rpc("eth_getTransactionByBlockNumberAndIndex", _NUMBER, _INDEX, result=nullable(TRANSACTION))
     async def transaction_by_block_number(self, ref: BlockRef, index: int) -> View | None:
-        """The transaction at a position of the block at a height."""
+        """The transaction with this index in the block at this height."""
         return None if ref.tag == "pending" else await self._transaction(ref, index)
 
     async def _transaction(self, ref: BlockRef, index: int) -> View | None:

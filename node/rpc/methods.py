@@ -1,4 +1,4 @@
-"""JSON-RPC methods as data (name, parameters, descriptions, handler), to dispatch and to document them."""
+"""Definitions of JSON-RPC methods (name, parameters, descriptions, handler), used for dispatch and documentation."""
 
 import inspect
 from collections.abc import Callable, Coroutine, Iterable, Sequence
@@ -45,7 +45,7 @@ def optional(name: str, kind: JsonType, description: str, default: Any = None) -
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """A method that clients may call. `bulk`, where there is one, answers all calls of one batch together."""
+    """A method that clients may call. The optional handler `bulk` answers all its calls in a batch at once."""
 
     name: str
     summary: str

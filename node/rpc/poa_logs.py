@@ -67,7 +67,7 @@ class OpenLog:
 
 
 class ProofMethods:
-    """Logs as of any block. Requests beyond a log's size at that block are refused."""
+    """Methods that read a Merkle log as it was at a given block. They refuse requests beyond the log's size then."""
 
     def __init__(self, node: NodePort, blocks: Blocks) -> None:
         self._chain = node.chain
@@ -116,7 +116,7 @@ class ProofMethods:
         result=_CONSISTENCY,
     )
     def consistency(self, name: LogName, old_size: int, new_size: int | None, ref: BlockRef) -> View:
-        """The proof that a log of the new size begins with that of the old one (RFC 9162, 2.1.4)."""
+        """The proof that the log at its old size is a prefix of the log at its new size (RFC 9162, 2.1.4)."""
         log = self._open(name, ref)
         new_size = _bounded("to", log.size if new_size is None else new_size, log.size)
         _bounded("from", old_size, new_size)
@@ -172,7 +172,7 @@ class ProofMethods:
         result=list_of(_CHANGE),
     )
     async def validator_changes(self, first: int, ref: BlockRef) -> list[View]:
-        """Blocks that change the validators, with the new set. For more, ask again from the height after the last."""
+        """Blocks that change the validator set, each with the new set. To get more, ask again from the next height."""
         last = self._blocks.known_header(ref).number
         _bounded("from", first, last + 1)
         heights = self._chain.validator_changes(max(first, 1), last)[:CHANGES_MAX]

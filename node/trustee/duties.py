@@ -159,7 +159,7 @@ def _count(
     group = TrusteeGroup(key.threshold, key.key, trustees.share_keys(state, key))
     opened = open_sums([group], {number: parse_decryption(text) for number, text in said.items()}, sums)
     counts = [count_of(point, ballots) for point in opened]
-    if None in counts:  # only if a quorum of validators accepted false proofs
+    if None in counts:  # this can happen only if a quorum of validators accepted false proofs
         return None
     data = secrecy.ABI.encode_call("count", secret.id, counts)
     return Duty(kept, f"publishes the counts of election {secret.id}", SECRET_ELECTIONS, data)

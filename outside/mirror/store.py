@@ -11,7 +11,7 @@ VERSION = 1  # version of the tables; a change needs a new database
 
 
 class MirrorError(RuntimeError):
-    """A database that this mirror must not write to, or cannot use; the message says what to do."""
+    """The mirror cannot use the database, or must not write to it. The message says what to do."""
 
 
 class StoreUnavailable(RuntimeError):

@@ -54,7 +54,7 @@ async def _try_endpoint(config: PublishConfig, endpoints: Endpoints, url: str) -
     else:
         final = await endpoints.ask(url, "eth_getBlockByNumber", hex(max(head - config.confirmations, 0)), False)
     if not final["transactions"]:
-        yield Finding(True, "its last final block is empty, so evidence was not tested: repeat the test later")
+        yield Finding(True, "its last final block is empty, so offline proofs were not tested: repeat the test later")
         return
     wanted = FinalTransaction(final["transactions"][0], 0, final["hash"])
     try:
@@ -62,7 +62,7 @@ async def _try_endpoint(config: PublishConfig, endpoints: Endpoints, url: str) -
     except BadEvidence as error:
         yield Finding(False, f"block {hex_int(final['number'])} cannot be proven offline: {error}")
     else:
-        yield Finding(True, f"evidence of a transaction in block {hex_int(final['number'])} can be made")
+        yield Finding(True, f"a transaction in block {hex_int(final['number'])} can be proven offline")
 
 
 async def _try_account(config: PublishConfig, endpoints: Endpoints, account: str) -> Finding:

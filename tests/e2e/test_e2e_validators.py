@@ -221,7 +221,7 @@ def test_a_quorum_lost_for_good_is_overridden(cluster: Cluster) -> None:
     assert failed.returncode == 1
     assert "lacks the signature" in log_of(cluster, "validator-1")
     signed = cluster.psephos("override", "sign", str(file), "--key", str(folder / "node.key")).stdout
-    assert "complete. It holds for a node" in signed
+    assert "complete. A node applies the override" in signed
     cluster.verb("start", "validator-1")
     until(lambda: cluster.height(1) > height + 1, 60, "one validator goes on alone")
     assert cluster.call(1, "poa_getValidators", hex(height + 1))["validators"] == [first]

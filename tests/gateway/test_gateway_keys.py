@@ -153,7 +153,7 @@ async def test_a_random_key_is_durable_before_it_is_used(tmp_path: Path, monkeyp
         ElectionKeys(SECRET, DOMAIN, folder)
     blocked = tmp_path / "blocked"
     blocked.write_text("a file where the folder should be")
-    with pytest.raises(Problem, match="cannot be kept"):
+    with pytest.raises(Problem, match="cannot be stored"):
         await ElectionKeys(SECRET, DOMAIN, blocked / "keys").make(1)
     with pytest.raises(Problem, match="stores no random keys"):
         await ElectionKeys(SECRET, DOMAIN, None).make(1)

@@ -53,7 +53,7 @@ def test_a_products_receipt() -> None:
     ("anchor", "words"),
     [
         (replace(GOOD, merkle_root=bytes(32)), "the anchored root is"),
-        (replace(GOOD, leaf_count=6), "of 6 leaves, not of 5"),
+        (replace(GOOD, leaf_count=6), "has 6 leaves, not 5"),
         (replace(GOOD, algorithm=trees.HEX_PIPE), "algorithm is sha256-hex-pipe"),
     ],
 )
@@ -125,7 +125,7 @@ async def test_a_batch_from_leaves_to_a_products_receipt(network: Network) -> No
         lies: list[tuple[dict[str, Any], str]] = [
             ({"leaf": "another"}, "does not have the leaf hash"),
             ({"index": 2}, "leads to the root"),
-            ({"tree_size": 6}, "leads to the root|must have 3 hashes|another form|leaves, not of 6"),
+            ({"tree_size": 6}, "leads to the root|must have 3 hashes|another form|leaves, not 6"),
             ({"root": "00" * 32}, "leads to the root"),
             ({"batch_id": "00000000-0000-0000-0000-000000000001"}, "there is no anchor"),
             ({"proof": document["proof"][:-1]}, "must have more than 2 hashes"),

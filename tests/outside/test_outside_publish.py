@@ -205,7 +205,7 @@ async def test_endpoints_are_tried_before_anything_is_sent(
     account = "0x" + KEY.address.hex()
     found = [one async for one in try_endpoints(begin(url).config, account)]
     assert [one.holds for one in found] == [True] * 4, found
-    assert "evidence of a transaction in block 1 can be made" in found[2].words
+    assert "a transaction in block 1 can be proven offline" in found[2].words
     wrong = [one async for one in try_endpoints(begin(url, chain_id=1).config, account)]
     assert not wrong[0].holds
     assert len(node.submissions) == 0

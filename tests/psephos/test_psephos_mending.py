@@ -100,7 +100,7 @@ def test_an_override_is_made_signed_and_shown(folder: Path, tmp_path: Path, caps
     assert "exists already" in capsys.readouterr().err
     stranger = folder.parent / "validator-2" / "node.key"
     assert main(["override", "sign", str(file), "--key", str(folder / "node.key")]) == 0
-    assert "complete. It holds for a node" in capsys.readouterr().out
+    assert "complete. A node applies the override" in capsys.readouterr().out
     (made,) = read_overrides(file)
     assert (made.height, made.domain.genesis_hash) == (0, made.parent_hash)
     assert main(["override", "sign", str(file), "--key", str(stranger)]) == 0

@@ -46,7 +46,7 @@ async def send_endless_contracts(ground: Ground) -> None:
 
 
 async def call_endless_contracts(ground: Ground) -> None:
-    """Call eth_call and eth_estimateGas with the same endless programs."""
+    """Call eth_call and eth_estimateGas with the endless loops in PROGRAMS."""
     bodies = [
         orjson.dumps(
             {"jsonrpc": "2.0", "id": 1, "method": method, "params": [{"data": "0x" + program.hex()}, "latest"]}
