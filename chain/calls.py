@@ -17,7 +17,8 @@ from chain.state import Reader, State
 from chain.transaction import AccessList, intrinsic_gas_of, usable_gas
 
 CODE_GAS_MAX = 50_000_000  # gas that a call may use to run contracts' code
-_STIPEND = 2_300  # the gas limit must cover the stipend of a call with value, even if the call does not use it
+# The extra gas that a callee gets when a call transfers value. The gas limit must cover it, even if it stays unused.
+_STIPEND = 2_300
 _CLOSE_ENOUGH = 64  # an estimate may be up to 1/64 too high
 
 
@@ -102,7 +103,7 @@ def estimate_gas(
     if not result.succeeded:
         raise CallRefused(result.output, result.reason)
     if not result.ran_code:
-        return result.gas_used  # exact: without contracts' code, no gas is refunded or held back
+        return result.gas_used  # this is exact: no EVM code ran, so no gas was refunded or held back
     # The limit cannot be derived from the gas used: contracts pass on at most 63/64 of their gas (EIP-150), and can
     # read how much gas is left. So find the limit by binary search.
     high, low = min(high, GAS_LIMIT_MAX), result.gas_used - 1

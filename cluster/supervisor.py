@@ -26,7 +26,7 @@ SECRET_ELECTION = 1_000
 SECRET_OPEN_S = 365 * 86_400
 TICK_S = 1.0
 PLAIN_STATUS_S = 30.0
-GATEWAY_LEVEL_QUORUM = 2  # above this level, a gateway cannot reach a quorum and only stores records
+GATEWAY_LEVEL_QUORUM = 2  # above this level of degradation, a gateway cannot reach a quorum and only stores records
 STOP_ORDER: tuple[ProcessKind, ...] = ("gateway", "observer", "validator", "bootnode")
 
 

@@ -117,7 +117,7 @@ async def cast_votes(
     """Make the ballots of many votes durable together, and wait up to `wait_s` for their outcomes."""
     ids = list({vote.election_id: None for vote in votes})
     found = await asyncio.gather(*(_election_or_problem(core, id_) for id_ in ids))
-    # Do not `await` anything while the booths are made: an election's key could change during the wait.
+    # Do not `await` anything while creating the `_Booth` objects: an election's key could change during the wait.
     booths = {
         id_: one if isinstance(one, Problem) else _Booth(core, id_, one) for id_, one in zip(ids, found, strict=True)
     }
@@ -190,7 +190,7 @@ def _mark_repeated(castings: Sequence[Casting]) -> None:
 
 
 async def _find_late(core: Core, castings: Sequence[Casting]) -> None:
-    """Find the recorded ballots of votes that came after their election's end."""
+    """For each vote that arrived after its election ended, check whether the same ballot was recorded earlier."""
 
     async def find(casting: Casting, late: ElectionOver) -> None:
         casting.transaction_id = late.transaction_id
@@ -252,7 +252,7 @@ class _Booth:
                 raise unknown_code()
             return nullifier
         if self.election is not None and self.election.codes:
-            raise Problem(422, "has-codes", "The voters of this election have codes: it takes no 'voter_id'.")
+            raise Problem(422, "has-codes", "This election identifies voters by their codes, not by 'voter_id'.")
         if vote.voter_id is None:
             raise Problem(422, "not-valid", "Votes without 'voter_id' are for secret elections.")
         return self._key.nullifier(vote.voter_id)
@@ -260,7 +260,7 @@ class _Booth:
 
 def unknown_code() -> Problem:
     """The refusal of a code that nobody has issued."""
-    return Problem(422, "unknown-code", "This is no code of this election: look for a mistyped letter.")
+    return Problem(422, "unknown-code", "This code is not valid for this election: look for a mistyped letter.")
 
 
 def _too_large(size: int, rules: Rules) -> Problem:
@@ -273,7 +273,10 @@ def _too_large(size: int, rules: Rules) -> Problem:
 
 
 async def _election(core: Core, id_: int) -> ElectionDefinition | None:
-    """An election's definition; None if no validator can give it now. The journal then takes the ballot unchecked."""
+    """Fetch an election's definition.
+
+    Returns None if no validator can provide it now. Ballots are then journaled without a check against the definition.
+    """
     try:
         election = await core.elections.get(id_)
         if election is None and core.elections.auto_create:
@@ -297,7 +300,7 @@ def _choice(election: ElectionDefinition | None, choice: int | str | None) -> in
     Raises Problem 422 for an unknown option, or 503 if `choice` is a string and the election cannot be read now.
     """
     if isinstance(choice, str) and election is None:  # even "2" may be the name of an option, not its number
-        detail = "No validator can say which option has this name: send the vote again, or 'choice' as a number."
+        detail = "No validator can provide the options' names now: try again, or send 'choice' as a number."
         raise Problem(503, "no-validator", detail)
     options = election.options if election is not None else ("",) * OPTIONS_RANGE[1]
     number = None if choice is None else option_number(options, choice)
@@ -319,7 +322,7 @@ def _check_election(core: Core, election: ElectionDefinition, kind: int) -> str 
         raise Problem(422, "not-allowed", f"This election takes only {taken}.")
     if election.registrars and core.address not in election.registrars:
         raise refusal(f"NotRegistrar: {in_words('NotRegistrar', (core.address,))}")
-    # The grace period is for ballots that came before the election closed: one that comes now is too late.
+    # Ignore the grace period here. It only allows the delivery of ballots that arrived before the election closed.
     state = election.state_at(core.follower.now_s())
     if state == ElectionState.SCHEDULED:
         detail = f"The election has not opened yet: it opens at {format_time(election.opens_at)}."
@@ -335,7 +338,7 @@ async def refused(core: Core, item: Item, shown: dict[str, Any]) -> Problem:
         try:
             standing = await core.chain.ballot(item.record.election, nullifier=item.record.nullifier)
         except NoValidator as error:
-            shown["warning"] = f"The ballot that counts cannot be shown now: {error}."
+            shown["warning"] = f"The voter's earlier ballot counts, but cannot be shown now: {error}."
         if standing is not None:
             shown["standing"] = {
                 "status": "confirmed",

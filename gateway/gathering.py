@@ -8,7 +8,7 @@ from gateway.journal.book import Item
 from light.records import Ballot
 
 STRETCH = 5  # multiplies the batching delay while one of our transactions is in flight
-# After a pause of this many average gaps between ballots, all callers are assumed to be waiting for answers.
+# If no ballot arrives for CALM_GAPS times the average gap between ballots, assume that all callers await answers.
 CALM_GAPS = 3
 
 
@@ -18,7 +18,7 @@ class Gathering:
     def __init__(self, gather_s: float) -> None:
         self._gather_s = gather_s
         self._had_company = False  # whether the last batch had several ballots
-        self._expected = math.inf  # with this many ballots, the next batch is sent without a wait
+        self._expected = math.inf  # the next batch is sent as soon as it has this many ballots
         self._expected_until_s = 0.0  # until this time, the next batch waits for `_expected` ballots
 
     def sent(self, ballots_count: int) -> None:

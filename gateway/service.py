@@ -44,12 +44,12 @@ class Gateway(Core):
     def __init__(
         self, config: GatewayConfig, genesis: Genesis, key: SigningKey, secret: bytes, *, disk: Disk | None = None
     ) -> None:
-        """Reads journal, spool and state; `secret` is the gateways' master secret.
+        """Read the journal, its fallback (the spool) and the saved state. `secret` is the gateways' master secret.
 
         Raises InUse, JournalCorrupt, ConfigError, SecretError or OSError.
         """
         self.config = config
-        self.stop_signal: StopSignal | None = None  # set once the gateway serves
+        self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
         domain = domain_of(genesis)
         disk = disk or Disk()
         self._locks = [lock_folder(config.journal), lock_folder(config.spool)]
@@ -92,7 +92,7 @@ class Gateway(Core):
         self._locks.append(lock)
 
     async def start(self) -> None:
-        """Resume the journal's records and start, even if no validator answers."""
+        """Recover the records from the journal, and start the gateway, even if no validator answers."""
         items = self._durability.recover()
         for item in items:
             self.book.add(item)
@@ -142,7 +142,10 @@ class Gateway(Core):
         return 4 if storage is Storage.SPOOL else 5
 
     def default_wait_s(self) -> float:
-        """The wait for requests without `Prefer: wait`. It is 0 from level 3 on (no quorum, or a failing disk)."""
+        """How long a request without `Prefer: wait` waits for its record to become final.
+
+        This is 0 at degradation level 3 and above (no quorum, or a failing disk).
+        """
         return self.config.limits.wait_s if self.level() <= 2 else 0.0
 
     async def _maintain_periodically(self) -> None:

@@ -185,7 +185,8 @@ class Follower:
             await self._advance(block, validator)
             if wanted:
                 self._on_block(block)
-            elif self._wants_blocks():  # a record became pending meanwhile, and may be in this undecoded block
+            # A record may have become pending in the meantime, and may be in this block, which was not decoded.
+            elif self._wants_blocks():
                 self._on_jump()
             await asyncio.sleep(0)
         return bool(items)
@@ -215,7 +216,7 @@ class Follower:
                 if ahead_since_s and loop.time() - ahead_since_s > HELD_BACK_S:
                     if validator.height >= height:
                         raise HeldBack(f"holds back block {height}")
-                    raise RpcFailure("is behind another validator, unless that one lies")
+                    raise RpcFailure("is behind the height that another validator claims")
                 change = asyncio.create_task(self._pool.changed())
                 try:
                     await asyncio.wait((poll, change), timeout=PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
@@ -242,7 +243,7 @@ class Follower:
         try:
             await self._advance(blocks[0], validator)
         except BaseException:
-            self.sets = before  # the head has not moved, so the old sets still belong to it
+            self.sets = before  # the head has not moved, so restore the previous validator sets
             raise
         log.info("jumped to block %d, which its certificate proves", header.number)
         self._on_jump()
@@ -268,7 +269,7 @@ class Follower:
     async def _advance(self, block: FinalBlock, validator: Validator) -> None:
         validators = self.sets.latest
         if validators_hash(validators) != block.header.extra_data:
-            # The set changes with the next height. The header has only the new set's hash: ask for its members.
+            # The validator set changes at the next height. The header has only the new set's hash: fetch its members.
             number = hex(block.header.number)
             answer = await self._pool.call(validator, "poa_getValidators", (number,))
             named = answer.get("next") if isinstance(answer, dict) else None

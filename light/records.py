@@ -28,7 +28,7 @@ UNSPECIFIED = "unspecified"  # an anchor's algorithm if its owner names none
 
 
 class MalformedRecord(ValueError):
-    """Packed bytes that end inside a ballot."""
+    """The packed ballots are truncated: the data ends in the middle of a ballot."""
 
 
 class Ballot(NamedTuple):
@@ -128,7 +128,8 @@ _BALLOTS_CAST = ELECTIONS_ABI.events["BallotsCast"].id
 _ANCHOR = ANCHORS_ABI.functions["anchor"].id
 _ANCHORED = ANCHORS_ABI.events["Anchored"].id
 _WORD = b"\xa0"  # in RLP: 32 bytes follow
-_ANCHORED_BEGINS = b"\x94" + ANCHORS + b"\xf8\x63" + _WORD + _ANCHORED + _WORD  # in RLP: the address, and three topics
+# The start of an Anchored event in RLP: the contract's address, then the beginning of a list of three topics.
+_ANCHORED_BEGINS = b"\x94" + ANCHORS + b"\xf8\x63" + _WORD + _ANCHORED + _WORD
 _BYTES_GAS = 16  # for each non-zero byte of calldata (EIP-2028)
 _BASE_GAS = 21_000
 _SPARE_GAS = 300_000
@@ -206,7 +207,7 @@ def ballots_of(to: bytes, calldata: bytes) -> list[Ballot]:
             begin, end = ELECTIONS_ABI.tail_bytes(calldata, 5)
             kind = int.from_bytes(calldata[100:132], "big")
             return [Ballot(election, calldata[36:68], calldata[68:100], kind, calldata[begin:end])]
-    except (Revert, MalformedRecord):  # the chain refused it, too
+    except (Revert, MalformedRecord):  # the contract has refused this malformed calldata, too
         return []
     return []
 

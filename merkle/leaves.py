@@ -1,4 +1,4 @@
-"""The data of a leaf in a batch's tree: each JSON value has exactly one text, its canonical JSON (RFC 8785).
+"""Encodes the leaves of a batch's Merkle tree. Each JSON value has exactly one encoding: canonical JSON (RFC 8785).
 
 The gateway, the command line and everything that checks a product use `leaf_of`, so that a product always has the same
 leaf.
@@ -17,7 +17,7 @@ def leaf_of(value: object) -> bytes:
     """The leaf's data: a string in UTF-8, or any other JSON value as canonical JSON (RFC 8785).
 
     Text is not normalised: "é" as one code point and as two are different texts. Raises ValueError for a value that is
-    not JSON, and for whole numbers that a program may have rounded before.
+    not JSON, and for integers so large that another program may already have rounded them.
     """
     _check_depth(value)
     try:
@@ -109,7 +109,8 @@ def _double(value: float) -> str:
     if value - value != 0:
         raise ValueError(f"a leaf must be text or a JSON value: {value} is not JSON")
     text = number_text(value)
-    # Accept 1e30: it may be a measurement. Refuse many digits: they may be a serial number that was rounded.
+    # Accept a large number with few significant digits, like 1e30: it may be a measurement. Refuse a large number with
+    # many significant digits: it may be a serial number that was rounded.
     if abs(value) > SAFE_INTEGER_MAX and len(text.partition("e")[0].strip("-0").replace(".", "")) > _DOUBLE_DIGITS:
         raise _rounded(value)
     return text

@@ -1,4 +1,4 @@
-"""The runtime's bounded input queue. Consensus messages go before bulk ones. Each peer has its own turn and limit."""
+"""The runtime's bounded input queue. Consensus messages go before bulk ones. Peers are served round-robin."""
 
 import asyncio
 from collections import deque
@@ -7,7 +7,7 @@ from typing import TypeAlias
 from node.p2p.events import Connected, Disconnected, FrameReceived
 from node.p2p.kinds import URGENT_KINDS, FrameKind
 
-URGENT_MAX = 4_096  # limit of one peer's waiting urgent messages
+URGENT_MAX = 4_096  # the maximum number of urgent messages queued for one peer
 BULK_MAX = 256
 GIVE_WAY_AFTER_S = 0.004  # after this time, sockets and JSON-RPC calls get a turn on the event loop
 LANE_BYTES_MAX = 32 << 20  # size limit of one peer's messages in one lane; a single message always fits

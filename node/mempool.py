@@ -33,7 +33,7 @@ class Rank(IntEnum):
 
     MEMBER = 0
     KNOWN = 1  # the account has a balance or a final transaction
-    NEW = 2  # anybody can make thousands of such accounts
+    NEW = 2  # the chain does not know the account; anybody can make thousands of these
 
 
 _GAS_SHARES = (8, 1, 1)  # each rank's share of a block's gas, when the transactions of all three do not fit
@@ -71,7 +71,8 @@ class MempoolLimits:
     nonce_gap_max: int = 1_024
     reserved_share: float = 0.1
     reserved_transactions: int = 16  # only senders with fewer pending transactions may use the reserved share
-    parked_share: float = 0.25  # share of a non-member rank's room for transactions that lack an earlier nonce
+    # Transactions that wait for an earlier nonce may fill this fraction of a non-member rank's capacity.
+    parked_share: float = 0.25
 
 
 @dataclass(slots=True)
@@ -144,7 +145,7 @@ class Mempool:
 
     @property
     def ready_count(self) -> int:
-        """How many transactions can be executed now, as far as this pool knows. The rest lack an earlier nonce."""
+        """How many transactions can be executed now, as far as this pool knows. The rest wait for a missing nonce."""
         return sum(sender.ready_end - sender.nonce for line in self._lines for sender in line.values())
 
     def get(self, transaction_hash: bytes) -> Transaction | None:
@@ -308,7 +309,7 @@ class Mempool:
 
     @property
     def do_members_wait(self) -> bool:
-        """Whether a transaction of a validator or gateway waits, for example a ballot."""
+        """Whether the mempool holds a transaction from a validator or gateway, such as a batch of ballots."""
         return self._counts[Rank.MEMBER] > 0
 
     def has_work(self, next_nonce: Callable[[bytes], int]) -> bool:
@@ -424,7 +425,8 @@ class _Room:
         self.gas_left = gas_left
         self.bytes_left = bytes_left
         self.ask_max = ask_max  # only a block's first transaction may have a higher gas limit than this
-        self.large_left = large_left  # bytes for large transactions; the last of them may exceed this
+        # The bytes left for large transactions. While any are left, one more is allowed, even if it needs more.
+        self.large_left = large_left
 
     def is_open_to(self, transaction: Transaction, rank: Rank) -> bool:
         """Whether the block still has room for a transaction of this size from a sender of this rank."""
@@ -449,7 +451,8 @@ def _take_turns(
     able = (
         sender
         for address, sender in line.items()
-        if next_nonce(address) == sender.nonce  # if not, this pool has yet to learn of the newest block
+        # The two nonces differ only if the mempool has not processed the newest block yet.
+        if next_nonce(address) == sender.nonce
         and (first := sender.queue[sender.nonce].transaction).gas_limit <= room.ask_max
         and room.is_open_to(first, rank)
     )

@@ -49,12 +49,12 @@ def add_member_options(parser: argparse.ArgumentParser, member: str) -> argparse
     propose = actions.add_parser(
         "propose",
         help="propose a change, or vote for a proposed change",
-        description="More than half of the validators decide. To vote for a proposal, propose the same change. "
+        description="A proposal needs a majority of the validators. To vote for one, propose the same change. "
         "Without --key, the validators' keys below --data-dir vote one after the other, until the change is decided.",
     )
     propose.add_argument("change", choices=("add", "remove", "replace"))
     propose.add_argument("address", metavar="ADDRESS")
-    propose.add_argument("new", nargs="?", metavar="NEW", help="replace: the member that takes the place of ADDRESS")
+    propose.add_argument("new", nargs="?", metavar="NEW", help="for `replace`: the member that replaces ADDRESS")
     add_key_options(propose)
     listing = actions.add_parser("list", help=f"list the {member}s as of the next block")
     votes = actions.add_parser("votes", help="list the proposals and the votes on them")

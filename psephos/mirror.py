@@ -34,13 +34,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--until", type=height, metavar="HEIGHT", help="end after this block; `head`: the newest block now"
     )
     parser.add_argument("--gateway", metavar="URL", help="a gateway that serves publications (docs/PUBLISH.md)")
-    parser.add_argument("--api-key", type=Path, metavar="F", help="a file with that gateway's API key (scope read)")
+    parser.add_argument("--api-key", type=Path, metavar="F", help="a file with an API key for --gateway (scope read)")
     parser.add_argument("--metrics", metavar="HOST:PORT", help="serve GET /metrics at this address")
     parser.add_argument("--log-format", choices=("text", "json"), default="text", help="default: text")
 
 
 def run(options: argparse.Namespace) -> int:
-    """Mirror until the height is reached, or a signal comes."""
+    """Copy the chain into the database, until the height given by --until is reached or a signal arrives."""
     store = open_store(options.database)
     source = open_source(options)
     publications = None

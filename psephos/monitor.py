@@ -101,7 +101,7 @@ def _check_extends(client: httpx.Client, url: str, last: Seen, seen: Seen, state
     if seen.block_number < last.block_number:
         raise Unavailable(f"the log is behind: it is at block {seen.block_number}, and was at {last.block_number}")
     if seen.block_number == last.block_number and seen.block_hash != last.block_hash:
-        raise InvalidProof(f"there are two final blocks {seen.block_number}")
+        raise InvalidProof(f"there are two final blocks at height {seen.block_number}")
     proof: list[bytes] = []
     if 0 < last.size < seen.size:
         proof = _consistency(_get(client, f"{url}/proof/consistency?from={last.size}&to={seen.size}"))

@@ -98,7 +98,7 @@ class GrowthRate:
         self._last = numbers
 
     def per_s(self, name: str, what: str) -> float | None:
-        """The number's growth per second; None before the second sample."""
+        """How much the counter `what` of the node `name` grows per second; None before the second sample."""
         return self._per_s.get((name, what))
 
 

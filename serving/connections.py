@@ -251,7 +251,8 @@ class ConnectionGuard:
         """Treat the connection as a WebSocket from now on. Each message has the same timeout as a request."""
         connection = self._by_transport.get(request.transport) if request.transport is not None else None
         if connection is not None:
-            connection.upgrade(getattr(request.protocol, "_message_tail", b""))  # aiohttp keeps early bytes there
+            # aiohttp keeps the bytes that arrived right after the upgrade request in `_message_tail`.
+            connection.upgrade(getattr(request.protocol, "_message_tail", b""))
 
     def end(self, connection: Guarded | None) -> None:
         """Record that a request of this connection has been answered."""

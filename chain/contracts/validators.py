@@ -1,7 +1,8 @@
 """The Validators contract: the validators and the gateways, and the validators' votes to change them.
 
-More than half of the validators decide a proposal. New validators decide from the next height on, and the header
-commits to them; new gateways may act from the next transaction on. For the storage, see `members` and `proposals`.
+A proposal passes once more than half of the validators vote for it. A new validator set takes over at the next height,
+and the block's header holds that set's hash. New gateways may act from the next transaction on. For the storage, see
+`members` and `proposals`.
 """
 
 from chain.contracts import addresses, members, proposals

@@ -63,7 +63,7 @@ class Program:
         return self._destinations[to >> 3] >> (to & 7) & 1 == 1
 
     def make_piece(self, start: int) -> Piece:
-        """The piece that begins at `start`. It ends before a JUMPDEST, so that no instruction belongs to two pieces."""
+        """Prepare the basic block (`Piece`) at `start`. It ends before a JUMPDEST, so that pieces never overlap."""
         code, size = self.code, len(self.code)
         pc, gas = start, 0
         while pc < size and code[pc] == JUMPDEST:

@@ -13,7 +13,7 @@ from chain.contracts.addresses import VALIDATORS
 from chain.contracts.layout import Slots, StorageReader, mapping_slot
 from chain.state import State
 
-CONTRACT_GAS = 2_000_000  # the slowest supported processor core runs this much in some 0.2 s
+CONTRACT_GAS = 2_000_000  # the slowest supported processor core needs about 0.2 s for this much gas
 CONTRACT_GAS_RANGE = (100_000, 1 << 24)
 DEPLOYERS_MAX = 10_000
 HISTORY = bytes.fromhex("0000f90827f1c53a10cb7a02335b175320002935")

@@ -184,7 +184,10 @@ def common_key_of(points: Sequence[str]) -> bytes:
 
 
 def trustees_text(certificates: Sequence[str], points: Sequence[str], confirmations: Sequence[str]) -> str:
-    """The document that proves the key, for elections to publish. Raises InvalidTrustees if a part is invalid."""
+    """Build the document that proves how the trustees' common key was made. Elections publish this document.
+
+    Raises InvalidTrustees if a part is invalid.
+    """
     confirmed = list(map(_read, confirmations))
     parts = list(map(_read, certificates))
     context = json.loads(parts[0]["message"])["context"]
@@ -237,7 +240,7 @@ def _read(text: str) -> dict[str, Any]:
 
 
 def _signer(certificate_: str) -> tuple[bytes, dict[str, int]]:
-    """The key and the context in a certificate that was checked before."""
+    """Read the verification key and the ceremony's parameters (`context`) from an already checked certificate."""
     message = json.loads(_read(certificate_)["message"])
     return read_point(message["verification"]), message["context"]
 

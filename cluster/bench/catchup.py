@@ -42,7 +42,7 @@ async def run(bed: Testbed, kind: str, count: int) -> tuple[dict[str, Any], list
 
 
 async def _cast(bed: Testbed, count: int) -> tuple[int, int]:
-    """Fill an election, and return its id and its number of ballots."""
+    """Cast up to `count` ballots in a new election. Returns the election's id and the number of ballots cast."""
     filler = await new_filler(bed)
     follower = FinalityWatcher(bed.rpc_urls, log_reader(filler.election), {})
     await follower.start()

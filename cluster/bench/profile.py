@@ -65,7 +65,7 @@ ROOMS: tuple[tuple[str, tuple[str, ...]], ...] = (
 
 
 def room_of(stack: Sequence[str]) -> str:
-    """The room to charge for `stack`, which lists the innermost frame first.
+    """The part of the code (room) to charge for a sample. `stack` lists the innermost frame first.
 
     Time outside our own tasks and callbacks is charged to the event loop.
     """
@@ -103,7 +103,7 @@ class SampledTable(ProcessTable):
 
 
 def rooms_us(rows: Sequence[tuple[float, Sequence[str]]], cpu_us: float) -> dict[str, float]:
-    """Microseconds by room, which add up to `cpu_us`. CPU time that no sample covers is charged to NATIVE_ROOM."""
+    """Divide `cpu_us` among the parts of the code (rooms). Time that no sample covers is charged to NATIVE_ROOM."""
     spent: dict[str, float] = {}
     for us, stack in rows:
         room = room_of(stack)
@@ -130,7 +130,10 @@ async def _read_samples(paths: Mapping[str, Path]) -> dict[str, list[tuple[float
 
 
 async def profile(kind: str, mode: str, count: int, clients: int) -> tuple[Run, dict[str, dict[str, float]]]:
-    """Run on a fresh network of sampled processes. Returns the figures, and µs per record by process and room."""
+    """Run a workload on a new network, with each process under the sampling profiler.
+
+    Returns the run's figures, and the µs per record for each process and each part of the code.
+    """
     async with testbed.fresh(table_of=SampledTable) as bed:
         network, table = bed.own
         assert isinstance(table, SampledTable)
@@ -174,7 +177,10 @@ async def _workload(bed: Testbed, kind: str, mode: str, count: int, clients: int
 
 
 def columns_of(run: Run, spent: Mapping[str, Mapping[str, float]]) -> dict[str, dict[str, float]]:
-    """Microseconds per record by column and room. `a validator` is the mean of all validators; `all` is the sum."""
+    """The table's columns. Each gives the microseconds per record for each part of the code.
+
+    The column `a validator` is the mean of all validators. The column `all` is the sum of all processes.
+    """
     validators = [name for name in spent if name.startswith("validator")]
     rooms = _rooms(spent)
     mean = {
@@ -193,7 +199,7 @@ def columns_of(run: Run, spent: Mapping[str, Mapping[str, float]]) -> dict[str, 
 
 
 def table_of(run: Run, spent: Mapping[str, Mapping[str, float]]) -> str:
-    """Render a Markdown table with a row for each room, a column for each kind of process, and totals."""
+    """Render a Markdown table with a row for each part of the code, a column for each kind of process, and totals."""
     columns = columns_of(run, spent)
     figures = run.figures
     lines = [
@@ -237,7 +243,7 @@ def table_of_catch_up(figures: Mapping[str, Any], spent: Mapping[str, float]) ->
 
 
 def _rooms(spent: Mapping[str, Mapping[str, float]]) -> list[str]:
-    """All rooms that occur in `spent`, in the order in which tables show them."""
+    """All parts of the code (rooms) that occur in `spent`, in the order in which tables show them."""
     named = [room for room, _ in ROOMS] + [LOOP_ROOM, START_ROOM, OTHER_ROOM, NATIVE_ROOM]
     return [room for room in named if any(room in rooms for rooms in spent.values())]
 

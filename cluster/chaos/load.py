@@ -92,7 +92,7 @@ class Load:
         return SentBallot(transaction_id, voter, choice, self.key.nullifier(voter), self.key.record_id(transaction_id))
 
     async def _run_client(self, number: int) -> None:
-        dice = random.Random(f"caller {self.seed} {number}")  # nosec B311 # no secret: the same seed, the same ballots
+        dice = random.Random(f"caller {self.seed} {number}")  # nosec B311 # seeded to make the ballots reproducible
         count = 0
         sent: list[SentBallot] = []
         while not self.stopping and len(self.requests) < REQUESTS_MAX:

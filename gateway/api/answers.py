@@ -61,7 +61,7 @@ class ElectionAnswer(Answer):
         examples=["shared"],
     )
     codes_issued: int = Field(
-        description="number of issued voters' codes; once there are any, the election takes no `voter_id`",
+        description="number of codes issued to voters; if it is above 0, votes with a `voter_id` are refused",
         examples=[0],
     )
 
@@ -71,7 +71,7 @@ class SecretElection(ElectionAnswer):
 
     uuid: str | None = Field(
         None,
-        description="Belenios' name of the election, from which voters' credentials derive",
+        description="the election's id in Belenios' format; it is needed to derive voters' credentials",
         examples=["6TKwCyVim829VhXXzgavSB1oPggyzCAqrSiwWaP17VXs"],
     )
     min: int | None = Field(None, examples=[1])
@@ -91,7 +91,7 @@ class SecretElection(ElectionAnswer):
         "the previous hash followed by the next 1,000 credentials",
         examples=[None],
     )
-    takes_ballots: bool | None = Field(None, description="whether the election has a key and voters", examples=[True])
+    takes_ballots: bool | None = Field(None, description="whether the key and any codes are ready", examples=[True])
     counted: bool | None = Field(None, examples=[False])
     trustees: int | None = Field(None, examples=[3])
     trustees_needed: int | None = Field(None, description="how many trustees must decrypt the sum", examples=[2])
@@ -176,7 +176,7 @@ class CodedVoteAnswer(VoteAnswer):
 class VoteOutcome(BallotPlace):
     """The outcome of one vote of a batch.
 
-    `repeated`: the batch has an earlier vote of the same voter. That vote counts; `standing` locates it.
+    `repeated`: the batch has an earlier vote of the same voter. That vote counts; `standing` says where it is.
     `not_taken`: the vote was not kept; send it again.
     """
 
@@ -240,7 +240,7 @@ class Results(Answer):
     results: list[OptionTally]
     open_count: int = Field(examples=[4])
     sealed_count: int = Field(examples=[0])
-    sealed: bool = Field(description="whether all ballots are sealed, so that the chain cannot count", examples=[False])
+    sealed: bool = Field(description="whether all ballots are sealed, so there are no option counts", examples=[False])
     total: int = Field(examples=[4])
     pending: int = Field(description="ballots that this gateway has accepted and that are not final yet", examples=[0])
     preliminary: bool = Field(examples=[True])
@@ -286,7 +286,7 @@ class ChainCheck(Answer):
     sealed_count: int = Field(examples=[0])
     block_hash: OptionalBlockHash
     validators: list[str] = Field(description="validators that sent blocks", examples=[["validator-1", "validator-2"]])
-    distrusted: dict[str, str] = Field(description="validators that served wrong data, and the faults", examples=[{}])
+    distrusted: dict[str, str] = Field(description="faults found in the served data, by validator", examples=[{}])
     source: Source = Field(examples=["poa"])
     started_at: Time
 
@@ -342,7 +342,7 @@ class AnchorReceived(Answer):
 
 
 class AnchorAnswer(Answer):
-    """An anchor's details. If the anchor is no longer in this gateway's memory, all times are its block's time."""
+    """An anchor's details. Once this gateway has forgotten the anchor, every time field shows its block's time."""
 
     anchor_id: Uuid
     id: Uuid
@@ -388,7 +388,7 @@ class AnchorTimes(Answer):
 
 
 class AnchorStats(Answer):
-    """Counts and times. `completed` is the number of anchors on the chain, from all gateways."""
+    """Statistics on anchors. `completed` is the number of anchors on the chain, from all gateways."""
 
     pending: int = Field(examples=[0])
     processing: int = Field(examples=[1])
@@ -430,7 +430,7 @@ class TransactionVerification(Answer):
     final: bool = Field(examples=[True])
     reason: str | None = Field(examples=[None])
     transaction_id: Hash
-    succeeded: bool | None = Field(description="whether it succeeded, according to its receipt", examples=[True])
+    succeeded: bool | None = Field(description="whether the transaction's receipt reports success", examples=[True])
     block_number: OptionalHeight
     block_hash: OptionalBlockHash
     transaction_index: int | None = Field(examples=[0])

@@ -1,4 +1,4 @@
-"""Routes for monitoring: whether the gateway is alive, and at which level it is ready."""
+"""Routes for monitoring: whether the gateway is alive, whether it is ready, and how degraded it is."""
 
 from aiohttp import web
 
@@ -7,7 +7,7 @@ from gateway.api.common import GATEWAY, answer, number_of
 from gateway.api.operations import Reply, number, operation
 from gateway.service import LEVELS
 
-_LEVEL = number("max_level", (1, 4), 4, "the highest level that counts as ready")
+_LEVEL = number("max_level", (1, 4), 4, "the highest level of degradation that counts as ready")
 _NOT_READY = {"ready": False, "level": 5, "meaning": LEVELS[5], "journal_depth": 12}
 _REPLIES = {
     200: Reply(answers.ReadyAnswer, "The gateway takes records."),
@@ -24,7 +24,7 @@ async def health(request: web.Request) -> web.Response:
 
 @operation("GET /ready", "open", "operation", _REPLIES, _LEVEL)
 async def ready(request: web.Request) -> web.Response:
-    """Answer 200 at levels 1 to 4 (or up to `max_level`), else 503. Records are accepted even without a quorum.
+    """Answer 200 up to degradation level `max_level` (default: 4), else 503. Accepting records needs no quorum.
 
     Once the process has been told to stop, the answer is 503, although it still serves requests for `drain_s` seconds.
     """

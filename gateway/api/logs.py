@@ -44,12 +44,12 @@ _TRANSACTION_HASH = in_query(
     "transaction_hash", HASH_PATTERN, answers.HASH, "the chain transaction's hash; `ballot_index` is needed, too"
 )
 _BALLOT_INDEX = number("ballot_index", _BOUNDS, 0, "the ballot's position in the log")
-_CHOICE = Parameter("choice", {"type": "string", "maxLength": 256}, "0", "the choice, if the receipt is to show it")
+_CHOICE = Parameter("choice", {"type": "string", "maxLength": 256}, "0", "the ballot's choice, to show in the receipt")
 _CHECKPOINT = in_query(
     "checkpoint",
     f"({HASH_PATTERN})|^published$",
     answers.HASH,
-    "the hash of a block that the reader trusts; `published`: the first published block that has the record",
+    "the hash of a block that you trust, or `published` for the first published block that has the record",
 )
 
 Handler = Callable[[web.Request], Awaitable[web.Response]]

@@ -53,7 +53,7 @@ class File(NamedTuple):
 
 
 def file(body: bytes, content_type: str, policy: str = POLICY) -> File:
-    """A file that browsers check for changes at each use, and load again only if it has changed."""
+    """Prepare a file for serving. Its headers tell browsers to revalidate their cached copy at each use."""
     headers = {
         hdrs.CONTENT_TYPE: f"{content_type}; charset=utf-8",
         hdrs.ETAG: f'"{hashlib.sha256(body).hexdigest()[:24]}"',

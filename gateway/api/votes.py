@@ -98,7 +98,7 @@ async def answer_for(
 
 
 def vote_answer(gateway: Gateway, item: Item, election: int, transaction_id: str) -> tuple[dict[str, Any], int]:
-    """The answer about a durable ballot that was not refused, and the HTTP status."""
+    """Build the response body and HTTP status for a ballot that is durable and was not refused."""
     shown = vote_view(item, election, transaction_id)
     shown["level"] = level = gateway.level()
     if (warning := warning_at(level)) is not None:

@@ -23,7 +23,8 @@ _CODE_TAG = b"psephos:voter-code:1"
 _ISSUED_TAG = b"psephos:issued-code:1"
 _HOLDER_TAG = b"psephos:code-holder:1"
 _NUMBER_BYTES, _CODE_BYTES = 3, 10  # a code has 10 bytes: a 3-byte serial number and a truncated MAC
-_MISREAD = str.maketrans({"0": "O", "1": "I", "8": "B", "-": None})  # Base32 has none of these symbols
+# Corrects a typed code: drops hyphens, and replaces digits that Base32 lacks with the letters that they resemble.
+_MISREAD = str.maketrans({"0": "O", "1": "I", "8": "B", "-": None})
 
 
 class InvalidId(ValueError):
@@ -31,7 +32,7 @@ class InvalidId(ValueError):
 
 
 def _prefixed(*parts: bytes) -> bytes:
-    """The parts, each after its length (u32, big-endian), so that different lists of parts give different bytes."""
+    """Join the parts, each prefixed with its length (u32, big-endian), so that the result is unambiguous."""
     return b"".join(len(part).to_bytes(4, "big") + part for part in parts)
 
 
@@ -62,7 +63,7 @@ def _finish_mac(begun: HMAC, part: bytes) -> bytes:
 
 
 class ElectionKey:
-    """The keyed hashes of one election. Its text form never shows the key."""
+    """Derives one election's nullifiers, record ids and codes by HMAC. Printing this object never shows the key."""
 
     __slots__ = ("_code", "_holder", "_issued", "_made", "_nullifier", "_record", "check", "election")
 
@@ -71,7 +72,7 @@ class ElectionKey:
         number = election.to_bytes(32, "big")
         self.election = election
         # The part that all ballots of the election share is hashed once. Each ballot copies that state and adds its own
-        # part (0.6 µs, where hmac.digest takes 3).
+        # part. This takes 0.6 µs, compared with 3 µs for hmac.digest.
         self._nullifier = _start_mac(key, _NULLIFIER_TAG, number)
         self._record = _start_mac(key, _RECORD_TAG, number)
         self._made = _start_mac(key, _MADE_TAG, number)
@@ -91,7 +92,7 @@ class ElectionKey:
         return write_code(int.from_bytes(digest, "big") % CODES)
 
     def issued_code(self, number: int) -> str:
-        """The voter's code with this number, from 0, in an election that is not secret: XXXX-XXXX-XXXX-XXXX."""
+        """Derive a voter's code (XXXX-XXXX-XXXX-XXXX) from its serial number, from 0. Not for secret elections."""
         data = number.to_bytes(_NUMBER_BYTES, "big")
         text = base64.b32encode((data + _finish_mac(self._issued, data))[:_CODE_BYTES]).decode()
         return "-".join(text[at : at + 4] for at in range(0, len(text), 4))
@@ -128,7 +129,7 @@ def id_bytes(text: str, name: str) -> bytes:
     try:
         data = text.encode()
     except UnicodeEncodeError:
-        raise InvalidId(f"{name} holds a lone surrogate, which is no text") from None
+        raise InvalidId(f"{name} holds a lone surrogate, which is not valid Unicode") from None
     if not 1 <= len(data) <= ID_BYTES_MAX:
         raise InvalidId(f"{name} has {len(data)} bytes in UTF-8, expected 1 to {ID_BYTES_MAX}")
     return data

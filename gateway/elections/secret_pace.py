@@ -9,7 +9,8 @@ from gateway.sender import Parcel
 from light.records import Ballot, Record
 
 FLYING_MAX = 2  # transactions in flight: validators check one while they agree on the one before it
-FINAL_S = 0.7  # how long a transaction may take to become final; an open vote waits for at most two such transactions
+# The target time for a transaction of secret ballots to become final. An open vote queues behind at most two of them.
+FINAL_S = 0.7
 FIRST = 32
 LEAST = 8  # never send fewer ballots at a time: if even 8 take long, the cause lies elsewhere
 MOST = 160  # never send more ballots at a time: larger batches are hardly cheaper per ballot
@@ -20,24 +21,25 @@ class SecretPace:
 
     def __init__(self) -> None:
         self.ballots_max = FIRST  # the most secret ballots that the next transaction may have
-        self._sent: dict[int, float] = {}  # time of sending, by the parcel's identity
+        self._sent: dict[int, float] = {}  # when each transaction in flight was sent, by `id(parcel)`
 
     def has_room_for(self, record: Record) -> bool:
-        """Whether ballots like this one may be sent now."""
+        """Whether `record` may be sent now. Only secret ballots are ever held back."""
         return len(self._sent) < FLYING_MAX or not _is_secret(record)
 
     def sent(self, parcel: Parcel, now_s: float) -> None:
-        """Record that a parcel was sent."""
+        """Record when a transaction (`parcel`) was sent, if it carries secret ballots."""
         if parcel.items and _is_secret(parcel.items[0].record):
             self._sent[id(parcel)] = now_s
 
     def ended(self, parcel: Parcel, now_s: float) -> None:
-        """Record that a parcel is in a final block or refused, and adapt the size of the next parcels."""
+        """Record that a transaction (`parcel`) is final or refused. Adapt `ballots_max` to the time that it took."""
         sent_s = self._sent.pop(id(parcel), None)
         if sent_s is None:
             return
         if now_s - sent_s > FINAL_S:
-            if len(parcel.items) <= self.ballots_max:  # a larger one was sent before the last reduction
+            # Ignore a transaction above the current limit: the limit has already been lowered since it was sent.
+            if len(parcel.items) <= self.ballots_max:
                 self.ballots_max = max(self.ballots_max // 2, LEAST)
         elif now_s - sent_s < 0.7 * FINAL_S and len(parcel.items) >= self.ballots_max:
             self.ballots_max = min(self.ballots_max * 2, MOST)

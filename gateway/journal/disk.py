@@ -69,6 +69,6 @@ class FileLock:
 
 
 def lock_folder(folder: Path) -> FileLock:
-    """Keep a second process out of a folder, which is created if it is missing. Raises InUse, OSError."""
+    """Lock a folder against other processes. Creates the folder if it is missing. Raises InUse, OSError."""
     make_folder(folder)
     return FileLock(folder / "LOCK", "a folder")

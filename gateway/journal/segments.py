@@ -1,4 +1,4 @@
-"""Keeps a folder of journal segments: replays them at start, appends and syncs groups, and deletes old segments."""
+"""Manages the journal's files (segments): replays them at startup, appends and syncs entries, and deletes old files."""
 
 import re
 import secrets
@@ -150,9 +150,10 @@ class Journal:
         self._link = link
 
     def _begin_segment(self) -> None:
-        """Create the next file with its START, which is synced before any group follows."""
+        """Create the next segment file. Its START entry is synced before any other entry is written."""
         number, salt = self._segment, self._salt()
-        self._segment += 1  # before the sync, since a file keeps its number even if its sync fails
+        # Increment before the sync: if the sync fails, the file still exists, and its number cannot be reused.
+        self._segment += 1
         self._descriptor = self._disk.create(self.folder / segment_name(number))
         self._unsettled[number] = 0
         start = Start(self._domain, number, self.next_sequence, salt, self._link)
@@ -176,7 +177,7 @@ class Journal:
             try:
                 self._delete(oldest)
             except OSError:
-                break  # the file may stay for now: the next group tries to delete it again
+                break  # the file may stay for now: the next write tries to delete it again
 
     def _delete(self, number: int) -> None:
         """Delete the oldest segment. Earlier deletions are synced first, since a gap would look like damage."""
@@ -195,7 +196,7 @@ class Journal:
     def clear(self) -> None:
         """Delete every segment, oldest first. Their records must be durable elsewhere."""
         self._end_segment()
-        # Do this first: if a deletion below fails, later writes can still delete the remaining segments.
+        # Forget the pending records first. Then, if a deletion below fails, a later write can delete the rest.
         self.forget_unsettled(before=self.next_sequence)
         for number in self._numbers():
             self._delete(number)
@@ -223,7 +224,7 @@ def replay_folder(folder: Path, domain: Domain, disk: Disk) -> Replay:
     by_sequence: dict[int, Replayed] = {}
     replay.next_segment = numbers[-1] + 1
     scans = [(number, scan(disk.read(folder / segment_name(number)), segment_name(number))) for number in numbers]
-    # A file with a torn START never had a synced group, and is ignored.
+    # Ignore files whose START entry is incomplete: no record was ever synced to them.
     sound = [(number, found) for number, found in scans if found is not None]
     for position, (number, found) in enumerate(sound):
         name, start = segment_name(number), found.start
@@ -253,8 +254,8 @@ def _replay_segment(
 ) -> None:
     """Replay one segment's frames.
 
-    `follower` is the link in the next segment's START, or None for the last segment. Replay stops after the frame with
-    that link.
+    `follower` is the hash (link) of this segment's last committed frame, as recorded at the start of the next segment.
+    Replay stops after that frame. For the last segment, `follower` is None.
     """
     start, frames = found.start, found.frames
     if follower is not None:

@@ -4,7 +4,7 @@ import { byId, copyable, count, h, moment, s, show } from './dom.js'
 import { follow } from './live.js'
 import { showAway, showState } from './state.js'
 
-const CELL = 14 // the width of a block in a strip, in pixels
+const CELL = 14 // the width of one block in a validator's row of recent blocks, in pixels
 const BLOCKS_MAX = 120
 /** @type {import('./live.js').LiveBlock[]} */
 let blocks = []

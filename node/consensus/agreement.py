@@ -131,7 +131,8 @@ class Agreement:
             elif self.round == 0 and self.prepared is not None:
                 self._signer.sign(out, [Unsigned(statement, Attachments(self.prepared.block))])
         if self.round > 0 and all(statement.round < self.round for statement in guard.signed.values()):
-            self._change_round(self.round, self._began_ms, out)  # an override has moved the guard to a new round
+            # The sign guard is in a round in which nothing was signed: an operator's override has advanced it.
+            self._change_round(self.round, self._began_ms, out)
 
     def receive(self, message: Message, sender: bytes, now_ms: int, out: ReadyBuilder) -> None:
         """Take in an authentic message of this height from one of its validators. Raises InvalidMessage."""
@@ -257,7 +258,7 @@ class Agreement:
         return False
 
     def _join_higher_round(self, now_ms: int, out: ReadyBuilder) -> bool:
-        """f + 1 validators are in higher rounds: follow them (Algorithm 3; EEA: UponRoundChange).
+        """Move to a higher round if f + 1 validators are ahead (Algorithm 3; EEA: UponRoundChange).
 
         The target is the highest round that f + 1 validators have reached; at least one of them is correct. Any signed
         statement, not only a ROUND-CHANGE, proves that its signer has reached the statement's round.
@@ -306,12 +307,12 @@ class Agreement:
             return True
         attached = next(each.attachments for each in justification if each.statement == claims[0])
         if attached.block is None:
-            raise AssertionError("a justified ROUND-CHANGE carries the block that it claims")
+            raise AssertionError("a justified ROUND-CHANGE must carry its prepared block")
         block = self._blocks.add(attached.block, self._pinned_hashes())
         return self._propose(Attachments(block, basis, attached.prepares), out)
 
     def _prepare(self, out: ReadyBuilder) -> bool:
-        """A justified proposal of a valid block: PREPARE it (Algorithm 2; EEA: UponProposal)."""
+        """Send PREPARE once the round has a justified proposal of a valid block (Algorithm 2; EEA: UponProposal)."""
         if self._now.proposal is None or self._now.block is None:
             return False
         valid = self._blocks.is_valid(self._now.block, out, fresh=self._now.fresh)
@@ -321,10 +322,10 @@ class Agreement:
         return self._signer.sign(out, [Unsigned(statement)])
 
     def _commit(self, out: ReadyBuilder) -> bool:
-        """A quorum of PREPAREs for the proposal: its block is prepared, so COMMIT (Algorithm 2; EEA: UponPrepare).
+        """Send COMMIT once a quorum has sent PREPARE for the proposed block (Algorithm 2; EEA: UponPrepare).
 
         The guard records the block, its PREPAREs and the COMMIT together, before the COMMIT is signed. The COMMIT
-        counts once the shell has signed and returned it. This node may have refused the block earlier, for example
+        counts once the runtime has signed and returned it. This node may have refused the block earlier, for example
         because its clock is slow. In that case, it executes the block again without the timestamp check.
         """
         if self._now.proposal is None or self._now.block is None or not self.signing:
@@ -368,7 +369,7 @@ class Agreement:
         return self._signer.sign(out, unsigned)
 
     def _is_promised(self, statement: Statement) -> bool:
-        """Whether the guard holds this statement: it is signed, or about to be."""
+        """Whether the sign guard has recorded this statement. If so, the statement is signed, or about to be."""
         return self._signer.promised(statement.kind, self.height) == statement
 
     def _justification(self) -> list[Message]:

@@ -1,4 +1,4 @@
-"""Reads final blocks with the data that their views need (receipts, gas, event log indexes); caches recent reads."""
+"""Reads final blocks with the data that RPC results need (receipts, gas, event log indexes); caches recent reads."""
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
@@ -59,7 +59,7 @@ class Blocks:
         self._limits = limits
         self._cache: OrderedDict[int, LoadedBlock] = OrderedDict()
         self._cached_bytes = 0
-        self.budget = Budget(limits.reading_share)  # limits the time of long reads and of notifications
+        self.budget = Budget(limits.reading_share)  # limits the time spent on long reads and notifications
         self.turns = Turns(self.budget)  # for long reads
         self._thread = SingleThread("rpc-read", self.budget)
 

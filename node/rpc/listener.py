@@ -28,7 +28,8 @@ from serving.shares import CLIENT, Shares
 from serving.stopping import StopSignal
 
 SHUTDOWN_S = 0.5  # when the server stops, calls get this time to end; a long poll is cut off
-LINGERING_S = 1.0  # how long the rest of a refused body is read, so that its sender sees the answer
+# After refusing a request, keep reading its body for this long, so that the client can receive the answer.
+LINGERING_S = 1.0
 BACKLOG = 1_024
 JSON = "application/json"
 
@@ -138,7 +139,7 @@ class RpcListener:
 
     @web.middleware
     async def _admit(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Check that a request may use this listener. Its connection counts as busy until the answer."""
+        """Check that a request may use this listener. Its connection counts as busy until it is answered."""
         REQUEST_ID.set(read_request_id(request.headers.get(REQUEST_ID_HEADER)))
         connection = self._guard.begin(request)
         CLIENT.set(connection.address if connection is not None else "")
@@ -164,7 +165,7 @@ class RpcListener:
             return refusal(415, f"invalid content type {request.content_type}: only {JSON} is supported")
         try:
             body = await read_body(request, self._guard.left_s(request))
-        except BodyRefused as refused:  # invalid, too slow, or cut off: not an error of ours
+        except BodyRefused as refused:  # the client's fault: the body is invalid, too slow, or cut off
             response = refusal(refused.status, refused.reason)
             response.headers.update(refused.headers)
             return response

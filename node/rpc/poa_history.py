@@ -87,7 +87,7 @@ class HistoryMethods:
 
     @rpc("poa_getStatistics", _FIRST, _LAST, result=_STATISTICS)
     async def statistics(self, first_ref: BlockRef, last_ref: BlockRef) -> View:
-        """How many blocks each validator proposed, sealed, or had to propose first, and how many each round decided."""
+        """Counts each validator's proposed blocks, seals and turns in round 0, and the blocks decided in each round."""
         span = self._span(first_ref, last_ref)
         proposals: Counter[bytes] = Counter()
         seals: Counter[bytes] = Counter()
@@ -128,7 +128,7 @@ class HistoryMethods:
     async def evidence(self, first_ref: BlockRef, last_ref: BlockRef) -> list[View]:
         """Equivocations that this node has seen: two different statements that one validator signed at one step."""
         span = self._span(first_ref, last_ref)
-        # Evidence may be of the height that is being decided, which is above the head.
+        # If the range ends at a tag, add the next height: an undecided height can already have equivocations.
         last = span.stop if last_ref.tag else span.stop - 1
         return await self._blocks.read_in_thread(partial(self._evidence, span.start, last))
 
@@ -137,7 +137,7 @@ class HistoryMethods:
 
     @rpc("poa_consensus", result=_CONSENSUS)
     def consensus(self) -> View:
-        """This node's consensus: height, round, step, guard, and when it last heard from each validator."""
+        """This node's consensus state: height, round, step, sign guard, and when it last heard from each validator."""
         status = self._node.consensus()
         now_ms = time.monotonic_ns() // 1_000_000
         view: dict[str, Any] = {

@@ -57,7 +57,7 @@ def _types(document: object) -> dict[str, Members]:
 
 
 class _Encoder:
-    """Hashes values of the types of one document."""
+    """Hashes values according to the types that one EIP-712 document defines."""
 
     def __init__(self, types: dict[str, Members]) -> None:
         self._types = types

@@ -1,4 +1,4 @@
-"""A node's durable files: its guard and its database, written in their own thread."""
+"""A node's durable files: its sign guard and its database. A worker thread writes both."""
 
 import asyncio
 import logging
@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 
 
 class FileDisk:
-    """The runtime's disk: the guard file and LevelDB, written in one worker thread so that reads go on."""
+    """Writes the sign guard's file and LevelDB in one worker thread, so that writes do not block reads."""
 
     def __init__(self, database: LevelDB, guard: GuardFile | None, syncs: Distributions) -> None:
         self._database = database
@@ -24,7 +24,7 @@ class FileDisk:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="disk")
 
     async def append_guard(self, records: tuple[bytes, ...]) -> None:
-        """Append to the guard and sync; compact it when it has grown."""
+        """Append records to the sign guard's file, and sync it. Compact the file when it has grown too large."""
         if self._guard is None:
             raise GuardError("a node without a guard was about to sign")
         began_s = time.perf_counter()
@@ -55,7 +55,7 @@ class FileDisk:
             guard.compact()
 
     def close(self) -> None:
-        """Wait for the last write, then close the guard and the database."""
+        """Wait for the last write, then close the sign guard's file and the database."""
         self._thread.shutdown()
         if self._guard is not None:
             self._guard.close()

@@ -35,9 +35,10 @@ class LevelDB:
     """Maps bytes to bytes, in key order. After a crash, each batch is present completely or not at all."""
 
     def __init__(self, path: Path) -> None:
-        """Open or create. Raises DatabaseError when another process holds it, or when it is damaged."""
+        """Open or create the database. Raises DatabaseError when another process holds it, or when it is damaged."""
         self.path = path
-        self.on_failure: Callable[[DatabaseError], None] | None = None  # runs in any thread, before the error is raised
+        # Called when the database fails, before the error is raised. The call may come from any thread.
+        self.on_failure: Callable[[DatabaseError], None] | None = None
         try:
             self._db = _open(path)
         except plyvel.CorruptionError as error:
@@ -82,7 +83,7 @@ class LevelDB:
             raise self._failed(error) from None
 
     def delete(self, keys: Iterable[bytes]) -> None:
-        """Delete keys in one batch, synced: otherwise, a power loss could damage an old log file beyond repair."""
+        """Delete keys in one synced batch. Without the sync, a power loss could corrupt an old LevelDB log file."""
         with self._db.write_batch(sync=True, transaction=True) as batch:
             for key in keys:
                 batch.delete(key)

@@ -39,7 +39,8 @@ _HEAD = keyspace.META + b"head"
 _GENESIS = keyspace.META + b"genesis"
 _FORMAT = keyspace.META + b"format"
 FORMAT_VERSION = 6  # version of the database's format; raise it when the meaning of a stored value changes
-FORMAT_OLDEST = 5  # the oldest format that is still read; the next block updates the database to the newest
+# The oldest format that can still be read. Storing the next block upgrades the database to FORMAT_VERSION.
+FORMAT_OLDEST = 5
 """How the older formats differ:
 1: A ballot's flat record held a copy of its content, instead of the content's position in the block.
 2: Stored receipts included their Bloom filters.
@@ -49,10 +50,11 @@ FORMAT_OLDEST = 5  # the oldest format that is still read; the next block update
 """
 # A transaction's position is stored as height × _INDEXES + index. No block has this many transactions.
 _INDEXES = 1 << 20
-_HEADER_PREFIX_BYTES = 1 + 3 + HEADER_BYTES_MAX  # sizes of msgpack's list mark, its bytes mark, and the header
+# A stored block's header lies within this many bytes: msgpack's prefixes for a list (1) and bytes (3), then the header.
+_HEADER_PREFIX_BYTES = 1 + 3 + HEADER_BYTES_MAX
 
 
-EVIDENCE_MAX = 1_000  # limit for each validator: enough to prove its fault, and too few to fill a disk
+EVIDENCE_MAX = 1_000  # equivocations kept per validator: enough to prove its fault, and too few to fill a disk
 
 
 class Database(SortedReader, Protocol):
@@ -113,7 +115,8 @@ class Store:
 
     def __init__(self, database: Database) -> None:
         self.database = database
-        self._evidence_counts: Counter[bytes] | None = None  # counted before the first evidence is stored
+        # The number of stored equivocations per validator. None until the first call of `put_evidence`.
+        self._evidence_counts: Counter[bytes] | None = None
 
     def genesis_hash(self) -> bytes | None:
         """The hash of the database's block 0. Raises LedgerError if this program cannot read the stored format."""
@@ -233,6 +236,6 @@ class Store:
             self.database.write({key: msgpack.packb(pack_evidence(evidence))})
 
     def evidence(self, from_height: int, to_height: int) -> list[Evidence]:
-        """The evidence of from_height ≤ height ≤ to_height, in order."""
+        """The stored equivocations from `from_height` to `to_height` inclusive, ordered by height."""
         pairs = self.database.scan(_at(keyspace.EVIDENCE, from_height), _at(keyspace.EVIDENCE, to_height + 1))
         return [unpack_evidence(_unpack(value)) for _, value in pairs]

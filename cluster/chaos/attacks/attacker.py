@@ -24,7 +24,7 @@ LATE_S = 5
 def _attack(name: str, ground: Ground, seconds: float, counts: Connection) -> None:
     """The main function of an attacking process: attack and report the number of sent messages, until killed."""
     signal.alarm(int(START_S_MAX + seconds) + LATE_S)
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the process that started this one
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the main process handles Ctrl-C
     logging.disable()  # otherwise, asyncio would log each connection that the network ends
     os.nice(NICE)
     raise_file_limit()
@@ -55,7 +55,8 @@ class Attackers:
         # Use a fork server, so that attackers do not inherit this process's threads and sockets.
         self._context = multiprocessing.get_context("forkserver")
         self._context.set_forkserver_preload([__name__])
-        first = self._context.Process(target=int)  # starts the server process before anything is measured
+        # Run a process that does nothing, so that the fork server starts before anything is measured.
+        first = self._context.Process(target=int)
         first.start()
         first.join()
 

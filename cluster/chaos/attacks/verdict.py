@@ -27,7 +27,7 @@ def judge(
     usages: Sequence[Usage],
     disks: Sequence[DiskContents],
 ) -> list[Row]:
-    """A row for each bout, ready for JSON; `breaches` names the broken limits."""
+    """A JSON-ready row for each attack phase (`Bout`). A row's `breaches` lists the limits that were exceeded."""
     return [_row(bout, requests, anchors, usages, disks) for bout in bouts]
 
 
@@ -96,10 +96,10 @@ RULES = {
 }
 _REMEDIES = {
     "idle": "other programs left the attackers no time to begin: repeat on a quiet machine",
-    "slow": "repeat the attack alone on a quiet machine (`--attack NAME`). If ballots are slow again, let strangers "
-    "reach an observer instead of validators, and lower `[rpc.limits]` there",
+    "slow": "repeat the attack alone on a quiet machine (`--attack NAME`). If ballots are slow again, send public "
+    "traffic to an observer instead of the validators, and lower the observer's `[rpc.limits]`",
     "lost": "keep the data folder and report it with history.jsonl: this must never happen",
-    "memory": "lower `[rpc.limits]` and `[mempool]` of the processes that grew, or give them more memory",
+    "memory": "lower `[rpc.limits]` and `[mempool]` for the processes that used too much memory, or give them more",
     "recovery": "`psephos status` and the logs in D/logs show which process is still busy",
 }
 
