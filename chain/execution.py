@@ -101,7 +101,7 @@ def apply_block(
     header = block.header
     check_header(parent, header, validators)
     if override is not None and block.transactions:
-        raise InvalidBlock(f"block {header.number}: has transactions, expected none where an override is put in place")
+        raise InvalidBlock(f"block {header.number}: has transactions, expected none where an override takes effect")
     if block.bytes_count > genesis.block_bytes_max:
         raise InvalidBlock(
             f"block {header.number}: {block.bytes_count} bytes, expected at most {genesis.block_bytes_max}"
@@ -253,7 +253,7 @@ _Consequences = tuple[tuple[TransactionReceipt, ...], tuple[bytes, ...], dict[by
 
 
 def _finish(run: BlockRun, parent: Header, transactions_root: bytes, timestamp: int) -> tuple[Header, _Consequences]:
-    """End the block. Returns its header, and the fields of `Executed` after `block`, in order."""
+    """Finish executing a block. Returns its header, and a tuple with all fields of `Executed` except `block`."""
     context = run.context
     registry.end_block(context)
     next_validators = validators_contract.next_validators(context.state)

@@ -28,7 +28,10 @@ class UnknownRules(LedgerError):
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """One version of the rules: the values in which versions differ. For native contracts, see `contracts.registry`."""
+    """The parameters of one version of the ledger's rules.
+
+    `contracts.registry` lists the native contracts of each version.
+    """
 
     version: int
     sealed_bytes_max: int
@@ -41,7 +44,7 @@ class Rules:
     secret_ballot_gas: int = 20_000_000
     """Gas for each secret ballot. 50 ballots fill a block; checking them one by one takes some 0.3 s."""
     secret_byte_gas: int = 0
-    """Gas for each byte of secret ballots' records. In version 3, 226 ballots of five options fill a block."""
+    """Gas per byte of a secret ballot's record. In version 3, a block holds 226 ballots with five options each."""
 
     def secret_gas(self, count: int, bytes_count: int) -> int:
         """The gas for `count` secret ballots whose packed records have `bytes_count` bytes in total."""

@@ -92,7 +92,7 @@ class State:
         self._journal: list[tuple[dict[Any, Any], Any, Any]] = []
         self._block_read: tuple[int, list[bytes]] = (-1, [])  # height and transactions of the last block read
         self._calldata_read: tuple[int, int, bytes] = (-1, -1, b"")
-        self.block_bytes_read = 0  # how much `calldata` has read from the database
+        self.block_bytes_read = 0  # bytes of blocks that `calldata()` has read from the database
         self.changed = Values({}, {})  # the changes of the whole block, once `commit` has run
 
     # Accounts
@@ -209,7 +209,7 @@ class State:
         self._records |= records
         self._journal.append((self._records, records, _ADDED))
 
-    # Final blocks, from whose transactions ballots are read
+    # Reading calldata from final blocks, where ballots are stored
 
     def calldata(self, height: int, position: int) -> bytes:
         """The data of the transaction at a position (from 0) of a final block. Raises LedgerError if there is none.

@@ -46,7 +46,7 @@ class Ports:
     bootnode: int = 30300
 
     def check(self, nodes: int, *, hosts_apart: bool = False) -> None:
-        """Raise ClusterError for a port outside 1..65535 and for ranges of `nodes` ports that overlap.
+        """Raise ClusterError if a port is outside 1..65535, or if port ranges overlap. `nodes` is the node count.
 
         With `hosts_apart`, each process has its own host, so only two ports of the same node can collide.
         """

@@ -32,7 +32,7 @@ _PORTS = {"http": 80, "https": 443}
 
 @dataclass(eq=False, slots=True)
 class _Entry:
-    """A callback about one batch. `ended`: whether `body` is the last message about the batch."""
+    """The callback for one anchor batch. `ended` is True if no further message will follow `body`."""
 
     batch_id: bytes
     url: str
@@ -83,7 +83,7 @@ class Callbacks:
         plain = not (parts.username or parts.password or parts.fragment) and len(url) <= URL_BYTES_MAX
         allowed = (usual and host in self._hosts) or f"{host}:{port}" in self._hosts
         if parts.scheme not in _PORTS or not plain or not allowed:
-            detail = "callback_url must be an http or https URL of a host that this gateway's `callbacks.hosts` lists."
+            detail = "callback_url must be an http or https URL whose host is in this gateway's `callbacks.hosts`."
             raise Problem(403, "callback-not-allowed", detail)
 
     def __len__(self) -> int:
@@ -99,7 +99,7 @@ class Callbacks:
         entry = _Entry(batch_id, url)
         free = WAITING_MAX - len(self._entries)
         if batch_id not in self._entries and (free <= 0 or self._by_host[entry.host] > SHARE * free):
-            raise Problem(503, "too-many-callbacks", "Too many callbacks wait already; try again later.")
+            raise Problem(503, "too-many-callbacks", "Too many callbacks are pending; try again later.")
         async with self._lock(batch_id):
             await self._keep(entry)
             old = self._put(entry)
@@ -121,7 +121,7 @@ class Callbacks:
         return None if entry is None else entry.url
 
     async def restore(self, batch_id: bytes, url: str | None) -> None:
-        """Undo a `register`, since the anchor was refused."""
+        """Undo `register` after an anchor was refused. `url` is the batch's previous callback URL, if any."""
         if url is not None:
             await self.register(batch_id, url)
         else:
@@ -152,7 +152,7 @@ class Callbacks:
                     return  # a newer callback has replaced it
                 await self._keep(entry)
         except Problem as problem:
-            log.warning("a callback is only in memory: %s", problem.detail)
+            log.warning("could not save a callback's message to disk: %s", problem.detail)
         self._begin(entry)
 
     def _begin(self, entry: _Entry) -> None:
@@ -171,7 +171,7 @@ class Callbacks:
                 break
             log.warning("callback of batch %s, attempt %d: %s", body["batch_id"], attempt, fault)
             if attempt == self._config.attempts_max:
-                log.error("callback of batch %s is given up", body["batch_id"])
+                log.error("giving up on the callback of batch %s", body["batch_id"])
                 break
             await asyncio.sleep(pause_s)
             pause_s = min(pause_s * 2, BACKOFF_S_MAX)
@@ -186,7 +186,8 @@ class Callbacks:
         headers = {"content-type": "application/json", "psephos-signature": sign(self._secret, data, int(time.time()))}
         try:
             async with (
-                asyncio.timeout(self._config.timeout_ms / 1000),  # for the whole call: httpx limits only each read
+                # This timeout covers the whole request. The timeouts of httpx apply only to single operations.
+                asyncio.timeout(self._config.timeout_ms / 1000),
                 self._http.stream("POST", url, content=data, headers=headers, timeout=None) as response,
             ):  # the answer's body is not needed, and may be long
                 return None if response.is_success else f"answered {response.status_code}"
@@ -228,6 +229,9 @@ class Callbacks:
 
 
 def sign(secret: bytes, body: bytes, timestamp: int) -> str:
-    """The signature `t=SECONDS,v1=HEX`: HMAC-SHA-256 of SECONDS, a dot and the body. The time reveals a replay."""
+    """Return a callback's signature, in the form `t=SECONDS,v1=HEX`.
+
+    HEX is the HMAC-SHA-256 of `SECONDS.BODY`. The timestamp lets the receiver detect replayed callbacks.
+    """
     digest = hmac.digest(secret, str(timestamp).encode() + b"." + body, "sha256")
     return f"t={timestamp},v1={digest.hex()}"

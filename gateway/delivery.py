@@ -179,7 +179,7 @@ class Delivery:
         waiting_count = sum(map(len, self._ballots.values()))
         for election, queue in list(self._ballots.items()):
             if not self._secret_pace.has_room_for(queue[0].record):
-                continue  # no room until a transaction with secret ballots is final
+                continue  # too many secret ballots are in flight: wait until some are final
             left_s = self._gathering.due_s(self._since_s[election], waiting_count, flying) - now
             if left_s > 0 and len(queue) < self._ballots_max:
                 wait_s = left_s if wait_s is None else min(wait_s, left_s)
@@ -188,7 +188,7 @@ class Delivery:
         return None, wait_s
 
     def _may_cast(self, election: int) -> bool:
-        """Whether an election's ballots may be sent now. Also rejects unsendable ballots, or looks up the election."""
+        """Whether an election's ballots may be sent now. May also reject ballots, or start a lookup of the election."""
         refusal = self._refusal_of(_ballot_in(self._ballots[election][0]))
         if refusal:
             del self._since_s[election]
@@ -219,7 +219,7 @@ class Delivery:
             except (NoValidator, Problem) as fault:
                 log.debug("asking again: %s", fault)
             except Exception:
-                log.exception("a question to the validators failed, and records wait for the answer; asking again")
+                log.exception("a query to the validators failed; records stay pending while it is retried")
             await asyncio.sleep(ASK_AGAIN_S)
 
     def _batch(self, election: int, queue: deque[Item]) -> Parcel:
@@ -235,7 +235,7 @@ class Delivery:
             items.append(queue.popleft())
         self._missing.discard(election)
         self._gathering.sent(len(items))
-        # Elections take turns: the remaining ballots queue behind other elections' ballots, and need not gather again.
+        # Elections take turns: leftover ballots move to the back of the queue, but their batching delay is not reset.
         del self._ballots[election]
         if queue:
             self._ballots[election] = queue
@@ -244,7 +244,7 @@ class Delivery:
         return self._parcel_of_ballots(items)
 
     def _parcel_of_ballots(self, items: list[Item]) -> Parcel:
-        """One transaction for ballots of one election. Either all of them are secret or none."""
+        """Pack ballots of one election into one transaction. Secret ballots must not be mixed with other kinds."""
         first, packed = _ballot_in(items[0]), [_ballot_in(item).packed() for item in items]
         calldata = records.cast_batch(first.election, packed)
         gas = self._secret_gas(len(items), sum(map(len, packed))) if first.kind == KIND_SECRET else 0
@@ -286,7 +286,7 @@ class Delivery:
     def _judge_batch(self, parcel: Parcel, receipt: TransactionReceipt, place: Place) -> None:
         cast = records.read_cast_event(receipt)
         if cast is None or len(cast.outcomes) != len(parcel.items):
-            raise RuntimeError(f"block {place.block_number}: a final batch has no BallotsCast event that fits")
+            raise RuntimeError(f"block {place.block_number}: a batch of ballots has no matching BallotsCast event")
         accepted: list[Item] = []
         for item, code in zip(parcel.items, cast.outcomes, strict=True):
             if code == _ACCEPTED:
@@ -300,7 +300,7 @@ class Delivery:
             self._settle(place, accepted, Outcome.ACCEPTED, cast.first_index)
 
     def _refuse(self, item: Item, outcome: Outcome) -> None:
-        """Reject a ballot that the chain refused. A secret ballot is first checked for being a recorded duplicate."""
+        """Reject a ballot that the chain refused, unless it is a secret ballot that is already on the chain."""
         reason = f"{outcome.name}: {records.OUTCOME_REASONS[outcome]}"
         if outcome is Outcome.NULLIFIER_USED and isinstance(item.record, Ballot) and item.record.kind == KIND_SECRET:
             self._spawn(self._settle_or_reject(item, item.record, reason))
@@ -365,7 +365,7 @@ class Delivery:
         async def ask() -> ChainRecord:
             standing = await self._chain.ballot(ballot.election, nullifier=ballot.nullifier)
             if standing is None:
-                raise NoValidator("the ballot is in a final block, but no validator that answers knows it")
+                raise NoValidator("the ballot is in a final block, but no reachable validator has it")
             return standing
 
         standing = await self._keep_asking(ask)
@@ -393,7 +393,7 @@ class Delivery:
         for item in parcel.items:
             if 0 < left_s <= OPENING_S:
                 self._spawn(self._enqueue_later(item, max(left_s - 1, ASK_AGAIN_S)))
-            else:  # these ballots were accepted unchecked, while no validator answered
+            else:  # the gateway accepted these ballots without checking the election, as no validator answered
                 self._reject(item, reason)
 
     async def _judge_late(self, parcel: Parcel, reason: str) -> None:

@@ -122,7 +122,8 @@ log = logging.getLogger(__name__)
 POST_BYTES_MAX = 4 << 20
 POST_COUNT_MAX = 500
 BUSY_PAUSE_S = 0.3
-# Each request costs CPU time. So after a request with several transactions, the next one waits to collect more.
+# After a request with several transactions, wait this long to collect transactions for the next request.
+# Fewer, larger requests save CPU time.
 GATHER_S = 0.01
 GATHER_BUSY_S = 0.025  # the longer wait that applies if BUSY_COUNT or more transactions are in flight
 BUSY_COUNT = 256
@@ -134,7 +135,7 @@ _TRANSIENT_CODES = (-32603, -32005, -32029)  # -32603: internal error; the other
 
 @dataclass(eq=False, slots=True)
 class Parcel:
-    """The records of one transaction: calldata for the 20-byte address `to`, and the items that it carries."""
+    """The payload of one transaction. `data` is calldata for the address `to`, and encodes the records in `items`."""
 
     to: bytes
     data: bytes
@@ -145,7 +146,7 @@ class Parcel:
 
 @dataclass(slots=True)
 class Included:
-    """A parcel's transaction in a final block that was checked."""
+    """A parcel whose transaction was found in a verified final block."""
 
     parcel: Parcel
     transaction: Transaction
@@ -254,9 +255,10 @@ class Sender:
         return moved_s > STALLED_S and self.oldest_age_s() > STALLED_S  # called often: the slower test is last
 
     def submit(self, parcel: Parcel) -> None:
-        """Sign a parcel under the next nonce and send it to every validator. `has_room` must hold.
+        """Sign a parcel with the next nonce, and send it to every validator. Call this only if `has_room` is true.
 
-        If no other transaction is in flight, it first goes only to the next proposer, and is broadcast after ALONE_S.
+        If no other transaction is in flight, the new transaction is first sent only to the next proposer.
+        The other validators get it after ALONE_S.
         """
         if self._next_nonce is None:
             raise RuntimeError("the account's nonce is not known yet")
@@ -366,7 +368,7 @@ class Sender:
 
     def _apply_nonce(self, nonce: int) -> None:
         """Re-sign in-flight transactions whose nonces are below `nonce`, since the chain takes each nonce only once."""
-        nonce = max(nonce, self._floor)  # newer blocks may have used more nonces since it was read
+        nonce = max(nonce, self._floor)  # `nonce` may be stale: newer blocks may have used more nonces
         dead = [sent for sent in self._in_flight.values() if sent.transaction.nonce < nonce]
         for sent in dead:
             self._forget(sent)
@@ -435,9 +437,10 @@ class Sender:
     def _note_refusal(self, validator: Validator, sent: _Sent, refusal: ValidatorRefusal, now: float) -> None:
         pause_s: float | None = None
         if refusal.message.startswith("nonce too low"):
-            self._doubt.set()  # an unseen block has this transaction, or another one with the same nonce
+            self._doubt.set()  # the nonce was already used, in a block that we have not seen yet
         elif "underpriced" in refusal.message:
-            self._doubt_at_next_block = True  # the validator has a transaction with this nonce from before our restart
+            # The validator still holds another transaction with this nonce, which we sent before a restart.
+            self._doubt_at_next_block = True
         elif refusal.code in _TRANSIENT_CODES or refusal.message.startswith(("txpool is full", "nonce too high")):
             pause_s = BUSY_PAUSE_S
         else:

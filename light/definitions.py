@@ -209,7 +209,7 @@ async def refresh_election(
 ) -> ElectionDefinition:
     """Re-read the mutable fields of an election. It may have been closed, cancelled or counted in the meantime.
 
-    Raises NoValidator, or ValueError if the election has vanished, which shows that this is another chain.
+    Raises NoValidator. Raises ValueError if the election no longer exists: the validators then serve a different chain.
     """
     slots = ProvenSlots()
     slots.missing = {ELECTIONS: elections.definition_slots(known.id)[:2]}

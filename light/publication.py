@@ -57,13 +57,13 @@ class BlockName(NamedTuple):
 def decode_block_name(calldata: bytes) -> BlockName:
     """The block that calldata names. Raises ValueError."""
     if len(calldata) != _STATEMENT_BYTES or not calldata.startswith(_MAGIC):
-        raise ValueError("its transaction names no block of a Psephos network")
+        raise ValueError("the public transaction names no block of a Psephos network")
     chain_id, height = int.from_bytes(calldata[8:16], "big"), int.from_bytes(calldata[48:56], "big")
     return BlockName(chain_id, calldata[16:48], height, calldata[56:])
 
 
 def network_name(chain_id: int) -> str:
-    """The name of a public chain in answers: "polygon", or "chain-4711"."""
+    """The name that API responses use for a public chain, such as "polygon". Unknown chains get "chain-ID"."""
     return NETWORKS.get(chain_id, (f"chain-{chain_id}", ""))[0]
 
 
@@ -142,7 +142,7 @@ class Published:
         late_s = self.timestamp - made_at
         if not -LATE_S_MAX <= late_s <= LATE_S_MAX:
             hours = f"{abs(late_s) // 3600} hours {'after' if late_s > 0 else 'before'}"
-            raise InvalidReceipt("the publication", f"it came {hours} our block's timestamp; at most 48 are allowed")
+            raise InvalidReceipt("the publication", f"it came {hours} the Psephos block; the limit is 48 hours")
         yield Step(
             f"Account {data(self.sender)} wrote this block's hash into block {self.block_number} of {name}, "
             f"{max(late_s, 0) // 60} minutes after it was made.",
@@ -187,8 +187,8 @@ def _transaction(publication: Publication, root: rlp.Decoded) -> Transaction:
         raise ValueError("its header is not a block header")
     raw = patricia.verify(root, rlp.encode(rlp.encode_int(publication.index)), publication.proof)
     if raw is None:
-        raise ValueError("its block has no such transaction")
+        raise ValueError("the public block has no such transaction")
     transaction = decode_transaction(raw)
     if transaction.chain_id != publication.network:
-        raise ValueError(f"its transaction is of the chain {transaction.chain_id}, not {publication.network}")
+        raise ValueError(f"the public transaction has chain id {transaction.chain_id}, not {publication.network}")
     return transaction

@@ -27,11 +27,11 @@ log = logging.getLogger(__name__)
 JOBS_MAX = 2
 JOBS_KEPT = 64
 PAUSE_S = 0.2
-FAILURES_MAX = 20  # consecutive failures after which a check is given up
+FAILURES_MAX = 20  # an audit is abandoned after this many consecutive failures
 
 
 class Busy(RuntimeError):
-    """The maximum number of checks is running already."""
+    """The maximum number of audits is running already."""
 
 
 @dataclass(eq=False, slots=True)
@@ -72,7 +72,10 @@ class Recount:
 
 @dataclass(eq=False, slots=True)
 class Audit:
-    """One check and its progress. `checks` has the results so far, by name; `fault` says what is wrong."""
+    """The progress of one election audit.
+
+    `checks` maps the name of each finished check to its result. `fault` describes what is wrong, if anything.
+    """
 
     id: str
     election: int
@@ -92,7 +95,7 @@ class Audit:
 
     @property
     def valid(self) -> bool | None:
-        """Whether all checks succeeded; None until the check is complete."""
+        """Whether the audit passed all its checks; None until the audit is complete."""
         if self.status != "complete":
             return None
         return all(self.checks.values())

@@ -24,7 +24,10 @@ log = logging.getLogger(__name__)
 
 
 class VerifiedState:
-    """The head, validator sets, election definitions and tallies. The file is a cache: no record is lost with it."""
+    """The verified head, validator sets, election definitions and tallies.
+
+    They are cached in a file. Losing that file loses no ballots or anchors.
+    """
 
     def __init__(self, path: Path | None, domain: Domain, head: VerifiedHead, sets: ValidatorSets, rules: int) -> None:
         """If `path` is None, the state is only in memory. `rules`: the rules version in the genesis document."""
@@ -117,7 +120,8 @@ def load_state(path: Path, domain: Domain, genesis: Genesis, overrides: tuple[Ov
             entries = [(height, tuple(map(bytes.fromhex, one))) for height, one in document["sets"]]
             sets = ValidatorSets(entries, overrides)
             head = VerifiedHead(decode_header(bytes.fromhex(document["header"])), sets.latest)
-            if override_after(head.header, overrides) is None:  # an override would name the validators instead
+            # After an operator override, the validators need not match the header.
+            if override_after(head.header, overrides) is None:
                 check_validators(head.header, head.validators)
             elections = {item["id"]: _election(item) for item in document["definitions"]}
             tallies = {int(id_): _tally(item) for id_, item in document["tallies"].items()}
@@ -142,7 +146,7 @@ def _plain(value: Any) -> dict[str, Any]:
     return {name: plain(item) for name, item in asdict(value).items()}
 
 
-_LATER = ("secret", "codes", "texts")  # files of version 0.1.0 lack these
+_LATER = ("secret", "codes", "texts")  # election fields that are missing from state files written by version 0.1.0
 
 
 def _election(item: dict[str, Any]) -> ElectionDefinition:

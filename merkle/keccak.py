@@ -7,7 +7,8 @@ may silently fall back to one that is seven times slower.
 import sha3
 
 _keccak_256 = sha3.keccak_256
-if getattr(_keccak_256, "__module__", "") != "_pysha3":  # another package of that name, or one in pure Python
+# The module `sha3` may come from an unrelated package, or be a slow implementation in pure Python.
+if getattr(_keccak_256, "__module__", "") != "_pysha3":
     raise ImportError(
         "keccak-256 needs the C module of safe-pysha3, but the module 'sha3' that was found is not that one; "
         "reinstall the locked requirements"

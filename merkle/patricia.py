@@ -69,7 +69,8 @@ def ordered_root(values: Sequence[bytes]) -> bytes:
     # Keys that differ only in their last hex digit share a branch, in which their leaves have empty paths.
     parts: list[_Part] = [(_index_path(0), Short("", True, rlp.encode(values[0])))]
     for begin in range(0, len(values), 16):
-        first = begin or 1  # the key of index 0 is rlp(0) = 0x80, far from those of 1 to 15
+        # Skip index 0. Its key is rlp(0) = 0x80, so it does not share a branch with the indexes 1 to 15.
+        first = begin or 1
         refs = list(map(_leaf_ref, values[first : begin + 16]))
         if len(refs) == 1:
             parts.append((_index_path(first), Short("", True, rlp.encode(values[first]))))
@@ -179,7 +180,7 @@ def _index_path(index: int) -> str:
 
 
 def _leaf_ref(value: bytes) -> bytes:
-    """The ref of a leaf with an empty path."""
+    """Encode a leaf with an empty path, and return the reference that its parent stores (inline RLP or a hash)."""
     if len(value) < 32:
         return seal(Short("", True, rlp.encode(value)), None)
     return HASH_REF + keccak256(_leaf_head(len(value)) + value)
@@ -302,7 +303,7 @@ class _Batch:
         self.sink: dict[bytes, bytes] = {}
 
     def load(self, child: bytes | Node) -> Node | None:
-        """The node of a ref. A node that is not sealed yet is returned as it is."""
+        """Resolve a child reference to its node. If `child` is already a node, return it unchanged."""
         if not isinstance(child, bytes):
             return child
         if child == EMPTY:
@@ -330,7 +331,7 @@ class _Batch:
                 entries = entries.copy()
                 insort(entries, (key, node.payload))
             return self.apply(None, entries, depth)
-        # An extension stays whole if all changes lie below it. Otherwise, a branch begins where the paths differ.
+        # Keep the extension node if all changed keys share its path. Otherwise, split it where the paths differ.
         whole = entries[0][0][:depth] + path
         fork = min(_find_fork(whole, entries[0][0], depth), _find_fork(whole, entries[-1][0], depth))
         if fork == len(whole):

@@ -6,7 +6,10 @@ from node.p2p.kinds import FrameKind
 
 
 class DurableDisk(Protocol):
-    """A disk: data is durable once the awaitable is done. A failure is fatal, since the content is then unknown."""
+    """Durable storage: when an awaited write returns, its data is on disk.
+
+    A failed write is fatal, because the disk's content is then unknown.
+    """
 
     async def append_guard(self, records: tuple[bytes, ...]) -> None: ...
 

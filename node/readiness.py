@@ -26,11 +26,11 @@ class Readiness:
         self._newest.pop(peer, None)
 
     def unready(self, validators: Iterable[bytes], version: int) -> list[bytes]:
-        """The validators that are not connected, or do not know this version."""
+        """The validators that are disconnected, or do not support this rules version."""
         return [validator for validator in validators if self._newest.get(validator, 0) < version]
 
     def is_quorum_ready(self, validators: tuple[bytes, ...], version: int) -> bool:
-        """Whether a quorum of the validators is connected and knows this version."""
+        """Whether a quorum of the validators is connected and supports this rules version."""
         return len(validators) - len(self.unready(validators, version)) >= quorum(len(validators))
 
 
@@ -53,11 +53,11 @@ class RulesLogger:
 
 
 def describe_upgrade(upgrade: Upgrade) -> str:
-    """One sentence on rules that are decided but not in force yet."""
+    """Describe a pending rules upgrade in one sentence, and say whether this program supports it."""
     decided = f"version {upgrade.version} of the rules is decided from height {upgrade.height} on"
     if upgrade.version <= NEWEST:
         return f"{decided}, and this program knows it"
     return (
-        f"{decided}, but this program knows only versions up to {NEWEST}: it will stop there; "
+        f"{decided}, but this program knows only versions up to {NEWEST}: it will stop when the rules change; "
         f"run a newer psephos that knows version {upgrade.version} before then"
     )

@@ -27,8 +27,8 @@ KINDS = ("blocks", "ballots", "anchors")
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
-        "Writes block by block: the block, then its ballots and anchors. docs/OPERATIONS.md lists the fields. "
-        "Memory does not grow with the chain."
+        "Writes each block, followed by its ballots and anchors. docs/OPERATIONS.md lists the fields. "
+        "Memory use does not depend on the chain's length."
     )
     add_database_options(parser)
     parser.add_argument("--format", choices=("jsonl",), default="jsonl", help="default: jsonl")

@@ -14,7 +14,7 @@ WAIT_S = 30
 
 def add_gateway_options(parser: argparse.ArgumentParser) -> None:
     """Add --gateway and --api-key-file, which `find_gateway` reads."""
-    parser.add_argument("--gateway", metavar="URL", help="the gateway to use (default: that of --data-dir)")
+    parser.add_argument("--gateway", metavar="URL", help="the gateway to use (default: the gateway in --data-dir)")
     parser.add_argument("--api-key-file", type=Path, metavar="F", help="a file with an API key of the scope 'admin'")
 
 
@@ -60,7 +60,7 @@ class GatewayClient:
         if not isinstance(answer, dict):
             raise ClusterError(f"{self.url} is not a gateway: name one with --gateway")
         if response.is_error:
-            hint = " Name a file that holds one with --api-key-file." if response.status_code == 401 else ""
+            hint = " Pass an API key with --api-key-file." if response.status_code == 401 else ""
             raise ClusterError(f"{self.url} refuses: {answer.get('detail', response.status_code)}{hint}")
         return answer
 

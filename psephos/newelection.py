@@ -32,7 +32,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--opens", metavar="WHEN", help=f"{when} (default: at once)")
     parser.add_argument("--closes", metavar="WHEN", help=f"{when}; required for secret elections")
     parser.add_argument(
-        "--texts", type=Path, metavar="FILE.json", help="the voters' texts in another language (docs/INTEGRATION.md)"
+        "--texts", type=Path, metavar="FILE.json", help="translated texts for the voting page (docs/INTEGRATION.md)"
     )
     secret = parser.add_argument_group("secret elections")
     secret.add_argument(
@@ -77,7 +77,7 @@ def _print_next_steps(made: dict[str, Any], codes: bool) -> None:
         id_ = made["election_id"]
         print(f"  It opens once its voters have codes: psephos election codes {id_} --count 100 --out codes.csv")
     if made["ballots_min"] < FEW_BALLOTS:
-        print(f"  {made['ballots_min']} ballots are enough for a count, which can then reveal votes: see --ballots-min")
+        print(f"  A tally of only {made['ballots_min']} ballots is allowed, and may reveal votes: see --ballots-min")
 
 
 def _texts(path: Path) -> Any:

@@ -37,7 +37,7 @@ def absent_of(status: Mapping[str, Any], validators: Collection[str], height: in
             absent[address] = f"is not connected to {status['name']}"
         elif heights[address] is None or int(heights[address], 16) < height:
             known = "an unknown height" if heights[address] is None else f"height {int(heights[address], 16)}"
-            absent[address] = f"is connected but not synced: at {known} of {height}"
+            absent[address] = f"is connected but not synced: at {known}, while the chain is at {height}"
     return absent
 
 
@@ -53,7 +53,7 @@ def check_quorum(count: int, present: int, *, is_sure: bool) -> str:
     text = f"{needed} of {count} validators would have to take part, but only {present} do: the chain would halt"
     if not is_sure:
         raise ClusterError(
-            f"{text}, and no vote could undo the change. Nothing was sent: start the missing ones first, or repeat the "
-            f"command with --yes. {REMEDY}"
+            f"{text}, and no vote could undo the change. Nothing was sent: start the missing validators first, "
+            f"or repeat the command with --yes. {REMEDY}"
         )
     return f"{text}. {REMEDY}"

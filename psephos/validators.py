@@ -18,7 +18,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """List the validators or votes that a node reports, or send it votes."""
+    """Run the chosen action: list the validators, show the votes, or propose a change."""
     with closing(find_node(options.data_dir, options.rpc)) as node:
         {"propose": _propose, "votes": show_votes, "list": _show_validators}[options.action](options, node)
     return 0

@@ -29,7 +29,7 @@ _SLOTS_EACH = 4
 _UINT64 = (1 << 64) - 1
 _ADDRESS = (1 << 160) - 1
 
-LIFETIME_S = 7 * 86_400  # proposals expire, so that a vote cannot decide one years later
+LIFETIME_S = 7 * 86_400  # proposals expire, so that a forgotten proposal cannot pass years later
 NOBODY = bytes(20)
 
 
@@ -45,7 +45,7 @@ class ProposalKind(IntEnum):
 
     @property
     def role(self) -> Role:
-        """The set that the proposal would change."""
+        """Whether the proposal would change the validators or the gateways."""
         return Role.VALIDATOR if self <= ProposalKind.REPLACE_VALIDATOR else Role.GATEWAY
 
     @property

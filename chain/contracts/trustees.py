@@ -112,7 +112,7 @@ def first_key(state: Slots) -> int:
 
 
 def read_ceremony(state: StorageReader, number: int) -> Ceremony | None:
-    """The ceremony with this number, from 1."""
+    """Read a key ceremony by its number. Numbers start at 1. Returns None if there is no such ceremony."""
     if not 1 <= number <= newest(state):
         return None
     base = _base(number)

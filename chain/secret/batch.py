@@ -20,7 +20,7 @@ SUMMED_MIN = 4
 SUMMED_KEPT = 16
 
 _summed: OrderedDict[bytes, list[bytes]] = OrderedDict()
-"""The sums of the last checked batches, by the hash of their ciphertexts. `add_to_sums` uses them.
+"""Caches the ciphertext sums of recently verified batches for `add_to_sums`. The key is the ciphertexts' hash.
 
 Threads share this dict, so no code may iterate over it.
 """
@@ -29,7 +29,7 @@ Threads share this dict, so no code may iterate over it.
 def check_all_packed(
     election: BallotForm, ballots: Sequence[bytes], first: int = 0
 ) -> Iterator[tuple[int, InvalidBallot]]:
-    """Check packed ballots. Yields position and fault of each invalid one; the first ballot has position `first`."""
+    """Verify packed ballots, and yield (position, error) for each invalid ballot. Positions start at `first`."""
     points = len(ballots) * shape_of(election).points
     if len(ballots) <= 1 or points < POINTS_MIN or not is_available():
         for place, ballot in enumerate(ballots, first):
@@ -44,13 +44,17 @@ def check_all_packed(
 
 
 def _all_hold(election: BallotForm, ballots: Sequence[bytes]) -> bool:
-    """Whether all ballots are surely valid. The random numbers are a hash of the batch, so nobody can choose them."""
+    """Verify all ballots in one combined equation. True means that all are valid; False needs a closer check.
+
+    The equation's random coefficients are derived from a hash of the batch, so an attacker cannot choose them.
+    """
     shape = shape_of(election)
     branches = [branch for claim in statements(election, "") for branch in claim.branches]
     known_count, points_count = 3 + 2 * shape.ciphertexts, shape.points
     seed = sha256(b"".join([election.fingerprint.encode(), *ballots])).digest()
     known, committed, factors, coins = [], [], [], []
-    generator = key = 0  # the factors of these two points in the sum
+    # The coefficients of the group's generator and of the election's public key in the combined equation.
+    generator = key = 0
     for number, packed in enumerate(ballots):
         try:
             proofs = iter(unpack_scalars(election, packed))
@@ -70,7 +74,8 @@ def _all_hold(election: BallotForm, ballots: Sequence[bytes]) -> bool:
             key += beta * response
             times[2 * which] += alpha * challenge
             times[2 * which + 1] += product
-        (last,), (challenge, response) = draws, proofs  # these belong to the signature
+        # The remaining random coefficient and the remaining proof are for the ballot's signature.
+        (last,), (challenge, response) = draws, proofs
         generator += last * response
         factors += [last * challenge, *times]
         coins.append(stream[2 * COIN_BYTES :])
@@ -96,7 +101,10 @@ def _hash(ballots: Sequence[bytes]) -> bytes:
 
 
 def add_to_sums(sums: Sequence[Ciphertext], ballots: Sequence[bytes]) -> list[Ciphertext]:
-    """Add valid ballots to the sums. Each of `ballots` has only its ciphertexts: alphas and betas in turn."""
+    """Add valid ballots to the encrypted sums.
+
+    Each item of `ballots` holds only a ballot's ciphertexts, concatenated as points: alpha, beta, alpha, beta, etc.
+    """
     columns = 2 * len(sums)
     if known := _summed.get(_hash(ballots)):
         ballots = [b"".join(known)]

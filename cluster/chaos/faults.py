@@ -27,7 +27,7 @@ KINDS: Mapping[str, FaultKind] = MappingProxyType(
     {
         "kill": FaultKind("kill", "validator", False, (0.0, 8.0), 4, "SIGKILL of a validator"),
         "pause": FaultKind(
-            "pause", "validator", False, (0.3, 9.0), 3, "SIGSTOP of a validator, longer than peers wait"
+            "pause", "validator", False, (0.3, 9.0), 3, "SIGSTOP of a validator, which may outlast its peers' timeouts"
         ),
         "restart": FaultKind("stop", "validator", False, (0.0, 2.0), 1, "SIGTERM of a validator"),
         "blackout": FaultKind("kill", "validator", True, (0.0, 3.0), 1, "SIGKILL of all validators at once"),
@@ -40,7 +40,7 @@ KINDS: Mapping[str, FaultKind] = MappingProxyType(
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """At `at_s`, `action` disturbs `targets`; after `lasts_s` seconds, it is undone."""
+    """A planned fault: `action` is applied to the `targets` at time `at_s`, and undone `lasts_s` seconds later."""
 
     kind: str
     action: Action
@@ -68,7 +68,7 @@ def draw_plan(seed: int, duration_s: float, kinds: Sequence[str], network: Netwo
 
     Several validators may be down at once: without a quorum, the network must wait, but lose nothing.
     """
-    dice = random.Random(f"faults {seed}")  # nosec B311 # no secret: the same seed, the same faults
+    dice = random.Random(f"faults {seed}")  # nosec B311 # the plan must be reproducible, not secret
     weights = [KINDS[kind].weight for kind in kinds]
     free_at: dict[str, float] = {process.name: 0.0 for process in network}
     plan: list[Fault] = []

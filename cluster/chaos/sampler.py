@@ -28,7 +28,7 @@ class HeightSample:
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """The resources of a process at one time."""
+    """One sample of a process's resource usage."""
 
     at_s: float
     name: str
@@ -48,7 +48,7 @@ def usage_of(pid: int) -> tuple[int, int] | None:
 
 
 class NetworkSampler:
-    """Samples until it is cancelled. `now_s` is the clock of all samples."""
+    """Samples a network's heights, tally and resource usage until cancelled. `now_s` supplies the timestamps."""
 
     def __init__(self, network: Network, table: ProcessTable, load: Load, now_s: Callable[[], float]) -> None:
         self._network, self._table, self._load, self._now_s = network, table, load, now_s

@@ -73,7 +73,8 @@ def parse_json(raw: bytes, read: Callable[[object], Body], loads: Callable[[byte
 async def read_raw(request: web.Request) -> bytes:
     """The body's bytes. Raises Problem 400, 408, 413 or 415."""
     try:
-        return await read_body_bytes(request, request.app[GUARD].left_s(request))  # head and body share one time limit
+        # The request's headers and body share one time limit, so the body gets only the remaining time.
+        return await read_body_bytes(request, request.app[GUARD].left_s(request))
     except BodyRefused as refused:
         raise Problem(refused.status, refused.code, refused.reason) from None
 
@@ -116,7 +117,7 @@ def waiting_s(headers: CIMultiDictProxy[str], gateway: Gateway) -> float:
     return min(wanted_s, gateway.config.limits.wait_s_max)
 
 
-@lru_cache(maxsize=64)  # a backend sends the same value each time
+@lru_cache(maxsize=64)  # a backend usually sends the same `Prefer` header with every request
 def _preferred_s(preferences: str) -> float | None:
     found = _WAIT.search(preferences)
     return None if found is None else float(found[1])
@@ -175,7 +176,7 @@ async def problems(
 ) -> web.StreamResponse:
     """Turn every failure into a problem document with a request id; no stack trace leaves the process.
 
-    When the fast lane hands a request over, it passes the start time (`began_s`, by time.perf_counter) and the id.
+    `began_s` (from time.perf_counter) and `request_id` are set if the gateway's fast path began to handle the request.
     """
     connection = request.app[GUARD].begin(request)
     began_s = time.perf_counter() if began_s is None else began_s
@@ -198,7 +199,7 @@ async def _refuse_needless_body(request: web.Request) -> None:
         return
     raw = await read_raw(request)
     if b"".join(raw.split()) not in (b"", b"{}"):
-        raise Problem(422, "not-valid", "body: expected none, or {}: this call needs only its path.")
+        raise Problem(422, "not-valid", "body: this call takes no body; omit it, or send {}.")
 
 
 async def _run_handler(request: web.Request, handler: Handler, request_id: str) -> web.StreamResponse:

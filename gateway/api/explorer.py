@@ -86,7 +86,8 @@ async def blocks(request: web.Request) -> web.Response:
     last = min(before - 1, head)
     first = max(last - limit + 1, 1)
     if desk.missing(first, last):
-        # All open pages request a new block at the same time. A request that had to wait here checks the cache again.
+        # Many browsers request a new block at the same time. Check the cache again after waiting, because another
+        # request may have fetched the block in the meantime.
         async with desk.turns:
             if missing := desk.missing(first, last):
                 desk.charge(request, missing[-1] - missing[0] + 1)
@@ -98,7 +99,7 @@ async def blocks(request: web.Request) -> web.Response:
 
 @operation("GET /api/blocks/{block}", "read", "network", answers.ShownBlock, _BLOCK, _FIRST, problems=(404, 503))
 async def block(request: web.Request) -> web.Response:
-    """One final block, by height or hash: header, certificate, and its transactions in words, a hundred at a time."""
+    """Get a final block by height or hash, with its header, certificate, and up to 100 transaction summaries."""
     gateway, desk = request.app[GATEWAY], request.app[DESK]
     first = number_of(request, _FIRST, 0)
     desk.charge(request, TRANSACTION_PRICE)
@@ -136,7 +137,7 @@ async def transaction(request: web.Request) -> web.Response:
         located = await gateway.chain.located(hash_)
         if located is None:
             raise Problem(
-                404, "unknown-transaction", "A quorum of validators knows no final block with this transaction."
+                404, "unknown-transaction", "According to a quorum of validators, no final block has this transaction."
             )
         found, index = located
         shown = await transaction_view(gateway, found, index)

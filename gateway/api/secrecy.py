@@ -30,7 +30,7 @@ _TAR = Reply(
 )
 _LISTED = {
     200: Reply(answers.ElectionChanged, "The credentials are on the chain."),
-    202: Reply(answers.ElectionChanged, "The credentials are durable and wait to become final."),
+    202: Reply(answers.ElectionChanged, "The gateway has stored the credentials, but they are not final yet."),
 }
 _CREDENTIALS = {"credentials": ["6666666666666666666666666666666666666666666666666666666666666658"], "final": True}
 
@@ -42,7 +42,7 @@ class CredentialBody(Body):
 
 
 class CredentialsBody(Body):
-    """Public credentials of voters with codes, in ascending order: a thousand in each call, fewer in the last."""
+    """Voters' public credentials, in ascending order. Send 1,000 per request; only the last request may have fewer."""
 
     credentials: Annotated[
         list[Annotated[str, Field(pattern="^[0-9a-f]{64}$")]],
@@ -94,7 +94,7 @@ async def credentials(request: web.Request) -> web.Response:
     election, secret = await _secret(gateway, request)
     body = await read_body(request, CredentialsBody)
     if not secret.has_codes:
-        raise Problem(409, "no-codes", "The voters of this election have no codes: their ids are enough.")
+        raise Problem(409, "no-codes", "This election identifies voters by id, and does not use voter codes.")
     try:
         points = b"".join(map(read_point, body.credentials))
     except ValueError as error:

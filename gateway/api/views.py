@@ -1,4 +1,4 @@
-"""Records, tallies and checks as callers see them, over HTTP and through the client library alike."""
+"""Formats records, tallies and audits for callers. The HTTP API and the client library share these formats."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -111,7 +111,7 @@ async def chain_status(core: Core, election: int, transaction_id: str, shown: di
 
 
 def results_view(result: TallyResult, waiting: int, now_s: float) -> dict[str, Any]:
-    """A tally as callers see it. Ballots that still wait are counted separately."""
+    """Format a tally for callers. `waiting` is the number of pending ballots, which is shown apart from the tally."""
     election, tally = result.election, result.tally
     opened = sum(tally.counts)
     shown = {
@@ -157,7 +157,7 @@ def _secret_counts(election: ElectionDefinition, secret: Secrecy, ballots: int, 
         reason = "The election was cancelled: its ballots are never opened."
     elif is_over and ballots < secret.ballots_min:
         reason = (
-            f"Fewer than {secret.ballots_min} ballots are never opened: the counts would tell how single voters chose."
+            f"Fewer than {secret.ballots_min} ballots were cast. The tally stays encrypted, as it could reveal votes."
         )
     return {
         "results": [
@@ -177,7 +177,7 @@ def _secret_counts(election: ElectionDefinition, secret: Secrecy, ballots: int, 
 
 
 def audit_view(audit: Audit) -> dict[str, Any]:
-    """The progress of a check, and its findings so far."""
+    """Format an election audit for callers: its progress, and its findings so far."""
     return {
         "job_id": audit.id,
         "election_id": show_election_id(audit.election),

@@ -18,9 +18,9 @@ from light.proofs import FinalBlock, receipt_at
 from light.records import read_cast_event
 
 CONTRACTS: Mapping[bytes, NativeContract] = contracts_of(NEWEST)
-TEXT_MAX = 160  # the most characters that are shown of an event's argument
+TEXT_MAX = 160  # an event's argument is truncated to this many characters
 RAW_BYTES_MAX = 64 << 10
-TITLES_MAX = 16  # the most titles that are looked up for one answer
+TITLES_MAX = 16  # maximum number of election titles to look up per API response
 COINS = 10**18
 
 # Texts for events about elections, by the event's name; {} is the election's title.
@@ -31,7 +31,7 @@ _ELECTIONS = {
     "CredentialsAdded": "Voters' codes were listed for {}",
     "CodesIssued": "Voters' codes were issued for {}",
     "Delivered": "A gateway has delivered all its ballots of {}",
-    "Decrypted": "A trustee opened its part of the sum of {}",
+    "Decrypted": "A trustee partially decrypted the tally of {}",
     "Counted": "{} was counted",
 }
 # Texts for events that are not about elections.
@@ -77,7 +77,7 @@ class Titles:
 
 
 def batch_text(batch_id: bytes) -> str:
-    """A batch id as its owner wrote it: a UUID if its last 16 bytes are zeros."""
+    """Format a batch id: as a UUID if its last 16 bytes are zero, otherwise as hex."""
     return uuid_text(batch_id[:16].hex()) if not any(batch_id[16:]) else hex_of(batch_id)
 
 
@@ -159,7 +159,7 @@ async def _describe(transaction: Transaction, receipt: TransactionReceipt, title
 
 
 def _describe_call(transaction: Transaction) -> str:
-    """Describe a transaction without a transfer or an event."""
+    """Describe a transaction that transfers no value and emits no event."""
     if not transaction.to:
         return "A new contract"
     if not transaction.data:

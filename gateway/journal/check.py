@@ -12,7 +12,10 @@ from gateway.journal.segments import replay_folder, segment_name, segment_number
 
 @dataclass(slots=True)
 class Report:
-    """The content of a folder of segments. `records` counts by kind and state; `link` is the hash chain's end."""
+    """The result of checking a journal folder.
+
+    `records` counts the records by kind and state. `link` is the last hash of the journal's hash chain.
+    """
 
     folder: Path
     domain: Domain | None = None
@@ -57,6 +60,6 @@ def check_journal(folder: Path, domain: Domain | None = None) -> Report:
 
 
 def folders_of(path: Path) -> list[Path]:
-    """The journal folders meant by a path: the path itself, or `journal` and `spool` in a gateway's folder."""
+    """The folders to check: the subfolders `journal` and `spool` of `path`, or `path` itself if it has neither."""
     inside = [path / name for name in ("journal", "spool") if (path / name).is_dir()]
     return inside or [path]

@@ -87,7 +87,10 @@ class Accepted:
 
 @dataclass(frozen=True, slots=True)
 class Settled:
-    """Records that are on the chain. `items`: sequence number, outcome byte, and index in the log (or 0) of each."""
+    """A journal entry that marks records as final on the chain.
+
+    `items` has one tuple per record: (sequence number, outcome byte, index in the log or 0).
+    """
 
     place: Place
     items: tuple[tuple[int, int, int], ...]
@@ -101,7 +104,7 @@ class Rejected:
     reason: str
 
 
-_BALLOT_TYPE = int(EntryType.BALLOT)  # looking up the enum's member would take as long as packing an entry
+_BALLOT_TYPE = int(EntryType.BALLOT)  # a plain int, for speed: an enum lookup takes as long as packing a whole entry
 Entry = Start | Accepted | Settled | Rejected
 
 
@@ -136,7 +139,7 @@ def encode_rejected(rejected: Rejected) -> bytes:
 
 
 def frame(entries: Iterable[bytes], link: bytes, salt: int) -> tuple[bytes, bytes]:
-    """Encode a frame, and return its bytes and its link.
+    """Encode a frame. Returns the frame's bytes and its link, the next hash in the journal's hash chain.
 
     `link` is the previous frame's link. `salt` is 0 for the START frame.
     """
@@ -155,26 +158,26 @@ def next_link(link: bytes, body: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Scan:
-    """The content of a segment: its START, and the bodies and links of all frames, with the START's frame first."""
+    """A parsed journal segment. `frames` has a (body, link) pair for each frame, beginning with the START frame."""
 
     start: Start
     frames: tuple[tuple[bytes, bytes], ...]
 
 
 def scan(data: bytes, name: str) -> Scan | None:
-    """Find a segment's frames, and check that each follows the previous one. Returns None if the START is torn.
+    """Split a segment into frames, and verify their hash chain. Returns None if the START frame is incomplete.
 
-    Invalid bytes at the end are ignored, since a crash during the last write leaves them. If a sound frame follows
+    Invalid bytes at the end are ignored, since a crash during the last write leaves them. If a valid frame follows
     them, the segment is damaged in the middle: raises JournalCorrupt.
     """
     first = _frame_at(data, 0, 0)
     if first is None:
         if len(data) > START_FRAME_BYTES:  # nothing is written after a START until it is synced
-            raise JournalCorrupt(f"journal segment {name} is damaged: its START is not sound; restore the file")
+            raise JournalCorrupt(f"journal segment {name} is damaged: its START frame is invalid; restore the file")
         return None
     start = next(decode_body(first[0], 0, name), None)
     if not isinstance(start, Start):
-        raise JournalCorrupt(f"journal segment {name} does not begin with a START")
+        raise JournalCorrupt(f"journal segment {name} does not begin with a START entry")
     frames, offset = [first], len(first[0]) + FRAME_OVERHEAD_BYTES
     while (found := _frame_at(data, offset, start.salt)) is not None:
         frames.append(found)
@@ -183,7 +186,7 @@ def scan(data: bytes, name: str) -> Scan | None:
     while offset < len(data) and (later := data.find(MAGIC, later + 1)) >= 0:
         if _frame_at(data, later, start.salt) is not None:
             raise JournalCorrupt(
-                f"journal segment {name} is damaged at byte {offset}: a sound frame follows at byte {later}; "
+                f"journal segment {name} is damaged at byte {offset}: a valid frame follows at byte {later}; "
                 "restore the file, or move it away and lose its records"
             )
     link = start.link
@@ -195,7 +198,7 @@ def scan(data: bytes, name: str) -> Scan | None:
 
 
 def _frame_at(data: bytes, offset: int, salt: int) -> tuple[bytes, bytes] | None:
-    """Body and link of the sound frame at `offset`, or None."""
+    """Return (body, link) of the frame at `offset`, or None if no valid frame begins there."""
     if len(data) - offset < FRAME_OVERHEAD_BYTES:
         return None
     magic, length, checksum = _FRAME.unpack_from(data, offset)
@@ -217,7 +220,7 @@ def decode_body(body: bytes, sequence: int, name: str) -> Iterator[Entry]:
             offset += _ENTRY.size
             payload = body[offset : offset + length]
             if len(payload) != length:
-                raise ValueError(f"an entry of {length} bytes has only {len(payload)}")
+                raise ValueError(f"an entry is truncated: expected {length} bytes, found {len(payload)}")
             offset += length
             entry = _decode_entry(EntryType(kind), payload, sequence)
             if isinstance(entry, Accepted):

@@ -21,11 +21,12 @@ class Policy:
     round_timeout_ms: int = 1_000  # timeout of round 0; doubles with each round, up to eight times this value
     # Minimum timeout for round 0's PROPOSAL. The actual timeout is four times the delay of recent proposals.
     patience_min_ms: int = 300
-    dead_proposer_timeout_ms: int = 30  # timeout if the proposer is disconnected, or silent since it missed its turn
+    # A shorter timeout for a proposer that seems dead: it is disconnected, or has sent nothing after missing a turn.
+    dead_proposer_timeout_ms: int = 30
     lagging_grace_ms: int = 250  # for this long after a decision, late messages do not mean that their sender lags
     future_heights_max: int = 3  # messages are kept for this many heights beyond the current one
-    future_messages_max: int = 32  # limit of each validator's messages for later heights
-    future_bytes_max: int = 16 * 2**20  # limit of the total size of each validator's messages for later heights
+    future_messages_max: int = 32  # maximum number of buffered messages for future heights, per validator
+    future_bytes_max: int = 16 * 2**20  # maximum bytes buffered for future heights, per validator
     rounds_max: int = 16  # each validator's statements are kept for at most this many rounds of a height
     # Maximum number of blocks kept from earlier rounds. Late COMMITs can still make such a block final.
     blocks_max: int = 4
@@ -160,7 +161,7 @@ class Behind:
 
 @dataclass(frozen=True, slots=True)
 class Lagging:
-    """`peer` still sends messages of `height`, which is final: send it that height's block and certificate."""
+    """`peer` is still working on `height`, which is already final. Send the peer that block and its certificate."""
 
     peer: bytes
     height: int
@@ -176,7 +177,10 @@ class MessageRefused:
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """Orders for the shell, to carry out in the order of the fields. Sync `guard` to disk before signing anything."""
+    """The actions that the consensus engine asks its caller to perform, in the order of the fields.
+
+    The caller must sync `guard` to disk before it signs anything.
+    """
 
     guard: tuple[bytes, ...] = ()  # records to append to the guard file and sync; a failed sync ends the process
     sign: tuple[Unsigned, ...] = ()  # sign each, send it to everyone, and feed it back as a `MessageReceived`
@@ -261,7 +265,7 @@ class ReadyBuilder:
         self._refused.append(MessageRefused(peer, reason))
 
     def ready(self, guard: tuple[bytes, ...]) -> Ready:
-        """Everything collected, with the guard's record of this step."""
+        """Return the collected actions as a `Ready`. `guard` has this step's records for the double-signing guard."""
         return Ready(
             guard=guard,
             sign=tuple(self._sign),

@@ -21,7 +21,8 @@ class SyncPolicy:
     deadline_ms: int = 5_000  # time limit for an answer
     # If the next block has not arrived after this time, a second peer is asked. All later blocks depend on it.
     impatience_ms: int = 500
-    grace_ms: int = 200  # how long to wait for consensus to bring a few missing blocks by itself
+    # Delay before fetching when this node is only slightly behind, since consensus may still deliver the block.
+    grace_ms: int = 200
     grace_blocks: int = 1  # if more blocks than this are missing, fetch at once
     strikes_max: int = 3  # late or empty answers in a row before a peer is dropped
     faults_max: int = 3  # a peer with more faults than this is asked only as a last resort
@@ -49,7 +50,10 @@ SyncEvent: TypeAlias = PeerStatus | PeerGone | Fetched | FetchFailed | HeadAdvan
 
 @dataclass(frozen=True, slots=True)
 class Fetch:
-    """Ask `peer` for `count` blocks with certificates from `from_height` on; it may send fewer, but at least one."""
+    """Ask `peer` for `count` blocks and their certificates, starting at `from_height`.
+
+    The peer may send fewer blocks, but must send at least one.
+    """
 
     peer: bytes
     from_height: int
@@ -83,8 +87,8 @@ class _Peer:
 class Syncer:
     """Plans fetches, keeps the blocks that arrive, and returns them in the order in which they must be applied.
 
-    After each `step` and each applied block, the shell calls `next_to_apply` with its head until that returns None. The
-    shell reports a block that execution refuses as `FetchFailed`, and an applied block as `HeadAdvanced`.
+    After each `step` and each applied block, call `next_to_apply` with the current head until it returns None.
+    Report each applied block with `HeadAdvanced`. If a block fails to execute, report `FetchFailed`.
     """
 
     def __init__(self, *, domain: Domain, policy: SyncPolicy, head: Head, recover: Recover = signing.recover) -> None:

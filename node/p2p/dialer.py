@@ -32,7 +32,10 @@ class Dialer:
         is_wanted: Callable[[bytes], bool],
         peers_file: Path | None,
     ) -> None:
-        """`connect` makes the protocol for a connection to an address. `is_wanted` says whether to dial an address."""
+        """`connect` creates the asyncio protocol for a connection to a peer.
+
+        `is_wanted` returns whether a peer should be dialled. Both take the peer's address.
+        """
         self._policy = policy
         self._credentials = credentials
         self._connect = connect
@@ -72,8 +75,8 @@ class Dialer:
             self._book_has_news = True
 
     def closed(self, peer: bytes) -> None:
-        """The session with the peer is over."""
-        self._plan.closed(peer, now_ms=monotonic_ms(), jitter=random.random())  # nosec B311 # no secret
+        """Record that the session with a peer has ended, so that the peer can be dialled again."""
+        self._plan.closed(peer, now_ms=monotonic_ms(), jitter=random.random())  # nosec B311 # only jitter
 
     def tick(self) -> None:
         """Begin the attempts that are due, and save a changed address book. Call this a few times a second."""
@@ -106,7 +109,7 @@ class Dialer:
         if is_open:
             self._plan.ended(peer)
         else:
-            self._plan.failed(peer, now_ms=monotonic_ms(), jitter=random.random())  # nosec B311 # no secret
+            self._plan.failed(peer, now_ms=monotonic_ms(), jitter=random.random())  # nosec B311 # only jitter
 
     async def _save(self) -> None:
         self._book_has_news = False

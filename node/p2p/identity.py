@@ -31,7 +31,7 @@ _AUTHORITY_END = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)  # means "no exp
 
 
 class InvalidIdentity(PeerError):
-    """A certificate proves no address: it has no claim, or the node key did not sign the claim for this network."""
+    """A TLS certificate does not prove the peer's address: it lacks a valid node key signature for this network."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,10 @@ class PeerIdentity:
 
 @lru_cache(maxsize=16)
 def authority_key(domain: Domain) -> Ed25519PrivateKey:
-    """The network's authority key, known to all: its seed is keccak256(tag ‖ genesis hash)."""
+    """The private key of the network's certificate authority.
+
+    The key is not secret: its seed is keccak256(tag ‖ genesis hash).
+    """
     return Ed25519PrivateKey.from_private_bytes(keccak256(AUTHORITY_TAG + domain.genesis_hash))
 
 
@@ -69,7 +72,7 @@ def authority_certificate(domain: Domain) -> bytes:
 def issue_leaf(
     node_key: SigningKey, session_key: Ed25519PublicKey, domain: Domain, *, not_before_s: int, not_after_s: int
 ) -> bytes:
-    """A certificate (DER) for a process whose TLS key is `session_key`. The node key signs its claim.
+    """Create a certificate (DER) for the TLS key `session_key`. It includes a signature by `node_key` over that key.
 
     Times are Unix seconds. OpenSSL refuses the certificate outside this period.
     """
@@ -111,7 +114,7 @@ def read_leaf(certificate: bytes, domain: Domain) -> PeerIdentity:
     if not isinstance(key, Ed25519PublicKey):
         raise InvalidIdentity(f"the certificate's key is no Ed25519 key but a {type(key).__name__}")
     if not isinstance(claim, x509.UnrecognizedExtension) or len(claim.value) != 1 + SIGNATURE_BYTES:
-        raise InvalidIdentity(f"a claim: expected a version and a signature, {1 + SIGNATURE_BYTES} bytes")
+        raise InvalidIdentity(f"the identity claim: expected a version and a signature, {1 + SIGNATURE_BYTES} bytes")
     if claim.value[0] != CLAIM_VERSION:
         raise InvalidIdentity(f"the claim has version {claim.value[0]}, expected {CLAIM_VERSION}")
     if not_after_s < 0:  # OpenSSL would refuse this certificate as expired, but some callers bypass OpenSSL

@@ -21,7 +21,8 @@ logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-LARGE_BYTES = 256 << 10  # larger messages take turns, since reading 16 MiB of JSON holds the event loop for 0.1 s
+# Messages above this size wait for their turn, since parsing 16 MiB of JSON blocks the event loop for 0.1 s.
+LARGE_BYTES = 256 << 10
 UNKNOWN = "unknown"  # replaces unknown method names in metrics, to keep the number of labels small
 
 
@@ -69,14 +70,17 @@ class Dispatcher:
     def read_bulk_call(self, body: bytes) -> Request | None:
         """Parse a message if it is a single call of a method with a bulk handler. Returns None for other messages."""
         for name in self._bulk_names:
-            if name in body:  # this quick test keeps other messages from being parsed twice
+            if name in body:  # a cheap substring test first, so that calls of other methods are not parsed twice
                 (item, *_), is_batch = self._read(body)
                 if not is_batch and isinstance(item, Request) and item.method.encode() == name:
                     return item
         return None
 
     async def answer_together(self, requests: Sequence[Request]) -> list[bytes | None]:
-        """Execute results of `read_bulk_call` as one batch. Returns an answer for each, or None for a notification."""
+        """Execute requests that `read_bulk_call` has parsed, as one batch.
+
+        Returns one response per request. The response to a notification is None.
+        """
         deadline_s = asyncio.get_running_loop().time() + self._limits.call_timeout_s
         outcomes = await self._bulk_outcomes(requests, deadline_s, is_batch=False)
         return [_write(request, outcomes[at], self._limits.response_bytes_max) for at, request in enumerate(requests)]
@@ -131,7 +135,8 @@ class Dispatcher:
             method, arguments = self._resolve(request)
             if method.bulk is not None:
                 return (await self._call_bulk(method, [arguments], deadline_s))[0]
-            if asyncio.get_running_loop().time() >= deadline_s:  # a call that never waits would not notice the deadline
+            # Check the deadline here, because a timeout cannot interrupt a handler that never awaits.
+            if asyncio.get_running_loop().time() >= deadline_s:
                 raise TimeoutError
             result = method.handler(*arguments)
             return await run_until(deadline_s, result) if inspect.iscoroutine(result) else result

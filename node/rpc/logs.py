@@ -45,7 +45,7 @@ class LogSearch:
         self._limits = limits
 
     async def all(self, query: LogQuery) -> list[Fragment]:
-        """Every event log that matches the query. Raises RpcError if these are more than the limits allow."""
+        """Return all matching event logs. Raises RpcError if the query covers too many blocks or logs."""
         span = self._span(query)
         blocks_max = self._limits.log_blocks_max
         if len(span) > blocks_max:
@@ -90,7 +90,7 @@ class LogSearch:
         return found, span.stop
 
     async def _select(self, matcher: LogMatcher, header: Header, turn: Turn) -> list[Fragment]:
-        """The views of a block's matching event logs, encoded already."""
+        """Return a block's matching event logs, each encoded as JSON."""
         selected: list[Fragment] = []
         for index, first_log, event_logs, transaction_hash in self._blocks.logs_of(header.number):
             for position, log in enumerate(event_logs):

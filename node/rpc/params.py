@@ -46,7 +46,7 @@ class CallRequest:
 
 
 class Slot(NamedTuple):
-    """A storage slot. `key` is the hex form that the caller used: a word or a quantity."""
+    """A storage slot's number. `key` is that number in the caller's hex format: 32 bytes, or a JSON-RPC quantity."""
 
     number: int
     key: str

@@ -102,7 +102,7 @@ class WebSocketCaller:
         code, reason = self._end.result() if self._end.done() else (WSCloseCode.OK, "")
         try:
             async with asyncio.timeout(CLOSING_S):
-                # The reason is queued behind unread data, and the client has CLOSING_S to read all of it.
+                # The close frame is queued behind any unread data. The client has CLOSING_S seconds to read both.
                 await self._socket.close(code=code, message=reason.encode()[:120], drain=False)
         except (TimeoutError, ConnectionError):
             pass

@@ -22,7 +22,8 @@ from node.storage.pruning import oldest_state
 from node.storage.recordindex import RUN_KEYS, RecordIndex
 from node.storage.store import Database, Store, block_writes
 
-EXECUTED_MAX = 8  # executed blocks kept for one height; each round has one, and rounds are few
+# Maximum number of cached execution results for one height. Each round usually adds one.
+EXECUTED_MAX = 8
 KNOWN_MAX = 8_192  # the cache of the head's state is cleared above this many accounts or storage slots
 RECENT_MAX = 64  # final blocks kept decoded, for clients that follow the head
 # Maximum encoded size of these recent blocks. Decoded, small transactions take ten times as much memory.
@@ -77,7 +78,8 @@ class Ledger:
         self._overrides = tuple(overrides)
         for override in self._overrides:
             self._check_override(override)
-        self.override: Override | None = None  # the override of the next height
+        # The operator override that sets the validators of the next height, if there is one.
+        self.override: Override | None = None
         self.next_validators: tuple[bytes, ...] = ()
         self._choose_next(self._store.validators(head.number + 1))
         self._changes = -1  # the value of `members.changes` when the rules were last read
@@ -138,7 +140,7 @@ class Ledger:
         return executed
 
     def writes_of(self, executed: Executed, certificate: Certificate) -> dict[bytes, bytes]:
-        """The writes that make this block final, for one batch. Call `advance` once they are synced."""
+        """The database writes that make this block final. Commit them as one batch, sync, and then call `advance`."""
         changed = executed.next_validators != self.next_validators
         overridden = self.override is not None
         writes = block_writes(executed, certificate, validators_changed=changed, overridden=overridden)
@@ -162,7 +164,10 @@ class Ledger:
         self._read_rules()
 
     def _read_rules(self) -> None:
-        """Read the rules again after a vote has been carried out: nothing else changes them."""
+        """Reload the rules and the pending upgrade if `members.changes` has advanced.
+
+        Neither can change without a change of membership, which that counter records.
+        """
         state = self.state()
         changes = members.changes(state)
         if changes != self._changes:
@@ -213,7 +218,10 @@ class Ledger:
         return State(self, self.head.state_root, self._values())
 
     def _values(self) -> Values:
-        """The cached values of the state after the head. A large cache is dropped, since each new head copies it."""
+        """The cache of accounts and storage slots in the head's state.
+
+        The cache is cleared when it exceeds KNOWN_MAX, because it is copied for each new block.
+        """
         if max(len(self._known.accounts), len(self._known.slots)) > KNOWN_MAX:
             self._known = Values({}, {})
         return self._known
@@ -267,7 +275,7 @@ class Ledger:
         return proposer(self.validators(height), height, round_)
 
     def evidence(self, first: int, last: int) -> list[Evidence]:
-        """The stored evidence with first ≤ height ≤ last, in order."""
+        """The stored evidence of double signing at the heights `first` to `last` (inclusive), in order."""
         return self._store.evidence(first, last)
 
     def validators(self, height: int) -> tuple[bytes, ...]:

@@ -1,4 +1,4 @@
-"""Writes the mirror's tables to PostgreSQL, in a schema of their own, by COPY."""
+"""Writes the mirror's tables to a dedicated PostgreSQL schema. Rows are inserted with the COPY command."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -98,7 +98,7 @@ class PostgresStore:
                 if rows.tables[table]:
                     await connection.copy_records_to_table(table, records=rows.tables[table], columns=columns)
             for column, value, election in rows.changes:
-                update = f"UPDATE elections SET {column} = $1 WHERE id = $2"  # nosec B608 # a column of our own
+                update = f"UPDATE elections SET {column} = $1 WHERE id = $2"  # nosec B608 # not user input
                 await connection.execute(update, value, election)
 
     def _require_connection(self) -> asyncpg.Connection:

@@ -19,7 +19,7 @@ from outside.mirror.rows import COLUMNS, Row, Rows, publication_row
 from outside.mirror.store import VERSION, MirrorError, StoreUnavailable, check_origin, second_mirror
 
 _INSERTS = {
-    table: f"INSERT INTO {table} ({', '.join(f'[{name}]' for name in names)}) VALUES ({', '.join('?' * len(names))})"  # nosec B608 # names of our own
+    table: f"INSERT INTO {table} ({', '.join(f'[{name}]' for name in names)}) VALUES ({', '.join('?' * len(names))})"  # nosec B608 # the names are constants
     for table, names in COLUMNS.items()
 }
 
@@ -88,7 +88,7 @@ class SqliteStore:
                 for table, statement in _INSERTS.items():
                     self._connection.executemany(statement, rows.tables[table])
                 for column, value, election in rows.changes:
-                    update = f"UPDATE elections SET {column} = ? WHERE id = ?"  # nosec B608 # a column of our own
+                    update = f"UPDATE elections SET {column} = ? WHERE id = ?"  # nosec B608 # not user input
                     self._connection.execute(update, (value, election))
         except sqlite3.IntegrityError:
             raise second_mirror(rows.height) from None

@@ -52,7 +52,7 @@ def encode_transaction(shown: Mapping[str, Any]) -> bytes:
     body = rlp.encode([_encode_field(name, shown) for name in _TRANSACTIONS[kind].split()])
     encoded = bytes((kind,)) + body if kind else body
     if keccak256(encoded) != _data(shown["hash"]):
-        raise BadEvidence(f"transaction {shown['hash']} of type {kind:#x} has another form than expected")
+        raise BadEvidence(f"transaction {shown['hash']} of type {kind:#x} does not match its hash when re-encoded")
     return encoded
 
 
@@ -64,7 +64,7 @@ def kind_of(shown: Mapping[str, Any]) -> int:
 def make_publication(
     network: int, block: Mapping[str, Any], transactions: Sequence[bytes], wanted: bytes, gas_used: int
 ) -> Publication:
-    """The evidence that a block has the transaction with the hash `wanted`.
+    """Build the proof that a public block contains the transaction whose hash is `wanted`.
 
     `transactions`: the signed bytes of all transactions that the block's root covers. Raises BadEvidence.
     """

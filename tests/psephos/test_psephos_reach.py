@@ -24,8 +24,8 @@ def status(**changes: Any) -> dict[str, Any]:
 def test_who_is_not_there_or_behind_takes_no_part() -> None:
     absent = absent_of(status(), [OWN, NEAR, FAR, NEW, GONE], 98)
     assert absent == {
-        FAR: "is connected but not synced: at height 97 of 98",
-        NEW: "is connected but not synced: at an unknown height of 98",
+        FAR: "is connected but not synced: at height 97, while the chain is at 98",
+        NEW: "is connected but not synced: at an unknown height, while the chain is at 98",
         GONE: "is not connected to validator-1",
     }
     assert absent_of(status(syncing={"highestBlock": "0x99"}), [OWN, NEAR], 98) == {OWN: "is catching up"}

@@ -5,9 +5,9 @@ from collections.abc import Awaitable, Callable
 
 from cluster.chaos.attacks.ground import RETRY_S, Door, Ground
 
-SLOW = 300  # unfinished requests to each port
+SLOW = 300  # number of unfinished HTTP requests to keep open per port
 IDLE = 1_500  # idle connections to each port
-STALLED = 300  # handshakes with each p2p port
+STALLED = 300  # number of stalled TLS handshakes to keep open per p2p port
 BYTE_EVERY_S = 0.5
 _HEAD = (
     b"POST /api/votes/submit HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 1000\r\n"

@@ -94,7 +94,7 @@ function checkSeals(header, { round, seals }, validators, chainId) {
   must(signers.every((signer) => validators.includes(signer)), `a non-validator sealed block ${header.number}`)
   must(signers.length * 3 >= 2 * count, `block ${header.number} has ${signers.length} seals of ${count} validators`)
   const turn = (validators.indexOf(header.miner) - (header.number % count) + count) % count
-  must(validators.includes(header.miner) && turn <= round, `the miner of block ${header.number} had no turn`)
+  must(validators.includes(header.miner) && turn <= round, `block ${header.number} was proposed out of turn`)
 }
 
 // Check every change of the validators, from block 0 to the receipt's block.
@@ -107,7 +107,7 @@ function checkBlock(receipt) {
   for (const set of receipt.validatorSets) {
     const header = decodeHeader(set.header)
     must(height < header.number && header.number < block.number, 'the sets of validators are out of order')
-    must((height < 0) === (set.certificate === null), 'all sets but the first need a certificate')
+    must((height < 0) === (set.certificate === null), 'each validator set except the first needs a certificate')
     if (height < 0) must(header.hash === genesisHash, 'the first header is not that of block 0')
     else checkSeals(header, set.certificate, validators, receipt.chainId)
     must(keccak256(concat(set.validators)) === header.extraData, `block ${header.number} names other validators`)
@@ -138,12 +138,12 @@ async function checkLog({ log, state }, block) {
   const contract = hexlify(concat([toUtf8Bytes('psephos'), new Uint8Array(12), anchors ? '0x02' : '0x01']))
   const base = anchors ? 0n : BigInt(keccak256(concat([word(BigInt(log.election)), word(1)])))
   const account = encodeRlp([integer(BigInt(state.nonce)), integer(BigInt(state.balance)), state.storageHash, state.codeHash])
-  must(state.address === contract, "the state is not that of the log's contract")
+  must(state.address === contract, "the state proof is for the wrong contract")
   must(await proven(block.stateRoot, contract, state.accountProof) === account, 'the account is not what its proof shows')
   must(state.storageProof.length === 2, "the log's state must have two slots")
   for (const [offset, expected] of [BigInt(log.size), BigInt(log.root)].entries()) {
     const { key, value, proof } = state.storageProof[offset]
-    must(key === word(base + BigInt(offset)) && value === toQuantity(expected), 'a slot does not fit the log')
+    must(key === word(base + BigInt(offset)) && value === toQuantity(expected), 'wrong storage slot or value')
     const found = await proven(state.storageHash, key, proof)
     must(found === (expected ? encodeRlp(integer(expected)) : '0x'), "the log's size or root is not proven")
   }
@@ -178,7 +178,7 @@ function checkEntry({ chainId, log, record }) {
     ? ['0x02', record.batchId, record.merkleRoot, toBeHex(BigInt(record.leafCount), 8)]
     : ['0x01', word(BigInt(log.election)), record.nullifier, record.recordId, toBeHex(KINDS.indexOf(record.kind), 1)]
   const leaf = concat(['0x01', toBeHex(chainId, 8), genesisHash, ...parts, toBeHex(dataLength(content), 4), content])
-  must(sha256(concat(['0x00', leaf])) === log.leafHash, 'the record is not that entry of the log')
+  must(sha256(concat(['0x00', leaf])) === log.leafHash, 'the record does not match the leaf hash')
   console.log('the entry is this record:', JSON.stringify(record))
 }
 
@@ -215,7 +215,7 @@ async function check(document) {
     checkProduct(proof)
     await check(anchor)
     const { merkleRoot, leafCount, algorithm } = anchor.record
-    must(merkleRoot === `0x${proof.root}` && leafCount === String(proof.tree_size), 'the anchor is not of this batch')
+    must(merkleRoot === `0x${proof.root}` && leafCount === String(proof.tree_size), 'the anchor is for another batch')
     return must(!Object.hasOwn(TREES, algorithm) || algorithm === proof.algorithm, 'the anchor has another algorithm')
   }
   await checkLog(document, checkBlock(document))

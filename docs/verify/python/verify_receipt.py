@@ -1,4 +1,6 @@
-"""Checks receipts of Psephos without its code, with only eth-account (keccak, secp256k1), rlp and trie (state proofs).
+"""Verifies Psephos receipts without using any Psephos code.
+
+It needs only eth-account (keccak, secp256k1), rlp, and trie (state proofs).
 
     pip install eth-account rlp trie
     python verify_receipt.py receipt.json 0xGENESIS_HASH [0xCHECKPOINT_HASH]
@@ -153,13 +155,13 @@ def check_seals(
     digest = keccak(b"\x19psephos" + statement)
     signers = set()
     for seal in map(raw, certificate["seals"]):
-        must(seal[64] < 2 and number(seal[32:64]) <= HALF_ORDER, "a seal must be r, a low s, and the parity of y")
+        must(seal[64] < 2 and number(seal[32:64]) <= HALF_ORDER, "a seal has a high s or an invalid y parity")
         signers.add(raw(Account._recover_hash(digest, signature=seal[:64] + bytes([seal[64] + 27]))))
     must(len(signers) == len(certificate["seals"]), f"a validator sealed block {header.number} twice")
     must(signers <= set(validators), f"a non-validator sealed block {header.number}")
     must(3 * len(signers) >= 2 * count, f"block {header.number} has {len(signers)} seals of {count} validators")
     turn = (validators.index(header.miner) - header.number) % count if header.miner in validators else round_ + 1
-    must(turn <= round_, f"the miner of block {header.number} had no turn")
+    must(turn <= round_, f"block {header.number} was proposed out of turn")
 
 
 def check_block(receipt: dict[str, Any], genesis: bytes, checkpoint: str | None) -> Header:
@@ -171,7 +173,7 @@ def check_block(receipt: dict[str, Any], genesis: bytes, checkpoint: str | None)
     for one in receipt["validatorSets"]:
         header = Header(one["header"])
         must(height < header.number < block.number, "the sets of validators are out of order")
-        must((height < 0) == (one["certificate"] is None), "all sets but the first need a certificate")
+        must((height < 0) == (one["certificate"] is None), "each validator set except the first needs a certificate")
         if height < 0:
             must(header.hash == genesis, "the first header is not that of block 0")
         else:
@@ -192,12 +194,12 @@ def check_log(receipt: dict[str, Any], block: Header) -> None:
     contract = b"psephos" + bytes(12) + (b"\x02" if anchors else b"\x01")
     base = 0 if anchors else number(keccak(word(int(log["election"])) + word(1)))
     account = [int(state["nonce"], 16), int(state["balance"], 16), raw(state["storageHash"]), raw(state["codeHash"])]
-    must(raw(state["address"]) == contract, "the state is not that of the log's contract")
+    must(raw(state["address"]) == contract, "the state proof is for the wrong contract")
     must(proven(block.state_root, contract, state["accountProof"]) == rlp.encode(account), "the account is not proven")
     must(len(state["storageProof"]) == 2, "the log's state must have two slots")
     for offset, expected in enumerate((log["size"], number(raw(log["root"])))):
         slot = state["storageProof"][offset]
-        must(raw(slot["key"]) == word(base + offset) and slot["value"] == hex(expected), "a slot does not fit the log")
+        must(raw(slot["key"]) == word(base + offset) and slot["value"] == hex(expected), "wrong storage slot or value")
         value = proven(raw(state["storageHash"]), word(base + offset), slot["proof"])
         must(value == (rlp.encode(expected) if expected else b""), "the log's size or root is not proven")
 
@@ -282,7 +284,7 @@ def check_receipt(receipt: dict[str, Any], genesis: bytes, checkpoint: str | Non
     must(root == raw(log["root"]), "the inclusion proof does not lead to the root")
     print(f"the log's entry {log['index']} has the leaf hash {log['leafHash']}")
     if receipt["record"] is not None:
-        must(sha(b"\x00" + leaf(receipt)) == raw(log["leafHash"]), "the record is not that entry of the log")
+        must(sha(b"\x00" + leaf(receipt)) == raw(log["leafHash"]), "the record does not match the leaf hash")
         print(f"the entry is this record: {json.dumps(receipt['record'])}")
 
 
@@ -291,7 +293,7 @@ def check_match(proof: dict[str, Any], anchor: dict[str, Any]) -> None:
     record = anchor.get("record") or {}
     must(record and anchor["log"]["of"] == "anchors", "the anchor's receipt is missing")
     same = raw(record["merkleRoot"]) == raw(proof["root"]) and record["leafCount"] == str(proof["tree_size"])
-    must(same, "the anchor is not of this batch")
+    must(same, "the anchor is for another batch")
     must(record["algorithm"] not in TREES or record["algorithm"] == proof["algorithm"], "the algorithms are different")
 
 

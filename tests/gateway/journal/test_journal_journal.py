@@ -179,7 +179,7 @@ def test_damage_before_a_sound_frame_is_no_torn_tail(tmp_path: Path) -> None:
     data = bytearray((tmp_path / segment_name(0)).read_bytes())
     data[begin + 20] ^= 0xFF
     (tmp_path / segment_name(0)).write_bytes(data)
-    with pytest.raises(JournalCorrupt, match=f"damaged at byte {begin}: a sound frame follows"):
+    with pytest.raises(JournalCorrupt, match=f"damaged at byte {begin}: a valid frame follows"):
         replay_folder(tmp_path, DOMAIN, Disk())
 
 
