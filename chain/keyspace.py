@@ -14,10 +14,10 @@ HEIGHT = b"h"  # ‖ block hash → height
 CERTIFICATE = b"c"  # ‖ height → certificate
 RECEIPTS = b"r"  # ‖ height → receipts
 TRANSACTION = b"t"  # ‖ first 20 bytes of a transaction hash → height, index
-VALIDATORS = b"v"  # ‖ height → the validators that decide it
+VALIDATORS = b"v"  # ‖ height → the validator set of that height
 EVIDENCE = b"e"  # ‖ height, round (u32), kind, validator → equivocation
 META = b"m"  # ‖ name → format version, head and the like
 
 ID_RUN = b"x"  # ‖ number of a run (u32) ‖ first key of a page → positions of ids (`node.storage.recordindex`)
 BLOCK = b"y"  # ‖ height (u64 big-endian) → block, as `chain.stored` packs it
-RECORD = b"z"  # ‖ a contract's own key → a flat record: logs and their nodes
+RECORD = b"z"  # ‖ key chosen by a contract → data outside the state trie, such as log entries and Merkle nodes

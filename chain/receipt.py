@@ -103,7 +103,7 @@ def logs_bits(event_logs: Iterable[EventLog]) -> int:
 
 
 def bloom_bits(entry: bytes) -> int:
-    """The three bits that `entry` sets, as an integer mask."""
+    """The three bits that an address or topic sets in a bloom filter, as an integer mask."""
     first, second, third = _THREE_PAIRS.unpack_from(keccak256(entry))
     mask: int = 1 << (first & 2047) | 1 << (second & 2047) | 1 << (third & 2047)
     return mask

@@ -1,4 +1,4 @@
-"""Draws a chart of a run: panels with curves over time, and below these the disturbances of each process."""
+"""Draws a chart of a run: time series at the top, and below them a timeline of each process's injected faults."""
 
 import io
 from collections.abc import Sequence

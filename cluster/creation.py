@@ -23,7 +23,8 @@ from serving.settings import ConfigError, load_genesis
 
 KEY_FILES = {"validator": "node.key", "observer": "node.key", "gateway": "gateway.key"}
 SECRET_FILE = "master.secret"  # nosec B105 # the name of a file
-CLIENT_KEY_FILE = "client.key"  # a gateway account for programs that use the client library, in dev networks
+# Development networks only: the key for programs that use the client library. Its account has a gateway's rights.
+CLIENT_KEY_FILE = "client.key"
 GUARD_FILE = "guard"
 
 
@@ -106,7 +107,7 @@ def _genesis(network: Network, client: str, accounts: tuple[bytes, ...] | None, 
         **(_trustees(network) if network.dev else {}),
     )
     try:
-        return parse_genesis(genesis_document(genesis))  # the same checks as in every node
+        return parse_genesis(genesis_document(genesis))  # validate the genesis as a node would
     except GenesisError as error:
         raise ClusterError(f"these settings make no valid network: {error}") from None
 
@@ -192,7 +193,9 @@ def _change_values(path: Path, old: str, new: str) -> str:
         if found.issuperset(changes.values()):
             # An earlier, interrupted call has already updated this file.
             return "".join(lines)
-        raise ClusterError(f"{path} was edited by hand and has no `{min(edited)}`: change ports and interval there")
+        raise ClusterError(
+            f"{path} was edited by hand and has no `{min(edited)}`: set the ports and the block interval in that file"
+        )
     return "".join(line.replace(_setting(line), changes.get(_setting(line), _setting(line)), 1) for line in lines)
 
 

@@ -70,7 +70,7 @@ class Validator:
     apart: str | None = None  # why the validator cannot take part in consensus despite being reachable
     busy: int = 0  # calls under way
     recent: list[bool] = field(default_factory=list)  # whether each of the last probes was answered
-    faults: int = 0  # blocks that failed a check, or were held back
+    faults: int = 0  # how often this validator served an invalid block, or withheld a block
 
 
 class Pool:
@@ -125,7 +125,7 @@ class Pool:
             self._count()
 
     def _due_height(self) -> int:
-        """The height that a validator needs now to count as taking part."""
+        """The minimum height that a validator must have reached by now to count as active in consensus."""
         due_s = time.monotonic() - KEEP_UP_S
         while len(self._heads) > 1 and self._heads[1][0] <= due_s:
             self._heads.popleft()
@@ -148,7 +148,7 @@ class Pool:
         return self._taking_part
 
     def _count(self) -> None:
-        """Count the validators that take part. Called only on changes, so that `level` stays cheap."""
+        """Recount the validators that take part in consensus. The count is cached, so that reading `level` is cheap."""
         deciding = [
             one for one in self.validators if not (one.address and self._members) or one.address in self._members
         ]
@@ -285,7 +285,7 @@ class Pool:
         needed = quorum(self.set_size)
         if len(given) < needed:
             raise NoValidator(
-                f"{len(given)} of {len(self.validators)} validators answer, {needed} are needed to be sure"
+                f"{len(given)} of {len(self.validators)} validators answer, {needed} are needed for a quorum"
             )
         return given
 

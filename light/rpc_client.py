@@ -14,7 +14,7 @@ from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
 
 
 class RpcFailure(RuntimeError):
-    """A validator gave no JSON-RPC answer. `status` is the HTTP status if that is the reason, else 0."""
+    """A validator gave no valid JSON-RPC answer. `status` is the status code of an HTTP error, and otherwise 0."""
 
     def __init__(self, message: str, status: int = 0) -> None:
         super().__init__(message)

@@ -14,10 +14,10 @@ from light.proofs import NotProven, check_validators
 
 
 def check_overrides(overrides: Iterable[Override], genesis_hash: bytes) -> None:
-    """Raise OverrideError unless each override is of this network and signed by all validators that it names."""
+    """Raise OverrideError unless each override belongs to this network and is signed by all its validators."""
     for override in overrides:
         if override.domain.genesis_hash != genesis_hash:
-            raise OverrideError(f"the override of height {override.height} is of another network")
+            raise OverrideError(f"the override of height {override.height} belongs to another network")
         verify_override(override)
 
 
@@ -35,7 +35,7 @@ def deciders(
 
 
 class ValidatorSets:
-    """All sets from height 1 up to the height after the verified head. Each entry follows from a verified header."""
+    """The validator set of every height, from 1 to the verified head + 1. The sets come from verified headers."""
 
     def __init__(self, entries: Sequence[tuple[int, tuple[bytes, ...]]], overrides: tuple[Override, ...] = ()) -> None:
         """`entries` are (first height, sorted validators) pairs, ascending from height 1. Raises ValueError."""
@@ -52,7 +52,7 @@ class ValidatorSets:
         return self._sets[-1]
 
     def at(self, height: int) -> tuple[bytes, ...]:
-        """The validators that decide a height from 1 on. For a height that is not verified yet, the newest set."""
+        """The validator set at `height`, which starts at 1. Returns the newest set if `height` is not verified yet."""
         return self._sets[max(bisect_right(self._heights, height) - 1, 0)]
 
     def note(self, header: Header, validators: tuple[bytes, ...]) -> None:
@@ -65,13 +65,16 @@ class ValidatorSets:
         self.override_after(header)
 
     def override_after(self, header: Header) -> None:
-        """If an override follows this verified header, its validators decide from the next height on."""
+        """Apply the override, if any, that starts after this verified header: record its validators as the next set."""
         override = override_after(header, self.overrides)
         if override is not None:
             self._enter(header.number + 1, override.validators)
 
     def check_overrides_fit(self, head: Header) -> None:
-        """Raise OverrideError if the verified blocks up to `head` show that an override's old quorum was not lost."""
+        """Raise OverrideError if an override contradicts the verified blocks up to `head`.
+
+        A contradiction shows that the validators that the override replaces still had a quorum.
+        """
         for override in self.overrides:
             at_it = head.number == override.height and head.hash != override.parent_hash
             if at_it or (head.number > override.height and self.at(override.height + 1) != override.validators):
@@ -98,14 +101,17 @@ class ValidatorSets:
         return deciding
 
     def prove(self, header: Header, certificate: Certificate, validators: tuple[bytes, ...], domain: Domain) -> None:
-        """Add a change that comes after all known ones. Raises PeerError if its certificate is invalid."""
+        """Verify and record a change of the validator set. Raises PeerError if its certificate is invalid.
+
+        The change must be later than all changes recorded so far.
+        """
         if header.number < self._heights[-1]:
             raise NotProven(f"the change of the validators in block {header.number} is not later than the last one")
         verify_certificate(certificate, header, self.decide(header), domain)
         self.note(header, validators)
 
     def entries(self) -> list[tuple[int, tuple[bytes, ...]]]:
-        """The entries as the constructor takes them."""
+        """The (first height, validators) pairs, in the format that the constructor takes."""
         return list(zip(self._heights, self._sets, strict=True))
 
     def copy(self) -> "ValidatorSets":

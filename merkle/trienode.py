@@ -68,7 +68,7 @@ def decode(data: bytes) -> Node:
 
 
 def seal(node: Node, sink: dict[bytes, bytes] | None) -> bytes:
-    """The ref of a node. If that is a hash, the node is added to `sink`."""
+    """Encode a node, and return the reference that its parent stores. A node referenced by hash is added to `sink`."""
     data = encode(node)
     if len(data) < 32:
         return data
@@ -79,7 +79,7 @@ def seal(node: Node, sink: dict[bytes, bytes] | None) -> bytes:
 
 
 def seal_root(node: Node | None, sink: dict[bytes, bytes] | None) -> bytes:
-    """The root hash of the trie under `node`: a root is hashed however short it is."""
+    """The root hash of the trie under `node`. Unlike other nodes, a root is hashed even if it is under 32 bytes."""
     if node is None:
         return EMPTY_ROOT
     data = encode(node)
@@ -112,7 +112,7 @@ def split_list(data: bytes) -> list[bytes]:
     first = data[0]
     at = 1 if first < 0xF8 else first - 0xF6
     if at + (first - 0xC0 if first < 0xF8 else int.from_bytes(data[1:at], "big")) != length:
-        raise rlp.RlpError("a list does not fill its bytes")
+        raise rlp.RlpError("a list's declared length differs from its actual length")
     items = []
     while at < length:
         first = data[at]

@@ -79,9 +79,10 @@ class OperatorsConfig(Table):
     """`[rpc.operators]`: a separate listener for `admin`, `debug` and `txpool`; off unless `bind` is set."""
 
     bind: Bind | None = Field(
-        default=None, description="Where to listen; keep it on loopback. Port 0: a free port, named in `url_file`."
+        default=None,
+        description="Where to listen; use a loopback address. Port 0 picks a free port, which `url_file` shows.",
     )
-    url_file: Path = Field(default=Path("operators.url"), description="The file that gets this listener's URL.")
+    url_file: Path = Field(default=Path("operators.url"), description="This listener writes its URL to this file.")
     jwt_secret: Path = Field(
         default=Path("jwt.hex"),
         description="The file of the secret that signs tokens (HS256): 32 bytes of hex, mode 0600; made if missing.",
@@ -94,7 +95,7 @@ class RpcConfig(Table):
     bind: Bind = Field(default="127.0.0.1:8001", description="Where to listen for HTTP and WebSocket.")
     dev_accounts: bool = Field(
         default=False,
-        description="Sign for callers with the development mnemonic's accounts; on loopback only.",
+        description="Let callers sign with the well-known development accounts. Needs a loopback address.",
     )
     hosts: list[Host] = Field(
         default_factory=list,
@@ -111,7 +112,9 @@ class ConsensusConfig(Table):
     """`[consensus]`: the timing of this node. No block's validity depends on it."""
 
     block_interval_min_ms: int = Field(
-        default=100, ge=1, description="Pause after a full block if transactions wait; shorter after a smaller one."
+        default=100,
+        ge=1,
+        description="Pause after a full block while transactions are pending. Smaller blocks get a shorter pause.",
     )
     block_interval_empty_s: float = Field(default=5, gt=0, description="Time between blocks if no transactions wait.")
     round_timeout_ms: int = Field(default=1000, ge=50, description="Round 0's timeout; doubles each round, up to 8x.")
@@ -134,7 +137,7 @@ class ChainConfig(Table):
     keep_states: int = Field(
         default=0,
         ge=0,
-        description="At each start, delete the states of all but this many newest blocks (at least 128); 0 keeps all. "
+        description="How many recent blocks keep their state (at least 128, or 0 for all). Pruning runs at startup. "
         "Blocks, receipts and event logs always stay.",
     )
 

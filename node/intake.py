@@ -1,4 +1,4 @@
-"""Takes raw transactions into the mempool. Known ones cost only a look-up, and each signature is checked only once."""
+"""Adds raw transactions to the mempool. Known transactions are not decoded again, nor are their senders recovered."""
 
 import asyncio
 import logging
@@ -29,7 +29,9 @@ class Recovery:
         do_members_wait: Callable[[], bool] = lambda: False,
         is_members: Callable[[Transaction], bool] = lambda transaction: False,
     ) -> None:
-        """`do_members_wait` says whether a validator's or gateway's transaction waits. If so, others wait longer.
+        """The two callbacks give priority to members, that is, to validators and gateways.
+
+        `do_members_wait` says whether any member's transaction is pending. If so, other senders get less CPU time.
 
         `is_members` says whether a transaction is from a validator or gateway and not final. It is called only with
         transactions whose sender is known.
@@ -69,7 +71,7 @@ class Recovery:
         return transaction.is_sender_known and self._is_members(transaction)
 
     async def _schedule_small(self, transactions: Sequence[Transaction]) -> None:
-        """Recover a few transactions' senders now, or in a later pass of the event loop if this pass is full."""
+        """Recover the senders of a small batch. Defer the work if this pass of the event loop has no time left."""
         if not self._small and self._small_s < SMALL_SLICE_S:
             self._recover_small(transactions)
             return
@@ -87,7 +89,7 @@ class Recovery:
         self._small_s += time.monotonic() - began_s
 
     def _recover_queued(self) -> None:
-        """Recover queued senders for one slice of time; the rest follows in later passes of the event loop."""
+        """Recover the senders of queued batches for SMALL_SLICE_S. The rest wait for the event loop's next pass."""
         self._small_s = 0.0
         while self._small and self._small_s < SMALL_SLICE_S:
             transactions, done = self._small.take()
@@ -134,7 +136,7 @@ class KnownTransactions:
         return len(self._by_raw)
 
     def decode(self, raw: bytes) -> Transaction:
-        """The transaction of these bytes. Known ones are not decoded again. Raises `decode_transaction`'s errors."""
+        """Decode a transaction, or return it from the cache. Raises the same errors as `decode_transaction`."""
         known = self._by_raw.get(raw)
         if known is not None:
             return known
@@ -149,7 +151,8 @@ class KnownTransactions:
 
 log = logging.getLogger(__name__)
 
-STATE_USES_MAX = 65_536  # after checking this many transactions, the state is renewed, since it caches every sender
+# The state object caches every sender's account. To limit its memory, it is replaced after this many transactions.
+STATE_USES_MAX = 65_536
 
 
 class GarbledTransaction(PeerError):

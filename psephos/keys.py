@@ -22,14 +22,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     new.add_argument(
         "--genesis", type=Path, metavar="F", help="genesis of a network to join; also makes a validator's sign guard"
     )
-    new.add_argument("--password-file", type=Path, metavar="F", help="make a keystore V3 with this file's password")
+    new.add_argument("--password-file", type=Path, metavar="F", help="make a keystore V3 with the password in F")
     listing = actions.add_parser("list", help="list the addresses of the keys below a folder; needs no password")
     listing.add_argument("folder", type=Path, nargs="?", default=Path(), metavar="FOLDER", help="default: here")
     take = actions.add_parser(
         "import",
         help="import a key: a line of hex, or a keystore V3 of geth or eth-account",
-        description="Writes no sign guard, since the key may have signed blocks elsewhere: its node signs only once "
-        "the other validators' heads show a safe height. Never use a key in two places.",
+        description="Writes no sign guard, since the key may have signed blocks elsewhere. The node starts signing "
+        "only after it has learned a safe height from the other validators. Never use a key in two places.",
     )
     take.add_argument("file", type=Path, metavar="FILE")
     give = actions.add_parser(
@@ -44,7 +44,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     for action in (take, give):
         action.add_argument("--password-file", type=Path, metavar="F", help="the file with the password of a keystore")
         action.add_argument(
-            "--new-password-file", type=Path, metavar="F", help="write a keystore with this file's password"
+            "--new-password-file", type=Path, metavar="F", help="write a keystore with the password in F"
         )
     for action in (new, take):
         action.add_argument("--folder", type=Path, default=Path(), help="the process's folder (default: here)")

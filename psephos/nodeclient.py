@@ -27,7 +27,7 @@ class ContractRefusal(ClusterError):
 
 
 class NodeClient:
-    """One node's JSON-RPC. Every failure raises a ClusterError that says what to do."""
+    """A JSON-RPC client for one node. Every failure raises a ClusterError that tells the user what to do."""
 
     def __init__(self, url: str, *, timeout_s: float = 10.0) -> None:
         self.url = url

@@ -22,8 +22,8 @@ _OLD = {"version": "0x1", "newest": "0x1", "decided": None}  # for nodes of vers
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
-        "More than half of the validators decide. Without --key, the validators' keys below --data-dir vote one "
-        "after the other, until there is a decision."
+        "A decision needs the votes of more than half of the validators. Without --key, this command votes with "
+        "each validator key under --data-dir in turn, until there are enough votes."
     )
     parser.add_argument(
         "action",
@@ -70,7 +70,7 @@ class _Network:
         return [address for address in self.validators if self._newest.get(address, 0) < version]
 
     def describe(self, address: str, version: int) -> str:
-        """A validator, and whether it is ready for a version."""
+        """Format a line with the validator's name and whether it supports this version of the rules."""
         newest, name = self._newest.get(address), name_address(address, self.names)
         if newest is None:
             return f"{name}  not connected"
@@ -102,13 +102,13 @@ def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -
         raise ClusterError(f"version {network.decided.version} is decided already: see `psephos rules`")
     earliest = network.height + NOTICE_BLOCKS
     if options.height is not None and not earliest <= options.height <= HEIGHT_MAX:
-        raise ClusterError(f"--height {options.height}: expected at least {earliest}, {NOTICE_BLOCKS} blocks ahead")
+        raise ClusterError(f"--height {options.height}: expected at least {earliest} (head + {NOTICE_BLOCKS})")
     unready = network.unready(version)
     if unready and not options.yes:
         raise ClusterError(
             f"not every validator is ready for version {version}:\n"
             + "".join(f"  {network.describe(address, version)}\n" for address in unready)
-            + f"Update these validators first. --yes votes nevertheless: the rules then change once a quorum of "
+            + f"Update these validators first, or pass --yes to vote anyway. The rules then change once a quorum of "
             f"{quorum(len(network.validators))} is ready, and the other validators stop until they run a newer psephos."
         )
     proposed = [found for _, found in _open_proposals(node) if found.version == version]

@@ -40,16 +40,16 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("elections", nargs="+", metavar="ID", help="an election that was created with codes")
     parser.add_argument("--count", type=int, metavar="N", help="how many codes to make, including spares for lost ones")
-    parser.add_argument("--out", type=Path, required=True, metavar="FILE.csv", help="the file of codes, to be printed")
+    parser.add_argument("--out", type=Path, required=True, metavar="FILE.csv", help="the file that stores the codes")
     parser.add_argument(
-        "--site", metavar="URL", help="the URL of the voters' pages: the file also gets a column of links to them"
+        "--site", metavar="URL", help="the URL of the voting site; adds a column of voting links to the CSV file"
     )
     add_gateway_options(parser)
     add_source_options(parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Make codes or read them from the file, list them in every election, and check the lists on the chain."""
+    """Generate or load the voters' codes, register their public keys in each election, and verify them on the chain."""
     ids = [read_election_id(text) for text in options.elections]
     source = open_source(options)
     unchecked = options.out.with_name(options.out.name + UNCHECKED)
@@ -111,7 +111,7 @@ def _read(path: Path) -> list[str]:
         with open(path, newline="", encoding="utf-8") as file:
             codes = [read_code(row["code"]) for row in csv.DictReader(file)]
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise ClusterError(f"{path} is not a file of codes from this command: {error}") from None
+        raise ClusterError(f"{path} is not a file of codes written by `psephos election codes`: {error}") from None
     if not codes or len(set(codes)) != len(codes):
         raise ClusterError(f"{path} holds no codes, or the same code twice")
     return codes
@@ -157,9 +157,10 @@ async def _compare(source: Source, expected: dict[int, list[str]]) -> None:
                 found = list(map(point_text, await chain.credentials(id_)))
                 if found != listed:
                     raise ClusterError(
-                        f"election {id_} lists {len(found):,} voters, who are not exactly those of these "
-                        f"{len(listed):,} codes: hand out none, cancel the election, and ask the gateway's operator"
+                        f"election {id_} lists {len(found):,} voters, but they do not match the file's "
+                        f"{len(listed):,} codes. Do not hand out the codes: cancel the election, "
+                        "and contact the gateway's operator"
                     )
                 Console(highlight=False).print(f"[green]✓[/] election {id_} has exactly these {len(listed):,} codes")
     except NoValidator as error:
-        raise ClusterError(f"the lists cannot be compared now ({error}): repeat the command") from None
+        raise ClusterError(f"the voter lists cannot be checked now ({error}): repeat the command") from None

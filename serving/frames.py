@@ -1,7 +1,7 @@
 """Finds where messages begin and end in one direction of a WebSocket, without decoding them (RFC 6455, section 5.2)."""
 
 _FINAL, _CONTROL, _MASKED = 0x80, 0x08, 0x80
-_LENGTHS = {126: 2, 127: 8}  # bytes of the extended payload length, by the second byte's value
+_LENGTHS = {126: 2, 127: 8}  # maps the length code in a frame's second byte to the size of the extended length field
 
 
 class Frames:
@@ -13,12 +13,12 @@ class Frames:
         self.messages = 0  # the number of messages that have ended
         self._head = b""
         self._left = 0  # payload bytes of the current frame that are still to come
-        self._opened = False  # a frame's head is complete, but its content is not
+        self._opened = False  # the current frame's header is complete, but its payload is not
         self._is_fragmented = False  # the current message continues in another frame
 
     @property
     def is_inside(self) -> bool:
-        """Whether a frame, or a message, has begun and not ended."""
+        """Whether the stream is in the middle of a frame or of a fragmented message."""
         return bool(self._head) or self._opened or self._is_fragmented
 
     def feed(self, data: bytes) -> None:

@@ -58,7 +58,7 @@ class TextFormatter(logging.Formatter):
         self._name = name
 
     def format(self, record: logging.LogRecord) -> str:
-        """The line; a stack trace follows on lines of its own."""
+        """Format the record as one line of text. Any stack trace follows on separate lines."""
         moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(record.created))
         asked = f" [{request_id}]" if (request_id := REQUEST_ID.get()) else ""
         message = _CONTROL.sub(_escape_control, record.getMessage())

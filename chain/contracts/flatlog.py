@@ -62,7 +62,7 @@ def codes_prefix(log: int) -> bytes:
 
 
 def index_of(state: State, log: int, id_: bytes, size: int) -> int | None:
-    """The index of the entry with this id among the first `size`; None if there is no such entry."""
+    """Find the index of the entry with this id in the log's first `size` entries. Returns None if it is not there."""
     value = state.record(id_prefix(log) + id_)
     if value is None:
         return None

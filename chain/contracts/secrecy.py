@@ -50,7 +50,7 @@ class Flag(IntFlag):
     """Properties of a secret election that are true or false."""
 
     BLANK = 1  # a ballot may be blank
-    CODES = 2  # only listed credentials vote
+    CODES = 2  # only voters with a listed credential may vote
     LISTED = 4  # the list of credentials is complete
     DELIVERED = 8  # all registrars have delivered their ballots
 
@@ -189,7 +189,10 @@ def read_credentials_hash(state: Slots, id_: int) -> tuple[int, bytes]:
 
 
 def credentials_hash(before: bytes, texts: bytes) -> bytes:
-    """Extend the hash `before` of a credential list. `texts` holds the added credentials, as big-endian bytes."""
+    """Compute a credential list's new hash from its previous hash (`before`) and the added credentials.
+
+    `texts` is the concatenation of the added credentials, each in big-endian byte order.
+    """
     return sha256(before + texts).digest()
 
 
@@ -241,7 +244,11 @@ def write_words(state: Slots, slot: int, words: Sequence[int]) -> None:
 
 
 def is_open(secret: Secret) -> bool:
-    """Whether the key and all codes are ready, and delivery has not ended. The schedule may still forbid ballots."""
+    """Whether a secret election can accept ballots, ignoring its opening and closing times.
+
+    The trustees' key must exist. If the election uses codes, its credential list must be complete. The election stops
+    accepting ballots once all registrars have declared that they will deliver no more.
+    """
     listed = not secret.has_codes or secret.is_listed
     return bool(secret.ceremony) and listed and Flag.DELIVERED not in secret.flags
 

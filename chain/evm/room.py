@@ -60,8 +60,8 @@ class ContractRoom:
         """Run a transaction that has passed `check`. The caller has increased the sender's nonce already."""
         outcome = self.execute(state, message_of(transaction))
         self.gas_left -= outcome.computing_gas
-        # This can become negative if frames used their own gas to store code. `check` then rejects all further EVM
-        # transactions in this block.
+        # `code_gas_left` can become negative if the transaction paid for storing code with its computing gas.
+        # `check` then rejects all further EVM transactions in this block.
         self.code_gas_left -= outcome.code_gas
         return outcome
 
@@ -125,7 +125,7 @@ def check_contract_transaction(state: StorageReader, transaction: Transaction) -
     if transaction.gas_limit > GAS_LIMIT_MAX:
         raise InvalidTransaction(
             "transaction gas limit too high",
-            f"cap {GAS_LIMIT_MAX}, tx {transaction.gas_limit}; only native contracts take more",
+            f"cap {GAS_LIMIT_MAX}, tx {transaction.gas_limit}; only calls to native contracts may exceed the cap",
         )
     floor = floor_gas_of(transaction.data)
     if transaction.gas_limit < floor:

@@ -1,4 +1,4 @@
-"""Adds up many points of Edwards25519 at once, in WebAssembly. Use it only for public data: its run time reveals them.
+"""Adds up many points of Edwards25519 at once, in WebAssembly. Not constant-time, so never pass it secret data.
 
 `edwards.wat` has the module's code except for the arithmetic of field elements, which this file generates. An element
 is five words of 51 bits, which may grow to 54 bits between multiplications (Bernstein and others 2011).
@@ -112,7 +112,7 @@ def _formula(target: str, left: str, sign: str, right: str) -> str:
 
 
 def _expand(match: re.Match[str]) -> str:
-    """WebAssembly code to put in the place of a bracket in `edwards.wat`: [formulas] or [name is 0]."""
+    """Expand a macro in `edwards.wat` into WebAssembly code. A macro is `[formulas]` or `[name is 0]`."""
     name, _, is_zero = match[1].partition(" is ")
     if is_zero:
         return f"(block (result i32) {_reduce(_words(name))} {' '.join(_words('r'))} {'i64.or ' * 4} i64.eqz)"
@@ -144,7 +144,7 @@ def _compiled() -> Any:
         atexit.register(_compiled.cache_clear)  # frees engine and module while the interpreter still works
         atexit.register(_idle.clear)
         return engine, wasmtime.Module(engine, _module_text())
-    except Exception:  # whatever the error is, libsodium can do the same work
+    except Exception:  # after any error, callers fall back to libsodium
         return None
 
 
@@ -190,12 +190,15 @@ _idle: list[_Instance] = []
 
 @contextmanager
 def _instance() -> Iterator[_Instance | None]:
-    """Lend an instance to a `with` block; None if the process cannot reserve the 4 GiB of address space it needs."""
+    """Provide an instance of the WebAssembly module for the duration of a `with` block.
+
+    Yields None if the process cannot reserve the 4 GiB of address space that an instance needs.
+    """
     module = None
     try:
         module = _idle.pop()
     except IndexError:
-        with suppress(Exception):  # whatever the error is, libsodium can do the same work
+        with suppress(Exception):  # after any error, callers fall back to libsodium
             module = _Instance()
     try:
         yield module

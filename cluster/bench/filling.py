@@ -1,4 +1,4 @@
-"""Fills an election without a gateway: development accounts are its registrars and send `castBatch` transactions."""
+"""Fills an election with ballots, without a gateway. Development accounts act as registrars and call `castBatch`."""
 
 import hashlib
 import time
@@ -64,7 +64,7 @@ class Filler:
         deadline = time.monotonic() + CREATE_WITHIN_S
         while (receipt := await caller.call("eth_getTransactionReceipt", digest)) is None:
             if time.monotonic() > deadline:
-                raise ClusterError(f"the election did not become final within {CREATE_WITHIN_S:.0f} s")
+                raise ClusterError(f"the election's creation did not become final within {CREATE_WITHIN_S:.0f} s")
             # Pause for 50 ms by long-polling for a block that does not exist.
             await caller.call("poa_getBlocks", hex(1 << 32), hex(1), hex(50))
         if receipt["status"] != "0x1":
@@ -95,7 +95,7 @@ class Filler:
 
 
 async def new_filler(bed: Testbed, ballot_bytes: int = BALLOT_BYTES) -> Filler:
-    """Create an empty election, and return its filler."""
+    """Create an empty election, and return a `Filler` that casts ballots in it."""
     caller = bed.caller()
     try:
         filler = Filler(bed, int(await caller.call("eth_chainId"), 16), time.time_ns() // 1_000_000, ballot_bytes)

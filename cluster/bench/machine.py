@@ -92,7 +92,7 @@ def synced_write_ms(folder: Path) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The resources that every process and the whole machine had used by `at_s` (a time of time.perf_counter)."""
+    """The resource usage of each process and of the machine at one moment. `at_s` is from `time.perf_counter`."""
 
     at_s: float
     taken: Mapping[str, ProcessUsage]

@@ -14,7 +14,7 @@ from cluster.bench.run import Run
 from cluster.chart import COLOURS, Band, Curve, Panel, draw
 
 BIN_S = 0.5
-OTHERS_CORES = 0.15  # if other programs used more cores than this, the figures are too low
+OTHERS_CORES = 0.15  # if other programs used more cores than this, the report warns that they slowed the benchmark
 DEATH_COLOUR = "#d62728"
 
 
@@ -43,7 +43,7 @@ def document(runs: Sequence[tuple[dict[str, Any], list[str]]], where: dict[str, 
 
 
 def write_json(path: Path, results: dict[str, Any]) -> None:
-    """Write the document to a file."""
+    """Write the benchmark results to a JSON file."""
     path.write_text(json.dumps(results, indent=1) + "\n")
 
 
@@ -88,7 +88,8 @@ def show_checks(console: Console, results: dict[str, Any]) -> None:
 def _show_death(console: Console, death: dict[str, float]) -> None:
     console.print(
         f"  one validator failed after {death['killed_after_s']:.1f} s: {death['per_second_before']:,.0f} records "
-        f"a second before, {death['per_second_after']:,.0f} from 2 s after the failure on: ratio {death['ratio']:.2f} "
+        f"per second before the failure, {death['per_second_after']:,.0f} after it (ignoring the first 2 s): "
+        f"ratio {death['ratio']:.2f} "
         f"({death['ratio_with_settling']:.2f} including these 2 s)"
     )
     console.print(
@@ -126,11 +127,11 @@ def _show_limits(console: Console, median: dict[str, Any]) -> None:
     else:
         share = f"  the generator took {median['generator_share']:.0%} of the CPU"
     if median["generator_was_limit"]:
-        share += "; [yellow]! the generator was the limit: the system could have done more[/yellow]"
+        share += "; [yellow]! the generator was the limit: the network could handle more load[/yellow]"
     console.print(share)
     if median["rate"]:
         console.print(
-            f"  99 % of requests were sent at most {median['sent_late_ms_p99']:.1f} ms late; latencies include this"
+            f"  99 % of requests were sent at most {median['sent_late_ms_p99']:.1f} ms late; this counts as latency"
         )
     if machine["others_cores"] is not None and machine["others_cores"] > OTHERS_CORES:
         console.print(

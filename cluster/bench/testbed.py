@@ -83,7 +83,7 @@ class Testbed:
 
 def free_ports(count: int = PORTS) -> int:
     """The first of `count` consecutive free ports."""
-    dice = random.Random(os.urandom(8))  # nosec B311 # no secret
+    dice = random.Random(os.urandom(8))  # nosec B311 # port numbers need no secure randomness
     while True:
         first = dice.randrange(PORTS_FROM, PORTS_TO)
         if all(port_is_free("127.0.0.1", port) for port in range(first, first + count)):

@@ -78,7 +78,8 @@ export const link = (href, ...children) => h('a', { href }, ...children)
 /** A whole number in the format of the page's language. @param {number} value */
 export const count = (value) => new Intl.NumberFormat(document.documentElement.lang).format(value)
 
-/** "1 ballot", "2 ballots". @param {number} number @param {string} one @param {string} [many] */
+/** Format a number with a singular or plural noun: "1 ballot", "2 ballots".
+ * @param {number} number @param {string} one @param {string} [many] */
 export const counted = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`
 
 /** A duration in the largest unit that fits, for example "2 hours". @param {number} seconds */

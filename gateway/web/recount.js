@@ -1,4 +1,4 @@
-// Counts an election's ballots again in the browser, and checks them against the log's root, as the gateway reports it.
+// Recounts an election's ballots in the browser, and checks them against the Merkle root that the gateway reports.
 
 import { ask } from './api.js'
 import { sha256 } from './hashes.js'

@@ -11,7 +11,8 @@ const names = (/** @type {Validator[]} */ validators) => {
 }
 const plural = (/** @type {number} */ number, one = 'is', many = 'are') => (number === 1 ? one : many)
 
-/** The network's state for people, from the answer of /api/network. @param {import('./api.js').Network} network @returns {State} */
+/** Turn the answer of /api/network into a readable description of the network's state.
+ * @param {import('./api.js').Network} network @returns {State} */
 export function stateOf(network) {
   const deciding = network.validators.filter((one) => one.decides)
   const silent = deciding.filter((one) => one.status === 'unreachable')

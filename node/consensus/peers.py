@@ -7,7 +7,7 @@ from node.consensus.events import Policy
 from node.consensus.messages import Message
 
 PATIENCE = 4  # the timeout for round 0's PROPOSAL, as a multiple of the delay of recent proposals
-TRACKED_MAX = 4096  # limit of the known addresses: further ones are ignored
+TRACKED_MAX = 4096  # the maximum number of addresses to track; further addresses are ignored
 
 
 class PeerTable:
@@ -76,7 +76,11 @@ class PeerTable:
             self.heads[peer] = height
 
     def count_heard(self, others: Sequence[bytes]) -> int:
-        """How many of `others` have reported their head. A peer does so only after echoing our newest statement."""
+        """Count the validators in `others` that have reported the height of their chain.
+
+        Before a peer reports its height, it sends back the newest statement that it has seen from this node. So each
+        counted peer has had the chance to reveal that this node's sign guard is out of date.
+        """
         return sum(other in self.heads for other in others)
 
     def are_new(self, others: Sequence[bytes]) -> bool:

@@ -1,4 +1,4 @@
-"""Asks bootnodes where peers are, and tells them where we are. Each record that they send is checked."""
+"""Fetches the peers' endpoints from bootnodes, and announces our own. Every fetched record is verified."""
 
 import asyncio
 import logging
@@ -27,7 +27,7 @@ class BadBootnode(Exception):
 class Discovery:
     """Announces our record to each bootnode and fetches the records of peers.
 
-    This happens often after the start and after the loss of a peer, and seldom later.
+    Bootnodes are polled frequently after startup and after a peer disconnects. The interval then grows.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ class Discovery:
             await asyncio.gather(self._task, return_exceptions=True)
 
     def hurry(self) -> None:
-        """A peer was lost and may come back elsewhere: ask again soon."""
+        """Query the bootnodes again soon, because a peer has disconnected and may return at another endpoint."""
         self._delay_ms = self._policy.announce_first_ms
         self._hurry.set()
 
@@ -83,7 +83,7 @@ class Discovery:
             while True:
                 self._hurry.clear()
                 await asyncio.gather(*(self._ask(client, url) for url in self._bootnodes))
-                delay_s = self._delay_ms * (0.5 + 0.5 * random.random()) / 1000  # nosec B311 # no secret
+                delay_s = self._delay_ms * (0.5 + 0.5 * random.random()) / 1000  # nosec B311 # jitter only
                 self._delay_ms = min(self._delay_ms * 2, self._policy.announce_cap_ms)
                 try:
                     async with asyncio.timeout(delay_s):  # Python 3.11's wait_for can swallow a cancellation

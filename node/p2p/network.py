@@ -1,4 +1,4 @@
-"""The network shell: listens, dials, keeps one session with each member, and hands messages to the runtime."""
+"""The peer-to-peer network: listens, dials, keeps one session per member, and passes messages to the runtime."""
 
 import asyncio
 import contextlib
@@ -36,7 +36,7 @@ _log = logging.getLogger(__name__)
 
 
 class NotAdmitted(PeerError):
-    """The peer has proven an address that may not connect, or may not connect again now."""
+    """The peer is authenticated, but its address is not allowed to connect, or to open another connection now."""
 
 
 class PeerNetwork:
@@ -82,7 +82,8 @@ class PeerNetwork:
         self._connections: set[PeerConnection] = set()  # each has finished the TLS handshake and has an open socket
         self._all_released = asyncio.Event()
         self._peers: dict[bytes, PeerConnection] = {}  # the open sessions
-        self._twins: dict[bytes, float] = {}  # when a second process of a peer was last refused, in monotonic seconds
+        # For each address, the monotonic time (s) at which a second process with the same key was last refused.
+        self._twins: dict[bytes, float] = {}
         # Events not yet emitted. They go out in the next pass of the event loop, or before the next Connected event.
         self._gone: list[Disconnected] = []
         self._ticking: asyncio.Task[None] | None = None
@@ -112,7 +113,7 @@ class PeerNetwork:
         _log.info("listening for peers on %s:%d, advertised as %s", self._bind[0], self._listener.port, self.endpoint)
 
     async def stop(self) -> None:
-        """End every session and task; no event comes from now on."""
+        """End all sessions and tasks. No more events are emitted after this call."""
         self._running = False
         if self._ticking is not None:
             self._ticking.cancel()
@@ -151,7 +152,7 @@ class PeerNetwork:
         return [connection.info() for _, connection in sorted(self._peers.items())]
 
     def drop(self, peer: bytes, reason: str) -> None:
-        """End the session with `peer`, if there is one; Disconnected follows. The peer may connect again later."""
+        """End the session with `peer`, if any. This causes a Disconnected event. The peer may reconnect later."""
         connection = self._peers.get(peer)
         if connection is not None:
             connection.end(reason)

@@ -30,7 +30,7 @@ _Group = list[tuple[FastHandler, PendingRequest, Request]]
 class CallGroups:
     """Groups the single transactions that one client sends during one pass of the event loop.
 
-    A group starts in the next pass, as the task of a lone call would. So grouping adds no waiting time.
+    A group is processed in the next pass. An ungrouped call would start no earlier, so grouping adds no delay.
     """
 
     def __init__(self, dispatcher: Dispatcher) -> None:
@@ -61,7 +61,10 @@ class CallGroups:
 
 
 class FastCallHandler(FastHandler):
-    """Handles one connection. Answers JSON-RPC that arrives in one piece for an allowed host; aiohttp does the rest."""
+    """Handles one connection, and answers simple JSON-RPC requests directly.
+
+    A request is simple if it arrives in one piece and has an allowed Host header. aiohttp handles all others.
+    """
 
     __slots__ = ("_body_bytes_max", "_dispatcher", "_groups", "_hosts")
 
@@ -79,7 +82,10 @@ class FastCallHandler(FastHandler):
         self._groups, self._dispatcher = groups, groups.dispatcher
 
     def begin(self, message: RawRequestMessage, body: bytes) -> PendingRequest | None:
-        """Answer a message in a task. Returns None if aiohttp must do it: for a large message or another host."""
+        """Start a task that answers the request.
+
+        Returns None if the body is too large or the Host header is not allowed. aiohttp then handles the request.
+        """
         if len(body) > self._body_bytes_max or not self._hosts.allow(message.headers.get(hdrs.HOST)):
             return None
         call = PendingRequest(self, message)

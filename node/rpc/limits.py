@@ -17,7 +17,7 @@ class Limits:
     json_depth_max: Annotated[int, "How deeply a message may nest arrays and objects."] = 64
     batch_items_max: Annotated[int, "Most requests in a batch."] = 2_000
     call_timeout_s: Annotated[float, "Time limit of a call or a whole batch; keep it above poll_wait_ms_max."] = 45.0
-    code_timeout_s: Annotated[float, "How long contracts' code may run for one call."] = 5.0
+    code_timeout_s: Annotated[float, "Time limit for running EVM code in one call."] = 5.0
     reading_share: Annotated[float, "Share of a core for long reads. A burst of up to 1 s is not throttled."] = 0.2
     response_bytes_max: Annotated[int, "Largest response, in bytes. A batch has one response."] = 64 << 20
     log_blocks_max: Annotated[int, "Widest block range of eth_getLogs."] = 100_000
@@ -38,7 +38,7 @@ class Limits:
     calls_at_once_max: Annotated[int, "Most calls of one connection that run at a time; further calls wait unread."] = 8
     send_timeout_s: Annotated[float, "A connection is closed if its client reads nothing for this long."] = 10.0
     subscription_lag_blocks_max: Annotated[int, "A subscriber further behind the head than this is dropped."] = 1_024
-    subscription_waiting_max: Annotated[int, "Most new transactions that wait for one subscriber."] = 20_000
+    subscription_waiting_max: Annotated[int, "Limit on the transactions queued for one subscriber."] = 20_000
 
     def __post_init__(self) -> None:
         """Raise ValueError for a limit that would let nothing through."""

@@ -227,7 +227,7 @@ class RecordCounts:
         if self._height < 0:
             header = self._chain.head
             total = await self._count_stored_ballots(State(self._chain, header.state_root), pace)
-            if self._height < 0:  # no concurrent caller has counted them meanwhile
+            if self._height < 0:  # check again: a concurrent caller may have set the count during the await
                 self._height, self._ballots = header.number, total
         while self._height < self._chain.head.number:
             # No await between these two lines, or concurrent callers would count a block twice.

@@ -40,7 +40,7 @@ class RawMethods:
 
     @rpc("debug_getRawReceipts", _BLOCK, result=nullable(list_of(DATA)))
     def receipts(self, ref: BlockRef) -> list[str] | None:
-        """The encodings of a block's receipts, as the receipts root covers them."""
+        """A block's receipts, in the encoding from which the receipts root is computed."""
         height = self._blocks.height_of(ref)
         encoded = None if height is None else self._chain.encoded_receipts(height)
         return None if encoded is None else [data(receipt) for receipt in encoded]

@@ -1,4 +1,4 @@
-"""Checks tokens of the operators' listener: recent JWTs, signed with HS256, as on geth's authenticated port.
+"""Authenticates requests to the operators' RPC port. As in geth, each needs a recent JWT, signed with HS256.
 
 Source: the execution API's engine/authentication.md; the error messages are geth's.
 """
@@ -25,7 +25,7 @@ def check_token(header: str | None, secret: bytes, *, now_s: float) -> None:
             header.removeprefix(SCHEME).strip(),
             secret,
             algorithms=["HS256"],
-            # `iat` and `exp` are checked below: the library refuses even tokens that are a second early.
+            # We check `iat` and `exp` below, because PyJWT rejects an `iat` even one second in the future.
             options={"verify_iat": False, "verify_exp": False, "verify_nbf": False, "verify_aud": False},
         )
     except jwt.PyJWTError as error:
@@ -34,9 +34,9 @@ def check_token(header: str | None, secret: bytes, *, now_s: float) -> None:
     if issued is None:
         raise BadToken("missing issued-at")
     if now_s - issued > AGE_MAX_S:
-        raise BadToken(f"stale token: 'iat' is {now_s - issued:.0f} s old, at most {AGE_MAX_S}")
+        raise BadToken(f"stale token: 'iat' is {now_s - issued:.0f} s old, at most {AGE_MAX_S} s is allowed")
     if issued - now_s > AGE_MAX_S:
-        raise BadToken(f"future token: 'iat' is {issued - now_s:.0f} s ahead, at most {AGE_MAX_S}")
+        raise BadToken(f"future token: 'iat' is {issued - now_s:.0f} s ahead, at most {AGE_MAX_S} s is allowed")
     if claims.get("exp") is not None and (expires is None or expires < now_s):  # Foundry writes null for "never"
         raise BadToken("token is expired")
 

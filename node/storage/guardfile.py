@@ -1,4 +1,8 @@
-"""The sign guard's file: appended and synced before every signature, locked to one process, compacted in one rename."""
+"""The sign guard's file, which records what a validator signs.
+
+A record is appended and synced before every signature. A lock keeps other processes from using the file. Compaction
+replaces the file with one atomic rename.
+"""
 
 import fcntl
 import logging
@@ -28,7 +32,10 @@ def create(path: Path, domain: Domain, address: bytes, *, lost: bool = False) ->
 
 
 class GuardFile:
-    """An open guard. `state` is what the file holds; every record that `state` makes must go through `append`."""
+    """An open sign guard file. `state` is its content in memory.
+
+    The caller must pass every record that `state` produces to `append`.
+    """
 
     def __init__(self, path: Path, domain: Domain, address: bytes) -> None:
         """Open, lock and replay the file, and remove any torn tail. A missing file is created and marked as lost.
@@ -83,7 +90,7 @@ class GuardFile:
         self._log_state_change()
 
     def _log_state_change(self) -> None:
-        """Log when the guard is lost, and when this validator may sign again above some height."""
+        """Log a warning when the sign guard is marked as lost, and another one when it has recovered."""
         now = (self.state.lost, self.state.floor)
         if now == self._logged:
             return

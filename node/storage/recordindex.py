@@ -29,7 +29,7 @@ RUN_KEYS = 1 << 16
 PAGE_KEYS = 64
 KEY_BYTES = 38  # prefix, the log's number (u32), "n" (id) or "r" (record id), and the id itself (32)
 VALUE_BYTES = 6
-# After its prefix, a key has the log's number and "n" or "r". These bytes are the same for all keys of a page.
+# The length of the log's number plus the letter "n" or "r" in a key. All keys of a page share these bytes.
 _KIND_BYTES = 5
 _MARK_BYTES = 4  # a page stores only the last bytes of each id, as a fingerprint
 _ITEM_BYTES = _MARK_BYTES + VALUE_BYTES
@@ -38,9 +38,10 @@ _PREFIX = keyspace.RECORD[0]
 _STATE = keyspace.META + b"index"
 # A key prefix, followed by a run's number (u32). The value lists the ranges of log entries that the run covers.
 _RUN_SPANS = keyspace.META + b"run"
-_SPAN = Struct(">IQQ")  # a log, and a range of its indexes
+_SPAN = Struct(">IQQ")  # a log's number, and the start and end of a range of its entries
 RUNS_A_GROUP = 64
-# The filters' false-positive rate, which takes 14 bits per key. A group's rate is higher if its runs are oversized.
+# The Bloom filters' false-positive rate. This rate needs 14 bits per key. The filter of a group of runs has a higher
+# rate if the runs hold more keys than planned.
 _FALSE_POSITIVES = 0.001
 _PAGES_A_SLICE = 8
 _ROWS_A_SLICE = 2
@@ -49,14 +50,14 @@ _DAMAGED = "the database is damaged; move it away and start again: the node fetc
 
 
 class SortedReader(Protocol):
-    """A key-value database in key order, to read from."""
+    """Read access to a key-value database that can be scanned in key order."""
 
     def get(self, key: bytes) -> bytes | None: ...
 
     def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]: ...
 
 
-Spans = dict[int, tuple[int, int]]  # for each log, a range of its indexes
+Spans = dict[int, tuple[int, int]]  # maps a log's number to a range of its entries: (first index, end index)
 
 
 class _Run:
@@ -71,7 +72,7 @@ class _Run:
 
 
 class _Group:
-    """Some neighbouring runs, and one filter for all of them."""
+    """Consecutive runs of the index, with one Bloom filter that covers all their ids."""
 
     __slots__ = ("filter", "runs", "unread_count")
 
@@ -94,10 +95,16 @@ class _Packed(NamedTuple):
 
 
 class RecordIndex:
-    """Reads a database as if ids were keys in it. For each block, call `pack`, store the writes, and call `add`."""
+    """Wraps a database, so that the ids of log entries can be looked up like ordinary keys.
+
+    For each new block, call `pack`, store the resulting writes, and then call `add`.
+    """
 
     def __init__(self, database: SortedReader, *, run_keys: int = RUN_KEYS) -> None:
-        """Read back the ids that are in no run yet. `run_keys`: how many keys make a run. Raises LedgerError."""
+        """Load the ids that have not been written to a sorted run yet. Raises LedgerError.
+
+        `run_keys` is the number of ids to collect in memory before they are written as a run.
+        """
         self._database = database
         self._run_keys = run_keys
         state = database.get(_STATE) or bytes(4)
@@ -106,7 +113,7 @@ class RecordIndex:
         for number in range(self._runs):
             self._append(_Run(number, None))
         self._recent: dict[bytes, bytes] = {}  # the ids for the next run; the last group's filter has them already
-        self._spans = _unpack(state[4:])  # where these ids are in the logs
+        self._spans = _unpack(state[4:])  # the ranges of log entries that hold the ids in `_recent`
         self._packed: _Packed | None = None
         for pairs in self._stored_ids(self._spans):
             self._keep(pairs)
@@ -168,7 +175,7 @@ class RecordIndex:
         for group in self._groups:
             for run in group.runs:
                 if run.filter is not None:
-                    return  # this run and all later ones were made after the start, with their filters
+                    return  # this run and all later ones were written since startup, so they already have filters
                 keys: list[bytes] = []
                 spans = _unpack(self._database.get(_spans_key(run.number)) or b"")
                 for count, found in enumerate(self._stored_ids(spans)):

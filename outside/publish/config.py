@@ -1,4 +1,4 @@
-"""The configuration of `psephos publish`: a TOML file, each key overridable by PSEPHOS_PUBLISH_… ."""
+"""The TOML configuration of `psephos publish`. Environment variables (PSEPHOS_PUBLISH_…) override its settings."""
 
 from pathlib import Path
 from typing import Annotated
@@ -28,19 +28,19 @@ class PublishConfig(Settings):
         Path, Field(description="private key of the paying account, which nothing else may use; mode 0600")
     ] = Path("publisher.key")
     key_password_file: Annotated[Path | None, Field(description="file with the keystore's password")] = None
-    interval_s: Annotated[float, Field(gt=0, description="the least seconds between two publications")] = 3600.0
+    interval_s: Annotated[float, Field(gt=0, description="minimum seconds between two publications")] = 3600.0
     fee_max_gwei: Annotated[float, Field(gt=0, description="the highest price to offer per unit of gas")] = 100.0
-    tip_min_gwei: Annotated[float, Field(ge=0, description="the least tip that the chain's nodes accept")] = 0.0
+    tip_min_gwei: Annotated[float, Field(ge=0, description="the minimum tip that the chain's nodes accept")] = 0.0
     raise_after_s: Annotated[float, Field(gt=0, description="seconds to wait before the fee is raised")] = 180.0
     confirmations: Annotated[
         int | None, Field(ge=1, description="how many later blocks make a block final, if there is no tag `finalized`")
     ] = None
-    state: Annotated[Path, Field(description="file of the transactions that are not final; never delete it")] = Path(
+    state: Annotated[Path, Field(description="file that tracks pending transactions; never delete it")] = Path(
         "publisher.json"
     )
     folder: Annotated[Path, Field(description="folder with one file per publication")] = Path("publications")
     gateways: Annotated[tuple[Url, ...], Field(max_length=32, description="gateways that get each publication")] = ()
-    api_key: Annotated[Path | None, Field(description="file with the gateways' API key, of scope admin")] = None
+    api_key: Annotated[Path | None, Field(description="file with an admin API key for the gateways")] = None
     metrics: Annotated[Bind | None, Field(description="host:port where GET /metrics is answered")] = None
     log: LogConfig = LogConfig()
 

@@ -163,7 +163,7 @@ class Publisher:
         refusal = await self._broadcast(newest)  # send it again, since a reorganisation may have dropped it
         if refusal is not None or now_s - newest.at_s >= self._config.raise_after_s:
             return await self._send(now_s, memory.nonce, await self._fetch_head())
-        return f"waiting until a public block names block {newest.height}"
+        return f"waiting until a public block includes the hash of block {newest.height}"
 
     async def _final_tag(self) -> str:
         if self._config.confirmations is None:
@@ -176,7 +176,7 @@ class Publisher:
         final = await ask.number("eth_getBlockByNumber", await self._final_tag(), False, field="number")
         number = final + 1 if text is None else hex_int(text)
         if number > final:
-            return f"block {signed.height} is in public block {number}, not final yet: the last final one is {final}"
+            return f"block {signed.height} is in public block {number}, not final yet: the last final block is {final}"
         if await ask.text("eth_getBlockByNumber", hex(number), False, field="hash") != block_hash:
             return f"waiting: block {number} is being replaced"
         memory.unproven.append(FinalTransaction(signed.hash, signed.height, block_hash))
@@ -188,7 +188,10 @@ class Publisher:
     # -- evidence ------------------------------------------------------------------------------------------------------
 
     async def _write_evidence(self) -> None:
-        """Write the missing evidence. A failure, such as a new block format after a fork, must not stop publishing."""
+        """Write the evidence file of each final publication that has none yet.
+
+        A failure here must not stop publishing. For example, a fork may change the public chain's block format.
+        """
         for settled in list(self.memory.unproven):
             try:
                 publication = await self._publication(settled)
@@ -246,7 +249,7 @@ async def _raw(endpoints: Endpoints, url: str, block_hash: str, index: int, show
             raw = b""
         if _hash(raw) == shown["hash"]:
             return raw
-        if shown["from"] == _ZERO_ADDRESS:  # a state sync of Polygon, which the block's root does not cover
+        if shown["from"] == _ZERO_ADDRESS:  # a Polygon state-sync transaction; the transactions root omits it
             return None
         raise BadEvidence(f"psephos does not know transactions of type {kind_of(shown):#x}") from None
 

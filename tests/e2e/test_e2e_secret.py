@@ -108,7 +108,7 @@ def test_a_list_is_made_in_parts_that_may_come_again(running: Cluster, tmp_path:
     file = tmp_path / "codes.csv"
     arguments = ("election", "codes", "10", "--count", "2", "--out", str(file), "--data-dir", str(running.data_dir))
     done = running.psephos(*arguments, check=False)
-    assert (done.returncode, "not exactly those" in done.stderr, file.exists()) == (1, True, False), done.stderr
+    assert (done.returncode, "do not match the file" in done.stderr, file.exists()) == (1, True, False), done.stderr
 
 
 def test_too_few_ballots_are_never_counted_and_callers_are_told(running: Cluster) -> None:

@@ -96,7 +96,7 @@ async def front(anvil: Anvil) -> AsyncIterator[Callable[..., Any]]:
 async def test_a_block_is_published_and_shown(anvil: Anvil, begin: Begin) -> None:
     trial = begin(anvil.url)
     assert (await trial.step(0)).startswith("sent block 1000")
-    assert await trial.step(1) == "waiting until a public block names block 1000"
+    assert await trial.step(1) == "waiting until a public block includes the hash of block 1000"
     await anvil.mine()
     assert "not final yet" in await trial.step(2)
     await anvil.mine(6)
@@ -117,7 +117,7 @@ async def test_fees_rise_beyond_the_offer_and_beyond_the_cap(anvil: Anvil, begin
     trial = begin(anvil.url)
     await trial.step(0)
     trial.height = 1500  # when the transaction is replaced, the new one names this block
-    assert await trial.step(50) == "waiting until a public block names block 1000"
+    assert await trial.step(50) == "waiting until a public block includes the hash of block 1000"
     assert (await trial.step(100)).startswith("sent block 1500")
     await anvil.mine(1, base_fee_gwei=200)
     trial.height = 2000

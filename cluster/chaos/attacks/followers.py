@@ -11,7 +11,7 @@ from cluster.chaos.attacks.transactions import send_from_new_accounts
 
 SOCKETS = 40  # WebSockets to each validator
 SUBSCRIPTIONS = 60  # subscriptions on each WebSocket
-UNREAD_S = 15.0  # longer than a validator waits for a reader
+UNREAD_S = 15.0  # how long notifications stay unread; longer than a validator's send timeout
 LANES = 4
 BATCH = 250
 _KINDS: tuple[list[object], ...] = (["newPendingTransactions", True], ["newHeads"], ["logs", {}])

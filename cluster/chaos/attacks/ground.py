@@ -122,7 +122,7 @@ def stranger() -> tuple[str, int] | None:
     """A source address that no honest client uses, so that limits per address hit only the attackers."""
     if not _has_many_addresses():
         return None
-    return f"127.66.{random.randrange(256)}.{random.randrange(1, 255)}", 0  # nosec B311 # no secret
+    return f"127.66.{random.randrange(256)}.{random.randrange(1, 255)}", 0  # nosec B311 # not used for security
 
 
 def ground_of(network: Network, genesis: Genesis, observer: bytes) -> Ground:
