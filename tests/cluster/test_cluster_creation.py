@@ -204,7 +204,8 @@ def test_a_port_that_was_edited_is_not_overwritten(made: tuple[Path, Network]) -
 def test_a_network_of_0_1_0_moves_its_ports(tmp_path: Path) -> None:
     old = Path(__file__).parents[1] / "data" / "rules-1" / "network.tar.xz"
     with lzma.open(old) as file, tarfile.open(fileobj=file) as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python before 3.11.4 has no filters
+        archive.extractall(tmp_path)
     network = require(tmp_path)
     moved = network.with_ports(Ports(9000, 9001, 9101, 9100))
     for _ in range(2):  # again, as if the first call was killed before it wrote cluster.json

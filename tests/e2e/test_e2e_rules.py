@@ -23,7 +23,8 @@ def unpack(cluster: Cluster) -> None:
     """Unpack the old network into the cluster's folder, and change its ports to free ones."""
     cluster.data_dir.mkdir()
     with lzma.open(OLD) as file, tarfile.open(fileobj=file) as archive:
-        archive.extractall(cluster.data_dir, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python before 3.11.4 has no filters
+        archive.extractall(cluster.data_dir)
     for path in (cluster.data_dir / "cluster.json", *cluster.data_dir.rglob("*.toml")):
         moved = re.sub(r"\b211(\d\d)\b", lambda port: str(cluster.first_port + int(port[1])), path.read_text())
         path.write_text(moved)
