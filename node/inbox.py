@@ -32,6 +32,9 @@ class _Lane:
         self._queues: dict[bytes, deque[Connected | Disconnected | FrameReceived]] = {}  # the first peer is served next
         self._bytes_counts: dict[bytes, int] = {}
 
+    def __contains__(self, peer: bytes) -> bool:
+        return peer in self._queues
+
     def put(self, event: Connected | Disconnected | FrameReceived, count_max: int) -> None:
         peer = event.peer
         queue = self._queues.get(peer, ())
@@ -130,3 +133,18 @@ class Inbox:
             self._is_woken = False
             return WOKEN
         return self._bulk.take()
+
+
+class GossipInbox(Inbox):
+    """A separate queue for the transactions of peers, so that checking their signatures does not delay blocks."""
+
+    def accepts(self, event: InboxEvent) -> bool:
+        """Whether an event belongs in this queue.
+
+        An announcement of hashes must not overtake the same peer's transactions. Otherwise, a busy node would request
+        transactions that are already in this queue.
+        """
+        return isinstance(event, FrameReceived) and (
+            event.kind is FrameKind.TRANSACTIONS
+            or (event.kind is FrameKind.TRANSACTION_HASHES and event.peer in self._bulk)
+        )

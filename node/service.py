@@ -26,7 +26,7 @@ from node.config import NodeConfig, load_config, read_overrides
 from node.consensus import events as consensus
 from node.consensus.evidence import Evidence
 from node.gossip import ANNOUNCE_AFTER_S, GOSSIP_AFTER_S, Gossip, Messages
-from node.inbox import Inbox, InboxFull
+from node.inbox import GossipInbox, Inbox, InboxFull
 from node.intake import Recovery
 from node.membership import AdmittedPeers
 from node.metrics import METRICS, NodeMetrics
@@ -59,9 +59,6 @@ JWT = "the secret of the operators' tokens"  # how error messages refer to the J
 
 CLIENT_VERSION = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
 FILES_SPARE = 1_536  # file descriptors kept for other uses than JSON-RPC; LevelDB opens up to a thousand files
-# Transactions and announcements of their hashes share one queue. If announcements could overtake transactions, a busy
-# node would request transactions that are already in its queue.
-GOSSIP_KINDS = (FrameKind.TRANSACTIONS, FrameKind.TRANSACTION_HASHES)
 
 
 def run(config_path: Path, log_format: Format | None = None) -> int:
@@ -155,7 +152,7 @@ class Service:
         )
         self.mempool = self._runtime.mempool
         self._advanced = asyncio.Event()
-        self._peer_transactions = Inbox()  # a separate inbox, since checking signatures must not hold up blocks
+        self._peer_transactions = GossipInbox()
         self._gossip = Gossip(self.mempool, self._is_gateway)
         self._started_at_height = self.chain.head.number
         self._trustee = self._make_trustee(key)
@@ -281,7 +278,7 @@ class Service:
 
     def _on_peer_event(self, event: PeerEvent) -> None:
         try:
-            if isinstance(event, FrameReceived) and event.kind in GOSSIP_KINDS:
+            if self._peer_transactions.accepts(event):
                 self._peer_transactions.put(event)
             else:
                 self._inbox.put(event)

@@ -224,8 +224,10 @@ class Syncer:
             return
         self._head_height = height
         self._behind_ms = None
-        if height in self._held and self._held[height][1].hash == head_hash:
-            self._faults.pop(self._held[height][0], None)  # the peer has served a good block
+        if height in self._held:
+            peer, block, _ = self._held[height]
+            if block.hash == head_hash and (faults := self._faults.pop(peer, 0)) > 1:
+                self._faults[peer] = faults - 1  # each good block cancels one fault
         for each in [each for each in self._held if each <= height]:
             self._release(each)
 

@@ -159,10 +159,12 @@ class Dispatcher:
             if method.bulk is None:
                 continue
             try:
-                groups.setdefault(item.method, []).append((position, method.arguments(item.params)))
+                arguments = method.arguments(item.params)
             except RpcError as error:
                 outcomes[position] = error
-                self._calls.note(item.method, 0.0, failures=1)
+                self._calls.note(item.method, 0.0, failures=1, times=0 if is_batch else 1)
+            else:
+                groups.setdefault(item.method, []).append((position, arguments))
         for name, calls in groups.items():
             began_s = time.perf_counter()
             try:

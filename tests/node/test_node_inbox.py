@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from node import inbox
-from node.inbox import WOKEN, Inbox, InboxFull
+from node.inbox import WOKEN, GossipInbox, Inbox, InboxFull
 from node.p2p.events import Disconnected, FrameReceived
 from node.p2p.kinds import FrameKind
 
@@ -127,3 +127,14 @@ async def test_others_have_their_turn_once_in_a_while_however_much_waits(
         await queue.get(None)
     assert turns >= turns_expected if turns_expected else turns == 0
     await task
+
+
+def test_an_announcement_waits_only_for_the_transactions_of_its_own_peer() -> None:
+    queue = GossipInbox()
+    transactions, announcement = message(FrameKind.TRANSACTIONS), message(FrameKind.TRANSACTION_HASHES)
+    others = [message(FrameKind.TRANSACTION_HASHES, peer=OTHER), message(FrameKind.CONSENSUS)]
+    events = [transactions, announcement, *others]
+    queue.put(transactions)
+    assert list(filter(queue.accepts, events)) == [transactions, announcement]
+    queue.take()
+    assert list(filter(queue.accepts, events)) == [transactions]

@@ -229,14 +229,14 @@ def test_who_failed_often_is_not_asked_while_another_can_be_also_after_it_came_b
     assert {fetch.peer for fetch in follower.asked} == {good}
 
 
-@pytest.mark.parametrize("serves_a_good_block", [False, True])
-def test_only_a_good_block_clears_the_faults_of_a_peer(serves_a_good_block: bool) -> None:
+@pytest.mark.parametrize(("excess", "good_blocks"), [(1, 0), (1, 1), (2, 1)])
+def test_a_good_block_cancels_one_fault_and_a_forged_block_none(excess: int, good_blocks: int) -> None:
     council = Council(4)
     follower = Follower(council, POLICY)
     bad, good = sorted(council.validators[1:3])
     [(block, certificate)] = make_chain(council, 1)
     forged = Certificate(1, 0, block.hash, ())
-    for served in [forged] * (POLICY.faults_max + 1) + [certificate] * serves_a_good_block:
+    for served in [forged] * (POLICY.faults_max + excess) + [certificate] * good_blocks:
         follower.step(PeerStatus(bad, 99))
         follower.step(Fetched(bad, ((block, served),)))
         follower.apply()
@@ -244,4 +244,4 @@ def test_only_a_good_block_clears_the_faults_of_a_peer(serves_a_good_block: bool
     follower.asked.clear()
     follower.step(PeerStatus(good, 99))
     follower.step(PeerStatus(bad, 99))
-    assert (bad in {fetch.peer for fetch in follower.asked}) is serves_a_good_block
+    assert (bad in {fetch.peer for fetch in follower.asked}) is (good_blocks >= excess)
