@@ -140,7 +140,7 @@ class Fields:
         return self._data(name, self._take(name), length)
 
     def data_list(self, name: str, low: int, high: int, length: int | None = None) -> list[bytes]:
-        """From `low` to `high` byte strings."""
+        """A list of byte strings, with at least `low` and at most `high` items."""
         return [self._data(f"{name}[{at}]", item, length) for at, item in enumerate(self._list(name, low, high))]
 
     def plain_hex(self, name: str, length: int) -> bytes:
@@ -161,7 +161,7 @@ class Fields:
         return None if value is None else Fields(value, self._prefix + name)
 
     def objects(self, name: str, low: int, high: int) -> list["Fields"]:
-        """From `low` to `high` nested objects."""
+        """A list of nested objects, with at least `low` and at most `high` items."""
         return [Fields(item, f"{self._prefix}{name}[{at}]") for at, item in enumerate(self._list(name, low, high))]
 
     def _take(self, name: str) -> Any:

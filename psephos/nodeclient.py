@@ -92,7 +92,7 @@ class NodeClient:
             receipt: dict[str, Any] | None = self.ask("eth_getTransactionReceipt", digest)
             if receipt is not None:
                 if receipt["status"] != "0x1":
-                    raise ClusterError(f"transaction {digest} failed: another vote was final before it")
+                    raise ClusterError(f"transaction {digest} failed, probably because another vote came first")
                 return receipt
             if time.monotonic() > deadline:
                 raise ClusterError(

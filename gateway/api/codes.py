@@ -85,7 +85,8 @@ class BallotBody(Body):
 async def issue(request: web.Request) -> web.Response:
     """Issue codes for voters. Each code allows one ballot. Once an election has codes, it accepts no `voter_id`.
 
-    Codes are not stored, and not shown again. An election's first codes must be issued before its first ballot.
+    Save the codes, because the gateway does not store them. Only a prompt retry with the same `first` returns them
+    again. An election's first codes must be issued before its first ballot.
     """
     gateway = request.app[GATEWAY]
     id_ = election_id_of(request.match_info["election_id"])

@@ -4,9 +4,10 @@
 //     npm ci && node verify.mjs receipt.json 0xGENESIS_HASH [0xCHECKPOINT_HASH]
 //
 // The file is the receipt of a ballot, an anchor or a product, or the head of a log. GENESIS_HASH is all that you trust:
-// take it from where the network's operators publish it, not from the receipt. A quorum of any past set of validators
-// could forge all later blocks. If you know the hash of a block from elsewhere (a newspaper, another chain), give it as
-// the checkpoint: then no earlier block can be forged.
+// take it from where the network's operators publish it, not from the receipt.
+//
+// One risk remains: a quorum of former validators could sign a forged chain. To guard against this, get a recent block
+// hash from another source, and pass it as the checkpoint. Blocks up to the checkpoint then cannot be forged.
 
 import { readFileSync } from 'node:fs'
 import { verifyMerkleProof } from '@ethereumjs/mpt'
