@@ -102,7 +102,7 @@ def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -
         raise ClusterError(f"version {network.decided.version} is decided already: see `psephos rules`")
     earliest = network.height + NOTICE_BLOCKS
     if options.height is not None and not earliest <= options.height <= HEIGHT_MAX:
-        raise ClusterError(f"--height {options.height}: expected at least {earliest} (head + {NOTICE_BLOCKS})")
+        raise ClusterError(f"--height {options.height}: expected {earliest} (head + {NOTICE_BLOCKS}) to {HEIGHT_MAX}")
     unready = network.unready(version)
     if unready and not options.yes:
         raise ClusterError(
