@@ -33,7 +33,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--checkpoint",
         metavar="HASH|FILE",
-        help="hash of a block that you know, or the file of its publication",
+        help="a trusted block hash, or a file that proves that a block hash was published in a public chain",
     )
     parser.add_argument("--proof", type=Path, metavar="PROOF", help="a product's proof; FILE is its anchor's receipt")
     parser.add_argument("--explain", action="store_true", help="show every hash")

@@ -17,7 +17,7 @@ SOCKETS: web.AppKey[set[web.WebSocketResponse]] = web.AppKey("sockets", set)
 
 HEARTBEAT_S = 30.0  # how soon the gateway notices a viewer who vanished without closing the connection
 CLOSING_S = 2.0
-SENT_BYTES_MAX = 1_024  # longest message of a viewer; its content is ignored
+SENT_BYTES_MAX = 1_024  # size limit for messages from a viewer; the gateway ignores their content
 _UPGRADED = Reply(answers.LiveMessage, "The connection is now a WebSocket. Each message follows this schema.")
 
 

@@ -16,7 +16,7 @@ class _Record(TypedDict):
 
 
 class VoteReceipt(_Record):
-    """The result of a submitted vote; `warning` says what a caller should know, or is None."""
+    """The result of a submitted vote. `warning` is an optional message for the caller."""
 
     status: Literal["confirmed", "pending"]
     validator: str | None

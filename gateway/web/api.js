@@ -25,7 +25,7 @@ export class Refusal extends Error {
   }
 }
 
-/** The API key that this tab uses, for as long as it is open. */
+/** This tab's API key. The browser forgets the key when the tab is closed. */
 export const apiKey = () => sessionStorage.getItem(KEY)
 
 /** Use an API key in this tab, or none if the text is empty. @param {string} key */

@@ -13,8 +13,11 @@ export const node = (left, right) => sha256(joined(Uint8Array.of(1), left, right
 
 /** @param {Uint8Array} data */
 const twice = (data) => sha256(sha256(data))
-/** @type {Record<string, { leaf: (data: Uint8Array) => Uint8Array, join: Join, repeats: boolean }>} `repeats`: a
- * last node without a sibling is paired with itself. All algorithms but the first are unsafe, and serve only to check old batches. */
+/**
+ * The Merkle tree algorithms, by name. Only the first is safe; the others exist to check old batches.
+ * If `repeats` is true, a node without a sibling is paired with itself.
+ * @type {Record<string, { leaf: (data: Uint8Array) => Uint8Array, join: Join, repeats: boolean }>}
+ */
 const TREES = {
   'rfc6962-sha256': { leaf: leafHash, join: node, repeats: false },
   'sha256-sorted-pairs': { leaf: sha256, join: (a, b) => sha256(hexOf(a) < hexOf(b) ? joined(a, b) : joined(b, a)), repeats: false },

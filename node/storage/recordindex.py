@@ -156,7 +156,7 @@ class RecordIndex:
         return writes
 
     def add(self, height: int) -> None:
-        """Add the ids from the last `pack` call, once its block is stored. Raises ValueError if `height` differs."""
+        """Add the ids of a block that is now stored. Raises ValueError unless this block was the last one packed."""
         packed, self._packed = self._packed, None
         if packed is None or packed.height != height:
             raise ValueError(f"block {height} was not packed last")
