@@ -56,7 +56,7 @@ def ballot_from_cache(core: Core, vote: VoteRequest) -> tuple[Ballot, str] | Non
 
     Returns None if the election is secret, or if a validator has to be asked first.
     """
-    election = core.elections.fresh(vote.election_id)
+    election = core.elections.cached(vote.election_id)
     if election is None or election.secret is not None or not (core.is_gateway or election.registrars):
         return None
     return _Booth(core, vote.election_id, election).ballot(vote, _admit_all)

@@ -100,11 +100,22 @@ class Elections:
         """The rules in force. If this program is too old to know them, the newest ones that it knows."""
         return rules(min(self._state.rules, NEWEST))
 
-    def fresh(self, id_: int) -> ElectionDefinition | None:
-        """The election if it was read in the last FRESH_S seconds, else None."""
-        if asyncio.get_running_loop().time() - self._read_at.get(id_, -math.inf) < FRESH_S:
-            return self._state.elections.get(id_)
-        return None
+    def cached(self, id_: int) -> ElectionDefinition | None:
+        """The cached definition, or None if it is older than STALE_S. After FRESH_S, this also starts a refresh."""
+        age_s = asyncio.get_running_loop().time() - self._read_at.get(id_, -math.inf)
+        if age_s > STALE_S:
+            return None
+        if age_s >= FRESH_S:
+            self._refresh(id_)
+        return self._state.elections.get(id_)
+
+    def _refresh(self, id_: int) -> asyncio.Task[ElectionDefinition | None]:
+        """Start to read an election from the chain, unless that is under way. Returns the task that reads it."""
+        reading = self._reading.get(id_)
+        if reading is None:
+            reading = self._reading[id_] = asyncio.create_task(self._read(id_))
+            reading.add_done_callback(lambda _: self._reading.pop(id_, None))
+        return reading
 
     async def get(self, id_: int, *, fresh: bool = False) -> ElectionDefinition | None:
         """An election's definition, or None if the election does not exist.
@@ -113,17 +124,11 @@ class Elections:
         older than STALE_S is returned only during an outage. Raises NoValidator if the election is not cached and no
         validator answers.
         """
-        known = self._state.elections.get(id_)
-        age_s = asyncio.get_running_loop().time() - self._read_at.get(id_, -math.inf)
-        if known is not None and age_s < FRESH_S and not fresh:
+        if not fresh and (known := self.cached(id_)) is not None:
             return known
-        reading = self._reading.get(id_)
-        if reading is None:
-            reading = self._reading[id_] = asyncio.create_task(self._read(id_))
-            reading.add_done_callback(lambda _: self._reading.pop(id_, None))
+        known, reading = self._state.elections.get(id_), self._refresh(id_)
         if known is not None and not fresh:
-            if age_s > STALE_S:
-                await asyncio.wait((reading,), timeout=READ_S)
+            await asyncio.wait((reading,), timeout=READ_S)
             return self._state.elections.get(id_, known)  # an unfinished read will update the cache for later calls
         try:
             return await asyncio.shield(reading)

@@ -48,7 +48,7 @@ def fast_lane(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         return taken
 
     monkeypatch.setattr(FastRecords, "take", noted)
-    monkeypatch.setattr(registry, "FRESH_S", 60.0)  # while an election is read again, votes skip the fast lane
+    monkeypatch.setattr(registry, "STALE_S", 60.0)  # votes skip the fast lane if the cached election is stale
     return voters
 
 

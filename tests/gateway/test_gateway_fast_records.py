@@ -1,6 +1,7 @@
 """Votes and anchors in the usual form bypass the router, but get the same answers as from the router."""
 
 import asyncio
+from functools import partial
 from typing import Any
 
 import httpx
@@ -10,6 +11,7 @@ import pytest
 from gateway.api.common import CALLS
 from gateway.api.fast_records import ANCHOR, SUBMIT, FastRecordHandler
 from gateway.config import ApiKeyConfig, LimitsConfig, RatesConfig
+from gateway.elections import registry
 from gateway.server import HttpServer, make_app
 from tests.support.gateway_network import Network, judge, key_for, until
 from tests.support.raw_requests import JSON, ROUTED, answer_of, opened, post, request
@@ -210,4 +212,20 @@ async def test_anchors_get_the_same_answer_both_ways(network: Network, monkeypat
         assert taken == ["aa", "aa", "bb"]
         monkeypatch.setattr("gateway.api.anchors._receipt", lambda *_: 1 // 0)
         assert (await told(ANCHOR, fields("ee", 3)))[1]["code"] == "internal-error"
+        writer.close()
+
+
+async def test_votes_stay_in_the_lane_while_their_election_is_refreshed(network: Network, fast_lane: list[str]) -> None:
+    async with network.gateway() as (gateway, api):
+        await api.vote("first")
+        await gateway.elections.get(1, fresh=True)
+        reader, writer = await opened(api)
+        read_at = gateway.elections._read_at
+        for voter, age_s in (("due", registry.FRESH_S), ("stale", registry.STALE_S + 1)):
+            now_s = asyncio.get_running_loop().time()
+            read_at[1] = now_s - age_s
+            writer.write(request(voter))
+            assert (await answer_of(reader))[2]["status"] == "confirmed"
+            await until(partial(lambda since_s: read_at[1] >= since_s, now_s), "the election is read again")
+        assert fast_lane == ["due"]
         writer.close()
