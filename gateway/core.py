@@ -33,7 +33,7 @@ from serving.logs import fields
 log = logging.getLogger(__name__)
 
 FIRST_PROBE_S = 1.0
-CHECK_S = 0.1  # timeout of the chain lookup in `check_gateway`
+CHECK_S = 0.1  # how long a request waits for the chain lookup in `check_gateway`
 CHECK_AGAIN_S = 30.0
 CONNECTIONS_MAX = 256
 LOOKED_FOR_AT_ONCE = 16  # limit on concurrent lookups of ballots that arrive after their election has ended
@@ -125,6 +125,7 @@ class Core:
         self._watcher: asyncio.Task[None] | None = None
         self._logged_level = 0
         self._gateway_until_s = 0.0
+        self._membership_check: asyncio.Task[bool | None] | None = None
 
     def _make_delivery(self) -> Delivery:
         return Delivery(
@@ -174,6 +175,9 @@ class Core:
         await self.delivery.stop()
         await self._sender.stop()
         await self.follower.stop()
+        if self._membership_check is not None:
+            self._membership_check.cancel()
+            await asyncio.gather(self._membership_check, return_exceptions=True)
         await self.pool.stop()
 
     async def close_connections(self) -> None:
@@ -207,13 +211,22 @@ class Core:
         """
         if self.is_gateway or self.pool.level() >= 3:
             return
+        check = self._membership_check
+        if check is None or check.done():  # concurrent requests share one check, which outlives their timeout
+            check = self._membership_check = asyncio.create_task(self._read_membership())
+        await asyncio.wait((check,), timeout=CHECK_S)
+        if check.done() and check.result() is False:
+            raise refusal(f"NotGateway: {in_words('NotGateway', (self.address,))}")
+
+    async def _read_membership(self) -> bool | None:
+        """Whether the chain lists this account as a gateway; None if no validator answers. Caches a positive answer."""
         try:
-            async with asyncio.timeout(CHECK_S):
-                if not await self.chain.is_gateway(self.address):
-                    raise refusal(f"NotGateway: {in_words('NotGateway', (self.address,))}")
-        except (NoValidator, TimeoutError):
-            return
-        self._gateway_until_s = time.monotonic() + CHECK_AGAIN_S
+            is_listed = await self.chain.is_gateway(self.address)
+        except NoValidator:
+            return None
+        if is_listed:
+            self._gateway_until_s = time.monotonic() + CHECK_AGAIN_S
+        return is_listed
 
     async def cast(self, ballot: Ballot) -> Item:
         """Store a ballot durably, unless it is known. Raises Problem 409 if the voter has cast another ballot."""
