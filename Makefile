@@ -21,7 +21,7 @@ help:
 	@echo "make sim      simulate whole networks with faults, reproducibly from seeds (ARGS='--seeds 1000 --from 0')"
 	@echo "make mutants  put bugs into the code, and check that the simulator finds them"
 	@echo "make fuzz     fuzz framing, codecs and JSON-RPC, guided by coverage (ARGS='--seconds 600')"
-	@echo "make bench-targets  run each benchmark of bench/targets.md five times (40 minutes, on a quiet machine)"
+	@echo "make bench-targets  run each benchmark of bench/targets.md five times (80 minutes, on a quiet machine)"
 	@echo "make bench-peers    send the same transactions to psephos and to anvil (needs Node.js 20)"
 	@echo "make profile        show the CPU time of a record in each process, by part of the code"
 	@echo "make compose  run the same network as 'make up' with docker compose"
