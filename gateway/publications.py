@@ -17,7 +17,10 @@ log = logging.getLogger(__name__)
 
 
 class Publications:
-    """Stores each publication in a file, and a summary in memory. Verifies them on arrival and at each start."""
+    """Stores each publication in a file, and a summary in memory.
+
+    A publication is verified when it arrives, and again each time the gateway starts.
+    """
 
     def __init__(self, folder: Path, domain: Domain) -> None:
         self._folder, self._domain = folder, domain
