@@ -25,7 +25,7 @@ x-service: &service
   <<: *hardened
   image: psephos
   build: .
-  # A process ends when its disk fails. A restart is safe: the process reads its data again and syncs them to disk.
+  # A process ends when its disk fails. Restarting is safe, because it then rereads and syncs its data.
   restart: unless-stopped
   stop_grace_period: 30s
 
@@ -137,7 +137,8 @@ services:
       validator-3: {condition: service_healthy}
     # The journal's volume is writable. The key and the master secret are in a separate, read-only volume.
     volumes: ["gateway:/network/gateway", "gateway-secrets:/network/gateway-secrets:ro"]
-    # Lets the gateway listen on all interfaces without API keys. Its published port is open to this machine only.
+    # Let the gateway listen on all of the container's interfaces without API keys. The host publishes its port only
+    # on 127.0.0.1.
     environment:
       PSEPHOS_GATEWAY_ALLOW_ANONYMOUS: "true"
     # Other containers reach the gateway at http://blockchain-service:8003. From the host, use port 8000.

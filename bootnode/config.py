@@ -18,23 +18,25 @@ def _address(text: str) -> str:
 class TableLimitsConfig(Table):
     """Limits of the record table."""
 
-    open_seats: int = Field(default=256, ge=0, le=768, description="record limit for nodes without reserved seats")
-    record_life_s_max: int = Field(default=7 * 24 * 3600, ge=60, description="longest life of a record, in seconds")
+    open_seats: int = Field(
+        default=256, ge=0, le=768, description="maximum records for nodes not listed in genesis or in `allow`"
+    )
+    record_life_s_max: int = Field(default=7 * 24 * 3600, ge=60, description="maximum record lifetime, in seconds")
 
 
 class BootnodeConfig(Settings):
-    """The settings of a bootnode. Relative paths start at the folder of the configuration file."""
+    """The settings of a bootnode. Paths are relative to the folder of the configuration file."""
 
     model_config = SettingsConfigDict(
         env_prefix="PSEPHOS_BOOTNODE_", env_nested_delimiter="__", extra="forbid", frozen=True
     )
 
     name: Name = Field(default="bootnode", description="the bootnode's name in logs")
-    genesis: Path = Field(default=Path("genesis.json"), description="genesis of the network whose records are kept")
+    genesis: Path = Field(default=Path("genesis.json"), description="genesis file of the bootnode's network")
     bind: Bind = Field(default="127.0.0.1:30300", description="host:port of the HTTP server")
     data: Path = Field(default=Path("records.json"), description="the file that keeps the records across restarts")
     allow: list[Annotated[str, AfterValidator(_address)]] = Field(
-        default=[], max_length=256, description="nodes, besides genesis validators, whose records have reserved seats"
+        default=[], max_length=256, description="nodes (besides genesis validators) whose records are never evicted"
     )
     limits: TableLimitsConfig = TableLimitsConfig()
     log: LogConfig = LogConfig()
@@ -47,5 +49,5 @@ class BootnodeConfig(Settings):
 
 
 def load_config(path: Path) -> BootnodeConfig:
-    """Read and check the file. Returned paths are absolute. Raises ConfigError."""
+    """Read and check bootnode.toml. Returned paths are absolute. Raises ConfigError."""
     return load_settings(BootnodeConfig, path)

@@ -1,4 +1,4 @@
-"""Parses the endpoints that peers announce. An invalid `host:port` counts as an error of the peer."""
+"""Parses the endpoints that peers announce. An invalid `host:port` raises a PeerError."""
 
 from chain.errors import PeerError
 from serving import endpoint
@@ -10,7 +10,7 @@ class InvalidEndpoint(PeerError):
 
 
 def parse_endpoint(text: str) -> Endpoint:
-    """The endpoint that `text` names. Raises InvalidEndpoint."""
+    """Parse `host:port`. Raises InvalidEndpoint."""
     try:
         return endpoint.parse_endpoint(text)
     except ValueError as error:

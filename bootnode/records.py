@@ -15,11 +15,11 @@ ENDPOINTS_MAX = 4
 NAME_CHARACTERS_MAX = 64
 URL_CHARACTERS_MAX = 256
 U64_MAX = 2**64 - 1
-RECORD_DOCUMENT_BYTES_MAX = 4096  # size of a record's JSON document; valid records are much smaller
+RECORD_DOCUMENT_BYTES_MAX = 4096  # size limit for a record in JSON; valid records are much smaller
 
 
 class InvalidRecord(PeerError):
-    """A peer record breaks a limit, or its owner did not sign it for this network."""
+    """A peer record is malformed or out of bounds, or its owner did not sign it for this network."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,9 +33,9 @@ class PeerRecord:
     sequence: int
     """If an address has several records, the highest sequence wins. Nodes use the Unix time in milliseconds."""
     expires_at_s: int
-    """Unix time after which the record is only a hint about where to dial."""
+    """Expiry as Unix time. After it, the record serves only as a hint about where the node may be."""
     name: str
-    """The node's own name for itself; may be empty."""
+    """The name that the node chose; may be empty."""
     rpc_url: str
     """URL of the node's JSON-RPC server, as the node states it; may be empty."""
     signature: bytes
@@ -69,14 +69,14 @@ def sign_record(
     name: str = "",
     rpc_url: str = "",
 ) -> PeerRecord:
-    """Make and sign the record of `key`'s own node. Raises InvalidRecord when a field breaks its limit."""
+    """Build and sign the peer record of the node that owns `key`. Raises InvalidRecord if a field is out of bounds."""
     unsigned = PeerRecord(key.address, endpoints, sequence, expires_at_s, name, rpc_url, bytes(SIGNATURE_BYTES))
     check_limits(unsigned)
     return replace(unsigned, signature=key.sign(record_digest(unsigned, domain)))
 
 
 def verify_record(record: PeerRecord, domain: Domain) -> None:
-    """Raise InvalidRecord unless the limits hold and the address signed the record. The caller checks the expiry."""
+    """Check the record's field limits and signature, but not its expiry. Raises InvalidRecord."""
     check_limits(record)
     try:
         signer = recover(record_digest(record, domain), record.signature)

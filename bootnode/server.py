@@ -32,10 +32,10 @@ ANNOUNCEMENTS = Metric("psephos_bootnode_announcements_total", "counter", "Recor
 LISTINGS = Metric("psephos_bootnode_listings_total", "counter", "Requests for the list of records.")
 METRICS = (*COMMON, RECORDS, ANNOUNCEMENTS, LISTINGS)
 BODY_S_MAX = 4.0  # time limit for reading a record
-HEAD_S_MAX = 4.0  # time limit for reading a request's head, and for the client to read the answer
+HEAD_S_MAX = 4.0  # time limit for receiving a request's headers, and also for sending the response
 # After refusing a request, the server keeps reading its body for this long, so that the sender can see the answer.
 LINGERING_S = 1.0
-IDLE_S_MAX = 15.0  # time limit between two requests of a connection
+IDLE_S_MAX = 15.0  # how long a connection may stay idle between requests
 CONNECTIONS_MAX = 512
 CONNECTIONS_PER_ADDRESS_MAX = 64  # several nodes may share an address
 BACKLOG = 512
@@ -77,17 +77,17 @@ class Bootnode:
         application.router.add_get("/records", self._get_records)
         application.router.add_post("/records", self._post_record)
         application.router.add_get("/health", self._get_health)
-        application.router.add_get("/ready", self._get_health)  # always ready: it serves the records that it has
+        application.router.add_get("/ready", self._get_health)  # a running bootnode is always ready
         return application
 
     async def serve(self, stopping: asyncio.Event) -> None:
-        """Serve until `stopping`. Raises OSError when the address cannot be bound."""
+        """Serve until `stopping` is set. Raises OSError when the address cannot be bound."""
         runner = web.AppRunner(
             self.application(),
             access_log=None,
             keepalive_timeout=IDLE_S_MAX,
             lingering_time=LINGERING_S,
-            auto_decompress=False,  # `read_body` decompresses
+            auto_decompress=False,  # `read_body` does the decompression
             shutdown_timeout=1.0,
         )
         await runner.setup()
@@ -177,7 +177,7 @@ class Bootnode:
             self._table.load(orjson.loads(self._config.data.read_bytes()))
         except FileNotFoundError:
             return
-        except (orjson.JSONDecodeError, ForeignTable) as error:  # no record is lost for good: peers send them again
+        except (orjson.JSONDecodeError, ForeignTable) as error:  # recoverable: peers will resend their records
             _log.warning("%s cannot be used; starting without records: %s", self._config.data, error)
 
     async def _save(self) -> None:

@@ -16,7 +16,7 @@ class RecordRefused(PeerError):
 
 
 class Outdated(RecordRefused):
-    """The record is not newer than the one stored for its address. `standing` is the stored sequence number."""
+    """The record is not newer than the one stored for its address. `standing` is the stored record's sequence."""
 
     def __init__(self, standing: int) -> None:
         super().__init__(f"sequence: a record with sequence {standing} is stored already")
@@ -24,22 +24,22 @@ class Outdated(RecordRefused):
 
 
 class ForeignTable(ValueError):
-    """A stored table is of another network or format, or is damaged."""
+    """A stored table is damaged, belongs to another network, or has an unknown format."""
 
 
 @dataclass(slots=True)
 class _Seat:
     record: PeerRecord
-    # The table's change counter at the time when the record was stored. The oldest record has the lowest value.
+    # Insertion order, taken from the table's change counter. The oldest record has the lowest value.
     taken_at: int
     source: str  # the network address that the record came from; empty after a restart
 
 
 class RecordTable:
-    """The peer records of one network. Members have reserved seats, and their records are never evicted.
+    """The peer records of one network. Records of `reserved` addresses are never evicted.
 
-    All other nodes share the open seats. When the open seats are full, the table finds the host with the most records
-    in them, counting the new record too. It evicts that host's oldest record. So a host cannot crowd out other hosts by
+    All other nodes share space for `open_seats` records. When that space is full, the table evicts the oldest record of
+    the host that has the most records there, including the new one. So a host cannot crowd out other hosts by
     generating more keys.
 
     Expired records are kept, since a peer's last endpoint is still worth trying.
@@ -61,9 +61,9 @@ class RecordTable:
         """
         record = parse_record(document, self._domain)
         if record.expires_at_s <= now_s:
-            raise RecordRefused(f"expiresAt: {record.expires_at_s} has passed; the time here is {now_s}")
+            raise RecordRefused(f"expiresAt: {record.expires_at_s} has passed; the bootnode's time is {now_s}")
         if record.expires_at_s > now_s + self._record_life_s_max:
-            raise RecordRefused(f"expiresAt: at most {self._record_life_s_max} s from now are allowed")
+            raise RecordRefused(f"expiresAt: must be at most {self._record_life_s_max} s in the future")
         return self._store_record(record, source)
 
     def _store_record(self, record: PeerRecord, source: str) -> bool:
@@ -102,7 +102,7 @@ class RecordTable:
         return [seat.record for _, seat in seats]
 
     def document(self) -> dict[str, object]:
-        """The answer to GET /records, which is also kept on disk."""
+        """The table as a JSON object, for GET /records and for the file on disk."""
         return {
             "version": FORMAT_VERSION,
             "genesisHash": "0x" + self._domain.genesis_hash.hex(),
@@ -110,7 +110,7 @@ class RecordTable:
         }
 
     def load(self, document: object) -> None:
-        """Load the output of the method `document`, including expired records. Raises ForeignTable."""
+        """Restore a table saved by `self.document()`, including expired records. Raises ForeignTable."""
         if not isinstance(document, dict) or document.get("version") != FORMAT_VERSION:
             raise ForeignTable(f"expected a table of version {FORMAT_VERSION}")
         genesis_hash = "0x" + self._domain.genesis_hash.hex()

@@ -10,8 +10,8 @@ _ADDRESS = re.compile(r"0x[0-9a-fA-F]{40}", re.ASCII)
 def parse_address(text: str) -> bytes:
     """The 20 bytes of an address. Raises ValueError.
 
-    A mixed-case address must have a valid EIP-55 checksum: one mistyped digit would name an account that nobody has. An
-    all-lowercase or all-uppercase address has no checksum, as in all of Ethereum's tools.
+    A mixed-case address must have a valid EIP-55 checksum: a mistyped address would name an account that nobody owns.
+    An all-lowercase or all-uppercase address has no checksum, as in all of Ethereum's tools.
     """
     if not _ADDRESS.fullmatch(text):
         raise ValueError(f"expected an address, 0x and 40 hex digits, not '{text}'")

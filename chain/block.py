@@ -101,7 +101,7 @@ def decode_header(data: bytes) -> Header:
 
 @dataclass(frozen=True)
 class Block:
-    """A header and its transactions. It may be invalid, or not final."""
+    """A header and its transactions. A Block is not necessarily valid or final."""
 
     header: Header
     transactions: tuple[Transaction, ...] = field(default=())
@@ -116,7 +116,7 @@ class Block:
 
     @cached_property
     def transactions_root(self) -> bytes:
-        """The root of this block's transactions. The header of a block from a peer may contain a different root."""
+        """The root computed from the transactions. In an unverified block, the header may claim a different root."""
         return ordered_root([transaction.raw for transaction in self.transactions])
 
     @cached_property
@@ -133,7 +133,7 @@ def pack_block(block: Block) -> list[object]:
 def unpack_block(packed: object, decode: Decode = decode_transaction) -> Block:
     """Decode the output of `pack_block`. Raises InvalidBlock or InvalidTransaction; signatures are not checked.
 
-    `decode` turns bytes into a transaction; `KnownTransactions.decode` reuses transactions that it knows.
+    `decode` turns bytes into a transaction. Pass `KnownTransactions.decode` to reuse already decoded transactions.
     """
     if not isinstance(packed, (list, tuple)) or len(packed) != 2:
         raise InvalidBlock("a packed block: expected [header, transactions]")

@@ -16,7 +16,7 @@ from chain.rules import rules_of
 from chain.state import Reader, State
 from chain.transaction import AccessList, intrinsic_gas_of, usable_gas
 
-CODE_GAS_MAX = 50_000_000  # gas that a call may use to run contracts' code
+CODE_GAS_MAX = 50_000_000  # the most gas that a call may spend on EVM code
 # The extra gas that a callee gets when a call transfers value. The gas limit must cover it, even if it stays unused.
 _STIPEND = 2_300
 _CLOSE_ENOUGH = 64  # an estimate may be up to 1/64 too high
@@ -25,7 +25,7 @@ _CLOSE_ENOUGH = 64  # an estimate may be up to 1/64 too high
 class CallRefused(PeerError):
     """The call fails, so its gas cannot be estimated.
 
-    `output` is the revert data, empty if gas ran out. `reason` says why code stopped without revert data.
+    `output` is the revert data, empty if gas ran out. If there is no revert data, `reason` says why the code stopped.
     """
 
     def __init__(self, output: bytes, reason: str = "") -> None:
@@ -79,8 +79,8 @@ def call(
     Every fraction of a millisecond, the EVM calls `on_tick`. This callback can yield to urgent work, or raise to abort
     the call.
 
-    Raises InvalidTransaction when the message cannot start: it has no recipient, too little gas, or more value than the
-    sender owns.
+    Raises InvalidTransaction if the message has too little gas, sends more value than the sender owns, or creates a
+    contract on a network without an EVM.
     """
     return _simulate(reader, header, message, domain, on_tick, in_transaction=False, tracer=tracer)
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Domain:
-    """Chain id (EIP-155) and the hash of block 0, 32 bytes."""
+    """A network's identity: its chain id (EIP-155) and the 32-byte hash of its block 0."""
 
     chain_id: int
     genesis_hash: bytes

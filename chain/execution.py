@@ -1,4 +1,4 @@
-"""The ledger's rules for whole blocks: how to build and how to check a block."""
+"""Builds new blocks, and checks received blocks by executing them."""
 
 from collections.abc import Callable, Iterable, Sequence
 
@@ -40,9 +40,10 @@ _MISFITS_MAX = 64
 
 
 class NeedsNewerRules(InvalidBlock):
-    """Raised for an empty block that may be activating an unsupported rules version.
+    """Raised for an empty block that seems to activate a rules version that this program does not know.
 
-    If a quorum has sealed the block, it is valid, and this program is too old. `reason` names the version needed.
+    If a quorum has sealed the block, then the block is valid and this program is too old.
+    `reason` names the version needed.
     """
 
     def __init__(self, height: int, reason: UnknownRules) -> None:
@@ -51,7 +52,7 @@ class NeedsNewerRules(InvalidBlock):
 
 
 def check_header(parent: Header, header: Header, validators: Sequence[bytes]) -> None:
-    """Check everything about a header that needs neither state nor transactions. Raises InvalidBlock."""
+    """Run the header checks that do not need the state or the block's transactions. Raises InvalidBlock."""
     expected: tuple[tuple[str, object, object], ...] = (
         ("parentHash", header.parent_hash, parent.hash),
         ("number", header.number, parent.number + 1),
@@ -90,7 +91,7 @@ def apply_block(
 ) -> Executed:
     """Execute a block and check everything except its certificate. `parent` must be the head of `reader`'s database.
 
-    `validators` decide this height. Consensus checks whose turn it was to propose, since that depends on the round.
+    `validators` is the validator set at this height. The proposer's turn depends on the round, and is not checked here.
     `override` is set if the validators come from an operator override. The block must then be empty.
     `known` caches values of the parent's state.
 
@@ -101,7 +102,7 @@ def apply_block(
     header = block.header
     check_header(parent, header, validators)
     if override is not None and block.transactions:
-        raise InvalidBlock(f"block {header.number}: has transactions, expected none where an override takes effect")
+        raise InvalidBlock(f"block {header.number} activates an override, so it must not have transactions")
     if block.bytes_count > genesis.block_bytes_max:
         raise InvalidBlock(
             f"block {header.number}: {block.bytes_count} bytes, expected at most {genesis.block_bytes_max}"
@@ -122,7 +123,8 @@ def apply_block(
             raise InvalidBlock(f"block {header.number}: transaction {position}: {error}") from None
     right, executed = _finish(run, parent, block.transactions_root, header.timestamp)
     if right.hash != header.hash:
-        # A certificate does not cover the body, so a peer could leave out the transactions to fake a change of rules.
+        # Only an empty block can activate new rules. Check the header for emptiness too: a certificate does not cover
+        # the body, so a peer could strip the transactions from an ordinary block.
         if due is not None and due.version > NEWEST and header.transactions_root == EMPTY_ROOT:
             raise NeedsNewerRules(header.number, UnknownRules(due.version))
         for name in ("state_root", "transactions_root", "receipts_root", "logs_bloom", "gas_used", "extra_data"):
@@ -146,14 +148,14 @@ def build_block(
     upgrade_ready: Callable[[int], bool] = lambda _: True,
     on_tick: Callable[[], None] = lambda: None,
 ) -> BuiltBlock:
-    """Build a block on `parent`, the head of `reader`. Takes `transactions` in order, if they are valid and fit.
+    """Build a block on `parent`, which must be `reader`'s head. Includes, in order, the valid `transactions` that fit.
 
     `timestamp` is in seconds, and is raised to the parent's timestamp if necessary.
-    `override` and `known` are as in `apply_block`. With an override, the block is empty and no transaction is dropped.
+    `override` and `known` are as in `apply_block`. With an override, the block is empty and `transactions` is ignored.
     `upgrade_ready` says whether a quorum supports a rules version. If an upgrade is due and supported, the result is an
     empty block that activates the upgrade.
-    `on_tick` is called every fraction of a millisecond while EVM code runs. It may raise InvalidTransaction to drop the
-    transaction.
+    `on_tick` is called several times per millisecond while EVM code runs. It may raise InvalidTransaction to drop the
+    running transaction.
     """
     state = State(reader, parent.state_root, known)
     due = None if override is not None else _due_upgrade(state, parent.number + 1)
@@ -202,7 +204,7 @@ def replay(
     """Trace the transaction at `position` of a final block, and return its receipt.
 
     The block's earlier transactions are replayed first. `reader` has the state after `parent`, the previous block.
-    `on_tick` is as in `chain.calls.call`.
+    `on_tick` is called regularly during the replay. It can yield to urgent work, or raise to abort the replay.
     """
     header = block.header
     run = _start(State(reader, parent.state_root), parent, header.timestamp, header.miner, domain, None)
@@ -253,7 +255,7 @@ _Consequences = tuple[tuple[TransactionReceipt, ...], tuple[bytes, ...], dict[by
 
 
 def _finish(run: BlockRun, parent: Header, transactions_root: bytes, timestamp: int) -> tuple[Header, _Consequences]:
-    """Finish executing a block. Returns its header, and a tuple with all fields of `Executed` except `block`."""
+    """Finish executing a block. Returns the header and the execution results, which `_executed` takes."""
     context = run.context
     registry.end_block(context)
     next_validators = validators_contract.next_validators(context.state)

@@ -1,4 +1,4 @@
-"""Certificates: height, round, block hash and the seals of a quorum, which prove that a block is final."""
+"""Certificates, which prove that a block is final. Each holds a height, a round, a block hash and a quorum of seals."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from merkle.keccak import keccak256
 
 
 def quorum(count: int) -> int:
-    """The size of a quorum of n validators, ceil(2n/3). So any two quorums share an honest validator.
+    """The quorum size for n validators: ceil(2n/3). At this size, any two quorums share an honest validator.
 
     3 validators tolerate 1 crash, but no Byzantine validator. 4 tolerate 1 Byzantine validator. 6 tolerate 2 crashes.
     """
@@ -46,7 +46,8 @@ def proposed_by_round(validators: Sequence[bytes], miner: bytes, height: int, ro
     return (validators.index(miner) - height) % len(validators) <= round_
 
 
-PREFIX = b"\x19psephos"  # no RLP list or transaction type begins with 0x19, so no transaction has the same digest
+# No transaction begins with 0x19, so a signed consensus message can never be mistaken for a signed transaction.
+PREFIX = b"\x19psephos"
 HEIGHT_MAX = 2**63 - 1
 ROUND_MAX = 2**32 - 1
 Recover = Callable[[bytes, bytes], bytes]
@@ -157,7 +158,9 @@ def verify_certificate(
         raise InvalidCertificate(f"a validator sealed height {header.number} twice in one certificate")
     for signer in signers:
         if signer not in validators:
-            raise InvalidCertificate(f"0x{signer.hex()} sealed height {header.number}, but is not a validator of it")
+            raise InvalidCertificate(
+                f"0x{signer.hex()} sealed the block but is not a validator at height {header.number}"
+            )
 
 
 def pack_certificate(certificate: Certificate) -> list[object]:
@@ -168,7 +171,7 @@ def pack_certificate(certificate: Certificate) -> list[object]:
 def unpack_certificate(packed: object) -> Certificate:
     """Decode the output of `pack_certificate`. Checks only its form, not the seals. Raises InvalidCertificate."""
     if not isinstance(packed, (list, tuple)) or len(packed) != 4:
-        raise InvalidCertificate("a packed certificate: expected [height, round, block hash, seals]")
+        raise InvalidCertificate("a packed certificate must be [height, round, block hash, seals]")
     height, round_, block_hash, seals = packed
     if type(height) is not int or not 0 <= height <= HEIGHT_MAX:
         raise InvalidCertificate(f"certificate height {height!r}, expected 0 to {HEIGHT_MAX}")
@@ -177,7 +180,7 @@ def unpack_certificate(packed: object) -> Certificate:
     if not isinstance(block_hash, bytes) or len(block_hash) != 32:
         raise InvalidCertificate("a certificate's block hash: expected 32 bytes")
     if not isinstance(seals, (list, tuple)) or len(seals) > SEALS_MAX:
-        raise InvalidCertificate(f"a certificate's seals: expected a list of at most {SEALS_MAX}")
+        raise InvalidCertificate(f"a certificate must have a list of at most {SEALS_MAX} seals")
     if not all(isinstance(seal, bytes) and len(seal) == signing.SIGNATURE_BYTES for seal in seals):
         raise InvalidCertificate(f"a seal: expected {signing.SIGNATURE_BYTES} bytes")
     return Certificate(height, round_, block_hash, tuple(seals))

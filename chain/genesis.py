@@ -30,10 +30,10 @@ from merkle.keccak import keccak256
 from merkle.patricia import EMPTY_ROOT
 
 GAS_LIMIT = 2_000_000_000
-GAS_LIMIT_MIN = 100_000_000  # a block may use half of it, which must suffice for the largest transaction
+GAS_LIMIT_MIN = 100_000_000  # the largest transaction must fit, and a block may use only half of its gas limit
 BLOCK_BYTES_MAX = 8 * 1024 * 1024
 BLOCK_BYTES_MAX_RANGE = (TRANSACTION_BYTES_MAX + 4096, 64 * 1024 * 1024)
-CHAIN_ID_MAX = (1 << 53) - 1  # up to here, JavaScript's numbers are exact
+CHAIN_ID_MAX = (1 << 53) - 1  # the largest safe integer in JavaScript
 ALLOC_MAX = 100_000
 ACCOUNTS_MAX = 10_000
 NAME_CHARS_MAX = 64
@@ -211,7 +211,7 @@ def domain_of(genesis: Genesis) -> Domain:
 
 @lru_cache(maxsize=8)  # cached, since each step of consensus needs it
 def validators_hash(validators: tuple[bytes, ...]) -> bytes:
-    """A header's `extra_data`: keccak-256 of the addresses, ascending, one after the other."""
+    """Hash the concatenated, sorted validator addresses with keccak-256. A header's `extra_data` holds this hash."""
     return keccak256(b"".join(validators))
 
 
@@ -244,7 +244,7 @@ def _rules(value: object) -> int:
     if isinstance(value, int) and not isinstance(value, bool) and 1 <= value <= NEWEST:
         return value
     raise GenesisError(
-        f"genesis field 'rules' is {value!r}; expected a version from 1 to {NEWEST}: a later one needs a newer psephos"
+        f"genesis field 'rules' is {value!r}; expected a version from 1 to {NEWEST} (later ones need a newer psephos)"
     )
 
 
@@ -270,7 +270,7 @@ def _evm(value: object, rules: int) -> ContractTerms:
     """Parse the genesis field `evm`, an object with the optional fields `gas` and `deployers`."""
     if not isinstance(value, dict) or not value.keys() <= {"gas", "deployers"}:
         raise GenesisError(
-            f"genesis field 'evm' is {value!r:.100}; expected an object of 'gas' and 'deployers', both optional"
+            f"genesis field 'evm' is {value!r:.100}; expected an object with optional 'gas' and 'deployers'"
         )
     if rules < 2:
         raise GenesisError("genesis field 'evm' needs 'rules' 2 or later: change 'rules' or omit this field")

@@ -1,6 +1,6 @@
-"""Ethereum's two hex forms, strict and canonical: quantities (shortest form) and data (two digits a byte).
+"""Encodes and strictly parses Ethereum's two hex formats: quantities (no leading zeros) and data (2 digits per byte).
 
-Source: the execution API specification's `uint` and `bytes` types; the error messages are worded like geth's.
+These are the types `uint` and `bytes` of the execution API specification. The error messages are worded like geth's.
 """
 
 import re
@@ -23,12 +23,12 @@ def quantity(value: int) -> str:
 
 
 def data(value: bytes) -> str:
-    """`value` as "0x" and two lower-case digits a byte; empty bytes are "0x"."""
+    """Encode bytes as "0x" followed by two lower-case hex digits per byte. Empty bytes give "0x"."""
     return "0x" + value.hex()
 
 
 def parse_quantity(text: object, *, bits_max: int = 256) -> int:
-    """The integer of a canonical quantity. Raises HexError for other text, and for more than `bits_max` bits."""
+    """Decode a hex quantity into an integer. Raises HexError if it is not canonical or exceeds `bits_max` bits."""
     digits = _digits(text)
     if not digits:
         raise HexError("empty hex string")
@@ -45,7 +45,7 @@ def parse_quantity(text: object, *, bits_max: int = 256) -> int:
 
 
 def parse_data(text: object, *, length: int | None = None) -> bytes:
-    """The bytes of a data string, of exactly `length` bytes if that is given. Raises HexError for other text."""
+    """Decode 0x-prefixed hex into bytes. Raises HexError if it is malformed, or does not match the given `length`."""
     digits = _digits(text)
     if len(digits) % 2:
         raise HexError("hex string of odd length")

@@ -2,10 +2,10 @@
 
 Executing a block writes trie nodes, code, records and the block itself; the node's store writes the rest.
 
-The largest data (the id index, blocks and log rows) use the prefixes that sort last. Their keys grow over time, and
-almost no other keys lie between them. So LevelDB rewrites little old data when it compacts new data.
+The bulk of the data (the id index, blocks and log rows) uses the prefixes that sort last. These keys are written in
+ascending order, with almost no other keys between them. As a result, LevelDB's compaction rewrites little old data.
 
-Each comment below has the form "‖ rest of the key → value".
+Each comment below has the form "‖ rest of the key → value", where ‖ means concatenation.
 """
 
 TRIE_NODE = b"n"  # ‖ hash → RLP of a node of the state trie or of a contract's storage trie
@@ -18,6 +18,6 @@ VALIDATORS = b"v"  # ‖ height → the validator set of that height
 EVIDENCE = b"e"  # ‖ height, round (u32), kind, validator → equivocation
 META = b"m"  # ‖ name → format version, head and the like
 
-ID_RUN = b"x"  # ‖ number of a run (u32) ‖ first key of a page → positions of ids (`node.storage.recordindex`)
-BLOCK = b"y"  # ‖ height (u64 big-endian) → block, as `chain.stored` packs it
+ID_RUN = b"x"  # ‖ run number (u32) ‖ page's first id → one page of the id index (see `node.storage.recordindex`)
+BLOCK = b"y"  # ‖ height (u64 big-endian) → block, in the format of `chain.stored`
 RECORD = b"z"  # ‖ key chosen by a contract → data outside the state trie, such as log entries and Merkle nodes

@@ -11,11 +11,12 @@ from chain.transaction import Transaction
 
 @dataclass(frozen=True)
 class Executed:
-    """A valid block and its consequences. None of this is stored yet.
+    """A valid block and the results of executing it. None of this is stored yet.
 
-    `encoded_receipts` are the consensus encodings of `receipts`, in their order. `writes` holds database keys (of
-    `chain.keyspace`) and values. `next_validators` decide the next height: addresses of 20 bytes, ascending.
-    `changed` has the accounts and slots that `writes` changes.
+    `encoded_receipts` holds the consensus encoding of each receipt.
+    `writes` maps database keys (see `chain.keyspace`) to their new values.
+    `next_validators` is the validator set for the next height, as sorted 20-byte addresses.
+    `changed` holds the accounts and storage slots that the block has modified.
     """
 
     block: Block
@@ -39,7 +40,7 @@ class BuiltBlock:
 
 @dataclass(frozen=True, slots=True)
 class CallResult:
-    """The answer to a call that changes nothing. `output` is the return data, or the revert data if refused.
+    """The result of a read-only call. `output` is the return data, or the revert data if the call reverted.
 
     `ran_code` is true if the call ran EVM code rather than a native contract. Then `gas_needed` is the gas used before
     refunds. If the code failed without revert data, `reason` says why.

@@ -1,8 +1,8 @@
 """Overrides let operators appoint new validators after a quorum has been lost permanently.
 
 An override deliberately breaks the chain of certificates: the block after `height` is decided by unelected validators.
-So an override proves nothing by itself, and a verifier accepts only override files from its own operator. All the new
-validators sign the override. Their signatures show only that they exist and agree.
+An override therefore proves nothing by itself, and a verifier accepts override files only from its own operator.
+All the new validators sign the override, but this shows only that these validators exist and agree to it.
 
 The signed digest is keccak256(0x19 ‖ "psephos-override" ‖ rlp([chain id, genesis hash, height, parent hash,
 [validators, ascending]])). No consensus message or transaction has the same digest.
@@ -32,7 +32,7 @@ class OverrideError(OperatorError):
 
 @dataclass(frozen=True, slots=True)
 class Override:
-    """Appoints `validators` (sorted) to decide block `height + 1`.
+    """An order by the operators that makes `validators` (sorted) the validator set for block `height + 1`.
 
     `parent_hash` is the hash of the final block at `height`. `signatures` (65 bytes each) are in no particular order.
     """

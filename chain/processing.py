@@ -22,7 +22,7 @@ from chain.transaction import Transaction
 from merkle import rlp
 
 CREATION_REFUSED = "contract creation is not supported"
-NO_EVM = "this network runs only native contracts; Solidity contracts need a network made by `psephos up --evm`"
+NO_EVM = "this network has no EVM; to run Solidity contracts, create a network with `psephos up --evm`"
 NONCE_MAX = (1 << 64) - 2  # EIP-2681
 _NO_LOGS: Sequence[EventLog] = ()
 _BLOOM_PREFIX = b"\xb9\x01\x00"
@@ -44,7 +44,7 @@ class MessageOutcome(NamedTuple):
 
 @dataclass(slots=True)
 class BlockRun:
-    """A block while its transactions run: the gas used so far, the receipts with their encodings, and the bloom."""
+    """The running totals of a block that is being executed: gas used, receipts (also encoded) and bloom filter."""
 
     context: BlockContext
     contracts: Mapping[bytes, NativeContract]
@@ -62,7 +62,7 @@ class BlockRun:
 def check_static(transaction: Transaction, *, chain_id: int, gas_max: int, may_create: bool = False) -> int:
     """Check everything that does not depend on the state, except the signature. Returns the intrinsic gas.
 
-    `gas_max` is `Rules.transaction_gas_max`. `may_create` says whether the network runs contracts' code.
+    `gas_max` is the highest gas limit allowed. `may_create` is true if the network has an EVM, so allows new contracts.
     Raises InvalidTransaction with the same error texts as geth.
     """
     if transaction.chain_id != chain_id:
@@ -86,11 +86,11 @@ def check_static(transaction: Transaction, *, chain_id: int, gas_max: int, may_c
 
 
 def check_sender(state: StorageReader, sender: bytes) -> None:
-    """Raise InvalidTransaction if the network is closed and the sender is not listed. The error text is Besu's."""
+    """Raise InvalidTransaction if the network restricts senders and excludes this one. Worded as in Besu."""
     if not (may_send(state, sender) or is_trustee(state, sender)):
         raise InvalidTransaction(
             "sender account not authorized to send transactions",
-            f"0x{sender.hex()} is not in the list 'accounts' of genesis, nor a validator, gateway or trustee",
+            f"0x{sender.hex()} is not a validator, gateway or trustee, and is not in the genesis field 'accounts'",
         )
 
 
@@ -144,7 +144,7 @@ def run_transaction(run: BlockRun, transaction: Transaction) -> None:
     if room is not None:
         try:
             outcome = room.run(state, transaction)
-        except InvalidTransaction:  # running the code took the proposer too long
+        except InvalidTransaction:  # raised by `on_tick` if the code exceeds the proposer's time limit
             state.revert(before)
             raise
         succeeded, gas, event_logs = outcome.succeeded, outcome.gas_used, outcome.event_logs
@@ -197,7 +197,7 @@ def run_message(
 ) -> CallResult:
     """Transfer `value` and call `to`. The sender must own `value`, and `gas_limit` must cover `intrinsic_gas`.
 
-    `room` is the gas budget for EVM code. It is given if the call to `to` runs in the EVM.
+    Pass `room`, the block's gas budget for EVM code, if the call runs in the EVM. Otherwise, pass None.
     """
     contract = registry.contracts_of(context.rules.version).get(to)
     if contract is not None:
@@ -231,7 +231,7 @@ def _call_native(contract: NativeContract, call: Call) -> MessageOutcome:
 
 
 def encode_receipt(receipt: TransactionReceipt) -> bytes:
-    """Like `TransactionReceipt.encoded`, but in a third of the time, since the lengths of most parts are known."""
+    """Same result as `TransactionReceipt.encoded`, but three times as fast, because it uses precomputed prefixes."""
     type_, succeeded, gas, event_logs, bloom = receipt
     size = (gas.bit_length() + 7) >> 3
     number = gas.to_bytes(size, "big")
@@ -241,7 +241,7 @@ def encode_receipt(receipt: TransactionReceipt) -> bytes:
     if event_logs:
         logs = rlp.encode_list([_encode_log(log) for log in event_logs])
         encoded = rlp.encode_list((status, number, _BLOOM_PREFIX, bloom, logs))
-    else:  # the RLP list has 256 + 5 + len(number) bytes, so its two length bytes are 1 and 5 + len(number)
+    else:  # the list's payload has 0x105 + len(number) bytes; 0xf9 is followed by this length in two bytes
         encoded = b"\xf9\x01" + _BYTES[len(number) + 5] + status + number + _EMPTY_TAIL
     return _BYTES[type_] + encoded if type_ else encoded
 

@@ -42,7 +42,7 @@ class TransactionReceipt(NamedTuple):
 def make_receipt(
     type_: int, succeeded: bool, cumulative_gas_used: int, event_logs: Sequence[EventLog]
 ) -> TransactionReceipt:
-    """A receipt with its bloom computed."""
+    """Build a receipt, and compute its bloom filter from `event_logs`."""
     bloom = logs_bloom(event_logs) if event_logs else EMPTY_BLOOM
     return TransactionReceipt(type_, succeeded, cumulative_gas_used, tuple(event_logs), bloom)
 
@@ -81,7 +81,7 @@ def event_log_of(item: rlp.Decoded) -> EventLog:
     if not isinstance(address, bytes) or not isinstance(data, bytes) or not isinstance(topics, list):
         raise rlp.RlpError("an event log: expected [address bytes, topics list, data bytes]")
     if len(address) != 20 or not all(isinstance(topic, bytes) and len(topic) == 32 for topic in topics):
-        raise rlp.RlpError("an event log: expected an address of 20 bytes and topics of 32")
+        raise rlp.RlpError("an event log must have a 20-byte address and 32-byte topics")
     return EventLog(address, tuple(topic for topic in topics if isinstance(topic, bytes)), data)
 
 
@@ -109,4 +109,4 @@ def bloom_bits(entry: bytes) -> int:
     return mask
 
 
-_recurring_bits = lru_cache(maxsize=1024)(bloom_bits)  # cached, since addresses and event ids recur
+_recurring_bits = lru_cache(maxsize=1024)(bloom_bits)  # cached, because many logs share addresses and event ids

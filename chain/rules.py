@@ -1,8 +1,8 @@
 """Versions of the ledger's rules: what each of them allows, and which one is in force after a block.
 
-A block is always checked by the rules under which it was made. So a changed rule gets a new version here, and older
-versions never change. The state contains the version in force (slot 14 of the Validators contract, 0 for version 1).
-Validators change it through `chain.contracts.upgrade`.
+A block is always checked by the rules under which it was made. So never edit an existing version: add a new one.
+The current version is stored in slot 14 of the Validators contract, where the value 0 means version 1.
+Validators change the version through `chain.contracts.upgrade`.
 """
 
 from dataclasses import dataclass
@@ -20,7 +20,7 @@ class UnknownRules(LedgerError):
 
     def __init__(self, version: int) -> None:
         super().__init__(
-            f"this network is under version {version} of the rules, and this program knows versions 1 to {NEWEST}: "
+            f"this network uses version {version} of the rules, but this program only knows versions 1 to {NEWEST}: "
             f"run a newer psephos that knows version {version}"
         )
         self.version = version
@@ -42,7 +42,7 @@ class Rules:
     If False, a transaction may ask for up to the block's gas limit. Only the gas that it actually uses must fit.
     """
     secret_ballot_gas: int = 20_000_000
-    """Gas for each secret ballot. 50 ballots fill a block; checking them one by one takes some 0.3 s."""
+    """Gas for each secret ballot. At this price a block holds 50 ballots, which take about 0.3 s to check singly."""
     secret_byte_gas: int = 0
     """Gas per byte of a secret ballot's record. In version 3, a block holds 226 ballots with five options each."""
 

@@ -50,7 +50,8 @@ class SigningKey:
 def recover(digest: bytes, signature: bytes) -> bytes:
     """The 20-byte address whose key made `signature` over the 32-byte `digest`.
 
-    Raises InvalidSignature on a wrong length, a parity other than 0 or 1, r or s out of range, and high s (EIP-2).
+    Raises InvalidSignature if a length is wrong, the parity is not 0 or 1, r or s is out of range, or s is high
+    (EIP-2).
     """
     if len(signature) != SIGNATURE_BYTES:
         raise InvalidSignature(f"a signature must have {SIGNATURE_BYTES} bytes, not {len(signature)}")
@@ -59,8 +60,8 @@ def recover(digest: bytes, signature: bytes) -> bytes:
     if signature[64] > 1:
         raise InvalidSignature(f"y parity must be 0 or 1, not {signature[64]}")
     if signature[32:64] > _HALF_ORDER_BYTES:
-        raise InvalidSignature("s is in the upper half of the order")
-    # This calls libsecp256k1 directly, because coincurve's classes would add a tenth to the time.
+        raise InvalidSignature("s is in the upper half of its range, which EIP-2 forbids")
+    # This calls libsecp256k1 directly, because coincurve's classes would make it 10 % slower.
     parsed, key = ffi.new(_PARSED_SIGNATURE), ffi.new(_PARSED_KEY)
     if not (
         lib.secp256k1_ecdsa_recoverable_signature_parse_compact(_CONTEXT, parsed, signature, signature[64])

@@ -47,7 +47,7 @@ class Values(NamedTuple):
     slots: dict[tuple[bytes, int], int]
 
     def then(self, changed: "Values") -> "Values":
-        """The values after the next block, whose changes are `changed`."""
+        """Return a copy of these values with `changed`, the changes of the next block, applied."""
         return Values(self.accounts | changed.accounts, self.slots | changed.slots)
 
 
@@ -70,16 +70,16 @@ def slot_key(slot: int) -> bytes:
 
 
 class State:
-    """The state that a block's transactions read and change: an overlay over one state root and the flat records.
+    """The state that a block's transactions read and change. Changes stay in memory, on top of the stored state.
 
-    Only what `commit` returns gets into the database. `snapshot` and `revert` undo a failed transaction, and can be
-    nested. Addresses have 20 bytes, balances are in wei, slots and their values are 256-bit numbers.
+    `commit` returns the writes for the database. `snapshot` and `revert` undo a failed transaction, and can be nested.
+    Addresses have 20 bytes, balances are in wei, and slots and their values are 256-bit numbers.
     """
 
     def __init__(self, reader: Reader, root: bytes, known: Values | None = None) -> None:
-        """`root`: the state root (32 bytes) of a block whose state is in `reader`.
+        """Open the state that `reader` holds under the state root `root` (32 bytes).
 
-        `known`: a cache of values under that root. This State adds every value that it reads to the cache.
+        `known` is a cache of values under that root. This State adds every value that it reads to the cache.
         """
         self._reader = reader
         self._root = root
@@ -98,7 +98,7 @@ class State:
     # Accounts
 
     def account(self, address: bytes) -> Account:
-        """The account at `address`; EMPTY_ACCOUNT if there is none. Its storage root does not include changed slots."""
+        """The account at `address`, or EMPTY_ACCOUNT. Its storage root does not reflect slots changed in this State."""
         changed = self._accounts.get(address)
         return self._account_read(address) if changed is None else changed
 
@@ -140,14 +140,14 @@ class State:
         self.change(self._accounts, address, account)
 
     def set_balance(self, address: bytes, wei: int) -> None:
-        """Set the balance. Raises LedgerError if it does not fit 256 bits, which the rules make impossible."""
+        """Set the balance. Raises LedgerError if it does not fit 256 bits; valid transactions cannot cause that."""
         if not 0 <= wei <= _WORD_MAX:
             raise LedgerError(f"a balance of {wei} wei was set for 0x{address.hex()}; expected 0 to 2^256 - 1")
         old = self.account(address)
         self.change(self._accounts, address, Account(old.nonce, wei, old.storage_root, old.code_hash))
 
     def add_balance(self, address: bytes, wei: int) -> None:
-        """Add to the balance. Raises LedgerError like `set_balance`."""
+        """Add to the balance. Raises LedgerError if the new balance is negative or does not fit 256 bits."""
         old = self.account(address)
         balance = old.balance + wei
         if not 0 <= balance <= _WORD_MAX:
@@ -179,13 +179,13 @@ class State:
     def clear_storage(self, address: bytes) -> None:
         """Delete the account's slots that were written through this State.
 
-        If the account was also created through this State, that is its entire storage.
+        For an account that was created through this State, this deletes all of its storage.
         """
         for key in [key for key in self._storage if key[0] == address]:
             self.set_storage(*key, 0)
 
     def forget_storage(self, address: bytes) -> None:
-        """Treat all stored slots of an account as 0, for an `eth_call` that overrides the account's storage.
+        """Make all stored slots of an account read as 0. Used when an `eth_call` overrides the account's storage.
 
         This modifies the `known` cache, so the cache must not be shared with another State.
         """
@@ -193,7 +193,7 @@ class State:
         self._accounts_read[address] = account._replace(storage_root=patricia.EMPTY_ROOT)
         self._storage_read.clear()
 
-    # Flat records, which no trie covers; their keys begin with `keyspace.RECORD`
+    # Flat records: key-value pairs stored outside the tries. Their keys begin with `keyspace.RECORD`.
 
     def record(self, key: bytes) -> bytes | None:
         """The flat record at `key`, or None."""
@@ -212,9 +212,9 @@ class State:
     # Reading calldata from final blocks, where ballots are stored
 
     def calldata(self, height: int, position: int) -> bytes:
-        """The data of the transaction at a position (from 0) of a final block. Raises LedgerError if there is none.
+        """The data of transaction number `position` (from 0) in a final block. Raises LedgerError if there is none.
 
-        The last block and transaction are cached, since the next read is mostly of a neighbouring ballot.
+        The block and the transaction are cached, because the next read is usually for a neighbouring ballot.
         """
         known_height, known_position, data = self._calldata_read
         if (height, position) != (known_height, known_position):
@@ -234,7 +234,7 @@ class State:
     # Undoing and committing changes
 
     def change(self, changes: dict[Any, Any], key: Any, value: Any) -> None:
-        """Set a key of a mapping so that `revert` undoes it. The mapping need not belong to this state."""
+        """Set `changes[key]` to `value` in a way that `revert` can undo. `changes` may be any dict."""
         self._journal.append((changes, key, changes.get(key, _ABSENT)))
         changes[key] = value
 
@@ -258,7 +258,7 @@ class State:
                 changes[key] = old
 
     def commit(self) -> tuple[bytes, dict[bytes, bytes]]:
-        """The new state root, and all database writes: trie nodes, code, records. The overlay stays as it is.
+        """Return the new state root and all database writes (trie nodes, code, records). This State keeps its changes.
 
         Empty accounts are deleted (EIP-161). Raises LedgerError when one of them has storage.
         """
@@ -282,7 +282,7 @@ class State:
         return root, writes
 
     def _storage_roots(self, writes: dict[bytes, bytes]) -> dict[bytes, Account]:
-        """The accounts whose storage changed, with their new storage roots; new trie nodes go into `writes`."""
+        """Return the accounts whose storage changed, with their new storage roots. Adds new trie nodes to `writes`."""
         changed: dict[bytes, dict[bytes, bytes]] = {}
         for (address, slot), value in self._storage.items():
             if value != self._slot_read((address, slot)):
@@ -335,7 +335,7 @@ class AccountProof(NamedTuple):
 
 
 def prove_account(reader: Reader, root: bytes, address: bytes, slots: Sequence[int]) -> AccountProof:
-    """Proofs of the account at `address`, present or absent, and of its `slots`, under the state root `root`."""
+    """Build Merkle proofs for an account and its `slots` under the state root `root`. The account need not exist."""
 
     def nodes(node_hash: bytes) -> bytes | None:
         return reader.get(keyspace.TRIE_NODE + node_hash)

@@ -9,7 +9,7 @@ from chain.signing import SigningKey, recover
 from merkle import rlp
 from merkle.keccak import keccak256
 
-AccessList = tuple[tuple[bytes, tuple[bytes, ...]], ...]  # addresses, and slots of each (EIP-2930)
+AccessList = tuple[tuple[bytes, tuple[bytes, ...]], ...]  # pairs of an address and its storage slots (EIP-2930)
 TRANSACTION_GAS = 21_000
 ZERO_BYTE_GAS = 4
 OTHER_BYTE_GAS = 16  # EIP-2028
@@ -22,7 +22,7 @@ INITCODE_WORD_GAS = 2
 def intrinsic_gas_of(data: bytes, access_list: AccessList = (), *, is_creation: bool = False) -> int:
     """The intrinsic gas of a transaction with this data: what it costs before anything runs.
 
-    Yellow paper 6.2, EIP-2028, EIP-2930; for a contract's creation EIP-2 and EIP-3860.
+    See the Yellow Paper (6.2), EIP-2028 and EIP-2930. For contract creation, see also EIP-2 and EIP-3860.
     """
     gas = TRANSACTION_GAS
     if is_creation:
@@ -42,7 +42,8 @@ def usable_gas(gas_limit: int) -> int:
 TRANSACTION_BYTES_MAX = 1 << 20
 _FIELDS_MAX = 12
 _PARITIES = (b"\0", b"\1")
-_ACCESS_BYTES_MIN = 7  # the fewest bytes per RLP item in an access list: an address without slots is 3 items, 23 bytes
+# An access list has at least this many bytes per RLP item. Its smallest entry has 3 items in 23 bytes.
+_ACCESS_BYTES_MIN = 7
 
 
 @dataclass(slots=True, eq=False)
@@ -116,7 +117,7 @@ def decode_transaction(raw: bytes) -> Transaction:
     Raises InvalidTransaction when the bytes are not the one canonical encoding of a supported transaction.
     """
     if len(raw) > TRANSACTION_BYTES_MAX:
-        raise InvalidTransaction("oversized data", f"transaction of {len(raw)} bytes, at most {TRANSACTION_BYTES_MAX}")
+        raise InvalidTransaction("oversized data", f"{len(raw)} bytes, but the limit is {TRANSACTION_BYTES_MAX}")
     if not raw:
         raise InvalidTransaction("typed transaction too short", "the transaction is empty")
     try:
@@ -143,7 +144,7 @@ def _bytes(item: rlp.Decoded, name: str, lengths: tuple[int, ...] = ()) -> bytes
 
 
 def _integer(item: rlp.Decoded, bytes_max: int = 8) -> int:
-    """Decode an integer of at most `bytes_max` bytes. Only invalid input goes to the slower `rlp.decode_int`."""
+    """Decode an integer of at most `bytes_max` bytes. For invalid input, `rlp.decode_int` raises the error."""
     if len(item) <= bytes_max and isinstance(item, bytes) and item[:1] != b"\0":
         return int.from_bytes(item, "big")
     return rlp.decode_int(item, bits_max=bytes_max * 8)
@@ -156,11 +157,11 @@ def _signature(parity: int, r: rlp.Decoded, s: rlp.Decoded) -> bytes:
 
 
 def _unsigned(raw: bytes, start: int, signature_items: list[rlp.Decoded]) -> bytes:
-    """The encoded fields before the signature. Their RLP list begins at `start` and ends where `raw` ends."""
+    """Return the encoded fields that precede the signature. `raw[start:]` is the RLP list of all fields."""
     first = raw[start]
     begin = start + 1 if first < 0xF8 else start + first - 0xF6
     end = len(raw)
-    for item in signature_items:  # integers of up to 55 bytes, whose RLP prefix has at most one byte
+    for item in signature_items:  # each item has at most 55 bytes, so its RLP prefix has at most one byte
         end -= 1 if len(item) == 1 and item < b"\x80" else 1 + len(item)  # type: ignore[operator]
     return raw[begin:end]
 

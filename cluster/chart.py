@@ -11,7 +11,7 @@ COLOURS = ("#1f77b4", "#2ca02c", "#9467bd", "#8c564b", "#e377c2", "#17a0b4", "#b
 
 @dataclass(frozen=True, slots=True)
 class Curve:
-    """One quantity over time, as (seconds, value) in order; drawn as steps."""
+    """A time series of (seconds, value) points in time order. It is drawn as a step line."""
 
     name: str
     points: Sequence[tuple[float, float]]
@@ -41,7 +41,7 @@ def require_library() -> None:
     try:
         import matplotlib  # noqa: F401
     except ImportError:
-        raise ClusterError("pictures need matplotlib; install it by .venv/bin/pip install matplotlib") from None
+        raise ClusterError("charts need matplotlib; install it with `.venv/bin/pip install matplotlib`") from None
 
 
 def draw(

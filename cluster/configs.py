@@ -9,8 +9,8 @@ from serving.hosts import is_address
 METRICS_PORT = 9700  # the port of the first process on a host; the next process uses the next port
 
 _COMMON = """\
-# Written by psephos. Paths are relative to this folder. Any key can be overridden by an environment variable:
-# {prefix}_ and the key in capitals, with two underscores after a table's name ({example}).
+# Written by psephos. Paths are relative to this folder. An environment variable can override any setting. Its name
+# is {prefix}_ plus the setting in capitals, with two underscores after a table's name ({example}).
 """
 
 _NODE = """
@@ -21,7 +21,7 @@ key = "node.key"              # the node's private key, 0x-hex or a keystore V3,
 guard = "guard"               # records what the node signed, so that it signs nothing twice; keep it out of backups
 data = "chain"                # the LevelDB folder, which only one process can open
 sign = {sign}                 # false: follow the chain and sign nothing
-# override = "override.json"  # only to replace a quorum that is lost for good: docs/OPERATIONS.md
+# override = "override.json"  # only to replace a permanently lost quorum: docs/OPERATIONS.md
 {drain}
 [p2p]
 bind = {p2p_bind}             # the address on which to listen for peers
@@ -49,7 +49,7 @@ round_timeout_ms = 1000       # how long round 0 may take; doubles with each rou
 {trustee}
 
 [chain]
-keep_states = 0               # 0 keeps all states. N >= 128 prunes at each start, keeping the newest N blocks' states
+keep_states = 0               # 0 keeps all states. With N >= 128, each start deletes all but the newest N states
 
 [log]
 level = "INFO"                # DEBUG, INFO, WARNING or ERROR
@@ -61,7 +61,7 @@ bind = {metrics}         # GET /metrics, without a key. Port 0: any free port, w
 
 _BOOTNODE = """
 name = {name}            # this process's name in logs
-genesis = "genesis.json"      # the network whose peer records it keeps
+genesis = "genesis.json"      # the network whose peer records this bootnode keeps
 bind = {bind}                 # HTTP: POST and GET /records, GET /health, GET /ready
 data = "records.json"         # the file that keeps the records across restarts
 
@@ -75,11 +75,11 @@ bind = {metrics}         # GET /metrics, without a key. Port 0: any free port, w
 
 _GATEWAY = """
 name = {name}            # this process's name in logs
-genesis = "genesis.json"      # the network's rules, by which the gateway checks certificates
-key = {key}           # its account's private key, 0x-hex or a keystore V3, mode 0600; no other process may use it
+genesis = "genesis.json"      # the network's rules, which the gateway needs to check certificates
+key = {key}           # the gateway's private key, 0x-hex or a keystore V3, mode 0600; no other process may use it
 # key_password_file = "…"     # a keystore's password, on the first line of a file of mode 0600
-master_secret = {secret}   # turns voter ids into nullifiers; shared by all gateways of a network. Losing it
-                              # permits double votes, leaking it unmasks voters
+master_secret = {secret}   # turns voter ids into nullifiers; all gateways of a network share it. If it is
+                              # lost, voters can vote twice. If it leaks, voters can be identified
 journal = "journal"           # accepted records that are not final yet; synced before any is acknowledged
 spool = "spool"               # takes over if the journal's disk fails; put it on another disk
 state = "verified.json"       # caches the last verified head and tallies, for use while no validator is reachable
@@ -92,7 +92,7 @@ auto_create = {auto_create}            # an unknown election is created on its f
 
 [batch]
 gather_ms = 5                 # how long ballots are gathered for one transaction
-ballots_max = 500             # most ballots in one transaction
+ballots_max = 500             # the maximum number of ballots in one transaction
 
 [limits]
 wait_s = 2.0                  # how long requests without `Prefer: wait=SECONDS` wait for finality
@@ -226,8 +226,8 @@ def render_client(network: Network) -> str:
         secret = f"{gateway.name}/{secrets_folder(network, gateway)}master.secret"
         lines += [
             "",
-            "# For gateway.blockchain_client: its own account, and the gateway's secret. With the same secret, a voter",
-            "# who votes through both the client and the gateway counts once.",
+            "# For gateway.blockchain_client: its own key, and the gateway's master secret. Sharing the secret",
+            "# ensures that a voter who votes through both the client and the gateway is counted once.",
             'key = "client.key"',
             f"master_secret = {_text(os.path.normpath(secret))}",
         ]

@@ -1,4 +1,4 @@
-"""Makes a network's folders: keys, genesis, configuration and guards, one self-contained folder per process."""
+"""Makes a network's folders: keys, genesis, configuration and sign guards, one self-contained folder per process."""
 
 import os
 import secrets
@@ -54,7 +54,7 @@ def finish_gateway(folder: Path) -> None:
 def join(folder: Path, kind: str, address: str, genesis_file: Path) -> None:
     """Make the files that a new member of a running network needs besides its key and configuration.
 
-    `address` belongs to a key that was just made. So a new validator's guard is empty: the key has signed nothing yet.
+    The key of `address` must be new: a validator gets an empty sign guard, which is safe only for an unused key.
     """
     try:
         domain = domain_of(load_genesis(genesis_file))
@@ -78,7 +78,7 @@ def _client_key(data_dir: Path, network: Network) -> str:
 
 
 def _trustees(network: Network) -> dict[str, Any]:
-    """Make all validators trustees, for development. Any majority can decrypt, even a sum of only one ballot."""
+    """Return development settings: all validators are trustees, and a majority can decrypt even a one-ballot tally."""
     members = tuple(sorted(bytes.fromhex(validator.address[2:]) for validator in network.of_kind("validator")))
     return {"trustees": members, "trustees_threshold": len(members) // 2 + 1, "ballots_min": 1}
 
@@ -102,14 +102,14 @@ def _genesis(network: Network, client: str, accounts: tuple[bytes, ...] | None, 
         names=names | ({bytes.fromhex(client[2:]): "client"} if client else {}),
         rules=NEWEST,
         evm=evm,
-        # Only development networks start with trustees, because their validators could decrypt every ballot. Other
-        # networks appoint their trustees by vote.
+        # Validators that are also trustees could decrypt every ballot, which is acceptable only in development. Other
+        # networks start without trustees and appoint them by vote.
         **(_trustees(network) if network.dev else {}),
     )
     try:
         return parse_genesis(genesis_document(genesis))  # validate the genesis as a node would
     except GenesisError as error:
-        raise ClusterError(f"these settings make no valid network: {error}") from None
+        raise ClusterError(f"these settings result in an invalid genesis: {error}") from None
 
 
 def create(
@@ -194,7 +194,8 @@ def _change_values(path: Path, old: str, new: str) -> str:
             # An earlier, interrupted call has already updated this file.
             return "".join(lines)
         raise ClusterError(
-            f"{path} was edited by hand and has no `{min(edited)}`: set the ports and the block interval in that file"
+            f"{path} was edited by hand and has no `{min(edited)}` line to update: "
+            "change the ports and the block interval in that file yourself"
         )
     return "".join(line.replace(_setting(line), changes.get(_setting(line), _setting(line)), 1) for line in lines)
 

@@ -1,7 +1,7 @@
-"""The accounts that development networks fund. They belong to the test mnemonic that Ethereum development tools use.
+"""The prefunded accounts of development networks. They come from the usual test mnemonic of Ethereum tools.
 
-Only the addresses are listed. The keys derive from the mnemonic (BIP-39, path m/44'/60'/0'/0/i), which is public: they
-protect nothing.
+Only the addresses are listed. The mnemonic is public, so anyone can derive the private keys (BIP-39, path
+m/44'/60'/0'/0/i).
 """
 
 DEV_MNEMONIC = "test test test test test test test test test test test junk"

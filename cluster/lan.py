@@ -50,7 +50,7 @@ def open_gateway(folder: Path, gateway: Process) -> tuple[str, bool]:
 
 
 def close_gateway(folder: Path) -> bool:
-    """Let the gateway accept only local connections after its next start. Returns whether the settings changed."""
+    """Restrict the gateway to local connections, from its next start on. Returns whether the settings changed."""
     was_open = (folder / ENVIRONMENT_FILE).exists()
     (folder / ENVIRONMENT_FILE).unlink(missing_ok=True)
     return was_open

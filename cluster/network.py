@@ -46,9 +46,9 @@ class Ports:
     bootnode: int = 30300
 
     def check(self, nodes: int, *, hosts_apart: bool = False) -> None:
-        """Raise ClusterError if a port is outside 1..65535, or if port ranges overlap. `nodes` is the node count.
+        """Raise ClusterError if a port is outside 1..65535, or if the port ranges for `nodes` nodes overlap.
 
-        With `hosts_apart`, each process has its own host, so only two ports of the same node can collide.
+        With `hosts_apart`, each process has its own host, so only a node's RPC port and p2p port can collide.
         """
         owners: dict[int, str] = {}
         wanted = [("--gateway-port", self.gateway, 1), ("--rpc-port", self.rpc, nodes)]
@@ -128,7 +128,7 @@ class Network:
         raise ClusterError(f"unknown process {name!r}: expected one of {', '.join(p.name for p in self.processes)}")
 
     def with_ports(self, ports: Ports) -> "Network":
-        """The same network with its ports renumbered, beginning with `ports`."""
+        """Return a copy of the network whose port ranges start at the numbers in `ports`."""
         moved = {}
         for kinds, first in ((("bootnode",), ports.bootnode), (NODES, ports.rpc), (("gateway",), ports.gateway)):
             for index, process in enumerate(self.of_kind(*kinds)):

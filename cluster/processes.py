@@ -66,7 +66,7 @@ def identify(pid: int) -> ProcessIdentity | None:
 
 
 def state_of(identity: ProcessIdentity) -> State:
-    """The state of exactly this process: running, suspended (SIGSTOP) or ended."""
+    """Return "running", "paused" (by SIGSTOP) or "stopped". A process whose pid was reused counts as stopped."""
     found = _stat(identity.pid)
     if found is None or found[0] == "Z" or found[1] != identity.started:
         return "stopped"
@@ -126,7 +126,7 @@ class ProcessTable:
             return None
 
     def alive(self, name: str) -> ProcessIdentity | None:
-        """The process that runs under this name now, paused or not."""
+        """The live process with this name, even if it is paused; None if there is none."""
         identity = self.recorded(name)
         return identity if self._poll_state(identity) != "stopped" else None
 
@@ -215,10 +215,10 @@ class ProcessTable:
         return lines[-1][:300] if lines and not lines[-1].startswith("--- psephos") else ""
 
     def signal(self, name: str, number: signal.Signals) -> ProcessIdentity:
-        """Signal the process of this name. Raises ClusterError when it does not run."""
+        """Signal the process of this name. Raises ClusterError if it is not running."""
         identity = self.alive(name)
         if identity is None:
-            raise ClusterError(f"{name} does not run: `psephos start {name} --data-dir {self.data_dir}` starts it")
+            raise ClusterError(f"{name} is not running: `psephos start {name} --data-dir {self.data_dir}` starts it")
         send(identity, number)
         return identity
 
@@ -252,7 +252,7 @@ class ProcessTable:
         for identity in identities:
             while self._poll_state(identity) != "stopped":
                 if time.monotonic() > deadline:
-                    raise ClusterError(f"process {identity.pid} was killed but does not end: is its disk hung?")
+                    raise ClusterError(f"process {identity.pid} was killed but has not exited: is its disk hung?")
                 time.sleep(POLL_S)
 
     def _poll_state(self, identity: ProcessIdentity | None) -> State:

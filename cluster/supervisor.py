@@ -1,4 +1,4 @@
-"""`psephos up`: starts or adopts all processes of a network, watches them in the foreground, stops them at Ctrl-C."""
+"""`psephos up`: starts a network's missing processes, watches all of them, and stops them on Ctrl-C."""
 
 import contextlib
 import fcntl
@@ -21,17 +21,17 @@ from cluster.processes import STOP_GRACE_S, ProcessTable, State, identify
 
 NAME = "supervisor"
 DEMO_ELECTION = 1
-# This id is large to avoid a clash: users mostly try small ids, and a vote for an unknown id creates an open election.
+# A vote for an unknown id creates an open election. Users mostly try small ids, so a large id avoids a clash.
 SECRET_ELECTION = 1_000
 SECRET_OPEN_S = 365 * 86_400
 TICK_S = 1.0
 PLAIN_STATUS_S = 30.0
-GATEWAY_LEVEL_QUORUM = 2  # above this level of degradation, a gateway cannot reach a quorum and only stores records
+GATEWAY_LEVEL_QUORUM = 2  # a gateway's highest degradation `level` that still counts as ready: a quorum answers
 STOP_ORDER: tuple[ProcessKind, ...] = ("gateway", "observer", "validator", "bootnode")
 
 
 class Interrupts:
-    """Records SIGINT, SIGTERM and SIGHUP, and lets the program wait for them. A second signal means "hurry"."""
+    """Records SIGINT, SIGTERM and SIGHUP, and lets the program wait for them. A second signal speeds up shutdown."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -91,7 +91,7 @@ def sole_supervisor(table: ProcessTable) -> Iterator[None]:
 
 
 def stop_all(table: ProcessTable, network: Network, interrupts: Interrupts | None = None) -> list[str]:
-    """Stop all processes in the order of STOP_ORDER, and return the names of those that ran."""
+    """Stop all processes in the order of STOP_ORDER, and return the names of those that were running."""
     stopped: list[str] = []
     for kind in STOP_ORDER:
         names = [process.name for process in network.of_kind(kind)]
@@ -132,7 +132,7 @@ class Supervisor:
                 if not keep:
                     self.console.print("stopping …" if not interrupts.hurry else "killing …")
                     stopped = stop_all(self.table, self.network, interrupts)
-                    self.console.print(f"stopped {', '.join(stopped) or 'nothing: no process ran'}")
+                    self.console.print(f"stopped {', '.join(stopped) or 'nothing: no process was running'}")
         return code
 
     def _start(self, interrupts: Interrupts) -> None:
@@ -142,8 +142,8 @@ class Supervisor:
             if identity is None:
                 missing.append(process)
             else:
-                self.console.print(f"{process.name} runs already (pid {identity.pid}): adopted")
-        for process in missing:  # check all ports before any start, so that no partial network runs
+                self.console.print(f"{process.name} is already running (pid {identity.pid}); the supervisor adopted it")
+        for process in missing:  # check all ports first, so that a busy port cannot leave the network half started
             self.table.check_ports(process)
         for process in missing:
             if interrupts.stop:
@@ -151,7 +151,7 @@ class Supervisor:
             self.table.start(process)
 
     def _await_ready(self, interrupts: Interrupts) -> int:
-        """Wait until all running processes are ready, or until a timeout. Returns 1 if no validator runs, else 0."""
+        """Wait until all running processes are ready or time is up. Return exit code 1 if no validator runs, else 0."""
         began = time.monotonic()
         answered: set[str] = set()
         with self.console.status("starting …") as status:
@@ -185,7 +185,7 @@ class Supervisor:
         return 1
 
     def _is_started(self, process: Process, health: dict[str, Health]) -> bool:
-        """Whether to stop waiting for a process. Without a quorum of running validators, it need only be healthy."""
+        """Whether a process has started: it must be ready, or just healthy if too few validators run for a quorum."""
         answer = health[process.name]
         if not answer.healthy or not self._is_quorum_running():
             return answer.healthy
@@ -277,7 +277,7 @@ class Supervisor:
         return "" if self.table.data_dir == default else f" --data-dir {self.table.data_dir}"
 
     def _watch(self, interrupts: Interrupts) -> None:
-        """Update a status line every second until a signal. Without a terminal, print a line every PLAIN_STATUS_S."""
+        """Refresh the status line until a signal arrives. Without a terminal, print it every PLAIN_STATUS_S seconds."""
         last_plain = 0.0
         with Live(console=self.console, auto_refresh=False, transient=True) as live:
             while not interrupts.stop:

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 def own_foreground() -> Iterator[None]:
     """Make this process the terminal's foreground group during the `with` block, so that only it gets Ctrl-C.
 
-    Under `make`, Ctrl-C would reach both processes, and make would report a failure (exit code 2 or 130) although
-    everything stopped as asked. So this process takes the foreground with a group of its own, as shells do for
-    their jobs, and make passes on our exit code. Without a terminal, or under a shell, this does nothing.
+    Otherwise Ctrl-C would also reach a parent `make`, which would report a failure (exit code 2 or 130) even after a
+    clean shutdown. With its own process group, this process alone decides the exit code. The function does nothing if
+    there is no terminal, or if a shell has already given this process its own group.
     """
     try:
         terminal = sys.stdin.fileno()
@@ -23,8 +23,8 @@ def own_foreground() -> Iterator[None]:
     if former < 0 or os.getpgrp() == os.getpid() or former != os.getpgrp():
         yield
         return
-    # A background process that gives the terminal to another group is stopped unless it ignores SIGTTOU. Ctrl-Z
-    # (SIGTSTP) is ignored, since it would stop only this process, and make would wait for ever.
+    # Ignore SIGTTOU, which would suspend this process when it calls tcsetpgrp from the background. Also ignore
+    # Ctrl-Z (SIGTSTP): it would suspend only this process, and `make` would wait forever.
     before = {number: signal.signal(number, signal.SIG_IGN) for number in (signal.SIGTTOU, signal.SIGTSTP)}
     os.setpgid(0, 0)
     os.tcsetpgrp(terminal, os.getpgrp())

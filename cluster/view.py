@@ -16,7 +16,7 @@ from cluster.probe import Health
 from cluster.processes import State
 from gateway.api.site import checker
 
-FILE_WIDTH = 200  # the width of tables in a file or pipe, where names and addresses fit on one line
+FILE_WIDTH = 200  # table width when writing to a file or pipe; wide enough that no name or address wraps
 PURPOSE = {"bootnode": "peer records", "validator": "JSON-RPC", "observer": "JSON-RPC", "gateway": "HTTP API"}
 
 
@@ -53,9 +53,9 @@ def checker_hash(network: Network) -> str:
 def show_lan(console: Console, gateway: Process, key: str) -> None:
     """Print the address of the pages for phones on the same network, and the API key for creating elections."""
     url = address(gateway) + "/"
-    console.print(f"\n[bold]on phones in this network[/bold]\n{url}", soft_wrap=True)
+    console.print(f"\n[bold]open on a phone in the same LAN[/bold]\n{url}", soft_wrap=True)
     console.file.write(qr_text(url))
-    copyable(console, "the key to create elections and send anchors", key)
+    copyable(console, "API key for creating elections and sending anchors", key)
 
 
 def vote_line(gateway: Process, election_id: int) -> str:
@@ -80,7 +80,7 @@ def status_line(network: Network, health: Mapping[str, Health], states: Mapping[
     """Summarise the network in one line: height, round, peers, mempool, ballots, and stopped or paused processes."""
     validators = [process.name for process in network.of_kind("validator")]
     answers = [health.get(name, Health()) for name in validators]
-    up = sum(answer.ready for answer in answers)  # leaves out validators that run but are cut off
+    up = sum(answer.ready for answer in answers)  # a running validator that is cut off from its peers is not ready
     line = Text(no_wrap=True, overflow="ellipsis")
     quorum = -(-2 * len(validators) // 3)
     line.append("● ", style="green" if up == len(validators) else "yellow" if up >= quorum else "red")

@@ -12,7 +12,7 @@ from typing import Literal
 from gateway.config import ApiKeyConfig, RatesConfig
 from gateway.problems import Problem
 
-# The scope that a call requires. Two need no API key: `open` (monitoring) and `code` (voters with a code).
+# The scope that a call requires. The scopes `open` (monitoring) and `code` (voters with a code) need no API key.
 Need = Literal["vote", "anchor", "read", "admin", "code", "open"]
 
 KEY_PREFIX = "psk_"
@@ -32,7 +32,7 @@ def hash_api_key(key: str) -> str:
 
 
 class Rate:
-    """A rate limiter: a token bucket for each recent key, such as a client or a voter. `per_s` 0 means no limit."""
+    """A rate limiter: a token bucket for each recent key, such as a client or a voter. Unlimited if `per_s` is 0."""
 
     def __init__(self, per_s: float, burst: int, now_s: Callable[[], float] = time.monotonic) -> None:
         self._per_s, self._burst, self._now_s = per_s, burst, now_s
@@ -100,7 +100,7 @@ class Gatekeeper:
         _refuse(self._clients.take(client), "This client sends too many requests.")
 
     def admit_voter(self, nullifier: bytes) -> None:
-        """Check the rate of a voter, who is identified only by the nullifier. Raises Problem 429."""
+        """Apply the rate limit to a voter, who is identified only by a nullifier. Raises Problem 429."""
         _refuse(self._voters.take(nullifier), "This voter sends too many votes.")
 
     def _find(self, presented: str | None) -> ApiKeyConfig | None:

@@ -1,4 +1,4 @@
-"""Anchors as their owners see them: ids, status, pages, statistics, retries and callbacks."""
+"""Tracks anchors for the clients that submit them: ids, status, listings, statistics, retries and callbacks."""
 
 import asyncio
 import logging
@@ -26,8 +26,8 @@ from light.records import UNSPECIFIED, Anchor, Place
 from light.rpc_client import RpcFailure, ValidatorRefusal
 
 AT_ONCE = 250  # the maximum number of batch ids to look up in one RPC call
-# After an RPC call, pause this long for each of its lookups but the first. More lookups can then join the next call.
-# The gateway is not idle meanwhile: it needs longer than this to process each anchor.
+# After an RPC call with n lookups, pause n - 1 times this long, so that more lookups can join the next call.
+# The pause wastes no time, because the gateway takes longer than this to process each anchor.
 LOOKUP_PAUSE_S = 0.000_15
 
 
@@ -62,7 +62,7 @@ class AnchorLookups:
             self._forget(batch_id, future)
 
     def _forget(self, batch_id: bytes, future: "asyncio.Future[bool | None]") -> None:
-        """Drop a lookup whose caller has stopped waiting: such lookups would pile up behind slow validators."""
+        """Drop a lookup whose caller has stopped waiting, so that lookups do not pile up while validators are slow."""
         waiting = self._waiting.get(batch_id)
         if waiting is not None and future in waiting:
             waiting.remove(future)
@@ -109,7 +109,7 @@ IDS_KEPT = 100_000
 TIMES_KEPT = 1_000
 WINDOW_S = 600.0  # throughput is measured over the last ten minutes
 ASK_AGAIN_S = 5.0
-# A callback is dropped once a quorum has reported this many times that its anchor does not exist.
+# Drop an anchor's callback after this many lookups in which a quorum of validators did not know the anchor.
 DENIALS_MAX = 60
 STATUSES = ("pending", "processing", "completed", "failed")
 _UNPUBLISHED: dict[str, Any] = {  # for an anchor that is final here but not published yet
@@ -137,7 +137,7 @@ class BadCursor(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One anchor of a page: on the chain (`standing`), or waiting here (`item`)."""
+    """An anchor in a listing. `standing` is its record on the chain, and `item` is its entry in this gateway."""
 
     anchor: Anchor
     item: Item | None
@@ -160,7 +160,7 @@ class Stats:
 
 
 class Anchorage:
-    """Everything about anchors except their delivery to the chain (`gateway.delivery`)."""
+    """Manages anchors: submission, status, statistics and callbacks. `gateway.delivery` sends them to the chain."""
 
     def __init__(self, core: Core, config: AnchorsConfig, callbacks: Callbacks, publications: Publications) -> None:
         self._publications = publications
@@ -242,12 +242,12 @@ class Anchorage:
         return "processing" if status == "completed" and self._public_fields(known.place) == _UNPUBLISHED else status
 
     def view(self, anchor: Anchor, item: Item | None, standing: ChainRecord | None) -> dict[str, Any]:
-        """An anchor as its owner sees it."""
+        """Format an anchor for the API, including its publication."""
         shown = view(self._core.domain.chain_id, anchor, item, standing)
         return shown if standing is None else shown | self._public_fields(standing.place)
 
     def _public_fields(self, place: Place | None) -> dict[str, Any]:
-        """The answer fields that describe an anchor's publication. Empty if the setting `completed` is "final"."""
+        """Return the fields that describe an anchor's publication, or {} if anchors count as completed once final."""
         if self._config.completed == "final" or place is None:
             return {}
         published = self._publications.covering(place.block_number)
@@ -287,7 +287,7 @@ class Anchorage:
         batch_id, place = anchor.batch_id, known.place
         public = self._public_fields(place) if status == "completed" else {}
         if public == _UNPUBLISHED:
-            return  # `on_published` calls back later
+            return  # `on_published` sends the callback once the anchor is published
         body = {
             "event": f"anchor.{status}",
             "anchor_id": anchor_id(batch_id),
@@ -411,10 +411,10 @@ def _read_cursor(cursor: str | None) -> tuple[str, tuple[int, bytes] | None, int
 
 
 def view(chain_id: int, anchor: Anchor, item: Item | None, standing: ChainRecord | None) -> dict[str, Any]:
-    """An anchor as its owner sees it.
+    """Format an anchor for the API.
 
-    `item` is None if the anchor is not in this gateway's memory. Then `retry_count` is null, and all times are the
-    block's time.
+    `item` is None if the anchor is not in this gateway's memory. In that case, `retry_count` is null, and every time
+    field shows the block's timestamp.
     """
     batch_id = anchor.batch_id
     final = format_time(standing.timestamp) if standing is not None else None

@@ -84,7 +84,7 @@ NO_QUORUM = "no quorum of validators: pending records are only in this process's
 
 
 class ClientError(RuntimeError):
-    """The request cannot be done; the message says why."""
+    """The client cannot carry out a request. The message says why."""
 
 
 class _Memory:
@@ -154,9 +154,10 @@ def _in_its_thread(
 
 
 class BlockchainClient:
-    """Casts and reads ballots. Use as `async with`, or call `start` and `close`. Any other call starts the client, too.
+    """A client that casts and reads ballots.
 
-    One client may be used from several event loops and threads, at once or one after the other.
+    Use it with `async with`, or call `start` and `close`. It also starts automatically on first use. Several event
+    loops and threads may share one client, even concurrently.
 
     Args:
         validators: the validators to ask; by default, those of the configuration.
@@ -340,7 +341,7 @@ class BlockchainClient:
     async def wait_for_confirmation(
         self, transaction_id: str, election_id: int | str, max_wait_seconds: float = 30.0
     ) -> ConfirmationStatus:
-        """Wait until the vote is final or refused, at most `max_wait_seconds`. Returns the status at that time."""
+        """Wait up to `max_wait_seconds` for the vote to become final or be refused, and return its status."""
         core = await self._ensure_core()
         election = _election_id(election_id)
         end = asyncio.get_running_loop().time() + max_wait_seconds

@@ -1,4 +1,4 @@
-"""Callbacks: signed POSTs that tell backends whether an anchor is completed or has failed, repeated until accepted."""
+"""Sends callbacks: signed POSTs that tell a backend that its anchor has completed or failed. Retries failed POSTs."""
 
 import asyncio
 import hmac
@@ -21,7 +21,8 @@ from serving.keyfiles import read_or_make_secret
 log = logging.getLogger(__name__)
 
 WAITING_MAX = 10_000
-# One host may use about 90% of the slots that other hosts leave free, so a dead host cannot fill the queue.
+# Per-host quota: a host may use up to SHARE times as many slots as are still free, which is about 90% of the queue.
+# This keeps an unreachable host from filling the whole queue.
 SHARE = 9
 URL_BYTES_MAX = 2_048
 BACKOFF_S_MAX = 3_600.0
@@ -32,7 +33,7 @@ _PORTS = {"http": 80, "https": 443}
 
 @dataclass(eq=False, slots=True)
 class _Entry:
-    """The callback for one anchor batch. `ended` is True if no further message will follow `body`."""
+    """The callback for one anchor batch. `body` is the message to send, and `ended` marks it as the last message."""
 
     batch_id: bytes
     url: str
@@ -91,7 +92,7 @@ class Callbacks:
         return len(self._entries)
 
     def waiting(self) -> list[bytes]:
-        """The batches that still wait for a final outcome. A reported failure is not final: a retry may succeed."""
+        """Return the ids of batches that have no final outcome yet. This includes failed anchors, which are retried."""
         return [entry.batch_id for entry in self._entries.values() if not entry.ended]
 
     async def register(self, batch_id: bytes, url: str) -> None:
@@ -206,7 +207,7 @@ class Callbacks:
         try:
             await asyncio.to_thread(self._write, entry)
         except OSError as error:
-            raise Problem(503, "not-durable", f"The callback cannot be remembered: {error.strerror}.") from None
+            raise Problem(503, "not-durable", f"The callback cannot be stored: {error.strerror}.") from None
 
     def _write(self, entry: _Entry) -> None:
         path = self._path(entry)

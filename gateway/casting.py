@@ -63,7 +63,7 @@ def ballot_from_cache(core: Core, vote: VoteRequest) -> tuple[Ballot, str] | Non
 
 
 class ElectionOver(Problem):
-    """A ballot for an election that is over. It may have been recorded in time: `find_recorded_ballot` checks."""
+    """The election has ended. Call `find_recorded_ballot` to check whether an earlier attempt recorded this ballot."""
 
     def __init__(self, state: str, ballot: Ballot, transaction_id: str) -> None:
         detail = "The election was cancelled." if state == "cancelled" else "The election has closed."
@@ -73,9 +73,9 @@ class ElectionOver(Problem):
 
 
 async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
-    """Find the record of a ballot that was sent again after the election's end: the first answer may have been lost.
+    """Check whether a late ballot was already recorded. The voter may be retrying because the first answer was lost.
 
-    Raises Problem: 409 if this voter has no ballot on record or a different one, 503 if too few validators answer.
+    Raises Problem: 409 if the voter has no recorded ballot or has a different one, 503 if too few validators answer.
     """
     ballot = late.ballot
     known = core.book.ballot(ballot.nullifier)
@@ -96,7 +96,7 @@ async def _find_on_chain(core: Core, ballot: Ballot) -> ChainRecord | None:
         async with core.looking_late:
             return await core.chain.ballot(ballot.election, nullifier=ballot.nullifier, sure=True)
     except NoValidator as error:
-        detail = f"The election takes no ballots any more, and no validator can say whether this one counts: {error}."
+        detail = f"The election has ended, and no validator can confirm whether this ballot was recorded: {error}."
         raise Problem(503, "no-validator", detail) from None
 
 
@@ -108,7 +108,7 @@ class Casting:
     transaction_id: str | None
     item: Item | None = None
     problem: Problem | None = None
-    repeats: bool = False  # the same request has an earlier vote of this voter, and that one counts
+    repeats: bool = False  # True if this vote repeats the voter's earlier vote in the same request
 
 
 async def cast_votes(
@@ -143,7 +143,7 @@ async def cast_votes(
 async def _keep_all(
     core: Core, votes: Sequence[tuple["_Booth | Problem", VoteRequest]], admit: Callable[[bytes], None]
 ) -> list[Casting]:
-    """Store the ballots in request order, so that each voter's first ballot counts.
+    """Store the ballots in request order, so that if a voter has several, the first one is counted.
 
     Secret ballots are encrypted or checked in parallel.
     """
@@ -246,7 +246,7 @@ class _Booth:
         return ballot, transaction_id
 
     def _nullifier(self, vote: VoteRequest) -> bytes:
-        """The voter's nullifier: by the code if the election has codes, else by the id. Raises InvalidId, Problem."""
+        """Derive the nullifier from the vote's code, or from its voter id if it has none. Raises InvalidId, Problem."""
         if vote.code is not None:
             if (nullifier := self._key.holder_nullifier(vote.code)) is None:
                 raise unknown_code()
@@ -264,10 +264,10 @@ def unknown_code() -> Problem:
 
 
 def _too_large(size: int, rules: Rules) -> Problem:
-    """The error for a ballot that exceeds the current size limit. Newer rules would allow its size."""
+    """Build the error for a ballot that is too large under the current rules, but would fit under newer rules."""
     detail = (
         f"'encrypted_vote' has {size:,} bytes in UTF-8, and at most {rules.sealed_bytes_max:,} are allowed until the "
-        f"network's rules change: version {rules.version} is in force, and its validators can vote for a later one."
+        f"network's rules change: version {rules.version} is in force. Validators can vote for a newer version."
     )
     return Problem(422, "not-valid", detail)
 
@@ -344,6 +344,6 @@ async def refused(core: Core, item: Item, shown: dict[str, Any]) -> Problem:
                 "status": "confirmed",
                 **record_view(standing.record, standing.place, standing.index),
             }
-        detail = "This voter has cast another ballot in this election; the first one stands."
+        detail = "This voter has already cast a different ballot in this election; only the first counts."
         return Problem(409, "already-cast", detail, **shown)
     return refusal(reason, **shown)

@@ -1,4 +1,4 @@
-"""The gateway's configuration: a TOML file checked by pydantic, each key overridable by PSEPHOS_GATEWAY_… ."""
+"""The gateway's TOML configuration. Environment variables (PSEPHOS_GATEWAY_*) can override any setting."""
 
 import re
 from collections.abc import Sequence
@@ -46,12 +46,12 @@ class BatchConfig(Table):
             description="how long to collect ballots for a batch; up to 5 times as long under load",
         ),
     ] = 5
-    ballots_max: Annotated[int, Field(ge=1, le=RECORDS_MAX, description="most ballots in one transaction")] = 500
+    ballots_max: Annotated[int, Field(ge=1, le=RECORDS_MAX, description="maximum ballots per transaction")] = 500
     bytes_max: Annotated[
-        int, Field(ge=100_000, le=TRANSACTION_BYTES_MAX - 4096, description="most bytes of ballots in one transaction")
+        int, Field(ge=100_000, le=TRANSACTION_BYTES_MAX - 4096, description="maximum ballot bytes per transaction")
     ] = 500_000
-    in_flight_max: Annotated[int, Field(ge=1, le=4096, description="most transactions sent and not yet final")] = 2048
-    in_flight_bytes_max: Annotated[int, Field(ge=1 << 20, description="most bytes sent and not yet final")] = 16 << 20
+    in_flight_max: Annotated[int, Field(ge=1, le=4096, description="maximum transactions in flight")] = 2048
+    in_flight_bytes_max: Annotated[int, Field(ge=1 << 20, description="maximum total bytes in flight")] = 16 << 20
 
 
 class LimitsConfig(Table):
@@ -62,14 +62,14 @@ class LimitsConfig(Table):
     ] = 2.0
     wait_s_max: Annotated[float, Field(ge=0, le=300, description="the longest wait that a caller may request")] = 30.0
     body_bytes_max: Annotated[int, Field(ge=1 << 17, le=64 << 20, description="largest request body")] = 8 << 20
-    connections_max: Annotated[int, Field(ge=8, le=60_000, description="most connections of callers at a time")] = 4096
+    connections_max: Annotated[int, Field(ge=8, le=60_000, description="maximum open client connections")] = 4096
     sender_s: Annotated[
         float,
         Field(gt=0, le=60, description="seconds that a request may take to arrive; then its connection is closed"),
     ] = 8.0
     idle_s: Annotated[float, Field(gt=0, le=600, description="how long a connection may stay without a request")] = 75.0
-    pending_max: Annotated[int, Field(ge=1, description="most records that are accepted and not final")] = 200_000
-    pending_bytes_max: Annotated[int, Field(ge=1 << 20, description="most bytes of pending records in memory")] = (
+    pending_max: Annotated[int, Field(ge=1, description="maximum accepted records that await finality")] = 200_000
+    pending_bytes_max: Annotated[int, Field(ge=1 << 20, description="maximum bytes of pending records in memory")] = (
         256 << 20
     )
 
@@ -121,11 +121,11 @@ class CallbacksConfig(Table):
     ] = ()
     secret: Annotated[
         Path,
-        Field(description="the key that signs callbacks: 32 bytes of hex, mode 0600; made if it is missing"),
+        Field(description="the key that signs callbacks: 32 bytes of hex, mode 0600; created if missing"),
     ] = Path("callback.secret")
     folder: Annotated[Path, Field(description="folder of callbacks that are not sent yet")] = Path("callbacks")
     timeout_ms: Annotated[int, Field(ge=50, le=60_000, description="deadline of one callback")] = 5_000
-    attempts_max: Annotated[int, Field(ge=1, le=50, description="failures after which a callback is given up")] = 10
+    attempts_max: Annotated[int, Field(ge=1, le=50, description="maximum attempts to send a callback")] = 10
     backoff_ms: Annotated[int, Field(ge=1, description="pause after the first failure; doubles up to an hour")] = 1_000
 
 
@@ -133,7 +133,7 @@ Scope = Literal["vote", "anchor", "read", "admin"]
 
 
 class ApiKeyConfig(Table):
-    """An API key. Only its hash is stored. A plain hash is enough, since the key is 32 random bytes."""
+    """An API key. Only its hash is stored. The hash needs no salt, because the key is 32 random bytes."""
 
     name: Annotated[str, Field(min_length=1, max_length=64, description="the key holder's name, as shown in logs")]
     sha256: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", description="SHA-256 of the key")]
@@ -141,12 +141,12 @@ class ApiKeyConfig(Table):
 
 
 class RatesConfig(Table):
-    """Rate limits. 0 means no limit; that is the default, since a whole backend is one caller."""
+    """Rate limits. The default is 0 (no limit), because a backend sends all its users' requests as one caller."""
 
-    client_per_s: Annotated[float, Field(ge=0, description="most requests a second per API key or IP address")] = 0.0
-    client_burst: Annotated[int, Field(ge=1, description="how many requests may come at once")] = 100
-    voter_per_minute: Annotated[float, Field(ge=0, description="most votes a minute per voter and election")] = 0.0
-    voter_burst: Annotated[int, Field(ge=1, description="how many votes may come at once")] = 5
+    client_per_s: Annotated[float, Field(ge=0, description="requests per second for each API key or IP address")] = 0.0
+    client_burst: Annotated[int, Field(ge=1, description="maximum number of requests in a burst")] = 100
+    voter_per_minute: Annotated[float, Field(ge=0, description="votes per minute for each voter in an election")] = 0.0
+    voter_burst: Annotated[int, Field(ge=1, description="maximum number of votes in a burst")] = 5
 
 
 # Calls that the web pages make. They read public data, and send no API key.
@@ -226,19 +226,19 @@ class GatewayConfig(Settings):
         tuple[Host, ...],
         Field(
             max_length=100,
-            description="names by which callers without an API key may address this gateway, besides IP addresses, "
-            'localhost and names without a dot; "*" for any name',
+            description='host names that callers without an API key may use for this gateway ("*" allows any); '
+            "IP addresses, localhost and names without a dot are always allowed",
         ),
     ] = ()
     validators: Annotated[tuple[ValidatorConfig, ...], Field(min_length=1, max_length=100)]
     overrides: Annotated[
         tuple[Path, ...],
-        Field(max_length=100, description="trusted files that name new validators after a quorum was lost for good"),
+        Field(max_length=100, description="trusted files that name new validators after a permanent loss of quorum"),
     ] = ()
     drain_s: Annotated[
         float,
         Field(
-            ge=0, le=300, description="seconds of service after SIGTERM, while /ready answers 503 for load balancers"
+            ge=0, le=300, description="seconds to keep serving after SIGTERM, while /ready sends 503 to load balancers"
         ),
     ] = 0
     elections: ElectionsConfig = ElectionsConfig()
@@ -282,8 +282,8 @@ def check_exposure(config: GatewayConfig) -> None:
     loopback = is_loopback(config.endpoint.host)
     if not (config.api_keys or config.allow_anonymous or loopback):
         raise ConfigError(
-            f"bind = {config.bind!r} lets other machines in and there are no api_keys: add one (`psephos api-key` "
-            "makes it), bind to 127.0.0.1, or set allow_anonymous (PSEPHOS_GATEWAY_ALLOW_ANONYMOUS=true)"
+            f"bind = {config.bind!r} lets other machines in and there are no api_keys: add one (run "
+            "`psephos api-key`), bind to 127.0.0.1, or set allow_anonymous (PSEPHOS_GATEWAY_ALLOW_ANONYMOUS=true)"
         )
 
 

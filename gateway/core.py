@@ -42,12 +42,12 @@ LEVELS = {
     2: "a quorum of validators",
     3: "no quorum of validators: records wait in the journal",
     4: "the journal's disk fails: records wait in the spool",
-    5: "neither the journal nor the spool can be written: no records are taken",
+    5: "neither the journal nor the spool can be written: new records are refused",
 }
 
 
 class Keeper(Protocol):
-    """Keeps accepted records until they are final: the journal, or the memory of a client."""
+    """Stores accepted records until they are final. The gateway stores them in its journal, a client in memory."""
 
     async def start(self) -> None: ...
 
@@ -85,15 +85,15 @@ class Plan:
 class Core:
     """Connects the parts: the pool of validators, the follower of the chain, elections, sender and delivery."""
 
-    levels: Mapping[int, str] = LEVELS  # the meaning of each level, in words
+    levels: Mapping[int, str] = LEVELS  # a description of each degradation level
 
     def __init__(self, plan: Plan, state: VerifiedState, keeper: Callable[[Callable[[Sequence[Item]], None]], Keeper]):
-        """`keeper` is a factory that takes a callback. The Keeper must pass all stored items to that callback."""
+        """`keeper(on_durable)` must return a Keeper that calls `on_durable` with the items that it has stored."""
         self._plan = plan
         self._state = state
         self.domain = plan.domain
         self.address = plan.key.address
-        self.book = Book(room_min=plan.pending_bytes_max // plan.pending_max)
+        self.book = Book(charge_min=plan.pending_bytes_max // plan.pending_max)
         self.keeper = keeper(self._on_durable)
         self._rpc = RpcClient(connections_max=CONNECTIONS_MAX, hosts=len(plan.nodes))
         self.pool = Pool(
@@ -273,9 +273,9 @@ class Core:
         return conflict(found.item) if found.code == "already-cast" else found
 
     async def anchor(self, anchor: Anchor) -> tuple[Item, bool]:
-        """Store an anchor durably, unless it is known. Returns its item, and whether it is new.
+        """Store an anchor durably, unless it is already stored. Returns (item, whether the anchor is new).
 
-        Raises Problem 409 if the batch has another anchor.
+        Raises Problem 409 if the batch already has a different anchor.
         """
         standing = self.book.anchor(anchor.batch_id)
         if standing is not None and standing.reason is None:
@@ -293,13 +293,13 @@ class Core:
         return await self.accept(call)
 
     async def accept(self, record: Record) -> Item:
-        """Keep a record. When this returns, it is durable. Raises Problem 503 if it cannot be kept."""
+        """Store a record, and wait until it is durable. Raises Problem 503 if it cannot be stored."""
         return await self.durable(self._take(record))
 
     def _take(self, record: Record) -> Item:
         plan = self._plan
         if self.book.pending_count >= plan.pending_max or self.book.pending_bytes >= plan.pending_bytes_max:
-            raise Problem(503, "journal-full", "Too many records wait to become final; try again later.")
+            raise Problem(503, "journal-full", "Too many records are pending; try again later.")
         item = Item(record, time.time_ns() // 1_000_000, CALLER.get())
         if self.book.exceeds_quota(item, plan.pending_bytes_max):
             raise Problem(503, "journal-full", "This election or caller has too many pending records; try again later.")
@@ -308,11 +308,11 @@ class Core:
             item.commit = self.keeper.accept(item)
         except NotDurable as error:
             self.book.remove(item)
-            raise Problem(503, "not-durable", f"The record was not taken: {error}.") from None
+            raise Problem(503, "not-durable", f"The record was not accepted: {error}.") from None
         return item
 
     async def durable(self, item: Item) -> Item:
-        """Return the item once it is durable. Raises Problem 503 if it could not be kept."""
+        """Return the item once it is durable. Raises Problem 503 if it could not be stored."""
         if item.commit is None:
             return item
         try:
@@ -320,7 +320,7 @@ class Core:
         except NotDurable as error:
             if self.book.has_item(item):
                 self.book.remove(item)
-            raise Problem(503, "not-durable", f"The record was not taken: {error}.", level=5) from None
+            raise Problem(503, "not-durable", f"The record was not accepted: {error}.", level=5) from None
         return item
 
     def _on_durable(self, items: Sequence[Item]) -> None:
@@ -364,7 +364,7 @@ class Conflict(Problem):
 
 
 def conflict(standing: Item) -> Conflict:
-    """The answer to a second, different ballot of one voter. It shows the first ballot's place, not its choice."""
+    """Build the error for a voter's second, different ballot. It locates the first ballot, but omits its choice."""
     record = standing.record
     shown: dict[str, object] = {"status": "pending" if standing.place is None else "confirmed"}
     if isinstance(record, Ballot):
@@ -376,5 +376,5 @@ def conflict(standing: Item) -> Conflict:
             "block_hash": "0x" + standing.place.block_hash.hex(),
             "ballot_index": standing.index,
         }
-    detail = "This voter has cast another ballot in this election; the first one stands."
+    detail = "This voter has already cast a different ballot in this election; only the first counts."
     return Conflict(standing, "already-cast", detail, standing=shown)

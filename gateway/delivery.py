@@ -87,7 +87,7 @@ class Delivery:
         self._missing: set[int] = set()  # elections that were not found: the chain will refuse their ballots
         self._ballots: dict[int, deque[Item]] = {}  # by election
         self._gathering = Gathering(batch.gather_ms / 1000)
-        self._since_s: dict[int, float] = {}  # when the first waiting ballot of an election came
+        self._since_s: dict[int, float] = {}  # by election: loop time at which its batching delay began
         self._again: deque[Parcel] = deque()
         self._secret_pace = SecretPace()
         self._wake = asyncio.Event()
@@ -259,7 +259,7 @@ class Delivery:
         return Parcel(record.to, record.data, records.call_gas(record.data), [item])
 
     def on_included(self, included: Included) -> None:
-        """Process the outcome of a parcel whose transaction is in a final block that was checked."""
+        """Process the outcome of a parcel whose transaction is in a verified final block."""
         parcel, header = included.parcel, included.block.header
         self._on_parcel_done(parcel)
         place = Place(header.number, header.hash, included.transaction.hash)
@@ -300,7 +300,7 @@ class Delivery:
             self._settle(place, accepted, Outcome.ACCEPTED, cast.first_index)
 
     def _refuse(self, item: Item, outcome: Outcome) -> None:
-        """Reject a ballot that the chain refused, unless it is a secret ballot that is already on the chain."""
+        """Reject a ballot that the chain refused. A secret ballot that is already on the chain is settled instead."""
         reason = f"{outcome.name}: {records.OUTCOME_REASONS[outcome]}"
         if outcome is Outcome.NULLIFIER_USED and isinstance(item.record, Ballot) and item.record.kind == KIND_SECRET:
             self._spawn(self._settle_or_reject(item, item.record, reason))
@@ -377,23 +377,23 @@ class Delivery:
         """Check a validator's claim that a batch is anchored already; then settle, reject or retry the anchor."""
         standing = await self._keep_asking(lambda: self._chain.anchor(anchor.batch_id, sure=True))
         if standing is None:
-            self._back_off(item, "a validator says that the batch is anchored, but a quorum knows no such anchor")
+            self._back_off(item, "one validator says that the batch is anchored, but a quorum says that it is not")
         elif (difference := anchor_difference(standing.record, anchor)) is not None:
             self._reject(item, f"AnchorExists: the batch is anchored with {difference}")
         else:
             self._settle(standing.place, [item], Outcome.REPEATED, standing.index)
 
     async def _wait_for_opening(self, parcel: Parcel, election: int, now_s: int, reason: str) -> None:
-        """Retry ballots whose election opens soon after `now_s`, by the validators' clocks; reject them otherwise.
+        """Retry ballots that came too early if their election opens within OPENING_S of `now_s`; else reject them.
 
-        The local clock is not used, because it may have been adjusted since the ballots arrived.
+        `now_s` is the validators' time. The local clock may have been adjusted after the ballots arrived.
         """
         found = await self._keep_asking(lambda: self._chain.election(election))
         left_s = 0 if found is None else found.opens_at - now_s
         for item in parcel.items:
             if 0 < left_s <= OPENING_S:
                 self._spawn(self._enqueue_later(item, max(left_s - 1, ASK_AGAIN_S)))
-            else:  # the gateway accepted these ballots without checking the election, as no validator answered
+            else:  # far too early: the ballot was accepted unchecked while no validator was reachable
                 self._reject(item, reason)
 
     async def _judge_late(self, parcel: Parcel, reason: str) -> None:
@@ -433,7 +433,7 @@ class Delivery:
                 log.exception("the validators could not say why a transaction failed")
             await asyncio.sleep(ASK_AGAIN_S)
         if data is None:
-            self._retry(parcel, "the transaction failed, but the same call passes now")
+            self._retry(parcel, "the transaction failed, but no validator could reproduce the failure")
             return
         reason = records.explain_revert(data)
         name, record = reason.partition(":")[0], parcel.items[0].record  # `reason` is one validator's unproven claim

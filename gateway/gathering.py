@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sized
 from gateway.journal.book import Item
 from light.records import Ballot
 
-STRETCH = 5  # multiplies the batching delay while one of our transactions is in flight
-# If no ballot arrives for CALM_GAPS times the average gap between ballots, assume that all callers await answers.
-CALM_GAPS = 3
+DELAY_FACTOR = 5  # the batching delay is this many times longer while a transaction of this gateway is in flight
+# If no ballot arrives for IDLE_GAPS times the average gap between ballots, assume that all callers await answers.
+IDLE_GAPS = 3
 
 
 class Gathering:
@@ -17,23 +17,23 @@ class Gathering:
 
     def __init__(self, gather_s: float) -> None:
         self._gather_s = gather_s
-        self._had_company = False  # whether the last batch had several ballots
+        self._last_had_several = False  # whether the last batch had several ballots
         self._expected = math.inf  # the next batch is sent as soon as it has this many ballots
         self._expected_until_s = 0.0  # until this time, the next batch waits for `_expected` ballots
 
     def sent(self, ballots_count: int) -> None:
         """Remember whether the batch that is being sent has several ballots."""
-        self._had_company = ballots_count > 1
+        self._last_had_several = ballots_count > 1
 
     def due_s(self, since_s: float, waiting_count: int, flying: int) -> float:
-        """When to send ballots that have waited since `since_s`. `flying`: how many sent transactions are not final.
+        """When to send ballots that have waited since `since_s`. `flying` counts the transactions in flight.
 
-        While a transaction is not final, sending the next one early gains little, so ballots gather longer. When all
-        transactions are final, ballots gather only if the last batch had several ballots.
+        While a transaction is in flight, sending the next one early gains little, so the delay is longer. With none in
+        flight, there is a delay only if the last batch had several ballots.
         """
         if not flying and waiting_count >= self._expected:
             return since_s
-        gather_s = self._gather_s * (STRETCH if flying else self._had_company)
+        gather_s = self._gather_s * (DELAY_FACTOR if flying else self._last_had_several)
         return max(since_s + gather_s, self._expected_until_s)
 
     def answered(self, items: list[Item], waiting: Mapping[int, Sized], last_ms: int, now_s: float) -> None:
@@ -42,16 +42,16 @@ class Gathering:
         Some callers send their next vote only after they get an answer. Without the delay, they would split into two
         alternating groups. Blocks would then be half as full, which costs more CPU time.
 
-        The delay applies only if all callers seem to be waiting for answers (see CALM_GAPS). It is skipped if another
+        The delay applies only if all callers seem to be waiting for answers (see IDLE_GAPS). It is skipped if another
         election has unsent ballots, since each election needs its own transaction anyway.
 
-        `items`: the final batch. `waiting`: the unsent ballots, by election. `last_ms`: the Unix time at which the
-        newest ballot was received.
+        `items`: the batch that became final. `waiting`: the unsent ballots, by election. `last_ms`: the Unix time at
+        which the newest ballot was received.
         """
         record = items[0].record
-        if not (self._had_company and isinstance(record, Ballot) and waiting.keys() <= {record.election}):
+        if not (self._last_had_several and isinstance(record, Ballot) and waiting.keys() <= {record.election}):
             return
         now_ms = time.time_ns() // 1_000_000
         self._expected = sum(map(len, waiting.values())) + len(items)
-        if (now_ms - last_ms) * self._expected > CALM_GAPS * (now_ms - items[0].received_at_ms):
-            self._expected_until_s = now_s + STRETCH * self._gather_s
+        if (now_ms - last_ms) * self._expected > IDLE_GAPS * (now_ms - items[0].received_at_ms):
+            self._expected_until_s = now_s + DELAY_FACTOR * self._gather_s

@@ -17,7 +17,7 @@ LEVEL = Metric(
 HEIGHT = Metric("psephos_gateway_height", "gauge", "Height of the newest block that this gateway has verified.")
 HEAD_TIME = Metric("psephos_gateway_head_timestamp_seconds", "gauge", "Unix time of the newest verified block.")
 UP = Metric(
-    "psephos_gateway_validator_status", "gauge", "1 for the current status, 0 for the others.", ("validator", "status")
+    "psephos_gateway_validator_status", "gauge", "1 if the validator has this status, else 0.", ("validator", "status")
 )
 TAKING_PART = Metric("psephos_gateway_validators_taking_part", "gauge", "Validators that take part in deciding blocks.")
 LATENCY = Metric("psephos_gateway_validator_latency_seconds", "gauge", "Time to answer the last probe.", ("validator",))

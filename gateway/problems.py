@@ -57,7 +57,7 @@ class Problem(Exception):
         self.extra = extra
 
     def document(self, request_id: str) -> dict[str, Any]:
-        """The document's JSON members."""
+        """Return the problem document as a dict."""
         return {
             "type": f"urn:psephos:problem:{self.code}",
             "title": TITLES.get(self.status, "Error"),
@@ -91,7 +91,7 @@ def election_exists(id_: int, standing: dict[str, Any] | None = None) -> Problem
 
 
 def anchor_exists(standing: Record, anchor: Anchor, place: Place | None) -> Problem:
-    """The answer if a batch already has another anchor. It shows the existing anchor and the differences."""
+    """Build the error for a batch that already has a different anchor. It shows that anchor and how it differs."""
     shown: dict[str, object] = {"status": "pending" if place is None else "completed"}
     if isinstance(standing, Anchor):
         shown |= anchor_fields(standing)
@@ -140,7 +140,7 @@ def _plain(name: str) -> str:
 
 
 def invalid_body(error: ValidationError, document: object, what: str = "body") -> Problem:
-    """The answer to an invalid body. `errors` has an entry for each wrong field; `what` names the body."""
+    """Build the error for an invalid body, with a list of the wrong fields. The message calls the body `what`."""
     messages: dict[str, list[str]] = {}
     given: dict[str, str] = {}
     is_first = True  # whether this is the first unknown field
@@ -175,7 +175,7 @@ def _words(what: str, field: str, message: str, given: str | None = None) -> str
 
 
 def _path(location: Iterable[int | str], document: Any, *, is_missing: bool) -> list[int | str]:
-    """Pydantic's location of an error as a path in the document, without the names of union members."""
+    """Convert pydantic's error location to a path in the document. Drops the type names that it adds for unions."""
     found: list[int | str] = []
     parts = list(location)
     for position, part in enumerate(parts):
@@ -203,7 +203,7 @@ def shown(value: object, name: str) -> str:
 
 
 def _text(value: object) -> str:
-    """The value as JSON, with "?" for what JSON cannot express: callers in this process may pass any value."""
+    """Format a value as JSON. In-process callers may pass any Python object, so unsupported objects become "?"."""
     if isinstance(value, int) and not -(1 << 63) <= value < 1 << 64:
         return f"a number of {value.bit_length()} bits"
     if isinstance(value, str):

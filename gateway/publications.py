@@ -1,4 +1,4 @@
-"""The publications that this gateway was given: proofs that a public chain holds the hash of one of our blocks."""
+"""Stores the gateway's publications. A publication proves that a public chain holds one of our block hashes."""
 
 import json
 import logging
@@ -27,7 +27,7 @@ class Publications:
         self._kept = sorted(filter(None, map(self._load, folder.glob("*.json"))), key=_order)
 
     def covering(self, height: int) -> Published | None:
-        """The publication of the first published block at or above `height`; None if there is none."""
+        """Return the publication of the lowest published block at or above `height`, or None."""
         at = bisect_left(self._kept, height, key=lambda one: one.named.height)
         return self._kept[at] if at < len(self._kept) else None
 
@@ -37,7 +37,7 @@ class Publications:
         return [json.loads(self._path(one).read_bytes()) for one in wanted]
 
     def latest_height(self, network: int | None) -> int | None:
-        """The highest of our blocks that is published in the public chain `network` (None: in any chain)."""
+        """The height of our newest block published on the public chain `network`, or on any chain if that is None."""
         return max((one.named.height for one in self._of(network)), default=None)
 
     @property

@@ -1,4 +1,4 @@
-"""Gets transactions into blocks: chooses nonces, signs, sends to every validator, and repeats that where needed."""
+"""Gets transactions into blocks: assigns nonces, signs, sends to every validator, and resends when needed."""
 
 import asyncio
 import contextlib
@@ -74,9 +74,10 @@ class SendQueue(Generic[F]):
         self._intervals_s.clear()
 
     def due(self, in_flight: Mapping[int, F], now_s: float, *, count_max: int, bytes_max: int) -> list[F]:
-        """Take out the next portion of due transactions, in the order of nonces; at least one if any is due.
+        """Remove and return the next batch of due transactions, sorted by nonce.
 
-        After sending them, the caller must pass each to `sent_at`, or else call `restart`.
+        If any transaction is due, the batch has at least one, even if it exceeds `bytes_max`.
+        After sending the batch, the caller must pass each transaction to `sent_at`, or else call `restart`.
         """
         while self._times_s and self._times_s[0] <= now_s:
             for nonce, hash_ in self._again.pop(heappop(self._times_s)):
@@ -98,7 +99,7 @@ class SendQueue(Generic[F]):
         return portion
 
     def sent_at(self, group: Iterable[F], now_s: float, pause_s: float | None = None) -> None:
-        """Schedule when to send these transactions again: after `pause_s`, or else after twice their last pause."""
+        """Schedule a resend of these transactions after `pause_s`. The default is each one's current back-off."""
         for sent in group:
             transaction, interval_s = sent.transaction, pause_s
             if interval_s is None:
@@ -146,7 +147,7 @@ class Parcel:
 
 @dataclass(slots=True)
 class Included:
-    """A parcel whose transaction was found in a verified final block."""
+    """A transaction that was found in a verified final block, together with its payload."""
 
     parcel: Parcel
     transaction: Transaction
@@ -182,10 +183,11 @@ class _Sent:
 
 
 class Sender:
-    """Manages the nonces of the gateway's account. Reports each parcel exactly once: as included or finally refused.
+    """Signs and sends transactions, and manages the nonces of the gateway's account.
 
-    Sending a record twice is harmless, since the chain takes each nullifier and batch id once. So whenever it is
-    unclear what became of a transaction, its parcel is signed again, and no record waits forever.
+    Each payload (`Parcel`) is reported exactly once, to either `on_included` or `on_refused`.
+    If a transaction's outcome is unclear, its payload is signed again, so that no record waits forever. This is
+    harmless, because the chain accepts each nullifier and batch id only once.
     """
 
     def __init__(
@@ -213,8 +215,8 @@ class Sender:
         self._holes: list[int] = []  # unused nonces below `_next_nonce`
         self._moved_at = 0.0  # when a transaction of ours was last seen in a block
         self._alone: _Sent | None = None  # the transaction that only the next proposer has
-        self._doubt = asyncio.Event()
-        self._doubt_at_next_block = False
+        self._resync = asyncio.Event()
+        self._resync_at_next_block = False
         self._wakes = {validator: asyncio.Event() for validator in pool.validators}
         self._lanes: dict[Validator, SendQueue[_Sent]] = {
             validator: SendQueue(resend_s) for validator in pool.validators
@@ -224,7 +226,7 @@ class Sender:
         self.roomier = asyncio.Event()  # set when a transaction is no longer in flight
 
     async def start(self) -> None:
-        self._doubt.set()
+        self._resync.set()
         self._tasks = [asyncio.create_task(self._push(validator)) for validator in self._pool.validators]
         self._tasks.append(asyncio.create_task(self._resync_nonces(), name="nonces"))
 
@@ -250,7 +252,7 @@ class Sender:
 
     @property
     def stalled(self) -> bool:
-        """Whether transactions wait and none has become final for STALLED_S. A long queue that moves is not stalled."""
+        """Whether the oldest transaction has waited over STALLED_S, and none has become final in that time."""
         moved_s = asyncio.get_running_loop().time() - self._moved_at
         return moved_s > STALLED_S and self.oldest_age_s() > STALLED_S  # called often: the slower test is last
 
@@ -308,10 +310,10 @@ class Sender:
     @property
     def wants_blocks(self) -> bool:
         """Whether `on_block` needs to see the next block."""
-        return bool(self._in_flight) or self._doubt_at_next_block
+        return bool(self._in_flight) or self._resync_at_next_block
 
     def on_block(self, block: FinalBlock) -> None:
-        """Report the parcels whose transactions are in a checked block."""
+        """Call `on_included` for each in-flight transaction that is in this verified block."""
         now = asyncio.get_running_loop().time()
         for position, raw in enumerate(block.transactions):
             sent = self._by_raw.get(raw)
@@ -324,13 +326,13 @@ class Sender:
                 self._on_included(Included(sent.parcel, sent.transaction, block, position))
         if self._alone is not None:  # the proposer's turn is over, and its block lacks the transaction
             self._broadcast_lone(self._alone)
-        if self._doubt_at_next_block or self.oldest_age_s() > STALLED_S:
-            self._doubt_at_next_block = False
-            self._doubt.set()
+        if self._resync_at_next_block or self.oldest_age_s() > STALLED_S:
+            self._resync_at_next_block = False
+            self._resync.set()
 
     def on_jump(self) -> None:
-        """Check transactions in flight after blocks were skipped: the skipped blocks may hold some of them."""
-        self._doubt.set()
+        """Re-check the in-flight transactions after the follower skipped blocks, which may contain some of them."""
+        self._resync.set()
 
     def _forget(self, sent: _Sent) -> None:
         del self._in_flight[sent.transaction.nonce]
@@ -343,15 +345,15 @@ class Sender:
         self.roomier.set()
 
     async def _resync_nonces(self) -> None:
-        """Read the account's proven nonce whenever `_doubt` is set. Re-sign transactions whose nonces are used up."""
+        """When `_resync` is set, read the account's proven nonce, and re-sign transactions whose nonces are taken."""
         while True:
-            await self._doubt.wait()
-            self._doubt.clear()
+            await self._resync.wait()
+            self._resync.clear()
             try:
                 nonce = await self._final_nonce()
             except NoValidator as error:
                 log.debug("the account's nonce cannot be read: %s", error)
-                self._doubt.set()
+                self._resync.set()
             else:
                 self._apply_nonce(nonce)
             await asyncio.sleep(BUSY_PAUSE_S)
@@ -376,7 +378,7 @@ class Sender:
         self._next_nonce = max(nonce, max(self._in_flight, default=nonce - 1) + 1)
         self._holes = [hole for hole in range(nonce, self._next_nonce) if hole not in self._in_flight]
         if dead:
-            log.info("signing %d transactions anew from nonce %d", len(dead), nonce)
+            log.info("re-signing %d transactions, starting at nonce %d", len(dead), nonce)
         for sent in dead:
             self.submit(sent.parcel)
         self._fill_holes()
@@ -384,7 +386,7 @@ class Sender:
             self.roomier.set()
 
     def _fill_holes(self) -> None:
-        """Fill unused nonces by empty transfers to this account, since a gap would block later transactions."""
+        """Send an empty transfer to this account for each unused nonce, because a gap blocks later transactions."""
         while self._holes:
             self.submit(Parcel(self._key.address, b"", 21_000))
 
@@ -437,10 +439,10 @@ class Sender:
     def _note_refusal(self, validator: Validator, sent: _Sent, refusal: ValidatorRefusal, now: float) -> None:
         pause_s: float | None = None
         if refusal.message.startswith("nonce too low"):
-            self._doubt.set()  # the nonce was already used, in a block that we have not seen yet
+            self._resync.set()  # the nonce was already used, in a block that we have not seen yet
         elif "underpriced" in refusal.message:
             # The validator still holds another transaction with this nonce, which we sent before a restart.
-            self._doubt_at_next_block = True
+            self._resync_at_next_block = True
         elif refusal.code in _TRANSIENT_CODES or refusal.message.startswith(("txpool is full", "nonce too high")):
             pause_s = BUSY_PAUSE_S
         else:

@@ -57,7 +57,7 @@ log = logging.getLogger(__name__)
 
 BACKLOG = 4096
 SHUTDOWN_S = 3.0
-LINGERING_S = 1.0  # how long the rest of a refused body is read, so that its sender sees the answer
+LINGERING_S = 1.0  # keep reading a refused request body for this long, so that the client sees the response
 FILES_SPARE = 256  # file descriptors for everything but callers' connections
 
 OPERATIONS = operations_of(
@@ -100,7 +100,7 @@ def make_app(gateway: Gateway) -> web.Application:
 def _route(path: str) -> str:
     """Convert a path to an aiohttp route. Parameter values may contain braces, since a UUID may be written in braces.
 
-    The route /v1/verify/{batch_id} must not match /v1/verify/proof.
+    The route for /v1/verify/{batch_id} excludes /v1/verify/proof, which is a separate call.
     """
     path = re.sub(r"\{(\w+)\}", r"{\1:[^/]+}", path)
     return path.replace("/v1/verify/{batch_id:", "/v1/verify/{batch_id:(?!proof$)")
@@ -194,7 +194,7 @@ async def serve(config: GatewayConfig) -> None:
             await metrics.start()
         log.info("%s serves http://%s, account 0x%s", config.name, config.bind, gateway.address.hex())
         if not config.api_keys:
-            log.warning("no api_keys are set: everybody who can reach %s may do everything", config.bind)
+            log.warning("no api_keys are set: anyone who can reach %s has full access", config.bind)
         await gateway.stop_signal.over.wait()
     finally:
         if metrics is not None:
@@ -206,7 +206,7 @@ async def serve(config: GatewayConfig) -> None:
 def _tune_garbage_collector() -> None:
     """Run the cyclic garbage collector rarely, and never over objects that live as long as the process.
 
-    Almost nothing here is cyclic. The collector would search thousands of waiting votes again and again for nothing.
+    The gateway creates almost no reference cycles, so repeated scans of thousands of pending votes would waste time.
     """
     gc.collect()
     gc.freeze()

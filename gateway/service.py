@@ -1,4 +1,4 @@
-"""A whole gateway: the core, a durable journal, and the state that survives restarts."""
+"""The `Gateway` class: adds a durable journal and saved state to `Core`, so that records survive restarts."""
 
 import asyncio
 import contextlib
@@ -131,7 +131,7 @@ class Gateway(Core):
 
     @property
     def durability(self) -> Durability:
-        """Journal and spool."""
+        """The object that writes records to the journal, or to the spool as a fallback."""
         return self._durability
 
     def level(self) -> int:
@@ -152,7 +152,7 @@ class Gateway(Core):
         while True:
             await asyncio.sleep(SAVE_INTERVAL_S)
             await self._refresh_tallies()
-            with contextlib.suppress(Problem):  # the next check tries again
+            with contextlib.suppress(Problem):  # the next iteration tries again
                 await self.elections.report_delivered(self.follower.now_s())
             try:
                 await self.elections.erase_old_keys()

@@ -61,8 +61,8 @@ class Archives:
     async def write(self, election: ElectionDefinition, secret: Secrecy) -> Archive:
         """The archive of an election as it is now.
 
-        While ballots may still arrive, it contains only the first event, which voters need to make ballots. Raises
-        NoValidator.
+        While ballots may still arrive, the archive contains only the first event, which voters need to make ballots.
+        Raises NoValidator.
         """
         is_over = election.state == ElectionState.CLOSED or secret.counts is not None
         # Full archives use a separate lock, so that they never delay the small archives that voters need.

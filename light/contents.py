@@ -13,7 +13,7 @@ from light.records import Ballot, ballots_of, read_cast_event
 
 @dataclass(frozen=True, slots=True)
 class BallotBatch:
-    """One transaction's ballots; the accepted ones are consecutive in the log, from `first_index` on."""
+    """The ballots of one transaction. The accepted ballots have consecutive log indexes, starting at `first_index`."""
 
     election: int
     first_index: int

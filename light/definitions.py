@@ -20,7 +20,7 @@ Prove = Callable[[bytes, Sequence[int]], Awaitable[list[int]]]
 
 @dataclass(frozen=True, slots=True)
 class Secrecy:
-    """The proven state that only secret elections have, besides their definition.
+    """The additional proven state of a secret election.
 
     `text` is the election in Belenios' JSON format, or empty until there is a key. Every ballot's proofs commit to it.
 
@@ -84,7 +84,7 @@ class ElectionDefinition:
 
 
 def option_number(options: Sequence[str], choice: int | str) -> int | None:
-    """The number of the chosen option. `choice` is its number, from 0, or its name. None if there is no such option.
+    """Return the chosen option's number, or None if no option matches. `choice` is a name or a zero-based number.
 
     A string of digits is treated as an option number, unless one of the options has a numeric name.
     """
@@ -209,7 +209,7 @@ async def refresh_election(
 ) -> ElectionDefinition:
     """Re-read the mutable fields of an election. It may have been closed, cancelled or counted in the meantime.
 
-    Raises NoValidator. Raises ValueError if the election no longer exists: the validators then serve a different chain.
+    Raises NoValidator. Raises ValueError if the election is gone, which means that the validators serve another chain.
     """
     slots = ProvenSlots()
     slots.missing = {ELECTIONS: elections.definition_slots(known.id)[:2]}

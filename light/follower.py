@@ -185,7 +185,7 @@ class Follower:
             await self._advance(block, validator)
             if wanted:
                 self._on_block(block)
-            # A record may have become pending in the meantime, and may be in this block, which was not decoded.
+            # A record became pending during `_advance`. It may be in this undecoded block, so report a skipped block.
             elif self._wants_blocks():
                 self._on_jump()
             await asyncio.sleep(0)
@@ -203,7 +203,7 @@ class Follower:
         patient_until_s = loop.time() + PATIENCE_S
         try:
             while not poll.done():
-                # Once any validator has the block, give up on `validator` unless it serves the block soon.
+                # Once any validator has the block, the polled validator has HELD_BACK_S to serve it.
                 if ahead_since_s is None and self._pool.best_height() >= height:
                     ahead_since_s = loop.time()
                 if not validator.reachable:
@@ -245,24 +245,27 @@ class Follower:
         except BaseException:
             self.sets = before  # the head has not moved, so restore the previous validator sets
             raise
-        log.info("jumped to block %d, which its certificate proves", header.number)
+        log.info("jumped to block %d after verifying its certificate", header.number)
         self._on_jump()
         return True
 
     async def _prove_changes(self, sets: ValidatorSets, validator: Validator, last: int) -> None:
-        """Add the validator set changes up to block `last` to `sets`. Each must be sealed by the preceding set."""
+        """Verify the validator set changes up to block `last`, and add them to `sets`.
+
+        The block with each change must be sealed by the previous validator set.
+        """
         height = self.head.header.number + 1
         taken = 0
         while height <= last:
             answer = await self._pool.call(validator, "poa_getValidatorChanges", (hex(height), hex(last)))
             if not isinstance(answer, list) or (taken := taken + len(answer)) > CHANGES_MAX:
-                raise NotProven(f"answered poa_getValidatorChanges with no list or over {CHANGES_MAX} changes")
+                raise NotProven(f"did not answer poa_getValidatorChanges with a list of at most {CHANGES_MAX} changes")
             if not answer:
                 return
             for item in answer:
                 header, certificate, validators = read_change(item)
                 if not height <= header.number <= last:
-                    raise NotProven(f"reported a change in block {header.number} that was not asked for")
+                    raise NotProven(f"reported a change in block {header.number}, outside the requested range")
                 sets.prove(header, certificate, validators, self.domain)
                 height = header.number + 1
 
@@ -277,7 +280,7 @@ class Follower:
                 raise NotProven("answered poa_getValidators without the next validators")
             validators = tuple(hex_bytes(address) for address in named)
             self.sets.note(block.header, validators)
-            log.info("%d validators decide from height %d on", len(validators), block.header.number + 1)
+            log.info("%d validators are active, starting at height %d", len(validators), block.header.number + 1)
         self.sets.override_after(block.header)
         self.head = VerifiedHead(block.header, self.sets.latest)
         self._fresh_at = time.monotonic() if block.header.number >= self._pool.best_height() else None
@@ -291,7 +294,7 @@ class Follower:
         parameters = (hex(height), hex(count), hex(int(wait_s * 1000)))
         answer = await self._pool.call(validator, "poa_getBlocks", parameters, wait_s + 2.0)
         if not isinstance(answer, list) or len(answer) > count:
-            raise NotProven(f"answered poa_getBlocks with more than {count} blocks, or with something else")
+            raise NotProven(f"did not answer poa_getBlocks with a list of at most {count} blocks")
         return answer
 
 
@@ -326,4 +329,4 @@ def read_change(item: Any) -> tuple[Header, Certificate, tuple[bytes, ...]]:
         validators = tuple(hex_bytes(address) for address in item["validators"])
         return decode_header(hex_bytes(item["header"])), _certificate(item["certificate"]), validators
     except (KeyError, TypeError) as error:
-        raise NotProven(f"a served change of the validators is malformed: {error!r}") from None
+        raise NotProven(f"a served validator set change is malformed: {error!r}") from None

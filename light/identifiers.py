@@ -109,7 +109,7 @@ def uuid_text(digits: str) -> str:
 
 @lru_cache(IDS_AT_HAND)
 def anchor_id(batch_id: bytes) -> str:
-    """The anchor's id: the same from every gateway."""
+    """Derive an anchor's id from its batch id, so that every gateway reports the same id."""
     return _uuid5(batch_id[:16], b"psephos:anchor")
 
 

@@ -94,36 +94,36 @@ class Logs:
         self._first: ValidatorSet | None = None
 
     async def head(self, election: int | None, height: int | None = None) -> LogHead:
-        """A log's head with its proof, as of the verified head or an earlier block."""
+        """Return a log's size and root, with their proofs, at block `height` (default: the newest verified block)."""
         block = await self._chain.block(self._follower.head.header.number if height is None else height)
         head = await self._pool.first_proof("the log", lambda one: self._head(one, election, block, None))
         if head.root == _NO_LOG:
             raise UnknownLog
         return head
 
-    async def receipt(self, standing: ChainRecord, *, checkpoint: bytes | None = None) -> Receipt:
-        """The receipt of a record on the chain, as of the record's own block.
+    async def receipt(self, on_chain: ChainRecord, *, checkpoint: bytes | None = None) -> Receipt:
+        """Build the receipt for a record. By default, the receipt is based on the block that contains the record.
 
         `checkpoint` is the hash of a block that the client trusts. If it is given, the receipt can be verified against
         that block. Raises UnknownBlock.
         """
-        named = None if checkpoint is None else await self.block_by_hash(checkpoint)
-        at = standing.place.block_number
-        # The state of a later checkpoint includes the record, too, so the receipt needs only the checkpoint's block.
-        if named is not None and named.header.number >= at:
-            block, named = named, None
+        trusted = None if checkpoint is None else await self.block_by_hash(checkpoint)
+        at = on_chain.place.block_number
+        # If the checkpoint is at or after the record's block, its log contains the record. Base the receipt on it.
+        if trusted is not None and trusted.header.number >= at:
+            block, trusted = trusted, None
         else:
             block = await self._chain.block(at)
-        record = standing.record
+        record = on_chain.record
 
         async def ask(validator: Validator) -> Receipt:
             election = record.election if isinstance(record, Ballot) else None
-            head = await self._head(validator, election, block, named)
-            parameters = (_log(election), hex(standing.index), hex(head.size), hex(block.header.number))
+            head = await self._head(validator, election, block, trusted)
+            parameters = (_log(election), hex(on_chain.index), hex(head.size), hex(block.header.number))
             answer = await self._pool.call(validator, "poa_getLogProof", parameters)
             proof = tuple(hex_bytes(part) for part in answer["proof"])
             fingerprint = leaf_hash(leaf_data(self._domain, record))
-            receipt = Receipt(head, standing.index, fingerprint, proof, record)
+            receipt = Receipt(head, on_chain.index, fingerprint, proof, record)
             verify_receipt(receipt, self._domain, checkpoint=checkpoint, overrides=self._follower.sets.overrides)
             return receipt
 
@@ -144,7 +144,7 @@ class Logs:
         return await self._pool.first_proof("this entry", ask)
 
     async def consistency(self, election: int | None, old_size: int, new_size: int | None = None) -> Consistency:
-        """The proof that the log's first `new_size` entries begin with its first `old_size`. Raises OutOfRange."""
+        """Prove that the log at size `old_size` is a prefix of the log at size `new_size`. Raises OutOfRange."""
         state = await self._state(election)
         wanted = _require_at_most("to", state.size if new_size is None else new_size, state.size)
         _require_at_most("from", old_size, wanted)
@@ -155,7 +155,7 @@ class Logs:
             verify_consistency(old_size=old_size, new_size=wanted, proof=proof, old_root=old_root, new_root=new_root)
             return Consistency(old_size, wanted, proof, old_root, new_root)
 
-        return await self._pool.first_proof("that the log only grew", ask)
+        return await self._pool.first_proof("the log's consistency", ask)
 
     async def leaves(self, election: int | None, first: int, count: int) -> tuple[int, list[Leaf]]:
         """Return the log's size at the verified head, and up to `count` leaves starting at index `first`."""
@@ -173,28 +173,28 @@ class Logs:
             if not 0 < len(leaves) <= wanted or [leaf.index for leaf in leaves] != list(
                 range(first, first + len(leaves))
             ):
-                raise NotProven("serves leaves that it was not asked for")
+                raise NotProven("did not return the requested leaves")
             return leaves
 
         return state.size, await self._pool.first_proof("these leaves", ask)
 
     async def ballot_at(self, election: int, transaction_hash: bytes, index: int) -> ChainRecord | None:
-        """The ballot at this index of its election's log, cast by a final transaction; None if there is none."""
+        """Find the ballot with log index `index` in the given transaction. Returns None if no final block has it."""
         for number in await self._heights("eth_getTransactionReceipt", ("0x" + transaction_hash.hex(),), "blockNumber"):
             found = ballot_in(await self._chain.block(number), election, transaction_hash, index)
             if found is not None:
                 return found
         return None
 
-    # -- from one validator, which may lie -------------------------------------------------------------------------
+    # -- helpers that query one given validator, which may lie -----------------------------------------------------
 
     async def _head(
-        self, validator: Validator, election: int | None, block: FinalBlock, named: FinalBlock | None
+        self, validator: Validator, election: int | None, block: FinalBlock, trusted: FinalBlock | None
     ) -> LogHead:
         header = block.header
         storage = await self._storage(validator, election, header.number)
         size, root = log_in_state(header, election, storage)
-        sets = await self._sets(validator, header.number - 1, named)
+        sets = await self._sets(validator, header.number - 1, trusted)
         head = LogHead(
             self._domain.chain_id,
             self._domain.genesis_hash,
@@ -226,10 +226,10 @@ class Logs:
             ),
         )
 
-    async def _sets(self, validator: Validator, last: int, named: FinalBlock | None) -> tuple[ValidatorSet, ...]:
-        """The validator sets up to height `last`.
+    async def _sets(self, validator: Validator, last: int, trusted: FinalBlock | None) -> tuple[ValidatorSet, ...]:
+        """Fetch the initial validator set and every change to it up to height `last`.
 
-        The checkpoint block `named` always gets an entry, even if it did not change the validators.
+        If a checkpoint block is given, the result has an entry for it, even if that block changed no validators.
         """
         sets = [await self._first_set(validator)]
         while len(sets) < SETS_MAX:
@@ -240,21 +240,21 @@ class Logs:
             if not answer:
                 break
             sets += [ValidatorSet(*read_change(item)) for item in answer]
-        if named is not None and all(one.header.hash != named.header.hash for one in sets):
-            before = [one for one in sets if one.header.number < named.header.number]
+        if trusted is not None and all(one.header.hash != trusted.header.hash for one in sets):
+            before = [one for one in sets if one.header.number < trusted.header.number]
             after = sets[len(before) :]
-            sets = [*before, ValidatorSet(named.header, named.certificate, before[-1].validators), *after]
+            sets = [*before, ValidatorSet(trusted.header, trusted.certificate, before[-1].validators), *after]
         return tuple(sets)
 
     async def _first_set(self, validator: Validator) -> ValidatorSet:
-        """Block 0, checked by its trusted hash, and the validators that it names."""
+        """Fetch block 0 and the initial validators, and verify both against the trusted genesis hash."""
         if self._first is None:
             (block,) = await self._pool.call(validator, "poa_getBlocks", ("0x0", "0x1"))
             answer = await self._pool.call(validator, "poa_getValidators", ("0x0",))
             header = decode_header(hex_bytes(block["header"]))
             validators = tuple(hex_bytes(address) for address in answer["next"])
             if header.hash != self._domain.genesis_hash:
-                raise NotProven("serves the block 0 of another network")
+                raise NotProven("serves the genesis block of another network")
             check_validators(header, validators)
             self._first = ValidatorSet(header, None, validators)
         return self._first
@@ -271,7 +271,7 @@ class Logs:
         return Inclusion(index, size, leaf, proof, root)
 
     async def _root_at(self, validator: Validator, election: int | None, size: int, state: _State) -> bytes:
-        """The root of the log's first `size` entries, shown by an inclusion proof and a consistency proof."""
+        """Return the root of the log's first `size` entries, after verifying that it is consistent with `state`."""
         if size == 0:
             return EMPTY_ROOT
         if size == state.size:
@@ -293,7 +293,7 @@ class Logs:
         answer = await self._pool.call(validator, "poa_getLogConsistency", parameters)
         return tuple(hex_bytes(part) for part in answer["proof"])
 
-    # -- from any validator ---------------------------------------------------------------------------------------
+    # -- methods that let the pool choose the validators -----------------------------------------------------------
 
     async def _state(self, election: int | None) -> _State:
         header = self._follower.head.header
@@ -308,7 +308,7 @@ class Logs:
         return state
 
     async def block_by_hash(self, block_hash: bytes) -> FinalBlock:
-        """The checked block with this hash. Raises UnknownBlock if a quorum of validators does not have it."""
+        """Find and verify the block with this hash. Raises UnknownBlock if asking a quorum does not locate it."""
         for number in await self._heights("eth_getBlockByHash", ("0x" + block_hash.hex(), False), "number"):
             block = await self._chain.block(number)
             if block.header.hash == block_hash:

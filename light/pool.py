@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 KEEP_UP_S = 2.0  # a validator counts as behind if it lacks a block that was verified this long ago
 SLOW_MS = 1_000.0
-REVERTED = 3  # JSON-RPC error code of a call that a contract refused
+REVERTED = 3  # the JSON-RPC error code for a reverted contract call
 HEIGHT_MAX = (1 << 53) - 1
 ADDRESS_BYTES = 20
 PROBE_S_MAX = 1.0
@@ -74,7 +74,7 @@ class Validator:
 
 
 class Pool:
-    """Probes every validator, keeps their status, and asks the best and least busy one first."""
+    """Tracks the status of every validator by probing it. Sends each call to the healthiest, least busy one first."""
 
     def __init__(
         self,
@@ -113,7 +113,7 @@ class Pool:
 
     @property
     def set_size(self) -> int:
-        """How many validators decide the next height. Until that is known, the number of configured ones."""
+        """The size of the current validator set, or the number of configured validators if the set is not yet known."""
         return len(self._members) or len(self.validators)
 
     def note_head(self, height: int, members: Iterable[bytes]) -> None:
@@ -137,7 +137,7 @@ class Pool:
         `connected` holds the addresses of the validator and of its peers.
         """
         if height < (due := self._due_height()):
-            return f"is behind: at height {height} of {due}"
+            return f"is behind: at height {height}, expected at least {due}"
         within_reach = len(connected & self._members)
         if self._members and within_reach < quorum(len(self._members)):
             return f"reaches {within_reach} of {len(self._members)} validators, but a quorum is {quorum(self.set_size)}"
@@ -197,7 +197,7 @@ class Pool:
     async def batch(
         self, validator: Validator, requests: Sequence[Request], timeout_s: float | None = None
     ) -> list[Any]:
-        """Send one validator several calls at once. A refused call gives a ValidatorRefusal. Raises RpcFailure."""
+        """Send a batch of calls to one validator, and return the results. See `RpcClient.batch`. Raises RpcFailure."""
         validator.busy += 1
         try:
             return await self._rpc.batch(validator.node.rpc_url, requests, timeout_s or self._timeout_s)
@@ -285,7 +285,7 @@ class Pool:
         needed = quorum(self.set_size)
         if len(given) < needed:
             raise NoValidator(
-                f"{len(given)} of {len(self.validators)} validators answer, {needed} are needed for a quorum"
+                f"only {len(given)} of {len(self.validators)} validators answered, but a quorum is {needed}"
             )
         return given
 

@@ -164,7 +164,7 @@ def steps_for(how: trees.Algorithm, index: int, size: int, hashes: Sequence[byte
     if how.lone == "promoted":
         return trees.steps_of(index, size, hashes)
     if not 0 <= index < size or len(hashes) != (size - 1).bit_length():
-        raise InvalidProof(f"a proof of leaf {index} of {size} is malformed")
+        raise InvalidProof(f"the proof does not fit leaf {index} in a tree of {size} leaves")
     return [trees.ProofStep(part, "left" if index >> level & 1 else "right") for level, part in enumerate(hashes)]
 
 

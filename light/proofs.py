@@ -1,4 +1,4 @@
-"""The gateway's checks of validators' answers, before it reports anything as final. No single validator is trusted.
+"""Verifies validators' answers before the gateway reports anything as final. No single validator is trusted.
 
 Limitation: each check starts from a known validator set, and a quorum of that set could forge all later blocks.
 """
@@ -18,7 +18,7 @@ from merkle.patricia import ordered_root
 
 
 class NotProven(PeerError):
-    """A validator's answer does not prove what it should."""
+    """A validator's answer failed verification."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ def account_from_proof(state_root: bytes, address: bytes, proof: Sequence[bytes]
             return ProvenAccount(0, 0, patricia.EMPTY_ROOT)
         fields = rlp.decode(encoded)
         if not isinstance(fields, list) or len(fields) != 4 or not isinstance(fields[2], bytes):
-            raise NotProven("an account: expected [nonce, balance, storage root, code hash]")
+            raise NotProven("malformed account: expected [nonce, balance, storage root, code hash]")
         return ProvenAccount(rlp.decode_int(fields[0]), rlp.decode_int(fields[1]), fields[2])
     except (patricia.InvalidProof, rlp.RlpError) as error:
         raise NotProven(f"account proof of 0x{address.hex()}: {error}") from None

@@ -21,10 +21,10 @@ FORMAT = "psephos-publication"
 DOCUMENT_BYTES_MAX = 1 << 20
 PROOF_NODES_MAX = 16
 CHAIN_ID_MAX = (1 << 53) - 1
-LATE_S_MAX = 2 * 86_400  # if a block is published this long after its timestamp, it may be a later forgery
+LATE_S_MAX = 2 * 86_400  # the longest accepted publication delay; a block published later could be a backdated forgery
 _MAGIC = b"psephos\x01"
 _STATEMENT_BYTES = 88
-# Indexes of fields in a header, the same on all chains like Ethereum (yellow paper, 4.3; EIP-1559).
+# Positions of the fields in a block header. All Ethereum-compatible chains share them (yellow paper, 4.3; EIP-1559).
 _TRANSACTIONS_ROOT, _NUMBER, _TIMESTAMP, _BASE_FEE, _FIELDS_MIN = 4, 8, 11, 15, 15
 
 NETWORKS = {  # chain id → (name used in API responses, URL of a block explorer)
@@ -55,7 +55,7 @@ class BlockName(NamedTuple):
 
 
 def decode_block_name(calldata: bytes) -> BlockName:
-    """The block that calldata names. Raises ValueError."""
+    """Decode a BlockName from a transaction's calldata. Raises ValueError."""
     if len(calldata) != _STATEMENT_BYTES or not calldata.startswith(_MAGIC):
         raise ValueError("the public transaction names no block of a Psephos network")
     chain_id, height = int.from_bytes(calldata[8:16], "big"), int.from_bytes(calldata[48:56], "big")
@@ -119,7 +119,7 @@ def publication_document(publication: Publication) -> dict[str, Any]:
 class Published:
     """The facts that a publication proves, provided that the public block `block_number` has the hash `block_hash`.
 
-    The time is in seconds since 1970, the price in wei for a unit of gas.
+    `timestamp` is in seconds since 1970. `gas_price` is in wei per unit of gas.
     """
 
     named: BlockName
@@ -142,10 +142,10 @@ class Published:
         late_s = self.timestamp - made_at
         if not -LATE_S_MAX <= late_s <= LATE_S_MAX:
             hours = f"{abs(late_s) // 3600} hours {'after' if late_s > 0 else 'before'}"
-            raise InvalidReceipt("the publication", f"it came {hours} the Psephos block; the limit is 48 hours")
+            raise InvalidReceipt("the publication", f"it is dated {hours} the Psephos block; the limit is 48 hours")
         yield Step(
             f"Account {data(self.sender)} wrote this block's hash into block {self.block_number} of {name}, "
-            f"{max(late_s, 0) // 60} minutes after it was made.",
+            f"{max(late_s, 0) // 60} minutes after this block was created.",
             (("our block", data(self.named.block_hash)), ("public transaction", data(self.transaction_hash))),
         )
         where = f"{explorer}{self.block_number}" if explorer else f"ask any node of {name}"

@@ -68,7 +68,7 @@ class Reverted(RuntimeError):
 
 @dataclass(frozen=True, slots=True)
 class ChainRecord:
-    """A record on the chain: in a final block that this gateway has checked, at an index of its log."""
+    """A ballot or anchor found in a verified final block. `index` is the record's position in its log."""
 
     record: Ballot | Anchor
     index: int
@@ -135,8 +135,7 @@ class ChainReader:
     ) -> ChainRecord | None:
         """Look up a ballot by nullifier or record id, and verify it. Returns None if no responding validator has it.
 
-        With `sure`, a quorum of validators must report that the ballot is missing. If fewer do, this raises
-        NoValidator.
+        With `sure`, None is returned only if a quorum reports the ballot as missing. Fewer reports raise NoValidator.
         """
         name, key = ("ballotByNullifier", nullifier) if nullifier else (_BY_RECORD, record_id)
 
@@ -149,7 +148,7 @@ class ChainReader:
     async def anchor(self, batch_id: bytes, *, sure: bool = False) -> ChainRecord | None:
         """Look up a batch's anchor, and verify it. Returns None if no responding validator has it.
 
-        With `sure`, this raises NoValidator unless the anchor is found or a quorum reports it as missing.
+        With `sure`, None is returned only if a quorum reports the anchor as missing. Fewer reports raise NoValidator.
         """
 
         def find(block: FinalBlock, stored: Any) -> ChainRecord:
@@ -158,11 +157,11 @@ class ChainReader:
         return await self._look_up(ANCHORS, "anchorOf", ANCHORS_ABI.encode_call("anchorOf", batch_id), find, sure)
 
     async def anchor_count(self) -> int:
-        """How many anchors there are at the verified head, proven."""
+        """Return the number of anchors at the verified head, checked with a storage proof."""
         return (await self._slots(self._follower.head.header, ANCHORS, [SIZE_SLOT]))[0]
 
     async def rules_version(self) -> int:
-        """The proven version of the rules for the block after the verified head."""
+        """Return the rules version that applies to the next block, checked with a storage proof."""
         return (await self._slots(self._follower.head.header, VALIDATORS, [VERSION_SLOT]))[0] or 1
 
     async def anchors(self, first: int, count: int) -> list[ChainRecord]:
@@ -177,7 +176,7 @@ class ChainReader:
         return await self._pool.first_proof("these anchors", ask)
 
     async def _check_anchor_list(self, first: int, count: int, result: bytes) -> list[ChainRecord]:
-        """Verify that a validator's `result` lists the `count` anchors from index `first` on. Raises NoValidator."""
+        """Verify that a validator's `result` lists `count` anchors, starting at index `first`. Raises NoValidator."""
         (stored,) = _decoded("anchors", result)
         if [int(one[0]) for one in stored] != list(range(first, first + count)):
             raise NoValidator("the validator did not list exactly the requested anchors")
@@ -186,10 +185,10 @@ class ChainReader:
         async def check(one: Any) -> ChainRecord:
             async with at_once:
                 block = await self.block(int(one[5]))
-            standing = self._find_anchor(block, bytes(one[1]))
-            if standing.index != int(one[0]):
+            record = self._find_anchor(block, bytes(one[1]))
+            if record.index != int(one[0]):
                 raise NoValidator("a validator lists an anchor under a wrong index")
-            return standing
+            return record
 
         return list(await asyncio.gather(*(check(one) for one in stored)))
 
@@ -246,16 +245,16 @@ class ChainReader:
                 for position, raw in enumerate(block.transactions):
                     if keccak256(raw) == transaction_hash:
                         return block, position
-                faults.append(f"block {block.header.number} lacks the transaction that a validator reports in it")
+                faults.append(f"a validator wrongly claims that the transaction is in block {block.header.number}")
             except (NoValidator, RpcFailure, KeyError, TypeError) as fault:
                 faults.append(str(fault))
         needed = quorum(self._pool.set_size)
         if denials < needed:
-            raise NoValidator(f"{denials} validators report no such transaction, {needed} needed: " + "; ".join(faults))
+            raise NoValidator(_too_few_denials("transaction", denials, needed, faults))
         return None
 
     async def is_gateway(self, address: bytes) -> bool:
-        """Whether an address is one of the network's gateways at the verified head, proven."""
+        """Whether an address is one of the network's gateways at the verified head, checked with a storage proof."""
         slot = membership_slot(Role.GATEWAY, address)
         return (await self._slots(self._follower.head.header, VALIDATORS, [slot]))[0] & 1 == 1
 
@@ -291,20 +290,20 @@ class ChainReader:
         try:
             (text,) = TRUSTEES_ABI.decode_result("document", await self._view(TRUSTEES, call))
             if common_key(read_trustees(text)) != key:
-                raise InvalidTrustees("it proves another key")
+                raise InvalidTrustees("its joint key is not the expected key")
         except (Reverted, ValueError) as error:
-            raise NoValidator(f"a validator's document of the trustees is invalid: {error}") from None
+            raise NoValidator(f"a validator served an invalid trustees' document: {error}") from None
         return str(text)
 
     async def check_count(self, id_: int, known: Secrecy) -> None:
-        """Verify a secret election's counts against the trustees' proofs, instead of trusting the validators' check.
+        """Verify a secret election's counts against the trustees' decryption proofs, without trusting the validators.
 
         Raises NoValidator if no validator serves the proofs, InvalidDecryption if they are invalid.
         """
 
         def reading(slots: ProvenSlots) -> tuple[int, list[Ciphertext], dict[int, str]]:
             secret = read_secret(slots, id_)
-            if secret is None:  # the election's slots are not proven yet
+            if secret is None:  # `reading` runs again after the missing slots have been fetched
                 return 0, [], {}
             return secret.ceremony, read_sums(slots, secret), read_decryptions(slots, secret)
 
@@ -315,7 +314,10 @@ class ChainReader:
         await compute(check_counts, form, groups, sums, decryptions, known.counts or ())
 
     async def credentials(self, election: int) -> list[bytes]:
-        """The proven public credentials of an election with codes, sorted by hex encoding. Raises NoValidator."""
+        """Fetch and verify the public credentials of an election that uses voter codes. Raises NoValidator.
+
+        The credentials are sorted by their hex encoding.
+        """
         count, commitment = await self.proven(lambda slots: read_credentials_hash(slots, election))
         found, hash_ = b"", bytes(32)
         for chunk in range(-(-count // CREDENTIALS_AT_ONCE)):
@@ -364,7 +366,7 @@ class ChainReader:
         try:
             data = hex_bytes(refused)
         except RpcFailure as failure:
-            raise NoValidator(f"a validator says that the contract refuses the call, but {failure}") from None
+            raise NoValidator(f"a validator reports a revert, but the revert data is unreadable: {failure}") from None
         raise Reverted(data)
 
     async def _look_up(
@@ -384,25 +386,25 @@ class ChainReader:
             found, stored = _decoded(name, hex_bytes(answer))
             return find(await self.block(int(stored[5])), stored) if found else None
 
-        with contextlib.suppress(NoValidator, ValidatorRefusal, RpcFailure):  # one validator's proof is enough
-            if (standing := await verify_answer(await self._pool.ask("eth_call", parameters))) is not None:
-                return standing
+        with contextlib.suppress(NoValidator, ValidatorRefusal, RpcFailure):  # first try a single validator
+            if (record := await verify_answer(await self._pool.ask("eth_call", parameters))) is not None:
+                return record
         denials, faults = 0, []
         for answer in await self._pool.ask_all("eth_call", parameters):
             try:
-                if (standing := await verify_answer(answer)) is not None:
-                    return standing
+                if (record := await verify_answer(answer)) is not None:
+                    return record
                 denials += 1
             except (RpcFailure, NoValidator) as fault:
                 faults.append(str(fault))
         # If a validator pointed to the wrong block, its answer is ignored. The remaining answers may still suffice.
         needed = quorum(self._pool.set_size) if sure else 1
         if denials < needed:
-            raise NoValidator(f"{denials} validators report no such record, {needed} are needed: " + "; ".join(faults))
+            raise NoValidator(_too_few_denials("record", denials, needed, faults))
         return None
 
     async def _slots(self, header: Header, contract: bytes, slots: Sequence[int]) -> list[int]:
-        """Values of a contract's slots in the state of a verified header, proven."""
+        """Read a contract's storage slots, and verify their values against the state root in `header`."""
         values: list[int] = []
         for begin in range(0, len(slots), PROOF_SLOTS_MAX):
             part = slots[begin : begin + PROOF_SLOTS_MAX]
@@ -434,7 +436,7 @@ class ChainReader:
         return block
 
     def _find_ballot(self, block: FinalBlock, election: int, nullifier: bytes, record_id: bytes) -> ChainRecord:
-        """The accepted ballot in a checked block. Raises NoValidator if the block lacks it: a validator lied."""
+        """Find an accepted ballot in a verified block. Raises NoValidator if a validator named the wrong block."""
         for position, raw in enumerate(block.transactions):
             transaction = decode_transaction(raw)
             if transaction.to != ELECTIONS or nullifier not in transaction.data:
@@ -450,7 +452,7 @@ class ChainReader:
                     where = Place(block.header.number, block.header.hash, transaction.hash)
                     price = price_of(block, transaction)
                     return ChainRecord(ballot, index, where, block.header.timestamp, gas_used, price)
-        raise NoValidator(f"block {block.header.number} lacks the ballot that a validator reports in it")
+        raise NoValidator(f"a validator wrongly claims that the ballot is in block {block.header.number}")
 
     def _find_anchor(self, block: FinalBlock, batch_id: bytes) -> ChainRecord:
         for position, raw in enumerate(block.transactions):
@@ -464,7 +466,11 @@ class ChainReader:
                     record = Anchor(batch_id, anchored.merkle_root, anchored.leaf_count, anchored.algorithm)
                     price = price_of(block, transaction)
                     return ChainRecord(record, anchored.index, where, block.header.timestamp, gas_used, price)
-        raise NoValidator(f"block {block.header.number} lacks the anchor that a validator reports in it")
+        raise NoValidator(f"a validator wrongly claims that the anchor is in block {block.header.number}")
+
+
+def _too_few_denials(what: str, denials: int, needed: int, faults: list[str]) -> str:
+    return f"only {denials} validators (of {needed} required) confirm that the {what} is missing: " + "; ".join(faults)
 
 
 def _hex(data: bytes) -> str:

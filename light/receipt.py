@@ -45,9 +45,9 @@ class InvalidReceipt(PeerError):
 
 @dataclass(frozen=True, slots=True)
 class ValidatorSet:
-    """The validators (sorted) that take over after `header`. The header's `extraData` commits to them.
+    """The sorted validator set for the blocks after `header`. The header's `extraData` holds the hash of this set.
 
-    `certificate` proves that `header` is final; None for block 0, which is trusted.
+    `certificate` proves that `header` is final. Block 0 is trusted, so its certificate is None.
     """
 
     header: Header
@@ -141,12 +141,12 @@ def head_document(head: LogHead) -> dict[str, Any]:
 
 
 def without_record(receipt: Receipt) -> Receipt:
-    """A receipt without nullifier, record id and content. It still proves that the log has a record with this leaf."""
+    """Remove the record (nullifier, record id, content) from a receipt. The result still proves the leaf hash."""
     return Receipt(receipt.head, receipt.index, receipt.leaf_hash, receipt.inclusion_proof, None)
 
 
 def encode(document: Mapping[str, Any]) -> bytes:
-    """The contents of a document's file: JSON text."""
+    """Serialise a document as JSON text, ready to be written to a file."""
     return json.dumps(document, indent=1).encode() + b"\n"
 
 
@@ -154,7 +154,7 @@ def parse(document: object) -> Receipt | LogHead:
     """Parse a receipt or a log head, from a JSON value or the bytes of a JSON text. Raises InvalidReceipt.
 
     Parsing is strict: each field must occur exactly once, other fields are refused, and hex digits are in lower case.
-    So files of one receipt differ only in white space and the order of fields, and every other change is noticed.
+    Two files that hold the same receipt can therefore differ only in white space and field order.
     """
     try:
         if isinstance(document, (bytes, bytearray)):

@@ -1,8 +1,8 @@
 """Checks a receipt step by step, offline. The reader only has to trust the hash of block 0.
 
-Limitation: a quorum of any past validator set could forge all later blocks. A checkpoint prevents this. It is the hash
-of a later block that the reader knows from another source. With a checkpoint, the receipt must either use that block,
-or prove its validators starting from that block.
+Limitation: a quorum of any past validator set could forge all later blocks. To prevent this, the reader can supply
+a checkpoint: the hash of a later block, obtained from another source. The receipt must then be based on the checkpoint
+block, or prove every validator set change after that block.
 """
 
 from collections.abc import Generator, Iterator, Sequence
@@ -55,8 +55,8 @@ def check_receipt(
     Args:
         receipt: the receipt to check; nothing in it is trusted.
         trusted: chain id and hash of block 0 of the network that the reader expects.
-        checkpoint: the hash of a block that is on the chain, as the reader knows from another source.
-        overrides: overrides that the reader accepts, with checked signatures (`light.validator_sets.check_overrides`).
+        checkpoint: the hash of a genuine block, which the reader got from another source.
+        overrides: the overrides that the reader accepts. Verify them first with `light.validator_sets.check_overrides`.
     """
     yield from check_head(receipt.head, trusted, checkpoint=checkpoint, overrides=overrides)
     head = receipt.head
@@ -77,7 +77,7 @@ def check_receipt(
         return
     leaf = leaf_data(trusted, receipt.record)
     if log.leaf_hash(leaf) != receipt.leaf_hash:
-        raise InvalidReceipt("the record", f"its fingerprint is not that of the log's entry {receipt.index}")
+        raise InvalidReceipt("the record", f"its fingerprint does not match entry {receipt.index} of the log")
     yield Step(_record_words(receipt.record), (("leaf", _hex(leaf)),))
 
 
@@ -168,7 +168,7 @@ def _check_seals(
     validators, override = deciders(header, validators, overrides)
     if override is not None:
         yield Step(
-            f"The override that you gave names {_count(validators)} for block {header.number}, after a lost quorum.",
+            f"After a loss of quorum, your override appointed {_count(validators)} for block {header.number}.",
             (("override", _hex(override.digest)), *_numbered("validator", validators)),
         )
     with _step(f"the seals of {name}"):
@@ -186,11 +186,11 @@ def _check_checkpoint(head: LogHead, checkpoint: bytes) -> Step:
         return Step(f"Block {head.header.number} is the one that you named.", (("checkpoint", _hex(checkpoint)),))
     for one in head.sets:
         if checkpoint == one.header.hash:
-            words = f"You named block {one.header.number}: the receipt proves the validators from there on."
+            words = f"You named block {one.header.number}, and the receipt proves every change of validators after it."
             return Step(words, (("checkpoint", _hex(checkpoint)),))
     raise InvalidReceipt(
         "the checkpoint",
-        f"nothing in the receipt links it to block {_hex(checkpoint)}: ask for a receipt made at that block",
+        f"the receipt is not linked to block {_hex(checkpoint)}: ask for a receipt made at that block",
     )
 
 
@@ -225,10 +225,10 @@ def _record_words(record: Ballot | Anchor) -> str:
         )
     if record.kind == KIND_OPEN:
         option = "?" if len(record.content) != 1 else record.content[0]
-        return f"The fingerprint is that of an open ballot for option {option} (the first is 0)."
+        return f"The fingerprint matches an open ballot for option {option} (options are numbered from 0)."
     if record.kind == KIND_SECRET:
-        return "The fingerprint is that of the encrypted ballot in this file: it is counted, but never decrypted alone."
-    return f"The fingerprint is that of the sealed ballot in this file, {len(record.content)} bytes of ciphertext."
+        return "The fingerprint matches the encrypted ballot in this file. Only the sum of the ballots is decrypted."
+    return f"The fingerprint matches the sealed ballot in this file ({len(record.content)} bytes of ciphertext)."
 
 
 def _batch(batch_id: bytes) -> str:

@@ -32,9 +32,9 @@ class MalformedRecord(ValueError):
 
 
 class Ballot(NamedTuple):
-    """One ballot as it goes to the chain. `election` is a uint256; the ids have 32 bytes.
+    """A ballot as it is sent to the chain. `election` is a uint256. `nullifier` and `record_id` are 32 bytes each.
 
-    A named tuple, since there are many ballots: a frozen dataclass takes three times as long to make.
+    This is a named tuple for speed: creating a frozen dataclass takes three times as long.
     """
 
     election: int
@@ -44,7 +44,7 @@ class Ballot(NamedTuple):
     content: bytes
 
     def packed(self) -> bytes:
-        """nullifier ‖ record id ‖ kind ‖ content length (u32 BE) ‖ content: what `castBatch` takes."""
+        """Encode the ballot for `castBatch`: nullifier ‖ record id ‖ kind ‖ content length (u32 BE) ‖ content."""
         return _HEAD.pack(self.nullifier, self.record_id, self.kind, len(self.content)) + self.content
 
 
@@ -84,9 +84,9 @@ def same_ballot(record: Record, ballot: Ballot) -> bool:
 
 
 def anchor_fields(anchor: Anchor) -> dict[str, str | int]:
-    """The fields of an anchor besides its batch id, under their names in the API.
+    """Return all fields of an anchor except its batch id, keyed by their names in the API.
 
-    Repeating an anchor with other values is a conflict.
+    Two anchors of the same batch conflict if any of these fields differ.
     """
     return {
         "merkle_root": anchor.merkle_root.hex(),
@@ -95,24 +95,24 @@ def anchor_fields(anchor: Anchor) -> dict[str, str | int]:
     }
 
 
-def anchor_difference(standing: Record, anchor: Anchor) -> str | None:
-    """How the record on the chain differs from an anchor of the same batch, in words; None if they are the same."""
-    found, given = anchor_fields(standing) if isinstance(standing, Anchor) else {}, anchor_fields(anchor)
+def anchor_difference(existing: Record, anchor: Anchor) -> str | None:
+    """Describe how `anchor` differs from the existing record for the same batch. Returns None if they are the same."""
+    found, given = anchor_fields(existing) if isinstance(existing, Anchor) else {}, anchor_fields(anchor)
     different = [name for name in given if given[name] != found.get(name)]
     words = [f"another {name.removeprefix('merkle_')} ({found.get(name)}, not {given[name]})" for name in different]
     return " and ".join(words) or None
 
 
 def unpack_ballots(election: int, data: bytes) -> Iterator[Ballot]:
-    """Yield the ballots in packed bytes, in order. Raises MalformedRecord if the bytes end inside one."""
+    """Decode the packed ballots in `data`, in order. Raises MalformedRecord if the last ballot is truncated."""
     offset, end = 0, len(data)
     while offset < end:
         if end - offset < PACKED_HEAD_BYTES:
-            raise MalformedRecord(f"{end - offset} bytes at {offset} are too short for a ballot's head")
+            raise MalformedRecord(f"the ballot header at offset {offset} is truncated to {end - offset} bytes")
         nullifier, record_id, kind, length = _HEAD.unpack_from(data, offset)
         offset += PACKED_HEAD_BYTES
         if end - offset < length:
-            raise MalformedRecord(f"a ballot's content has {length} bytes, but {end - offset} are left at {offset}")
+            raise MalformedRecord(f"the ballot content at offset {offset} has only {end - offset} of {length} bytes")
         yield Ballot(election, nullifier, record_id, kind, data[offset : offset + length])
         offset += length
 
@@ -137,7 +137,10 @@ _SPARE_GAS = 300_000
 
 @dataclass(frozen=True, slots=True)
 class CastOutcome:
-    """The event BallotsCast: `count` ballots were accepted, from `first_index` on. `outcomes` has a byte per record."""
+    """A BallotsCast event: `count` ballots were accepted, starting at log index `first_index`.
+
+    `outcomes` has one status byte for each submitted ballot.
+    """
 
     election: int
     first_index: int
@@ -186,8 +189,8 @@ def read_cast_event(receipt: TransactionReceipt) -> CastOutcome | None:
 def anchored_index(receipt: bytes, batch_id: bytes) -> int | None:
     """Read an anchor's log index from its encoded transaction receipt. Returns None if the transaction failed.
 
-    The receipt is certified, so searching its bytes is enough; decoding it would take fourteen times as long. The
-    searched bytes are the beginning of the receipt's only event log, and occur nowhere else in the receipt.
+    This searches the raw bytes, because decoding would take fourteen times as long. The search is safe: the receipt is
+    certified, and the pattern occurs only at the start of the receipt's single event log.
     """
     at = receipt.find(_ANCHORED_BEGINS + batch_id + _WORD)
     if at < 0:
@@ -207,7 +210,7 @@ def ballots_of(to: bytes, calldata: bytes) -> list[Ballot]:
             begin, end = ELECTIONS_ABI.tail_bytes(calldata, 5)
             kind = int.from_bytes(calldata[100:132], "big")
             return [Ballot(election, calldata[36:68], calldata[68:100], kind, calldata[begin:end])]
-    except (Revert, MalformedRecord):  # the contract has refused this malformed calldata, too
+    except (Revert, MalformedRecord):  # malformed calldata: the contract rejected it, so no ballots were cast
         return []
     return []
 
@@ -229,7 +232,7 @@ def is_too_early(data: bytes) -> bool:
 
 
 def explain_revert(data: bytes) -> str:
-    """The reason in revert data, its name first: "ElectionNotOpen: election 7 is closed"."""
+    """Turn revert data into a readable message, such as "ElectionNotOpen: election 7 is closed"."""
     found = read_revert(data)
     return "Refused: the contract gave no reason" if found is None else f"{found[0]}: {in_words(*found)}"
 

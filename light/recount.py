@@ -126,7 +126,7 @@ class Auditor:
             if audit.election == election.id and audit.status == "running":
                 return audit
         if len(self._tasks) >= JOBS_MAX:
-            raise Busy(f"{JOBS_MAX} checks are under way already")
+            raise Busy(f"{JOBS_MAX} audits are already running")
         audit = Audit(str(uuid.uuid4()), election.id, tally.block_number)
         self._audits[audit.id] = audit
         while len(self._audits) > JOBS_KEPT:
@@ -158,13 +158,13 @@ class Auditor:
             audit.status, audit.fault = "complete", str(error)
             audit.checks["blocks"] = False
         except Exception:
-            log.exception("the check of election %d failed", audit.election)
-            audit.status, audit.fault = "failed", "the check itself failed; the gateway's log has the reason"
+            log.exception("the audit of election %d failed", audit.election)
+            audit.status, audit.fault = "failed", "the audit hit an internal error; see the gateway's log"
         finally:
             audit.done.set()
 
     async def _walk(self, audit: Audit, recount: Recount) -> VerifiedHead:
-        """Check block after block from block 0 on, and count. Raises NoValidator or NotProven."""
+        """Verify each block after block 0, and add its ballots to `recount`. Raises NoValidator or NotProven."""
         first = VerifiedHead(self._follower.first_header, self._follower.sets.at(1))
         walk = Walk(self._pool, self._follower, first, self._domain)
         audit.distrusted = walk.distrusted

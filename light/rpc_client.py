@@ -53,7 +53,7 @@ class RpcClient:
     ) -> None:
         """`connections_max` is divided among `hosts`, so that one unresponsive host cannot exhaust the pool.
 
-        Public endpoints often refuse clients without a `user_agent`; validators need none.
+        Set `user_agent` for public endpoints, which often require one. Validators do not require it.
         """
         self._headers = {} if user_agent is None else {"User-Agent": user_agent}
         self._answer_bytes_max = answer_bytes_max
@@ -78,7 +78,10 @@ class RpcClient:
         return outcome
 
     async def batch(self, url: str, requests: Sequence[Request], timeout_s: float) -> list[Any]:
-        """The results of several calls, in order. A refused call gives a ValidatorRefusal. Raises RpcFailure."""
+        """Send several calls in one request, and return their results in order. Raises RpcFailure.
+
+        If the server refuses a call, the list holds a ValidatorRefusal in place of that call's result.
+        """
         body = [_request(number, method, parameters) for number, (method, parameters) in enumerate(requests)]
         answers = await self._post(url, body, timeout_s)
         if isinstance(answers, dict):  # the whole batch was refused

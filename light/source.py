@@ -1,4 +1,4 @@
-"""A verifying light client of one network, for commands that read the network from outside."""
+"""A light client for tools and services. It reads a network over JSON-RPC, and verifies what it reads."""
 
 import contextlib
 from collections.abc import AsyncIterator, Sequence
@@ -15,7 +15,7 @@ from light.state import first_state
 TIMEOUT_S = 10.0  # a call for many large blocks may take long on a busy machine
 PROBE_INTERVAL_S = 1.0
 POLL_S = 2.0
-LOOK_S = 0.2
+RECHECK_S = 0.2
 CATCH_UP_S = 60.0
 JUMP_HEIGHTS = 4  # if the client is behind by more blocks than this, it skips to the newest one
 
@@ -57,12 +57,12 @@ class Source:
     async def head(self) -> Header:
         """Wait until the client has caught up, and return the header of the last final block."""
         while not self.follower.caught_up:
-            await self.follower.wait_for(self.follower.head.header.number + 1, LOOK_S)
+            await self.follower.wait_for(self.follower.head.header.number + 1, RECHECK_S)
         return self.follower.head.header
 
     @contextlib.asynccontextmanager
     async def newest(self) -> AsyncIterator[ChainReader]:
-        """A reader for the chain at its newest block. Raises NoValidator if no node proves that block in time."""
+        """Catch up to the newest block, and yield a ChainReader. Raises NoValidator if catching up takes too long."""
         async with self.running():
             height = self.pool.best_height()
             if height < 0:
@@ -70,5 +70,5 @@ class Source:
                 raise NoValidator(f"no node of this network answers: {faults}")
             if not await self.follower.wait_for(height, CATCH_UP_S):
                 verified = self.follower.head.header.number
-                raise NoValidator(f"no node proves its blocks: verified up to block {verified} of {height}")
+                raise NoValidator(f"could not verify the chain in time: reached block {verified} of {height}")
             yield ChainReader(self.pool, self.follower)

@@ -30,7 +30,7 @@ class VerifiedState:
     """
 
     def __init__(self, path: Path | None, domain: Domain, head: VerifiedHead, sets: ValidatorSets, rules: int) -> None:
-        """If `path` is None, the state is only in memory. `rules`: the rules version in the genesis document."""
+        """`rules` is the rules version in the genesis document. If `path` is None, the state is never saved."""
         self._path = path
         self._domain = domain
         self.head = head
@@ -44,10 +44,10 @@ class VerifiedState:
         self._writing = asyncio.Lock()
 
     async def tell(self, id_: int, tally: ProvenTally) -> ProvenTally:
-        """Store a tally before it is shown. Returns this tally, or a newer one that was shown before.
+        """Save a tally to disk, and return the tally to show: this one, or a newer one that was shown earlier.
 
-        The tally is synced to disk first. So after a crash, nobody sees an older tally, even if no validator can be
-        reached or the head is behind. If the disk fails, the tally is returned anyway, since it is proven.
+        Saving first ensures that the gateway never shows an older tally after a crash, even if the validators are
+        unreachable or its head is behind. If the write fails, the tally is still returned, because it is proven.
         """
         known = self.tallies.get(id_)
         if known is not None and known.block_number >= tally.block_number:
@@ -71,7 +71,7 @@ class VerifiedState:
 
     async def _save(self) -> None:
         async with self._writing:
-            self._next = None  # later callers start a new save, as their values may be newer
+            self._next = None  # from here on, `save` must queue a new write, because this one may miss newer values
             header = self.head.header
             # The follower may be ahead of this head already: leave out the validator sets of later heights.
             sets = [entry for entry in self.sets.entries() if entry[0] <= header.number + 1]

@@ -90,7 +90,7 @@ _DECODER = json.JSONDecoder(object_pairs_hook=_object, parse_constant=_constant,
 
 
 class Fields:
-    """The fields of one JSON object, each read by its name. `end` refuses fields that were not read."""
+    """Reads the fields of one JSON object by name. Call `end` afterwards to reject any fields that were not read."""
 
     def __init__(self, value: object, where: str) -> None:
         if not isinstance(value, dict):
@@ -122,7 +122,7 @@ class Fields:
         return value
 
     def decimal(self, name: str, bits_max: int) -> int:
-        """A number that may be too large for some readers of JSON, as decimal digits in a string."""
+        """Read an integer from a string of decimal digits. This form keeps JSON parsers from rounding large numbers."""
         text = self.text(name)
         if not _DECIMAL.fullmatch(text) or int(text).bit_length() > bits_max:
             raise self._wrong(name, f"decimal digits of a number below 2^{bits_max}")
@@ -177,7 +177,7 @@ class Fields:
 
     def _data(self, name: str, value: Any, length: int | None, prefix: str = "0x") -> bytes:
         if not isinstance(value, str) or not value.startswith(prefix) or not _DIGITS.fullmatch(value[len(prefix) :]):
-            raise self._wrong(name, f"{prefix or 'no 0x'} and lower-case hex digits, two per byte")
+            raise self._wrong(name, f"lower-case hex digits, two per byte, {'with' if prefix else 'without'} 0x")
         found = bytes.fromhex(value[len(prefix) :])
         if length is not None and len(found) != length:
             raise self._wrong(name, f"{length} bytes")

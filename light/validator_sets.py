@@ -24,7 +24,7 @@ def check_overrides(overrides: Iterable[Override], genesis_hash: bytes) -> None:
 def deciders(
     header: Header, validators: tuple[bytes, ...], overrides: Iterable[Override]
 ) -> tuple[tuple[bytes, ...], Override | None]:
-    """Return the validators that decide `header`, and the override that applies to it.
+    """Return the validator set that must seal `header`, and the override that applies to `header`.
 
     If no override applies, the result is `(validators, None)`.
     """
@@ -52,13 +52,13 @@ class ValidatorSets:
         return self._sets[-1]
 
     def at(self, height: int) -> tuple[bytes, ...]:
-        """The validator set at `height`, which starts at 1. Returns the newest set if `height` is not verified yet."""
+        """Return the validator set at `height` (1 or more). For a height not yet verified, return the newest set."""
         return self._sets[max(bisect_right(self._heights, height) - 1, 0)]
 
     def note(self, header: Header, validators: tuple[bytes, ...]) -> None:
-        """Add the validators of the next height. Raises NotProven if they do not match the verified header.
+        """Record the validator set for the block after `header`. Raises NotProven if the set does not match `header`.
 
-        If an override follows that header, the override's validators decide instead.
+        `header` must be verified. If an override starts at the next block, its validators are recorded instead.
         """
         check_validators(header, validators)
         self._enter(header.number + 1, validators)
@@ -73,14 +73,14 @@ class ValidatorSets:
     def check_overrides_fit(self, head: Header) -> None:
         """Raise OverrideError if an override contradicts the verified blocks up to `head`.
 
-        A contradiction shows that the validators that the override replaces still had a quorum.
+        An override is meant for a lost quorum. A contradiction proves that the old validators still had a quorum.
         """
         for override in self.overrides:
             at_it = head.number == override.height and head.hash != override.parent_hash
             if at_it or (head.number > override.height and self.at(override.height + 1) != override.validators):
                 raise OverrideError(
-                    f"the override of height {override.height} contradicts the blocks verified here up to "
-                    f"{head.number}, so its quorum was not lost: do not use it"
+                    f"the override of height {override.height} contradicts the verified chain (up to block "
+                    f"{head.number}). The quorum was not lost, so do not use this override"
                 )
 
     def _enter(self, height: int, validators: tuple[bytes, ...]) -> None:
@@ -91,7 +91,7 @@ class ValidatorSets:
             self._sets.append(validators)
 
     def decide(self, header: Header) -> tuple[bytes, ...]:
-        """Return the validators that decide `header`. If an override applies, record its validators as the newest set.
+        """Return the validator set that must seal `header`. If that set comes from an override, also record it.
 
         `header` must come after all known changes of the validator set.
         """
@@ -106,7 +106,7 @@ class ValidatorSets:
         The change must be later than all changes recorded so far.
         """
         if header.number < self._heights[-1]:
-            raise NotProven(f"the change of the validators in block {header.number} is not later than the last one")
+            raise NotProven(f"the validator set change in block {header.number} is not newer than the last known one")
         verify_certificate(certificate, header, self.decide(header), domain)
         self.note(header, validators)
 
@@ -115,5 +115,5 @@ class ValidatorSets:
         return list(zip(self._heights, self._sets, strict=True))
 
     def copy(self) -> "ValidatorSets":
-        """An independent copy, for changes that may fail."""
+        """Return an independent copy, so that a failed update leaves the original unchanged."""
         return ValidatorSets(self.entries(), self.overrides)

@@ -22,7 +22,7 @@ class Walk:
     def __init__(self, pool: Pool, follower: Follower, head: VerifiedHead, domain: Domain) -> None:
         self._pool, self._follower, self._domain = pool, follower, domain
         self.head = head
-        self.served: dict[str, None] = {}  # names of the validators whose blocks were taken, in order
+        self.served: dict[str, None] = {}  # ordered set: names of the validators that served valid blocks
         self.distrusted: dict[str, str] = {}  # validators whose blocks failed a check, and why
         self._turn = 0
 

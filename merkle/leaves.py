@@ -16,8 +16,8 @@ _DOUBLE_DIGITS = 15  # a decimal number of up to this many digits survives stora
 def leaf_of(value: object) -> bytes:
     """The leaf's data: a string in UTF-8, or any other JSON value as canonical JSON (RFC 8785).
 
-    Text is not normalised: "é" as one code point and as two are different texts. Raises ValueError for a value that is
-    not JSON, and for integers so large that another program may already have rounded them.
+    Unicode is not normalised, so the two ways to encode "é" give different leaves. Raises ValueError for a value that
+    is not JSON, and for integers so large that another program may already have rounded them.
     """
     _check_depth(value)
     try:
@@ -57,7 +57,7 @@ def leaf_forms(value: object) -> tuple[bytes, ...]:
 
 
 def number_text(value: float) -> str:
-    """A finite double as ECMAScript writes it (Number::toString), which RFC 8785, 3.2.2.3, requires."""
+    """Format a finite double like ECMAScript's Number::toString, as required by RFC 8785, section 3.2.2.3."""
     text = repr(value)
     if "e" not in text:
         return "0" if value == 0 else text.removesuffix(".0")
@@ -74,7 +74,7 @@ def number_text(value: float) -> str:
 
 
 def _check_depth(value: object, depth: int = 0) -> None:
-    """Refuse values nested beyond DEPTH_MAX. The interpreter's limit is not enough: a library may have raised it."""
+    """Refuse values nested deeper than DEPTH_MAX. Python's recursion limit is unreliable: libraries can increase it."""
     if depth > DEPTH_MAX:
         raise ValueError("a leaf must be text or a JSON value: this one is nested too deep")
     if isinstance(value, (list, tuple, dict)):
@@ -107,7 +107,7 @@ def _utf16(name: str) -> bytes:
 
 def _double(value: float) -> str:
     if value - value != 0:
-        raise ValueError(f"a leaf must be text or a JSON value: {value} is not JSON")
+        raise ValueError(f"a leaf must be text or a JSON value, and JSON cannot represent {value}")
     text = number_text(value)
     # Accept a large number with few significant digits, like 1e30: it may be a measurement. Refuse a large number with
     # many significant digits: it may be a serial number that was rounded.
@@ -119,6 +119,6 @@ def _double(value: float) -> str:
 def _rounded(value: float) -> ValueError:
     shown = str(value)
     return ValueError(
-        f"the number {shown if len(shown) <= 40 else shown[:37] + '...'} is beyond ±(2^53 - 1), where programs round "
-        "whole numbers: write its digits as a string"
+        f"the number {shown if len(shown) <= 40 else shown[:37] + '...'} is beyond ±(2^53 - 1), so other programs may "
+        "round it: write its digits as a string"
     )

@@ -52,21 +52,21 @@ def root(leaf_hashes: Iterable[bytes]) -> bytes:
 
 
 class Frontier:
-    """The data for appending to a log: its size, and the hashes of the complete subtrees of which it consists.
+    """The state needed to append to a log: its size and its peaks.
 
-    `peaks` has the largest subtree first: one for each 1 in the binary form of `size`.
+    The log consists of one complete subtree for each 1 bit in `size`. `peaks` holds their roots, largest subtree first.
     """
 
     __slots__ = ("peaks", "size")
 
     def __init__(self, size: int = 0, peaks: Iterable[bytes] = ()) -> None:
-        """Raises ValueError when the peaks cannot be those of a log of `size` leaves."""
+        """Raises ValueError if the number of peaks does not match `size`, or if a peak is not a 32-byte hash."""
         self.size = size
         self.peaks = list(peaks)
         if size < 0 or len(self.peaks) != size.bit_count():
             raise ValueError(f"a log of {size} leaves cannot have {len(self.peaks)} peaks")
         if not all(len(peak) == HASH_BYTES for peak in self.peaks):
-            raise ValueError(f"a peak: expected a hash of {HASH_BYTES} bytes")
+            raise ValueError(f"each peak must be a hash of {HASH_BYTES} bytes")
 
     def append(self, leaf_hash: bytes) -> list[StoredNode]:
         """Add a leaf by its hash. Returns the interior nodes that the leaf completes, for the caller to store."""
@@ -124,9 +124,10 @@ class Frontier:
 
 
 def inclusion_proof(index: int, size: int, get_node: GetNode) -> list[bytes]:
-    """The proof that leaf `index` is in the log of the first `size` leaves, from its sibling up (RFC 9162, 2.1.3.1).
+    """Build the proof that leaf `index` is among the log's first `size` leaves (RFC 9162, 2.1.3.1).
 
-    Reads at most two stored nodes for each level. Raises ValueError unless 0 ≤ index < size.
+    The hashes are ordered from the leaf's sibling up to the root. Reads at most two stored nodes for each level.
+    Raises ValueError unless 0 ≤ index < size.
     """
     if not 0 <= index < size:
         raise ValueError(f"a log of {size} leaves has no leaf {index}")
@@ -147,11 +148,11 @@ def inclusion_proof(index: int, size: int, get_node: GetNode) -> list[bytes]:
 def consistency_proof(old_size: int, new_size: int, get_node: GetNode) -> list[bytes]:
     """The proof that the log of `new_size` leaves begins with the log of `old_size` leaves (RFC 9162, 2.1.4.1).
 
-    It is empty if `old_size` is 0 or `new_size`. Reads at most two stored nodes for each level.
+    The proof is empty if `old_size` is 0 or equals `new_size`. Reads at most two stored nodes for each level.
     Raises ValueError unless 0 ≤ old_size ≤ new_size.
     """
     if not 0 <= old_size <= new_size:
-        raise ValueError(f"a log of {new_size} leaves cannot have had {old_size} before")
+        raise ValueError(f"the old size {old_size} must be between 0 and the new size {new_size}")
     if old_size == 0:
         return []
     proof = []
@@ -196,7 +197,7 @@ def verify_consistency(
 ) -> None:
     """Check that the old log is a prefix of the new log, given their sizes and roots. Raises InvalidProof."""
     if not 0 <= old_size <= new_size:
-        raise InvalidProof(f"a log of {new_size} leaves cannot have had {old_size} before")
+        raise InvalidProof(f"the old size {old_size} must be between 0 and the new size {new_size}")
     _check_hashes("the consistency proof", proof)
     if old_size in (0, new_size):
         if proof:
@@ -235,7 +236,10 @@ def _fold(peaks: Sequence[bytes]) -> bytes:
 
 
 def _subtree(begin: int, end: int, get_node: GetNode) -> bytes:
-    """The hash over the leaves from `begin` to `end`. `begin` must be a multiple of a power of two ≥ `end - begin`."""
+    """Return the root of the leaves in the range [begin, end).
+
+    The range must be aligned: `begin` must be a multiple of some 2^k, where 2^k ≥ `end - begin`.
+    """
     peaks = []
     while begin < end:
         level = (end - begin).bit_length() - 1

@@ -58,7 +58,7 @@ class MissingNode(RuntimeError):
 
 
 def ordered_root(values: Sequence[bytes]) -> bytes:
-    """The root of a list, with the keys rlp(index), like Ethereum's transactions roots and receipts roots.
+    """Compute the root of a trie that maps rlp(index) to each value, as Ethereum does for transactions and receipts.
 
     Raises ValueError on an empty value.
     """
@@ -81,10 +81,10 @@ def ordered_root(values: Sequence[bytes]) -> bytes:
 
 
 def update(nodes: Nodes, root: bytes, changes: Mapping[bytes, bytes]) -> tuple[bytes, dict[bytes, bytes]]:
-    """Set every key of `changes` in the trie under `root`; an empty value deletes the key, present or not.
+    """Apply `changes` to the trie under `root`, in one pass. An empty value deletes its key, if the key exists.
 
-    The whole batch takes one pass. Returns the new root, and a mapping from hash to node with the new nodes, all of
-    which are reachable from the new root. Raises MissingNode.
+    Returns the new root and the new nodes, keyed by hash. Every returned node is reachable from the new root.
+    Raises MissingNode.
     """
     if not changes:
         return root, {}
@@ -108,9 +108,9 @@ def get(nodes: Nodes, root: bytes, key: bytes) -> bytes | None:
 
 
 def prove(nodes: Nodes, root: bytes, key: bytes) -> list[bytes]:
-    """The nodes from the root towards `key`, as in `eth_getProof`: a proof of its value, or of its absence.
+    """Prove the value or the absence of `key`. Returns the nodes on the key's path, root first, as `eth_getProof` does.
 
-    Nodes shorter than 32 bytes are parts of their parents. In an empty trie, the proof is empty. Raises MissingNode.
+    Nodes shorter than 32 bytes are inlined in their parents. In an empty trie, the proof is empty. Raises MissingNode.
     """
     proof: list[bytes] = []
 
@@ -152,7 +152,7 @@ def references(data: bytes) -> tuple[list[bytes], list[bytes]]:
 def verify(root: bytes, key: bytes, proof: Sequence[bytes]) -> bytes | None:
     """Check a proof under `root`. Returns the value of `key`, or None if the proof shows that there is none.
 
-    Raises InvalidProof if it proves neither, or has a node that is not on the path to `key`.
+    Raises InvalidProof if the proof is incomplete or wrong, or contains a node that is not on the path to `key`.
     """
     used = 0
 
@@ -220,7 +220,7 @@ def _walk(fetch: Callable[[bytes], bytes], root: bytes, key: bytes) -> bytes | N
 
 
 def _find_fork(first: str, second: str, start: int) -> int:
-    """The first position from `start` on at which two paths differ."""
+    """Return the first position where two paths differ. The search begins at `start`."""
     end = min(len(first), len(second))
     while start < end and first[start] == second[start]:
         start += 1
@@ -228,7 +228,7 @@ def _find_fork(first: str, second: str, start: int) -> int:
 
 
 def _groups(entries: list[tuple[str, _T]], depth: int) -> Iterator[tuple[int, list[tuple[str, _T]]]]:
-    """Group sorted entries by their nibble at `depth`. A key that ends there is in the group VALUE."""
+    """Group sorted entries by their nibble at `depth`. A key of exactly `depth` nibbles gets the group index VALUE."""
     start = 0
     if len(entries[0][0]) == depth:
         yield VALUE, entries[:1]
@@ -243,7 +243,7 @@ def _groups(entries: list[tuple[str, _T]], depth: int) -> Iterator[tuple[int, li
 def _build(entries: list[_Entry], depth: int, sink: dict[bytes, bytes] | None) -> Node:
     """Build a trie from sorted entries. The keys must be distinct, and share their first `depth` nibbles.
 
-    All nodes except the returned top node are sealed.
+    Returns the top node. All nodes below it are already sealed (encoded and hashed).
     """
     if len(entries) == 1:
         path, value = entries[0]
@@ -281,7 +281,7 @@ def _join(parts: list[_Part], depth: int) -> Node:
 
 
 def _prepend_path(path: str, node: Node, sink: dict[bytes, bytes] | None) -> Node:
-    """A node that leads to `node` by `path`."""
+    """Put `path` in front of `node`. A branch gets a new extension node; a leaf or extension gets a longer path."""
     if not path:
         return node
     if isinstance(node, list):

@@ -32,7 +32,7 @@ def encode_list(encoded_parts: Sequence[bytes]) -> bytes:
 
 
 def encode_int(value: int) -> bytes:
-    """Big-endian bytes of `value` without leading zeros; zero is the empty string. `encode` makes RLP of the result."""
+    """Convert `value` to big-endian bytes without leading zeros (0 becomes b""). Pass the result to `encode`."""
     if value < 0:
         raise ValueError(f"RLP has no negative integers: {value}")
     return value.to_bytes((value.bit_length() + 7) // 8, "big")
@@ -52,7 +52,7 @@ def decode_int(item: Decoded, *, bits_max: int = 256) -> int:
 def decode(data: bytes, *, items_max: int = 1 << 20) -> Decoded:
     """Decode exactly one item that fills `data`. Raises RlpError on anything that is not canonical.
 
-    `items_max` limits the items of all lists together: even an empty list, which is one byte, takes 1 µs to decode.
+    `items_max` limits the total number of list items. This bounds the CPU time, as even a one-byte item can take 1 µs.
     """
     item, end = _decode_at(data, 0, len(data), 0, [items_max])
     if end != len(data):
@@ -100,7 +100,7 @@ def _decode_at(data: bytes, start: int, end: int, depth: int, room: list[int]) -
             if after > stop:
                 raise RlpError(f"an item declares {first - 0x80} bytes, but the data has only {stop - begin - 1} left")
             parts.append(data[begin + 1 : after])
-        elif first == 0xC0 and depth + 1 < DEPTH_MAX:  # an empty list, as almost every access list is
+        elif first == 0xC0 and depth + 1 < DEPTH_MAX:  # fast path for empty lists: most access lists are empty
             after = begin + 1
             parts.append([])
         else:
@@ -114,7 +114,10 @@ def _decode_at(data: bytes, start: int, end: int, depth: int, room: list[int]) -
 
 
 def _payload(data: bytes, start: int, end: int, code: int) -> tuple[int, int]:
-    """The start and end of the payload of the item at `start`; `code` is the item's first byte minus 0xC0 or 0x80."""
+    """Return the (begin, end) offsets of the payload of the item at `start`.
+
+    `code` is the item's first byte minus 0xC0 for a list, or minus 0x80 for a string.
+    """
     if code < 56:
         begin, length = start + 1, code
     else:

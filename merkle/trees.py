@@ -25,7 +25,7 @@ Position = Literal["left", "right"]
 
 
 class ProofStep(NamedTuple):
-    """A sibling on the way from a leaf to the root, and its side of the path."""
+    """One step of a Merkle proof: a sibling's hash, and whether that sibling is on the left or the right."""
 
     hash: bytes
     position: Position
@@ -72,8 +72,8 @@ def _pair_twice(left: bytes, right: bytes) -> bytes:
 
 
 _REPEATED_END = (
-    "a batch can have the same root as one that repeats its last leaves (CVE-2012-2459), and an interior node can be "
-    "passed off as a leaf, since both are hashed alike"
+    "repeating the last leaves of a batch can leave its root unchanged (CVE-2012-2459), and an interior node can be "
+    "passed off as a leaf because both are hashed the same way"
 )
 
 ALGORITHMS = {
@@ -84,8 +84,8 @@ ALGORITHMS = {
             SORTED_PAIRS,
             _plain_leaf,
             _sorted_pair,
-            "an interior node can be passed off as a leaf, since both are hashed alike, and a proof does not show the "
-            "place of its leaf",
+            "a proof does not show the position of its leaf, and an interior node can be passed off as a leaf because "
+            "both are hashed the same way",
             "promoted",
             sided=False,
         ),
@@ -97,7 +97,7 @@ ALGORITHMS = {
 
 
 def algorithm(name: str) -> Algorithm:
-    """The algorithm of this name. Raises ValueError, which lists the known algorithms."""
+    """Look up an algorithm by name. An unknown name raises a ValueError that lists the valid names."""
     found = ALGORITHMS.get(name)
     if found is None:
         raise ValueError(f"algorithm {name[:64]!r} is unknown; expected one of {', '.join(ALGORITHMS)}")
@@ -151,7 +151,7 @@ def _steps(how: Algorithm, levels: Iterable[Sequence[bytes]], index: int) -> lis
 
 
 def steps_of(index: int, size: int, hashes: Sequence[bytes]) -> list[ProofStep]:
-    """Convert an RFC 9162 inclusion proof to steps. `index` and `size` determine if each hash goes left or right.
+    """Convert an RFC 9162 inclusion proof to steps. `index` and `size` determine the side of each hash.
 
     Raises InvalidProof if the number of hashes is wrong for this index and size.
     """
@@ -191,9 +191,9 @@ def leaf_index(how: Algorithm, steps: Sequence[ProofStep], size: int) -> int | N
         if len(steps) != (size - 1).bit_length() or index >= size:
             raise InvalidProof(f"the proof does not fit any leaf in a tree of {size} leaves")
         return index
-    first, count = 0, size  # the leaves below the current node, on the way down from the root
+    first, count = 0, size  # descend from the root, tracking the range of leaves under the current node
     for step in reversed(steps):
-        split = (1 << (count - 1).bit_length()) >> 1  # leaves below the node's left child, a complete subtree
+        split = (1 << (count - 1).bit_length()) >> 1  # the number of leaves in the left subtree, a power of two
         if split == 0:
             raise InvalidProof(f"the proof is too long for its leaf in a tree of {size} leaves")
         first, count = (first + split, count - split) if step.position == "left" else (first, split)
@@ -203,13 +203,13 @@ def leaf_index(how: Algorithm, steps: Sequence[ProofStep], size: int) -> int | N
 
 
 def _path_lengths(size: int) -> set[int]:
-    """The possible lengths of a leaf's proof in a tree of `size` leaves in which lone nodes are promoted."""
+    """Return all possible proof lengths for `size` leaves. Assumes that a node without a sibling moves up unchanged."""
     levels = [level for level in reversed(range(size.bit_length())) if size >> level & 1]
     return {level + min(number, len(levels) - 1) for number, level in enumerate(levels, 1)}
 
 
 def root_of_proof(how: Algorithm, leaf_hash: bytes, steps: Sequence[ProofStep]) -> bytes:
-    """The root that the tree must have if the steps are right. Raises InvalidProof if a hash has the wrong length."""
+    """Compute the root from a leaf hash and its proof. Raises InvalidProof if the proof is malformed."""
     if len(steps) > STEPS_MAX:
         raise InvalidProof(f"a proof can have at most {STEPS_MAX} steps, not {len(steps)}")
     digest = leaf_hash

@@ -47,7 +47,7 @@ def encode(node: Node) -> bytes:
         packed = bytes.fromhex(("3" if is_leaf else "1") + path)
     else:
         packed = bytes.fromhex(("20" if is_leaf else "00") + path)
-    if length > 1:  # a path of one byte is below 0x80, and such a byte is its own RLP
+    if length > 1:  # shorter paths pack into one byte below 0x80, which needs no RLP prefix
         packed = rlp.encode(packed)
     return rlp.encode_list((packed, payload))
 
@@ -90,7 +90,7 @@ def seal_root(node: Node | None, sink: dict[bytes, bytes] | None) -> bytes:
 
 
 def string(item: bytes) -> bytes:
-    """Decode a byte string from its RLP, which is an item from `split_list`. Raises rlp.RlpError for a list."""
+    """Decode an item returned by `split_list` as a byte string. Raises rlp.RlpError if the item is a list."""
     first = item[0]
     if first < 0x80:
         return item
@@ -102,9 +102,9 @@ def string(item: bytes) -> bytes:
 
 
 def split_list(data: bytes) -> list[bytes]:
-    """The items of an RLP list, each still encoded. Raises rlp.RlpError unless they fill `data` exactly.
+    """Split an RLP list into its encoded items. Raises rlp.RlpError unless the list fills `data` exactly.
 
-    Unlike `rlp.decode`, it accepts lengths that are not in their shortest form: a node's hash already fixes its bytes.
+    Unlike `rlp.decode`, this accepts non-canonical length prefixes. That is safe because a node's hash fixes its bytes.
     """
     length = len(data)
     if length == 0 or data[0] < 0xC0:

@@ -1,4 +1,4 @@
-"""How a proposer fills a block: ballots and anchors go before contracts' code, and the time to build is limited."""
+"""How a proposer fills a block: ballots and anchors go before contract calls, and the build time is limited."""
 
 from collections.abc import Callable, Iterable, Iterator
 
@@ -25,7 +25,7 @@ class CodeTurns:
         self._now_ms = now_ms
         self._began_ms: int | None = None  # when the current run of contract code began
         self._next_ms = now_ms()  # when contract code may run again
-        self._alone_ms = now_ms()  # when pauses stop applying, if only contract calls arrive until then
+        self._alone_ms = now_ms()  # pauses are skipped after this time; any non-contract transaction postpones it
 
     def put_code_last(self, transactions: Iterable[Transaction], state: State, round_: int) -> Iterator[Transaction]:
         """Yield the transactions with the contract calls last. Each sender's nonce order is preserved.
@@ -57,7 +57,8 @@ class CodeTurns:
     def end(self, proposers: int = 1) -> None:
         """Stop timing a block that was built or executed, and set when contract code may run again.
 
-        The pause is multiplied by `proposers`: that many validators may run similar code before they see this block.
+        `proposers` is the number of validators that might run similar code before they see this block. The pause is
+        multiplied by this number.
         """
         if self._began_ms is not None:
             now_ms = self._now_ms()
@@ -68,8 +69,8 @@ class CodeTurns:
 class BuildTime:
     """Limits the time to build one block, since every validator needs about as long to check it.
 
-    After an outage, enough transactions wait to fill a block up to its gas limit. Each validator would take two seconds
-    to execute such a block. Rounds would then fail until the round timeout has grown long enough.
+    After an outage, the backlog could fill a block up to its gas limit. Each validator would take two seconds to
+    execute such a block. Rounds would then fail until the round timeout has grown long enough.
     """
 
     def __init__(self, now_ms: Callable[[], int], build_ms_max: int) -> None:
@@ -90,8 +91,8 @@ class BuildTime:
     def refuse_slow_code(self) -> None:
         """Raise InvalidTransaction if the current transaction alone has exceeded the block's build time.
 
-        Such a transaction would delay ballots. This happens only on a busy machine: even on the slowest supported core,
-        code that uses its whole gas limit normally takes half the build time.
+        Such a transaction would delay ballots. Only a busy machine should ever hit this limit. On the slowest supported
+        core, code that uses all its gas normally needs half the build time.
         """
         if self._now_ms() - self._began_ms > self._build_ms_max:
-            raise InvalidTransaction("execution timeout", f"its code has run for {self._build_ms_max} ms")
+            raise InvalidTransaction("execution timeout", f"contract code ran longer than {self._build_ms_max} ms")

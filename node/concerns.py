@@ -18,7 +18,7 @@ def list_concerns(clock_error_s: int, own: bytes, twins: Sequence[bytes]) -> dic
     if clock_error_s:
         side = "ahead of" if clock_error_s > 0 else "behind"
         concerns["clock"] = (
-            f"this machine's clock is about {abs(clock_error_s)} s {side} those of most validators: set it right"
+            f"this machine's clock is about {abs(clock_error_s)} s {side} those of most validators: correct it"
         )
     for address in twins:
         whose = "this node's key" if address == own else f"the key of 0x{address.hex()}"
@@ -32,8 +32,8 @@ def describe_failed_round(step: str, round_: int, proposer: bytes) -> str:
     if step == "waiting":
         return f"{who} proposed no block in round {round_}"
     if step == "proposed":
-        return f"no quorum prepared the block of {who} in round {round_}"
-    return f"no quorum sealed the block of round {round_}, proposed by {who}"
+        return f"the block that {who} proposed in round {round_} did not get a quorum of PREPAREs"
+    return f"the block that {who} proposed in round {round_} did not get a quorum of COMMITs"
 
 
 class Concerns:

@@ -63,7 +63,7 @@ class P2PConfig(Table):
         default=None, description="The endpoint that peers dial, if it is not `bind`; host names are allowed."
     )
     bootnodes: list[str] = Field(default_factory=list, description="URLs of bootnodes, for instance http://host:30300.")
-    peers_file: Path = Field(default=Path("peers.json"), description="The file that remembers known peers.")
+    peers_file: Path = Field(default=Path("peers.json"), description="The file that stores the known peers.")
     observers: list[Address] = Field(
         default_factory=list, max_length=256, description="Addresses of observers, which may follow the chain."
     )
@@ -71,7 +71,7 @@ class P2PConfig(Table):
     @model_validator(mode="after")
     def _can_be_dialled(self) -> Self:
         if self.advertise is None and is_wildcard(parse_bind(self.bind).host):
-            raise ValueError(f"'advertise' is needed, since nobody can dial the bound address {self.bind}")
+            raise ValueError(f"'advertise' is needed, because peers cannot dial the wildcard address {self.bind}")
         return self
 
 
@@ -85,7 +85,7 @@ class OperatorsConfig(Table):
     url_file: Path = Field(default=Path("operators.url"), description="This listener writes its URL to this file.")
     jwt_secret: Path = Field(
         default=Path("jwt.hex"),
-        description="The file of the secret that signs tokens (HS256): 32 bytes of hex, mode 0600; made if missing.",
+        description="File with the secret that signs tokens (HS256): 32 bytes in hex, mode 0600. Created if missing.",
     )
 
 
@@ -99,12 +99,12 @@ class RpcConfig(Table):
     )
     hosts: list[Host] = Field(
         default_factory=list,
-        description='Host names by which callers may reach the server, besides IP addresses and localhost; "*": any.',
+        description='Host names that callers may use, besides IP addresses and localhost. "*" allows any name.',
     )
     origins: list[Origin] = Field(
         default_factory=list, description="Only web pages of these origins may open a WebSocket here."
     )
-    limits: Limits = Field(default_factory=Limits, description="How much one caller may ask for at once.")
+    limits: Limits = Field(default_factory=Limits, description="Limits on requests, responses and connections.")
     operators: OperatorsConfig = Field(default_factory=OperatorsConfig, description="The operators' listener.")
 
 
@@ -119,7 +119,7 @@ class ConsensusConfig(Table):
     block_interval_empty_s: float = Field(default=5, gt=0, description="Time between blocks if no transactions wait.")
     round_timeout_ms: int = Field(default=1000, ge=50, description="Round 0's timeout; doubles each round, up to 8x.")
     clock_drift_max_s: int = Field(
-        default=5, ge=1, description="How far in the future a fresh proposal's timestamp may lie."
+        default=5, ge=1, description="How many seconds a new block's timestamp may be ahead of this node's clock."
     )
 
     def policy(self) -> Policy:
@@ -137,8 +137,8 @@ class ChainConfig(Table):
     keep_states: int = Field(
         default=0,
         ge=0,
-        description="How many recent blocks keep their state (at least 128, or 0 for all). Pruning runs at startup. "
-        "Blocks, receipts and event logs always stay.",
+        description="Keep the state of this many recent blocks (at least 128, or 0 for all). Pruning runs at startup. "
+        "Blocks, receipts and event logs are never pruned.",
     )
 
     @field_validator("keep_states")
@@ -156,15 +156,15 @@ class TrusteeConfig(Table):
 
     secrets: Path | None = Field(
         default=None,
-        description="The file of the trustee's secrets, mode 0600; made if missing. If unset, the node is no trustee.",
+        description="File with the trustee's secrets (mode 0600, created if missing). Set it to act as a trustee.",
     )
 
 
 class MempoolConfig(Table):
     """`[mempool]`: limits on pending transactions."""
 
-    transactions_max: int = Field(default=50_000, ge=1, description="Most transactions held at once.")
-    bytes_max: int = Field(default=128 << 20, ge=1 << 20, description="Most bytes of transactions held at once.")
+    transactions_max: int = Field(default=50_000, ge=1, description="Maximum number of pending transactions.")
+    bytes_max: int = Field(default=128 << 20, ge=1 << 20, description="Maximum total size of pending transactions.")
 
     def limits(self) -> MempoolLimits:
         """The mempool's limits."""
@@ -191,7 +191,7 @@ class NodeConfig(Settings):
     sign: bool = Field(default=True, description="If false, the node only follows the chain (an observer).")
     override: Path | None = Field(
         default=None,
-        description="File that names new validators after a quorum was lost for good. The node trusts this file.",
+        description="File that names new validators after the permanent loss of a quorum. The node trusts this file.",
     )
     drain_s: float = Field(
         default=0,

@@ -14,8 +14,9 @@ GOSSIP_AFTER_S = 0.02
 # Delay before a gateway's transactions are announced. By then, most have reached every validator, and many are final.
 ANNOUNCE_AFTER_S = 0.05
 OFFER_EVERY_MS = 500
-OFFER_MAX = 1_024  # most hashes in one offer; with 20 nodes and full mempools, each node gets 1.3 MB of offers a second
-_LEVELS = 8  # a transaction is offered after 0.5 s, 1 s later, 2 s later and so on, and finally every 64 s
+# Maximum number of hashes in one offer. With 20 nodes and full mempools, each node receives 1.3 MB of offers a second.
+OFFER_MAX = 1_024
+_LEVELS = 8  # backoff steps: the interval between a transaction's offers doubles from 0.5 s up to 64 s
 ASK_AGAIN_MS = 1_000  # wait before requesting a transaction again; doubles each time, up to 64 s
 ASKED_MAX = 65_536  # requested hashes that are remembered
 Messages = Iterator[tuple[FrameKind, bytes]]
@@ -33,9 +34,9 @@ class Waiting(Protocol):
 class Gossip:
     """Queues new transactions until they are forwarded or announced to peers.
 
-    A client's transaction is forwarded after GOSSIP_AFTER_S. A gateway sends its transactions to every validator,
-    so peers get only the hashes of those that still wait after ANNOUNCE_AFTER_S. If peers forwarded them in full, each
-    validator would get the same bytes from every other one.
+    A client's transaction is forwarded after GOSSIP_AFTER_S. A gateway's transaction is not forwarded, because the
+    gateway sends it to every validator itself. If it is still pending after ANNOUNCE_AFTER_S, only its hash is
+    announced. This saves each validator from receiving the same bytes from all the others.
     """
 
     def __init__(self, mempool: Waiting, is_gateway: Callable[[bytes], bool]) -> None:
@@ -73,9 +74,9 @@ class Gossip:
 class Offers:
     """Periodically announces the hashes of all pending transactions to peers.
 
-    The first message may be lost, and a peer may be the only link to the validators. Repeated offers carry a waiting
-    transaction over any number of hops. Most transactions are final before their first offer; the others are offered
-    ever more rarely.
+    A transaction's first broadcast may be lost, or may reach the validators only through other peers. Repeated
+    announcements ("offers") carry it over any number of hops. Most transactions are final before their first offer. The
+    others are offered at growing intervals.
     """
 
     def __init__(self, mempool: Waiting) -> None:
@@ -122,7 +123,7 @@ class Offers:
 
 
 class TransactionFetches:
-    """Chooses which transactions to request. Many peers offer the same ones, even after we have refused them."""
+    """Limits repeated requests for a transaction. Many peers may offer it, even after this node has refused it."""
 
     def __init__(self) -> None:
         # Maps a transaction's hash to the number of requests so far and the earliest time for a retry.

@@ -9,7 +9,7 @@ from node.p2p.kinds import URGENT_KINDS, FrameKind
 
 URGENT_MAX = 4_096  # the maximum number of urgent messages queued for one peer
 BULK_MAX = 256
-GIVE_WAY_AFTER_S = 0.004  # after this time, sockets and JSON-RPC calls get a turn on the event loop
+GIVE_WAY_AFTER_S = 0.004  # yield to the event loop at this interval, so that sockets and JSON-RPC calls are served
 LANE_BYTES_MAX = 32 << 20  # size limit of one peer's messages in one lane; a single message always fits
 
 
@@ -22,7 +22,7 @@ InboxEvent: TypeAlias = Connected | Disconnected | FrameReceived | Woken
 
 
 class InboxFull(RuntimeError):
-    """There is no room for another message of this peer and kind. Honest peers send important messages again."""
+    """The peer's queue for this kind of message is full. Honest peers resend important messages."""
 
 
 class _Lane:
@@ -41,7 +41,7 @@ class _Lane:
         if isinstance(event, FrameReceived):
             bytes_count = self._bytes_counts.get(peer, 0) + len(event.payload)
             if queue and (len(queue) >= count_max or bytes_count > LANE_BYTES_MAX):
-                raise InboxFull(f"{len(queue)} messages of 0x{peer.hex()} wait already")
+                raise InboxFull(f"{len(queue)} messages from 0x{peer.hex()} are already queued")
             self._bytes_counts[peer] = bytes_count
         self._queues.setdefault(peer, deque()).append(event)
 
@@ -94,11 +94,11 @@ class Inbox:
         self._filled.set()
 
     async def get(self, timeout_s: float | None) -> InboxEvent:
-        """Wait for the next event. Returns WOKEN if `wake` is called or the time runs out before that.
+        """Wait for the next event. Returns WOKEN instead if `wake` is called or the timeout expires first.
 
-        If no time is left, WOKEN goes before bulk messages, so that a flood of these cannot delay deadlines. Even if
-        many events wait, sockets and JSON-RPC calls get a turn on the event loop every GIVE_WAY_AFTER_S. More frequent
-        turns would delay consensus, since each round consists of many events.
+        If the timeout has already expired, WOKEN is returned ahead of bulk messages, so a flood cannot delay deadlines.
+        Under load, this method yields to the event loop every GIVE_WAY_AFTER_S to let sockets and JSON-RPC calls run.
+        Yielding more often would delay consensus, because each round consists of many events.
         """
         loop = asyncio.get_running_loop()
         if loop.time() - self._gave_way_at_s >= GIVE_WAY_AFTER_S:

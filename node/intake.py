@@ -1,4 +1,4 @@
-"""Adds raw transactions to the mempool. Known transactions are not decoded again, nor are their senders recovered."""
+"""Adds raw transactions to the mempool. A cache avoids decoding a transaction or recovering its sender twice."""
 
 import asyncio
 import logging
@@ -15,9 +15,9 @@ from node.rpc.pacing import SMALL_BATCH_MAX, Pace, Turn, Turns
 from node.storage.ledger import Ledger
 from serving.shares import Budget, FairQueue
 
-SMALL_SLICE_S = 0.0001  # time for small batches in one pass of the event loop; more would delay consensus messages
-# Members (validators and gateways) have priority. While their transactions wait, the signatures of other senders get
-# only this share of a core. Executing and storing those senders' transactions costs about twice as much on top.
+SMALL_SLICE_S = 0.0001  # time budget for small batches per event loop pass; kept low so consensus is not delayed
+# While transactions from members (validators and gateways) are pending, checking other senders' signatures may use only
+# this fraction of a core. Executing and storing the checked transactions takes about twice as much time in addition.
 SHARE_BESIDE_MEMBERS = 0.05
 
 
@@ -33,7 +33,7 @@ class Recovery:
 
         `do_members_wait` says whether any member's transaction is pending. If so, other senders get less CPU time.
 
-        `is_members` says whether a transaction is from a validator or gateway and not final. It is called only with
+        `is_members` says whether a transaction was sent by a member and is not final yet. It is called only with
         transactions whose sender is known.
         """
         self._turns = Turns(Budget(SHARE_BESIDE_MEMBERS, 0.0, do_members_wait))
@@ -43,11 +43,11 @@ class Recovery:
         self._is_members = is_members
 
     async def of_block(self, transactions: Sequence[Transaction]) -> None:
-        """Recover the senders of a proposed or fetched block's transactions at once, without waiting for a turn."""
+        """Recover the senders of a proposed or fetched block. This work does not queue behind other recoveries."""
         await _recover(transactions, Pace())
 
     async def of_submitted(self, transactions: Sequence[Transaction]) -> None:
-        """Recover the senders of submitted transactions, in short turns, so that no block waits long for this work."""
+        """Recover the senders of submitted transactions. Works in short time slices, so as not to delay blocks."""
         unknown = [transaction for transaction in transactions if not transaction.is_sender_known]
         if not unknown:
             return
@@ -110,8 +110,8 @@ async def _recover(transactions: Iterable[Transaction], pace: Pace | Turn) -> No
 def _learn_sender(transaction: Transaction) -> None:
     try:
         _ = transaction.sender
-    except InvalidTransaction:  # reading `sender` raises it again; `contextlib.suppress` would take half a µs more
-        return
+    except InvalidTransaction:  # faster than `contextlib.suppress` by 0.5 µs
+        return  # the next read of `sender` raises the error again
 
 
 COUNT_MAX = 65_536  # more than the mempool holds by default
@@ -119,9 +119,9 @@ BYTES_MAX = 12 << 20  # raw bytes; the decoded transactions take as much memory 
 
 
 class KnownTransactions:
-    """The most recently decoded transactions, by their bytes. The oldest are dropped.
+    """A cache of decoded transactions, keyed by their raw bytes. The oldest entries are evicted first.
 
-    A client's call, gossip, a proposal and a block that is served later all bring the same bytes. Looking them up costs
+    The same transaction may arrive from a client, by gossip, in a proposal and in a fetched block. A cache lookup costs
     0.2 µs; decoding the transaction and recovering its sender again would cost 50 µs.
     """
 
@@ -209,7 +209,7 @@ class Intake:
         """Add raw transactions. Returns, in the same order, each one's hash or the reason why it was refused.
 
         If a peer sent malformed bytes or an invalid signature, this adds the valid transactions and then raises
-        GarbledTransaction. An honest peer passes on only transactions that it has accepted itself.
+        GarbledTransaction. An honest peer never sends these, because it forwards only what it has accepted.
         """
         garbled = ""
         outcomes: list[bytes | InvalidTransaction] = []

@@ -12,9 +12,9 @@ class AdmittedPeers:
     """The addresses that may connect: validators of the next height, configured observers, and validators just removed.
 
     Args:
-        address: this node's own.
+        address: this node's address.
         signs: whether this node signs when it is a validator.
-        now_s: monotonic seconds.
+        now_s: returns the monotonic time in seconds.
     """
 
     def __init__(
@@ -64,8 +64,8 @@ class AdmittedPeers:
             log.warning("this node is %s from height %d on", self.describe(), height)
         if self._address in removed:
             log.warning(
-                "this node is no validator from height %d on: it signs nothing more, and follows the chain as long as "
-                "its peers list it among their p2p.observers",
+                "this node is not a validator from height %d on: it stops signing, and can follow the chain only if "
+                "its peers list it in p2p.observers",
                 height,
             )
         return True

@@ -2,10 +2,10 @@
 
 This is each node's own policy, and never part of a block's validity.
 
-Transactions and accounts are free here, so neither a high price nor many accounts may buy priority. Senders have one of
-three ranks: members (validators and gateways), accounts known to the chain, and new accounts. Each rank has its own
-capacity and its own queue, called a line, in which senders take turns. Transactions that wait for an earlier nonce are
-"parked": they have a small capacity of their own, and expire after a time.
+Transactions and accounts are free here, so a sender must not gain priority by paying more or by using many accounts.
+Senders have one of three ranks: members (validators and gateways), accounts known to the chain, and new accounts. Each
+rank has its own capacity and its own queue, called a line, in which senders take turns. Transactions that wait for an
+earlier nonce are "parked": they have a small capacity of their own, and expire after a time.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Set
@@ -20,11 +20,12 @@ from chain.processing import check_sender, check_static, cost_max
 from chain.transaction import Transaction
 from node.parking import Parking
 
-REPLACEMENTS_MAX = 8  # how often a transaction may be replaced without offering a tip
-# Maximum senders per block for each non-member rank. Updating one account costs as much as ten transfers.
+REPLACEMENTS_MAX = 8  # how many times a transaction may be replaced without offering a tip
+# A block takes at most this many senders from each rank except MEMBER. Each additional sender means another account to
+# update, which costs as much as ten transfers.
 SENDERS_MAX = 250
-LARGE_BYTES = 16 << 10  # a larger transaction costs a validator milliseconds, even if it is refused
-LARGE_BYTES_SHARE = 64 << 10  # room in each block for large transactions of non-members
+LARGE_BYTES = 16 << 10  # a transaction above this size is "large": it takes milliseconds to check, even if refused
+LARGE_BYTES_SHARE = 64 << 10  # average bytes per block for large transactions from non-members
 _TRANSACTION_GAS_MIN = 21_000
 
 
@@ -36,7 +37,7 @@ class Rank(IntEnum):
     NEW = 2  # the chain does not know the account; anybody can make thousands of these
 
 
-_GAS_SHARES = (8, 1, 1)  # each rank's share of a block's gas, when the transactions of all three do not fit
+_GAS_SHARES = (8, 1, 1)  # if a block cannot hold all transactions, the ranks share its gas in this ratio
 
 
 class AccountView(Protocol):
@@ -70,7 +71,7 @@ class MempoolLimits:
     sender_bytes_max: int = 48 << 20
     nonce_gap_max: int = 1_024
     reserved_share: float = 0.1
-    reserved_transactions: int = 16  # only senders with fewer pending transactions may use the reserved share
+    reserved_transactions: int = 16  # a sender with this many pending transactions cannot use the reserved share
     # Transactions that wait for an earlier nonce may fill this fraction of a non-member rank's capacity.
     parked_share: float = 0.25
 
@@ -80,7 +81,7 @@ class _Entry:
     transaction: Transaction
     tip: int  # wei per gas
     cost: int  # wei
-    replaced: tuple[bytes, ...]  # hashes of earlier transactions replaced at the same price; resubmitting them fails
+    replaced: tuple[bytes, ...]  # hashes of the transactions that this one replaced for free; they may not return
 
 
 class _Sender:
@@ -120,7 +121,7 @@ class Mempool:
         self._lines: tuple[dict[bytes, _Sender], ...] = ({}, {}, {})
         self._counts = [0, 0, 0]  # transactions of each rank
         self._bytes_counts = [0, 0, 0]
-        self._large_left = LARGE_BYTES_SHARE  # bytes for large transactions in the next block; 0 or less: no room
+        self._large_left = LARGE_BYTES_SHARE  # the next block's byte budget for large transactions; may be negative
         self._parkings = tuple(
             Parking(
                 count_max=int(limits.transactions_max * share * limits.parked_share),
@@ -180,8 +181,8 @@ class Mempool:
         """Add a transaction. It replaces one of the same sender and nonce that has a lower tip.
 
         A sender who cannot afford a tip (one wei per gas) may replace a transaction for free, up to REPLACEMENTS_MAX
-        times. `state` is the state after the head. Raises InvalidTransaction, with geth's wording, and then changes
-        nothing.
+        times. `state` is the state after the head. If the transaction is refused, this raises InvalidTransaction with
+        geth's wording and leaves the mempool unchanged.
         """
         if transaction.hash in self._by_hash:
             raise InvalidTransaction("already known")
@@ -223,13 +224,13 @@ class Mempool:
         """Yield the next block's transactions in execution order, up to a total of `gas_max` and `bytes_max`.
 
         Each sender's first transaction comes before any sender's second, and so on. In each line, the senders who have
-        waited longest come first. So a busy sender does not delay others, and members wait for nobody else. A
-        transaction counts with the least gas that it needs, not with its gas limit.
+        waited longest come first. So a busy sender does not delay others, and members never queue behind non-members.
+        `gas_max` limits the sum of the transactions' intrinsic gas, not of their gas limits.
 
-        A transaction runs only if the gas left in the block covers its whole gas limit. So one with a very high limit
-        must come first, and a block holds only one of these. Large transactions (above LARGE_BYTES) of non-members
-        get LARGE_BYTES_SHARE bytes of each block on average, or room for one transaction if nothing else waits. Do
-        not change the mempool while you iterate.
+        A transaction runs only if the gas left in the block covers its whole gas limit. A block therefore takes at most
+        one transaction with a very high limit, and puts it first. Large transactions (above LARGE_BYTES) from
+        non-members get LARGE_BYTES_SHARE bytes per block on average. An otherwise empty block may take one of them
+        beyond that budget. Do not change the mempool while you iterate.
         """
         room = _Room(gas_max, bytes_max, self._gas_max // 2, self._large_left)
         yield from self._fill(room, next_nonce)
@@ -266,7 +267,7 @@ class Mempool:
         for rank, line in zip(Rank, self._lines, strict=True):
             for address, sender in line.items():
                 transaction = sender.queue[sender.nonce].transaction
-                if transaction.gas_limit > room.ask_max and next_nonce(address) == sender.nonce:
+                if transaction.gas_limit > room.gas_limit_max and next_nonce(address) == sender.nonce:
                     return transaction, rank
                 break
         return None
@@ -288,7 +289,7 @@ class Mempool:
                 line[address] = sender  # move the sender to the back of the line
 
     def remove(self, transaction_hash: bytes) -> None:
-        """Drop one transaction. Its sender's later ones then wait for another transaction with that nonce."""
+        """Drop one transaction. The sender's later transactions must then wait until the nonce gap is filled."""
         transaction = self._by_hash.get(transaction_hash)
         if transaction is None:
             return
@@ -413,19 +414,19 @@ class Mempool:
         if count >= limits.reserved_transactions:
             share *= 1.0 - limits.reserved_share
         if total + more > limits.transactions_max * share or total_bytes + more_bytes > limits.bytes_max * share:
-            raise InvalidTransaction("txpool is full", f"{total} transactions of {total_bytes} bytes wait already")
+            raise InvalidTransaction("txpool is full", f"{total} transactions ({total_bytes} bytes) are waiting")
 
 
 class _Room:
-    """The room that is left while a block is filled."""
+    """The gas and bytes still available in the block that is being filled."""
 
-    __slots__ = ("ask_max", "bytes_left", "gas_left", "large_left")
+    __slots__ = ("bytes_left", "gas_left", "gas_limit_max", "large_left")
 
-    def __init__(self, gas_left: int, bytes_left: int, ask_max: int, large_left: int) -> None:
+    def __init__(self, gas_left: int, bytes_left: int, gas_limit_max: int, large_left: int) -> None:
         self.gas_left = gas_left
         self.bytes_left = bytes_left
-        self.ask_max = ask_max  # only a block's first transaction may have a higher gas limit than this
-        # The bytes left for large transactions. While any are left, one more is allowed, even if it needs more.
+        self.gas_limit_max = gas_limit_max  # only a block's first transaction may have a higher gas limit than this
+        # The byte budget left for large transactions. The last transaction admitted may overdraw it.
         self.large_left = large_left
 
     def is_open_to(self, transaction: Transaction, rank: Rank) -> bool:
@@ -451,9 +452,9 @@ def _take_turns(
     able = (
         sender
         for address, sender in line.items()
-        # The two nonces differ only if the mempool has not processed the newest block yet.
+        # Skip a sender whose nonce is out of date because the mempool has not processed the newest block yet.
         if next_nonce(address) == sender.nonce
-        and (first := sender.queue[sender.nonce].transaction).gas_limit <= room.ask_max
+        and (first := sender.queue[sender.nonce].transaction).gas_limit <= room.gas_limit_max
         and room.is_open_to(first, rank)
     )
     waiting: Iterable[_Sender] = able if rank is Rank.MEMBER else islice(able, SENDERS_MAX)
@@ -463,7 +464,7 @@ def _take_turns(
         for sender in waiting:
             nonce = sender.nonce + offset
             transaction = sender.queue[nonce].transaction
-            if transaction.gas_limit > room.ask_max or not room.reserve(transaction, rank):
+            if transaction.gas_limit > room.gas_limit_max or not room.reserve(transaction, rank):
                 if room.gas_left < _TRANSACTION_GAS_MIN:
                     return
                 continue

@@ -32,7 +32,7 @@ ROUNDS = Metric("psephos_block_rounds", "histogram", "Rounds that a final block 
 STEPS = Metric(
     "psephos_consensus_step_seconds",
     "histogram",
-    "Time by step: waiting (until a proposal comes, idle time included), proposed (until a quorum prepares it), "
+    "Time spent in each step: waiting (for a proposal, idle time included), proposed (until a quorum prepares it), "
     "prepared (until a quorum seals it), decided (until it is on disk).",
     ("step",),
 )
@@ -46,7 +46,7 @@ PROPOSALS = Metric("psephos_validator_proposals_total", "counter", "Final blocks
 MISSING = Metric(
     "psephos_validator_missing_seals_total",
     "counter",
-    "Final blocks whose certificate on this node lacks a validator's seal, for instance because it came late.",
+    "Final blocks that this node stored without the validator's seal, for instance because the seal came late.",
     ("validator",),
 )
 SILENT = Metric(
@@ -56,7 +56,7 @@ VALIDATORS = Metric("psephos_validators", "gauge", "Validators that decide the n
 QUORUM = Metric("psephos_quorum", "gauge", "Validators needed for a quorum.")
 REACH = Metric("psephos_validators_within_reach", "gauge", "Connected validators, this node included.")
 SIGNS = Metric("psephos_signs", "gauge", "1 while this node may sign at the next height.")
-GUARD_LOST = Metric("psephos_guard_lost", "gauge", "1 while the sign guard counts as lost.")
+GUARD_LOST = Metric("psephos_guard_lost", "gauge", "1 while the sign guard is lost or out of date.")
 CLOCK_ERROR = Metric(
     "psephos_clock_error_seconds",
     "gauge",
@@ -68,16 +68,22 @@ BEHIND = Metric("psephos_behind_blocks", "gauge", "Known final blocks that this 
 PEERS = Metric("psephos_peers", "gauge", "Open sessions with peers.", ("direction",))
 ROUND_TRIP = Metric("psephos_peer_round_trip_seconds", "gauge", "Round trip of the last answered ping.", ("peer",))
 PEER_BYTES = Metric("psephos_peer_bytes", "gauge", "Bytes exchanged in a peer's open session.", ("peer", "direction"))
-DROPPED = Metric("psephos_inbox_dropped_total", "counter", "Peers' messages dropped for lack of room.")
+DROPPED = Metric("psephos_inbox_dropped_total", "counter", "Messages from peers dropped because a queue was full.")
 MEMPOOL = Metric(
-    "psephos_mempool_transactions", "gauge", "Waiting transactions (queued: their nonce is too high).", ("state",)
+    "psephos_mempool_transactions",
+    "gauge",
+    "Transactions in the mempool: pending (ready to run) or queued (waiting for an earlier nonce).",
+    ("state",),
 )
 MEMPOOL_BYTES = Metric("psephos_mempool_bytes", "gauge", "Bytes of all waiting transactions.")
 SYNCS = Metric("psephos_disk_sync_seconds", "histogram", "Time to write and sync to disk.", ("what",))
 DATABASE = Metric("psephos_leveldb_bytes", "gauge", "Bytes on disk by kind of entry, estimated.", ("entries",))
 FILES = Metric("psephos_leveldb_files_bytes", "gauge", "Bytes of all of LevelDB's files.")
 RPC = Metric(
-    "psephos_rpc_seconds", "histogram", "Time to answer a JSON-RPC call; poa_getBlocks uses long polls.", ("method",)
+    "psephos_rpc_seconds",
+    "histogram",
+    "Time to answer a JSON-RPC call. For poa_getBlocks, this includes the wait for new blocks.",
+    ("method",),
 )
 RPC_FAILED = Metric("psephos_rpc_failed_total", "counter", "JSON-RPC calls answered with an error.", ("method",))
 
@@ -107,10 +113,10 @@ def count_ballots(receipts: Sequence[TransactionReceipt]) -> tuple[Counter[str],
 
 
 class NodeMetrics:
-    """Counts and times since this process started.
+    """The counters and timings collected since this process started.
 
     Args:
-        now_s: monotonic seconds.
+        now_s: returns the monotonic time in seconds.
     """
 
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:

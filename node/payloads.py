@@ -79,8 +79,8 @@ def unpack_hashes(payload: bytes) -> list[bytes]:
 def pack_gossip(transactions: Iterable[Transaction]) -> Iterator[tuple[FrameKind, bytes]]:
     """The messages that announce new transactions to peers: small ones in full, large ones by hash.
 
-    Sending a small one twice costs less than requesting it. The large ones are batches of ballots, which mostly reach
-    every validator from the gateway itself.
+    For a small transaction, sending a duplicate is cheaper than an extra request. Large transactions are batches of
+    ballots, which validators usually receive directly from the gateway.
     """
     small, hashes = [], []
     for transaction in transactions:

@@ -41,22 +41,22 @@ class RulesLogger:
         self._logged: tuple[int, Upgrade | None] = (rules.version, None)
 
     def log_changes(self, rules: Rules, upgrade: Upgrade | None) -> None:
-        """Log changes since the last call. `rules` are in force at the head; `upgrade` is decided but not in force."""
+        """Log what has changed since the last call. `rules` are the current rules; `upgrade` is the pending upgrade."""
         if (rules.version, upgrade) == self._logged:
             return
         version, _ = self._logged
         self._logged = (rules.version, upgrade)
         if rules.version != version:
             log.info("version %d of the rules is in force", rules.version)
-        if upgrade is not None and upgrade.version <= NEWEST:  # `Service.concerns` reports rules unknown to this node
+        if upgrade is not None and upgrade.version <= NEWEST:  # `Service.concerns` reports unsupported upgrades
             log.info("%s", describe_upgrade(upgrade))
 
 
 def describe_upgrade(upgrade: Upgrade) -> str:
     """Describe a pending rules upgrade in one sentence, and say whether this program supports it."""
-    decided = f"version {upgrade.version} of the rules is decided from height {upgrade.height} on"
+    decided = f"version {upgrade.version} of the rules will take effect at height {upgrade.height}"
     if upgrade.version <= NEWEST:
-        return f"{decided}, and this program knows it"
+        return f"{decided}, and this program supports it"
     return (
         f"{decided}, but this program knows only versions up to {NEWEST}: it will stop when the rules change; "
         f"run a newer psephos that knows version {upgrade.version} before then"

@@ -1,10 +1,10 @@
-"""Recovers each signature's signer only once: a certificate repeats the signatures of earlier COMMITs."""
+"""A cache for signer recovery. It saves work because certificates repeat the signatures of COMMIT messages."""
 
 from collections import OrderedDict
 
 from chain.signing import recover
 
-RECOVERED_MAX = 16_384  # signatures remembered
+RECOVERED_MAX = 16_384  # maximum number of cached signatures
 
 
 class Recoverer:

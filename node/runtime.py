@@ -1,7 +1,6 @@
-"""Handles a node's events one by one. Each event's results are persisted, signed, sent and applied, in that order.
+"""Handles a node's events one by one. A signed message is sent only after its guard record is on disk.
 
-The runtime reaches everything outside through ports, so that the simulator can run the very same logic with its own
-clock, disk and network. `handle` can pause only where it awaits a port.
+All I/O goes through ports, so the simulator can supply the clock, disk and network. `handle` pauses only at a port.
 """
 
 import logging
@@ -44,21 +43,21 @@ log = logging.getLogger(__name__)
 
 STATUS_AFTER_MS = 100  # delay before reporting a new head to validators, so that one STATUS covers several blocks
 QUEUED_MAX = 16  # maximum number of queued statements that are added to one step of the engine
-BUILD_SHARE = 0.25  # share of round 0's timeout for building a block; the other validators need as long to check it
+BUILD_SHARE = 0.25  # building a block may take this fraction of round 0's timeout; checking it takes as long again
 
 
 class Runtime:
     """The logic of one node, which reaches disk and peers through ports. `handle` takes one event at a time.
 
     Args:
-        key: signs consensus statements; the engine decides which.
-        guard: the record of what this validator has signed. None: an observer, which signs nothing.
+        key: signs the consensus statements that the engine asks for.
+        guard: the record of what this validator has signed. None for an observer, which signs nothing.
         now_ms: monotonic milliseconds.
         wall_clock_s: Unix time in whole seconds.
         clock_drift_max_s: how far in the future a fresh proposal's timestamp may lie.
         recover_senders: recovers the senders of all transactions with a valid signature; raises nothing.
-        recover_submitted: the same for submitted transactions, which are less urgent. None: `recover_senders`.
-        next_statement: takes the next consensus message out of the queue, if one waits.
+        recover_submitted: like `recover_senders` (the default), for submitted transactions, which are less urgent.
+        next_statement: takes the next consensus message out of the queue; returns None if there is none.
         check_ballots: checks the secret ballots of transactions in advance; by default, only execution checks them.
         on_final: called with every block once it is durable, in order.
         on_added: called with every batch that entered the mempool, and whether a client (not a peer) sent it.
@@ -149,18 +148,18 @@ class Runtime:
 
     @property
     def has_work(self) -> bool:
-        """Whether consensus already knows that the mempool has work. If so, new transactions need not wake it."""
+        """Whether the engine already knows that transactions are waiting. If so, further ones need no wake-up."""
         return self._has_work
 
     async def handle(self, event: InboxEvent) -> None:
-        """Take in one event and do everything that follows from it. An error caused by a peer only drops that peer."""
+        """Process one event completely. If a peer causes an error, that peer is dropped and the node continues."""
         match event:
             case Woken():
                 await self._handle_wakeup()
             case Connected(peer=peer, info=info):
                 self.readiness.connected(peer, info.newest_rules)
                 await self._step(consensus.PeerConnected(peer))
-                self._greeted[peer] = None  # allow STATUS only after `_step` has sent the peer's last statement back
+                self._greeted[peer] = None  # STATUS must come after `_step` has echoed the peer's newest statement
                 self._peers.send(peer, FrameKind.STATUS, self._status())
                 self._announce_mempool(peer)
             case Disconnected(peer=peer):
@@ -199,7 +198,7 @@ class Runtime:
             case FrameKind.GET_TRANSACTIONS:
                 self._serve_transactions(peer, payloads.unpack_hashes(payload))
             case _:
-                raise payloads.BadPayload(f"a message of kind {event.kind.name} is not for this handler")
+                raise payloads.BadPayload(f"unexpected message of kind {event.kind.name}")
 
     def _statements_of(self, event: FrameReceived) -> Iterator[consensus.MessageReceived]:
         """Decode and authenticate a message. Yields nothing if it is too late to matter. Raises PeerError."""
@@ -240,7 +239,7 @@ class Runtime:
     # -- consensus -----------------------------------------------------------------------------------------------
 
     async def _step(self, *events: consensus.Event) -> None:
-        """Step the engine and carry out its orders, in the order that `Ready` demands, until there are none left.
+        """Step the engine and perform the actions that it returns, in the order that `Ready` requires, until idle.
 
         A signed message is sent only after its guard record is synced. To save syncs, the engine first processes that
         message and any queued statements, so that one sync can cover several signatures. A PROPOSAL is the exception:
@@ -329,10 +328,11 @@ class Runtime:
 
     async def _validate(self, request: consensus.Validate) -> consensus.Validated:
         block = request.block
-        if request.fresh and block.header.timestamp > self._ledger.head.timestamp:  # else it may not be a clock reading
+        # A timestamp equal to the head's may have been copied from the head, so it does not show the proposer's clock.
+        if request.fresh and block.header.timestamp > self._ledger.head.timestamp:
             self._clocks.observe(block.header.miner, block.header.timestamp, now_ms=self._now_ms())
         try:
-            # The head's own timestamp is always allowed, since the next block may not have an earlier one.
+            # Timestamps must never decrease, so the head's timestamp is allowed even if it is in the future.
             latest = max(self._ledger.head.timestamp, self._time_s() + self._clock_drift_max_s)
             if request.fresh and block.header.timestamp > latest:
                 raise InvalidBlock(f"timestamp {block.header.timestamp} lies too far in the future")
@@ -348,7 +348,7 @@ class Runtime:
         return self._clocks.error_s(self._ledger.next_validators, self._wall_clock_s(), now_ms=self._now_ms())
 
     def _time_s(self) -> int:
-        """Unix time, corrected to match most validators' clocks. Clock skew would cause blocks to be refused."""
+        """Unix time, corrected to match most validators' clocks, so that clock skew does not get blocks refused."""
         return self._wall_clock_s() - self.clock_error_s
 
     async def _execute(self, block: Block) -> Executed:
@@ -389,7 +389,7 @@ class Runtime:
             self._status_due_ms = self._now_ms() + STATUS_AFTER_MS
 
     def _unknown_seals(self, certificate: Certificate) -> list[consensus.MessageReceived]:
-        """Find our own seal in a certificate if the guard has no record of it. Such a seal reveals a stale guard."""
+        """Return any seal of ours in the certificate that the guard has not recorded. It proves the guard is stale."""
         guard, own = self.engine.guard, self._key.address
         commit = Statement(Step.COMMIT, certificate.height, certificate.round, certificate.block_hash)
         if guard is None or guard.covers(commit):
@@ -414,7 +414,7 @@ class Runtime:
             except PeerError as error:
                 self._plan(FetchFailed(peer, f"served block {block.number}, which is not valid: {error}"))
             await self._step(*pending)
-        self._plan(consensus.Tick())  # if a block failed verification, this drops its peer
+        self._plan(consensus.Tick())  # lets the syncer drop any peer whose block failed verification
 
     def _plan(self, event: SyncEvent) -> None:
         """Step the syncer and send its requests. Only `_sync` applies the blocks that arrive."""

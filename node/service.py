@@ -58,7 +58,7 @@ log = logging.getLogger(__name__)
 JWT = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
 
 CLIENT_VERSION = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
-FILES_SPARE = 1_536  # file descriptors kept for other uses than JSON-RPC; LevelDB opens up to a thousand files
+FILES_SPARE = 1_536  # file descriptors that JSON-RPC must leave free; LevelDB alone opens up to 1,000 files
 
 
 def run(config_path: Path, log_format: Format | None = None) -> int:
@@ -87,7 +87,7 @@ class Service:
 
     client_version = CLIENT_VERSION
     _position = (0, 0, "")
-    _is_quorum_in_reach: bool | None = None  # None until a quorum was first within reach
+    _is_quorum_in_reach: bool | None = None  # None until this node first connects to a quorum
 
     def __init__(self, config: NodeConfig) -> None:
         """Open the key, the guard and the database. Raises OperatorError or OSError."""
@@ -210,7 +210,7 @@ class Service:
         files = raise_file_limit()
         if limits.connections_max > (most := max(files - FILES_SPARE, 64)):
             limits = replace(limits, connections_max=most)
-            log.warning("only %d files may be open, so JSON-RPC takes at most %d connections", files, most)
+            log.warning("the limit on open files is %d, so JSON-RPC is limited to %d connections", files, most)
         return RpcServer(
             self,
             parse_bind(rpc.bind),
@@ -287,7 +287,8 @@ class Service:
                     self.concerns()
         except InboxFull as error:
             self._metrics.inbox_dropped += 1
-            log.debug("a message of a peer was dropped: %s", error)  # no harm: peers send it again, or are asked again
+            # Dropping is harmless: the peer resends the message, or this node requests it again.
+            log.debug("dropped a message from a peer: %s", error)
 
     def _on_final(self, executed: Executed, certificate: Certificate) -> None:
         block = executed.block
@@ -328,14 +329,14 @@ class Service:
         )  # fmt: skip
 
     def _on_progress(self, height: int, round_: int, step: str) -> None:
-        """Record the progress of consensus. A round above 0 is logged: it means that the round before it has failed."""
+        """Record the progress of consensus. Log each round above 0, because it means that the previous round failed."""
         before, self._position = self._position, (height, round_, step)
         self._metrics.progressed(height, step)
         if round_ == 0 or before[:2] == (height, round_):
             return
         if before[0] != height:  # this node has just reached the height
             extra = fields(event="round", height=height, round=round_)
-            log.info("height %d is in round %d already", height, round_, extra=extra)
+            log.info("reached height %d, which is already in round %d", height, round_, extra=extra)
             return
         proposer = self.chain.proposer(height, before[1])
         log.info(
@@ -354,15 +355,15 @@ class Service:
         return list(sentences.values())
 
     def _log_quorum_change(self) -> None:
-        """Log when a quorum of validators comes within reach, and when it is lost."""
+        """Log when a quorum of validators becomes reachable, and when that quorum is lost."""
         count, needed = self._count_reachable(), self.chain.quorum(self.chain.head.number + 1)
         if (count >= needed) == bool(self._is_quorum_in_reach):
             return
         self._is_quorum_in_reach = count >= needed
         log.log(
             logging.INFO if count >= needed else logging.WARNING,
-            "%d of %d validators within reach, and a quorum is %d: the chain %s",
-            count, len(self.chain.next_validators), needed, "goes on" if count >= needed else "waits",
+            "%d of %d validators are reachable (%d needed for a quorum): the chain %s",
+            count, len(self.chain.next_validators), needed, "can advance" if count >= needed else "is paused",
             extra=fields(event="quorum", within_reach=count, quorum=needed),
         )  # fmt: skip
 
@@ -374,7 +375,7 @@ class Service:
         self._metrics.equivocations += 1
         statement = evidence.first.statement
         log.warning(
-            "0x%s signed two different %ss at height %d round %d",
+            "0x%s signed two different %s messages at height %d round %d",
             evidence.validator.hex(), statement.kind.name, statement.height, statement.round,
         )  # fmt: skip
         self._disk.later(self.chain.keep_evidence, evidence)
@@ -433,7 +434,7 @@ class Service:
         self._watchers.add(watcher)
 
     def unwatch(self, watcher: Watcher) -> None:
-        """Stop telling `watcher`."""
+        """Stop notifying `watcher` of events."""
         self._watchers.discard(watcher)
 
     async def wait_for_height(self, height: int, timeout_s: float) -> bool:
@@ -455,13 +456,14 @@ class Service:
         count, needed = self._count_reachable(), self.chain.quorum(self.chain.head.number + 1)
         total = len(self.chain.next_validators)
         if count < needed:
-            return False, f"{count} of {total} validators within reach, and a quorum is {needed}"
+            return False, f"only {count} of {total} validators are reachable, but a quorum needs {needed}"
         status = self.consensus()
         if self._config.sign and self.address in self.chain.next_validators and not status.signs:
             return False, (
                 "the sign guard is lost: this node signs nothing until other validators have reported a safe height"
                 if status.guard_lost
-                else f"this node signs once other validators have reported and block {status.guard_floor} is final"
+                else f"not signing yet: the other validators must report their status, and block {status.guard_floor} "
+                "must be final"
             )
         return True, f"at height {self.chain.head.number} with {count} of {total} validators within reach"
 

@@ -27,8 +27,8 @@ OTHERS: dict[str, tuple[Callable[[Console, dict[str, Any]], None], Callable[[dic
     "catch-up": (catchup.show, report.plot_catch_up),
 }
 DESCRIPTION = """\
-Starts a new network of real processes in a temporary folder, and signs all records before the clock starts. Counts only
-records that are final on all validators, and checks the results at the end. Exit code 1: a check failed.
+Starts a new network of real processes in a temporary folder. All records are signed before timing begins, and a record
+counts only once it is final on all validators. Checks the results at the end, and exits with 1 if a check fails.
 """
 
 
@@ -36,25 +36,25 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the kinds of benchmark and their options."""
     parser.description = DESCRIPTION
     kinds = parser.add_subparsers(dest="kind", required=True, metavar="KIND")
-    votes = kinds.add_parser("votes", help="ballots through the gateway, until confirmed")
+    votes = kinds.add_parser("votes", help="send ballots through the gateway, and wait until they are confirmed")
     votes.add_argument(
         "--kind", dest="ballots", choices=("open", "secret"), default="open", help="secret: encrypted ballots"
     )
     _add_common_options(votes)
     _add_load_options(votes)
-    transactions = kinds.add_parser("transactions", help="Ethereum transfers by JSON-RPC")
+    transactions = kinds.add_parser("transactions", help="send Ethereum transfers over JSON-RPC")
     _add_common_options(transactions)
     _add_load_options(transactions, gateway=False)
-    anchors = kinds.add_parser("anchors", help="Merkle roots through the gateway")
+    anchors = kinds.add_parser("anchors", help="anchor Merkle roots through the gateway")
     _add_common_options(anchors)
     _add_load_options(anchors, modes=False)
 
     catch_up = kinds.add_parser(
-        "catch-up", help="the time that a validator with an empty database needs to reach the head"
+        "catch-up", help="measure how long a validator with an empty database takes to reach the head"
     )
     _add_common_options(catch_up)
     catch_up.add_argument("--of", choices=("ballots", "transactions"), default="ballots", help="default: ballots")
-    growth = kinds.add_parser("growth", help="one large election: cost per ballot, disk, memory, start-up")
+    growth = kinds.add_parser("growth", help="measure CPU, disk, memory and start-up time as one election grows")
     _add_common_options(growth)
     growth.add_argument(
         "--ballot-bytes", type=int, default=150, metavar="N", help="size of a packed record, with its 69-byte header"
@@ -72,7 +72,7 @@ def _add_common_options(parser: argparse.ArgumentParser) -> None:
         "--folder", type=Path, metavar="D", help="the parent of the network's folder (default: a temporary one)"
     )
     parser.add_argument(
-        "--port", type=int, metavar="PORT", help="the first of 20 ports, below 32768 (default: any free ones)"
+        "--port", type=int, metavar="PORT", help="first of 20 ports; choose them below 32768 (default: any free range)"
     )
 
 
@@ -90,10 +90,10 @@ def _add_load_options(parser: argparse.ArgumentParser, *, modes: bool = True, ga
     parser.add_argument("--in-flight", type=int, default=10_000, metavar="N", help="limit on pending records")
     if gateway:
         parser.add_argument(
-            "--kill-at", type=float, metavar="SHARE", help="kill a validator once SHARE (0 to 1) of records are final"
+            "--kill-at", type=float, metavar="SHARE", help="kill a validator once this fraction of records is final"
         )
-        parser.add_argument("--hang", action="store_true", help="with --kill-at: suspend the validator, do not kill it")
-        parser.add_argument("--gateway", metavar="URL", help="the gateway of a network that runs already")
+        parser.add_argument("--hang", action="store_true", help="with --kill-at: suspend instead of killing")
+        parser.add_argument("--gateway", metavar="URL", help="the gateway of an already running network")
     parser.add_argument("--rpc", metavar="URL", action="append", default=[], help="each running validator's JSON-RPC")
 
 
@@ -123,7 +123,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def check(options: argparse.Namespace) -> None:
-    """Raise ClusterError for a number out of its range, naming the option."""
+    """Raise ClusterError if an option is out of range or conflicts with another option."""
     bounds: list[tuple[str, float | None, float, float]] = [
         ("count", options.count, 1, COUNT_MAX),
         ("runs", options.runs, 1, RUNS_MAX),
@@ -142,7 +142,7 @@ def check(options: argparse.Namespace) -> None:
         raise ClusterError(f"--folder {options.folder}: there is no such folder")
     is_given = bool(getattr(options, "rpc", None) or getattr(options, "gateway", None))
     if getattr(options, "hang", False) and options.kill_at is None:
-        raise ClusterError("--hang needs --kill-at, which sets the time")
+        raise ClusterError("--hang needs --kill-at, which says when to suspend the validator")
     if is_given and getattr(options, "kill_at", None):
         raise ClusterError("--kill-at needs a network of its own: omit --gateway and --rpc")
     if is_given and not (options.rpc and (options.kind == "transactions" or options.gateway)):
@@ -172,7 +172,7 @@ def _fresh(options: argparse.Namespace, kinds: Sequence[ProcessKind] = KINDS) ->
 
 
 async def run_loads(options: argparse.Namespace, console: Console) -> list[Run]:
-    """All runs of a benchmark of votes, transactions or anchors."""
+    """Run the votes, transactions or anchors benchmark, and return the result of each run."""
     clients, count = {
         "votes": lambda: votes.sizes(options.ballots, options.mode),
         "transactions": lambda: transactions.sizes(options.mode),
@@ -183,7 +183,7 @@ async def run_loads(options: argparse.Namespace, console: Console) -> list[Run]:
     pace = SendingPace(
         clients,
         options.rate,
-        None if options.kind == "votes" else options.in_flight,  # no limit: each client waits until its votes are final
+        None if options.kind == "votes" else options.in_flight,  # voters wait for finality, so they need no limit
         getattr(options, "kill_at", None),
         getattr(options, "hang", False),
     )

@@ -1,4 +1,4 @@
-"""`psephos chaos`: disturbs a running network under load, and checks that it kept every promise."""
+"""`psephos chaos`: injects faults into a running network under load, and checks that its guarantees hold."""
 
 import argparse
 import contextlib
@@ -28,26 +28,26 @@ from psephos.options import add_data_dir
 
 FAULTS = "kill,pause,restart,blackout,gateway,gateway-pause,bootnode"
 RATE, CLIENTS = 40.0, 8
-ATTACKED_RATE, ATTACKED_CLIENTS = 50.0, 48  # enough clients to keep up the rate while many wait
-ATTACKED_WAITS_S = (10,)  # clients wait for finality, so that the time of every ballot is measured
-FAULTS_SHARE = 0.85  # faults occur only in this first part of the run; the load continues to the end
+ATTACKED_RATE, ATTACKED_CLIENTS = 50.0, 48  # more clients, because each one waits for finality
+ATTACKED_WAITS_S = (10,)  # clients wait for finality, so that every ballot's latency is measured
+FAULTS_SHARE = 0.85  # faults stop after this fraction of the run; the load continues to the end
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
-        "Causes random faults while votes arrive. Then kills all processes, and checks on every disk that each "
-        "acknowledged ballot is there exactly once, no refused ballot is, and tallies never fell. Restarts all "
-        "processes. Writes a history, a report and a picture into D/chaos; exit code 1 if a promise was broken. With "
-        "--attack, no process is killed; instead, attackers on this machine flood the network."
+        "Injects random faults while votes arrive, then kills all processes and checks every node's data. Each "
+        "acknowledged ballot must be stored exactly once, refused ballots must be absent, and tallies must never have "
+        "decreased. Then restarts the processes, and writes a history, a report and a chart to D/chaos. Exits with 1 "
+        "if a check fails. With --attack, no process is killed; instead, attackers on this machine flood the network."
     )
     add_data_dir(parser)
     parser.add_argument("--duration", type=float, default=120.0, metavar="S", help="seconds of load (default: 120)")
-    parser.add_argument("--seed", type=int, metavar="N", help="determines the faults (default: random, and printed)")
+    parser.add_argument("--seed", type=int, metavar="N", help="seed for the faults (default: a random seed, printed)")
     parser.add_argument("--faults", default=FAULTS, metavar="LIST", help=f"the kinds of faults (default: {FAULTS})")
     parser.add_argument("--every", type=float, default=4.0, metavar="S", help="seconds between faults (default: 4)")
-    parser.add_argument("--rate", type=float, metavar="N", help="new records a second (default: 40; with --attack 50)")
-    parser.add_argument("--clients", type=int, metavar="N", help="simultaneous clients (default: 8; with --attack 48)")
+    parser.add_argument("--rate", type=float, metavar="N", help="records per second (default: 40, or 50 with --attack)")
+    parser.add_argument("--clients", type=int, metavar="N", help="parallel clients (default: 8, or 48 with --attack)")
     parser.add_argument(
         "--attack",
         metavar="LIST",
@@ -57,7 +57,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Disturb the network. Returns exit code 0 if it kept every promise, else 1."""
+    """Run the faults or attacks. Returns exit code 0 if all checks pass, else 1."""
     for name, value, least in (
         ("duration", options.duration, 5),
         ("rate", options.rate, 0.1),
@@ -124,7 +124,7 @@ def _run_attacks(chaos: Chaos, options: argparse.Namespace, seed: int, names: Se
 
         async def disturb(_: Injector, load: Load) -> None:
             await siege.run(load)
-            stack.close()  # from now on, a restarted validator refuses the observer
+            stack.close()  # revoke the observer's admission; each validator applies this at its next restart
 
         work = chaos.run(
             disturb,

@@ -1,6 +1,6 @@
 """`psephos election`: creates elections, makes voters' codes, encrypts ballots, and checks secret elections' archives.
 
-This module implements `verify`, which checks any archive in Belenios' format. It needs a network only for --election.
+This module implements `verify`, which checks any archive in Belenios' format. Only --election needs a network.
 """
 
 import argparse
@@ -27,10 +27,10 @@ from psephos.follow import add_source_options, open_source
 from psephos.offline import progress
 
 ARCHIVE_BYTES_MAX = 4 << 30
-_CHUNK = 100  # the ballots that a worker checks in one task, which takes half a second
+_CHUNK = 100  # ballots per worker task; about half a second of work
 HONEST_LIMIT = (
-    "This shows that the ballots in the archive are valid and counted correctly. It cannot show who could vote, "
-    "or that no ballot was left out: for that, every voter looks for their own ballot in the archive."
+    "This shows that the ballots in the archive are valid and counted correctly. It cannot show who was entitled "
+    "to vote, or that the archive is complete. To detect omissions, each voter should look for their own ballot in it."
 )
 ENTITLED = "It cannot show who was entitled to vote."
 
@@ -49,11 +49,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     verify = actions.add_parser(
         "verify",
         help="check keys, every ballot, the encrypted sum, its decryption and the counts",
-        description="Checks an archive in Belenios' format (FILE.bel). Exit code 0: all checks pass; 1: a check "
-        "fails, and is named.",
+        description="Checks an archive in Belenios' format (FILE.bel). If a check fails, names that check and exits "
+        "with 1.",
     )
     verify.add_argument("file", type=Path, metavar="FILE", help="the archive")
-    verify.add_argument("--json", action="store_true", help="for programs")
+    verify.add_argument("--json", action="store_true", help="print the result as JSON")
     verify.add_argument(
         "--election", metavar="ID", help="also check that the archive is complete: compare it with the chain"
     )
@@ -98,7 +98,7 @@ async def _compare(options: argparse.Namespace, data: bytes) -> None:
             archives = Archives(chain, Logs(source.pool, source.follower, chain, source.domain), source.domain)
             election = await chain.election(id_)
             if election is None or election.secret is None or not election.secret.text:
-                raise InvalidArchive(f"the chain has no secret election {id_} with a key")
+                raise InvalidArchive(f"election {id_} is not a secret election on this chain, or has no key yet")
             archive = await archives.write(election, election.secret)
             if b"".join(archive.parts()) != data:
                 raise InvalidArchive(

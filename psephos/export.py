@@ -58,7 +58,7 @@ def run(options: argparse.Namespace) -> int:
             return 0
         except OSError as error:
             raise ClusterError(f"{options.out or 'standard output'}: {error.strerror or error}") from None
-    print(f"{count} lines of blocks {options.from_height} to {last}", file=sys.stderr)
+    print(f"wrote {count} lines for blocks {options.from_height} to {last}", file=sys.stderr)
     return 0
 
 
@@ -114,7 +114,7 @@ def _ballots(transaction: Transaction, receipt: TransactionReceipt, place: Docum
             "transaction_hash": transaction_hash,
             "sender": sender,
             "position": position,
-            "election": str(cast.election),  # a text: many JSON parsers cannot hold 256-bit numbers
+            "election": str(cast.election),  # as a string, because many JSON parsers cannot hold 256-bit numbers
             "index": index if is_accepted else None,
             "outcome": outcome.name.lower(),
             "nullifier": "0x" + record.nullifier.hex(),

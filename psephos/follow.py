@@ -23,7 +23,7 @@ def add_source_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--genesis", type=Path, metavar="F", help="the genesis file (default: the one in --data-dir)")
     parser.add_argument(
-        "--override", type=Path, action="append", default=[], metavar="F", help="the file of an override that you trust"
+        "--override", type=Path, action="append", default=[], metavar="F", help="a trusted validator override file"
     )
 
 

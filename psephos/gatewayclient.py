@@ -15,7 +15,7 @@ WAIT_S = 30
 def add_gateway_options(parser: argparse.ArgumentParser) -> None:
     """Add --gateway and --api-key-file, which `find_gateway` reads."""
     parser.add_argument("--gateway", metavar="URL", help="the gateway to use (default: the gateway in --data-dir)")
-    parser.add_argument("--api-key-file", type=Path, metavar="F", help="a file with an API key of the scope 'admin'")
+    parser.add_argument("--api-key-file", type=Path, metavar="F", help="file with an API key that has 'admin' scope")
 
 
 class GatewayClient:
@@ -42,7 +42,7 @@ class GatewayClient:
         if answer.get("status") == "pending":
             raise ClusterError(
                 f"{self.url} accepted the request, but it is not final after {WAIT_S} s: {answer.get('warning')}. "
-                "Repeat the command: nothing is done twice"
+                "It is safe to repeat the command: the change will not be applied twice"
             )
         return answer
 

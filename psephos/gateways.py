@@ -14,7 +14,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """List the gateways or votes that a node reports, or send it votes."""
+    """Connect to a node, then list the gateways, list the votes, or propose a change."""
     with closing(find_node(options.data_dir, options.rpc)) as node:
         {"propose": _propose, "votes": show_votes, "list": _show_gateways}[options.action](options, node)
     return 0

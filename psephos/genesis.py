@@ -28,8 +28,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_network_options(parser)
     add_closed_options(parser)
     one = {"action": "append", "metavar": "ADDRESS@HOST", "default": []}
-    parser.add_argument("--validator", required=True, help="a validator; repeat it for each", **one)  # type: ignore[arg-type]
-    parser.add_argument("--gateway", help="a gateway; repeat it for each", **one)  # type: ignore[arg-type]
+    parser.add_argument("--validator", required=True, help="a validator; may be repeated", **one)  # type: ignore[arg-type]
+    parser.add_argument("--gateway", help="a gateway; may be repeated", **one)  # type: ignore[arg-type]
     parser.add_argument("--bootnode", action="append", metavar="HOST", default=[], help="a bootnode's host")
     parser.add_argument("--dev", action="store_true", help="fund the development accounts; never for real elections")
 
@@ -37,7 +37,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Make a network from addresses whose keys were made elsewhere."""
     if load(options.data_dir) is not None:
-        raise ClusterError(f"{options.data_dir} holds a network already: choose another --data-dir")
+        raise ClusterError(f"{options.data_dir} already holds a network: choose another --data-dir")
     ports = Ports()
     groups: list[tuple[ProcessKind, list[str], int]] = [
         ("bootnode", options.bootnode, ports.bootnode),
@@ -73,7 +73,7 @@ def _parse_process(kind: ProcessKind, number: int | None, text: str, default: in
     address, at, place = text.rpartition("@")
     if kind != "bootnode":
         if not at:
-            raise ClusterError(f"{option}: expected ADDRESS@HOST, the address as `psephos keys new` prints it")
+            raise ClusterError(f"{option}: expected ADDRESS@HOST, with the address printed by `psephos keys new`")
         try:
             parse_address(address)
         except ValueError as error:

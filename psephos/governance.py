@@ -36,7 +36,7 @@ class Change(NamedTuple):
     replacement: bytes
 
     def apply(self, members: Collection[str]) -> set[str]:
-        """`members` (0x-hex, lower case) as they are after the change."""
+        """Return the set that results from applying the change to `members` (lower-case 0x-hex addresses)."""
         account, replacement = "0x" + self.account.hex(), "0x" + self.replacement.hex()
         if self.kind.adds:
             return {*members, account}
@@ -64,7 +64,7 @@ def add_member_options(parser: argparse.ArgumentParser, member: str) -> argparse
 
 
 def read_change(options: argparse.Namespace) -> Change:
-    """The change that the options of `propose` name. Raises ClusterError."""
+    """Build the change from the arguments of `propose`. Raises ClusterError."""
     kind = KINDS[options.command, options.change]
     if kind.replaces and options.new is None:
         raise ClusterError("replace takes two addresses: the old member's and the new member's")
@@ -84,7 +84,7 @@ def voting_keys(options: argparse.Namespace, validators: Iterable[str]) -> list[
     keys = [open_key(path, options.password_file) for path in paths]
     for path, key in zip(paths, keys, strict=True):
         if named and key.address not in members:
-            raise ClusterError(f"{path} is the key of 0x{key.address.hex()}, which is no validator and has no vote")
+            raise ClusterError(f"{path} is the key of 0x{key.address.hex()}, which is not a validator and cannot vote")
     voters = [key for key in keys if key.address in members]
     if not voters:
         raise ClusterError(f"{options.data_dir} holds no validator's key: give a key file with --key")

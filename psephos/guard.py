@@ -17,11 +17,12 @@ If the guard is lost, there is no record of what this validator has signed. So i
 the same height and round, which is equivocation. If f + 1 validators do this, TWO DIFFERENT BLOCKS CAN BECOME FINAL at
 one height, and the ballots and anchors of one of these blocks are lost.
 
-If the other validators are a quorum, do not use this command: start the node and wait, and it signs again by itself. If
-they are no quorum (in a network of 1 or 2 validators, or after several lost guards), the chain waits for this validator
-to sign the next block. In that case, name the highest head of all validators (`psephos status`) as HEIGHT: this
-validator signs only above it. First be sure that its key has signed nothing above HEIGHT: no copy of the key is in use,
-and this node was not signing the next block when its guard was lost.
+If the other validators form a quorum, do not use this command. Start the node, and it will resume signing by itself.
+
+Otherwise (in a network of 1 or 2 validators, or after several lost guards), the chain is stalled until this validator
+signs. Set HEIGHT to the highest head of any validator (see `psephos status`). This validator will sign only above
+HEIGHT, so first make sure that its key has signed nothing above HEIGHT. Check that no copy of the key is in use, and
+that this node was not signing the next block when its guard was lost.
 """
 
 
@@ -32,7 +33,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     resume = actions.add_parser("resume", help="let a validator with a lost guard sign again; explains the risk")
     add_stopped_node(resume)
     resume.add_argument("--above", type=int, metavar="HEIGHT", help="the validator will sign only above this height")
-    resume.add_argument("--yes", action="store_true", help="confirm that you have read the risk")
+    resume.add_argument("--yes", action="store_true", help="confirm that you understand the risk")
 
 
 def run(options: argparse.Namespace) -> int:

@@ -22,13 +22,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_network_options(parser)
     add_local_options(parser)
     add_closed_options(parser)
-    parser.add_argument("--dev", action="store_true", help="fund the development accounts, create elections on demand")
+    parser.add_argument("--dev", action="store_true", help="fund development accounts; create elections on demand")
     parser.add_argument(
         "--containers",
         action="store_true",
         help="each process has its own host, named like the process, and listens on all interfaces",
     )
-    parser.add_argument("--if-missing", action="store_true", help="succeed when the network exists already")
+    parser.add_argument("--if-missing", action="store_true", help="do not fail if the network already exists")
     parser.add_argument("--observer", action="store_true", help="add a node that follows the chain and signs nothing")
 
 
@@ -39,7 +39,7 @@ def run(options: argparse.Namespace) -> int:
         if options.if_missing:
             print(f"{options.data_dir} holds chain {existing.chain_id} already")
             return _show_addresses(options)
-        raise ClusterError(f"{options.data_dir} holds a network already: choose another --data-dir")
+        raise ClusterError(f"{options.data_dir} already holds a network: choose another --data-dir")
     network = read_new_network(options, dev=options.dev, containers=options.containers, observer=options.observer)
     network = create(options.data_dir, network, accounts=read_accounts(options), evm=read_contract_terms(options))
     print(f"{options.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}")

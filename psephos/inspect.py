@@ -32,7 +32,7 @@ Document = dict[str, Any]
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
-        "Shows head, sizes, elections and tallies of a stopped node. Exit code 1: --verify found a fault."
+        "Shows a stopped node's head, storage sizes, elections and tallies. Exits with 1 if --verify finds a fault."
     )
     add_database_options(parser)
     what = parser.add_mutually_exclusive_group()
@@ -49,7 +49,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         metavar="DIR",
         help="a folder for --verify, with as much free space as the chain takes (default: /tmp)",
     )
-    parser.add_argument("--json", action="store_true", help="for programs")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
 
 
 def run(options: argparse.Namespace) -> int:
@@ -239,14 +239,14 @@ def _show(document: Document, console: Console) -> None:
         if integrity["holds"]:
             console.print(
                 f"[green]✓[/green] {integrity['blocks']} blocks, {integrity['transactions']} transactions and "
-                f"{integrity['ballots']} ballots executed anew: "
+                f"{integrity['ballots']} ballots re-executed: "
                 f"{integrity['entries'] - integrity['entries_not_kept']} database entries match the results"
             )
         if integrity["states_from_height"]:
             console.print(
-                f"not compared: the states below height {integrity['states_from_height']}, since this node deletes old "
-                f"states ({integrity['entries_not_kept']} trie nodes are missing); executing the blocks has checked "
-                "their state roots",
+                f"not compared: the states below height {integrity['states_from_height']}, which this node has pruned "
+                f"({integrity['entries_not_kept']} trie nodes). Their state roots were still checked by re-executing "
+                "the blocks.",
                 soft_wrap=True,
             )
         for fault in integrity["faults"]:

@@ -24,7 +24,7 @@ from node.storage.store import KEY_CLASSES
 from psephos.offline import Offline
 
 FAULTS_MAX = 20
-SEALED = -1  # the option under which sealed ballots are counted
+SEALED = -1  # stands in for the option number when sealed ballots are counted
 _NOT_MADE_BY_BLOCKS = ("evidence",)
 PRUNING_KEYS = (keyspace.META + b"oldest state", keyspace.META + b"sweeping")  # keys that only pruned nodes have
 
@@ -121,7 +121,7 @@ def _count(executed: Executed, verdict: Verdict, counted: dict[int, Counter[int]
             continue
         tally = counted.setdefault(cast.election, Counter())
         if cast.first_index != tally.total():
-            verdict.fault(f"election {cast.election}: expected ballot {tally.total()}, found {cast.first_index}")
+            verdict.fault(f"election {cast.election}: expected ballot index {tally.total()}, found {cast.first_index}")
         for record, outcome in zip(cast.records, cast.outcomes, strict=True):
             if outcome is ballots.Outcome.ACCEPTED:
                 tally[record.content[0] if record.kind == elections.KIND_OPEN else SEALED] += 1

@@ -17,7 +17,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "verify",
         help="check the hash chain of a gateway's journal and spool",
         description="Checks every journal entry, and the hashes that link the entries. "
-        "Exit code 0: all are valid; 1: something is damaged, and the output says what.",
+        "If anything is damaged, reports it and exits with 1.",
     )
     verify.add_argument("folder", type=Path, metavar="FOLDER", help="the gateway's folder, or its journal's")
     verify.add_argument("--genesis", type=Path, metavar="FILE", help="the genesis of the journal's network")

@@ -20,7 +20,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     new = actions.add_parser("new", help="make a key (mode 0600) and print its address")
     new.add_argument(
-        "--genesis", type=Path, metavar="F", help="genesis of a network to join; also makes a validator's sign guard"
+        "--genesis", type=Path, metavar="F", help="genesis of the network to join; a validator also gets a sign guard"
     )
     new.add_argument("--password-file", type=Path, metavar="F", help="make a keystore V3 with the password in F")
     listing = actions.add_parser("list", help="list the addresses of the keys below a folder; needs no password")
@@ -52,7 +52,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the action that the options name."""
+    """Run the selected action."""
     return {"new": _new, "list": _list, "import": _import, "export": _export}[options.action](options)
 
 
@@ -128,6 +128,6 @@ def _store(path: Path, key: SigningKey, password: bytes | None) -> None:
     try:
         store_key(path, key, password)
     except FileExistsError:
-        raise ClusterError(f"{path} exists already and is left as it is: choose another place") from None
+        raise ClusterError(f"{path} exists already and is left as it is: choose another path") from None
     except OSError as error:
         raise ClusterError(f"cannot write {path}: {error.strerror}") from None

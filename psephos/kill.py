@@ -17,7 +17,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def signal_process(options: argparse.Namespace, number: signal.Signals, done: str) -> None:
-    """Signal the process NAME, and print `done` after its name. Raises ClusterError if it does not run."""
+    """Send a signal to the named process, then print its name and `done`. Raises ClusterError if it is not running."""
     process, table = require(options.data_dir).named(options.name), ProcessTable(options.data_dir)
     identity = table.signal(process.name, number)
     if number == signal.SIGKILL:

@@ -1,7 +1,7 @@
 """Reads the products of a batch from a file of lines, JSON or CSV: in order, in one pass, with bounded memory.
 
-No product is skipped silently, and no heading is taken for a product. If a file is ambiguous, an option or the user
-decides.
+It never skips a product silently, and never mistakes a heading for a product. If a file is ambiguous, the user must
+pass an option or answer a prompt.
 """
 
 import csv
@@ -109,8 +109,8 @@ class LeafFile:
         separator = next((one for one in ";\t|" if one in first[0]), None) if len(first) == 1 else None
         if self.delimiter is None and separator is not None:
             raise ClusterError(
-                f"{self.path}:1: there is no comma, but a {separator!r}: say --delimiter {separator!r}, "
-                "or --delimiter , if each line is a single field"
+                f"{self.path}:1: the line contains {separator!r} but no comma. Pass --delimiter {separator!r}, "
+                "or --delimiter ',' if each line is a single field"
             )
         if self.header is None:
             is_named = self.column is not None and (self.column in first or not self.column.isdecimal())
@@ -143,12 +143,12 @@ class LeafFile:
         shown = ", ".join(first)[:80]
         if not sys.stdin.isatty():
             raise ClusterError(
-                f"{self.path}:1: is {shown!r} a heading, or the first product? Say --header or --no-header"
+                f"{self.path}:1: is {shown!r} a heading, or the first product? Pass --header or --no-header"
             )
         print(f"The first line is {shown!r}. Is it a heading, not a product? [y/n] ", end="", file=sys.stderr)
         while (answer := sys.stdin.readline().strip().lower()) not in ("y", "yes", "n", "no"):
             if not answer:
-                raise ClusterError("no answer: say --header or --no-header")
+                raise ClusterError("no answer: pass --header or --no-header")
             print("y or n? ", end="", file=sys.stderr)
         return answer.startswith("y")
 
@@ -167,7 +167,7 @@ class _Lines:
             if len(line) > LINE_CHARS_MAX:
                 raise ClusterError(f"line {self.number} has more than {LINE_CHARS_MAX} characters")
             if "\0" in line:
-                raise ClusterError(f"line {self.number} has a zero character: is the file in --encoding utf-16-le?")
+                raise ClusterError(f"line {self.number} contains a NUL character: try --encoding utf-16-le")
             if self.number % 10_000 == 0:
                 self._watch(self._file.tell())
             yield line

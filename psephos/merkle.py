@@ -1,4 +1,4 @@
-"""`psephos merkle`: builds the tree of a batch of products in one pass, makes proofs from it, and checks them."""
+"""`psephos merkle`: builds a product batch's Merkle tree in one pass, and creates and verifies proofs."""
 
 import argparse
 import json
@@ -36,11 +36,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     build = actions.add_parser(
         "build",
-        help="print the root of a batch, and write its tree, from which every proof is made",
+        help="print a batch's Merkle root, and write the tree file that `merkle prove` reads",
         description="A leaf is a line, a CSV row or a JSON value. JSON values other than strings are canonicalised.",
     )
     build.add_argument("file", type=Path, metavar="FILE", help="the file with the leaves, in order")
-    build.add_argument("--format", choices=FORMATS, help="default: by the file's ending, else lines")
+    build.add_argument("--format", choices=FORMATS, help="default: chosen by file extension, otherwise `lines`")
     build.add_argument(
         "--header",
         action=argparse.BooleanOptionalAction,
@@ -62,7 +62,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="the tree's algorithm; unsafe algorithms can only check an existing root (--expect-root)",
     )
     build.add_argument("--expect-root", metavar="ROOT", help="the expected root; exit code 1 if the root differs")
-    prove = actions.add_parser("prove", help="print the proof of one leaf, or a product's whole receipt")
+    prove = actions.add_parser("prove", help="print one leaf's proof or, with --anchor, a full product receipt")
     prove.add_argument("tree", type=Path, metavar="TREE", help="the tree that `merkle build` wrote")
     prove.add_argument("--index", type=int, metavar="N", help="the leaf's number, from 0")
     prove.add_argument("--leaf", metavar="TEXT", help="instead of --index: the leaf's text or JSON value")
@@ -74,7 +74,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the action that `options` name."""
+    """Run the selected action."""
     try:
         return {"build": build, "prove": prove, "verify": verify}[options.action](options)
     except TreeFileError as error:
@@ -84,13 +84,13 @@ def run(options: argparse.Namespace) -> int:
 
 
 def build(options: argparse.Namespace) -> int:
-    """Print the root; write tree and proofs."""
+    """Print the batch's root, and write the tree file and any requested proofs."""
     how = trees.algorithm(options.algorithm)
     expected = None if options.expect_root is None else parse_hash(options.expect_root, "--expect-root")
     if not how.safe:
         if expected is None:
             raise ClusterError(
-                f"{how.name} only checks old roots (give --expect-root), because it is unsafe: {how.weakness}"
+                f"{how.name} is unsafe and only checks old roots: give --expect-root. Its weakness: {how.weakness}"
             )
         if options.tree is not None or options.proofs is not None:
             raise ClusterError(f"{how.name} cannot make trees or proofs, because it is unsafe: {how.weakness}")
@@ -160,7 +160,7 @@ def _warn_of_repeats(path: Path) -> None:
         count, first = tree.repeats()
     if count:
         are = "1 leaf is" if count == 1 else f"{count} leaves are"
-        print(f"warning: {are} the same as an earlier leaf; the first is {first} (counted from 0)", file=sys.stderr)
+        print(f"warning: {are} the same as an earlier leaf; the first duplicate has index {first}", file=sys.stderr)
 
 
 def _write_proofs(path: Path, out: Path) -> None:

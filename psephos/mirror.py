@@ -25,16 +25,16 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
         "Follows the network, checks every block, and writes blocks, transactions, elections, ballots and anchors into "
-        "a database, each once. It runs in the foreground, and resumes after any interruption. docs/SQL.md "
-        "lists the tables."
+        "a database, without duplicates. The command runs in the foreground. After an interruption, it resumes where "
+        "it stopped. docs/SQL.md lists the tables."
     )
     parser.add_argument("database", metavar="URL", help="sqlite:///FILE, or postgresql://USER:PASSWORD@HOST/DATABASE")
     add_source_options(parser)
     parser.add_argument(
-        "--until", type=height, metavar="HEIGHT", help="end after this block; `head`: the newest block now"
+        "--until", type=height, metavar="HEIGHT", help="stop after this block; `head` means the current newest block"
     )
     parser.add_argument("--gateway", metavar="URL", help="a gateway that serves publications (docs/PUBLISH.md)")
-    parser.add_argument("--api-key", type=Path, metavar="F", help="a file with an API key for --gateway (scope read)")
+    parser.add_argument("--api-key", type=Path, metavar="F", help="a file with an API key that may read from --gateway")
     parser.add_argument("--metrics", metavar="HOST:PORT", help="serve GET /metrics at this address")
     parser.add_argument("--log-format", choices=("text", "json"), default="text", help="default: text")
 

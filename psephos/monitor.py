@@ -49,7 +49,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("url", metavar="URL", help="a log (http://HOST/log/1); a gateway's URL means its anchor log")
     add_trust_options(parser)
-    parser.add_argument("--state", type=Path, metavar="FILE", help="keeps the last head (default: ./monitor-LOG.json)")
+    parser.add_argument(
+        "--state", type=Path, metavar="FILE", help="where to save the last verified head (default: ./monitor-LOG.json)"
+    )
     parser.add_argument("--every-s", type=float, metavar="S", help="check repeatedly, with this pause in seconds")
 
 
@@ -72,7 +74,7 @@ def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Na
     try:
         head = parse_any(_get(client, f"{url}/head"))
         if not isinstance(head, LogHead):
-            raise InvalidReceipt("the head", "the log serves another kind of document instead")
+            raise InvalidReceipt("the head", "the server returned a document that is not a log head")
         trusted = trusted_domain(options, head.chain_id) or _network_of(last)
         if trusted is None:
             raise ClusterError("the network is unknown: give --genesis FILE or --genesis-hash HASH, from a safe source")
@@ -89,8 +91,8 @@ def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Na
         print(f"? {url}: {error}", file=sys.stderr)
         return UNKNOWN
     _save(state, seen)
-    before = "first look:" if last is None else f"grew from {last.size} to"
-    print(f"✓ {before} {seen.size} entries after block {seen.block_number}, root {seen.root}", flush=True)
+    before = "first check:" if last is None else f"grew from {last.size} to"
+    print(f"✓ {before} {seen.size} entries as of block {seen.block_number}, root {seen.root}", flush=True)
     return HONEST
 
 
@@ -99,7 +101,7 @@ def _check_extends(client: httpx.Client, url: str, last: Seen, seen: Seen, state
     if (last.genesis_hash, last.log) != (seen.genesis_hash, seen.log):
         raise ClusterError(f"{state} belongs to another log: use another --state")
     if seen.block_number < last.block_number:
-        raise Unavailable(f"the log is behind: it is at block {seen.block_number}, and was at {last.block_number}")
+        raise Unavailable(f"the log is at block {seen.block_number}, but was already at block {last.block_number}")
     if seen.block_number == last.block_number and seen.block_hash != last.block_hash:
         raise InvalidProof(f"there are two final blocks at height {seen.block_number}")
     proof: list[bytes] = []

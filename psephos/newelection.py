@@ -28,8 +28,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--kind", choices=("secret", "open", "sealed", "both"), default="secret", help="default: secret"
     )
-    when = "a local time like 2027-03-01T18:00, or a time from now: 90m, 12h, 7d"
-    parser.add_argument("--opens", metavar="WHEN", help=f"{when} (default: at once)")
+    when = "a local time like 2027-03-01T18:00, or a delay from now like 90m, 12h or 7d"
+    parser.add_argument("--opens", metavar="WHEN", help=f"{when} (default: now)")
     parser.add_argument("--closes", metavar="WHEN", help=f"{when}; required for secret elections")
     parser.add_argument(
         "--texts", type=Path, metavar="FILE.json", help="translated texts for the voting page (docs/INTEGRATION.md)"
@@ -38,10 +38,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     secret.add_argument(
         "--codes", action="store_true", help="only voters with a code can vote; `psephos election codes` makes codes"
     )
-    secret.add_argument("--min", type=int, metavar="N", help="the fewest options that a ballot may choose (default: 1)")
-    secret.add_argument("--max", type=int, metavar="N", help="the most options that a ballot may choose (default: 1)")
+    secret.add_argument("--min", type=int, metavar="N", help="a voter must choose at least N options (default: 1)")
+    secret.add_argument("--max", type=int, metavar="N", help="a voter may choose at most N options (default: 1)")
     secret.add_argument("--blank", action="store_true", help="allow blank ballots, which choose no option")
-    secret.add_argument("--ballots-min", type=int, metavar="N", help="the fewest ballots whose sum may be decrypted")
+    secret.add_argument("--ballots-min", type=int, metavar="N", help="decrypt the tally only with N or more ballots")
     add_gateway_options(parser)
     add_data_dir(parser)
 
@@ -72,7 +72,7 @@ def run(options: argparse.Namespace) -> int:
 
 def _print_next_steps(made: dict[str, Any], codes: bool) -> None:
     if made["encryption"] is None:
-        print("  It opens once the trustees have made their key: `psephos trustee status` shows who is missing.")
+        print("  It opens once the trustees have made their key: `psephos trustees list` shows their progress.")
     if codes and not made["credentials_final"]:
         id_ = made["election_id"]
         print(f"  It opens once its voters have codes: psephos election codes {id_} --count 100 --out codes.csv")
@@ -81,7 +81,7 @@ def _print_next_steps(made: dict[str, Any], codes: bool) -> None:
 
 
 def _texts(path: Path) -> Any:
-    """The JSON of a file. Raises ClusterError."""
+    """Read a JSON file. Raises ClusterError."""
     try:
         text = path.read_text(encoding="utf-8-sig")  # editors on Windows may add a byte order mark
         return loads(text.encode(), bytes_max=TEXTS_FILE_BYTES_MAX)
@@ -90,7 +90,7 @@ def _texts(path: Path) -> Any:
 
 
 def _parse_time(text: str, now: float) -> int:
-    """The Unix time of a local time, or of a duration after `now`. Raises ClusterError."""
+    """Convert a local time, or a delay after `now`, to Unix time. Raises ClusterError."""
     if found := _DURATION.fullmatch(text):
         return int(now) + int(found[1]) * _SECONDS[found[2]]
     try:

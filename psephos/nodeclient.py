@@ -96,8 +96,8 @@ class NodeClient:
                 return receipt
             if time.monotonic() > deadline:
                 raise ClusterError(
-                    f"transaction {digest} is not final after {FINAL_WITHIN_S:.0f} s: is there a quorum? It stays in "
-                    "the mempool and may still become final"
+                    f"transaction {digest} is not final after {FINAL_WITHIN_S:.0f} s: the chain may lack a quorum. "
+                    "The transaction stays in the mempool and may still become final"
                 )
             time.sleep(0.1)
 

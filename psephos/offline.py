@@ -53,13 +53,13 @@ def node_config(data_dir: Path, name: str | None) -> NodeConfig:
 
 @contextlib.contextmanager
 def opened(data_dir: Path, name: str | None) -> Iterator[Offline]:
-    """Open a stopped node's database for the body of `with`. Raises ClusterError, also if the database is damaged."""
+    """Open a stopped node's database, as a context manager. Raises ClusterError if it is missing or unusable."""
     config = node_config(data_dir, name)
     if not (config.data / "CURRENT").is_file():  # checked first, since opening a missing database would create it
         raise ClusterError(f"there is no database {config.data}: has {config.name} ever run?")
     # Opening the database creates files. If another user created them, the node could not open them later.
     if (owner := config.data.stat().st_uid) != os.geteuid():
-        raise ClusterError(f"{config.data} belongs to user {owner}, and opening it writes files: run this as that user")
+        raise ClusterError(f"{config.data} belongs to user {owner}: run this as that user, as it creates files there")
     try:
         genesis = load_genesis(config.genesis)
         overrides = read_overrides(config.override) if config.override else ()
@@ -70,8 +70,8 @@ def opened(data_dir: Path, name: str | None) -> Iterator[Offline]:
         store = Store(database)
         found, expected = store.genesis_hash(), domain_of(genesis).genesis_hash
         if found != expected:
-            begins = "nothing" if found is None else f"block 0x{found.hex()}"
-            raise ClusterError(f"{config.data} begins with {begins}, but {config.genesis} needs 0x{expected.hex()}")
+            stored = "no genesis block" if found is None else f"the genesis block 0x{found.hex()}"
+            raise ClusterError(f"{config.data} has {stored}, but {config.genesis} defines block 0x{expected.hex()}")
         yield Offline(config.name, genesis, overrides, database, store)
     except (LedgerError, PeerError) as error:
         raise ClusterError(f"{config.name}: its chain cannot be read: {error}") from None

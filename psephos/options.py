@@ -71,10 +71,10 @@ def add_network_options(parser: argparse.ArgumentParser) -> None:
     """Add --chain-id, --block-interval-ms and --evm. An existing network keeps its value for any omitted option."""
     parser.add_argument("--chain-id", type=int, metavar="N", help=f"EIP-155 chain id (default: {DEFAULT_CHAIN_ID})")
     parser.add_argument(
-        "--block-interval-ms", type=int, metavar="MS", help="minimum pause after a full block (default: 100)"
+        "--block-interval-ms", type=int, metavar="MS", help="minimum time from a full block to the next (default: 100)"
     )
     parser.add_argument(
-        "--evm", action="store_true", help="also run contracts in Solidity (docs/CONTRACTS.md); cannot be changed later"
+        "--evm", action="store_true", help="enable Solidity contracts (docs/CONTRACTS.md); cannot be changed later"
     )
 
 
@@ -154,7 +154,7 @@ def read_accounts(options: argparse.Namespace) -> tuple[bytes, ...] | None:
     except ValueError as error:
         raise ClusterError(f"--account: {error}") from None
     if options.account and not options.closed:
-        raise ClusterError("--account lists senders of a closed network: give --closed as well")
+        raise ClusterError("--account applies only to a closed network: give --closed as well")
     return tuple(sorted(accounts)) if options.closed else None
 
 
@@ -165,7 +165,7 @@ def read_contract_terms(options: argparse.Namespace) -> ContractTerms | None:
     except ValueError as error:
         raise ClusterError(f"--deployer: {error}") from None
     if deployers and not options.evm:
-        raise ClusterError("--deployer lists who may create contracts in Solidity: give --evm as well")
+        raise ClusterError("--deployer applies only to a network with Solidity contracts: give --evm as well")
     return ContractTerms(deployers=deployers or None) if options.evm else None
 
 

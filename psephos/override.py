@@ -1,4 +1,4 @@
-"""`psephos override`: replaces the validators of a network whose quorum is lost for good."""
+"""`psephos override`: replaces the validators of a network that has permanently lost its quorum."""
 
 import argparse
 from pathlib import Path
@@ -15,19 +15,19 @@ from serving.files import write_atomically
 from serving.settings import load_genesis
 
 _FORK = """\
-An override is only for a quorum that is lost FOR GOOD. If the replaced validators are only offline, they may make other
-blocks final above this height, or have done so: then TWO CHAINS exist, and what one of them confirmed is void on the
-other. So use the highest head that any node or gateway knows, and be sure that the old keys are destroyed.
+Use an override only if the quorum is PERMANENTLY lost. If the replaced validators are merely offline, they may finalise
+other blocks above this height, or may already have done so. The result is TWO CHAINS, and records confirmed on one are
+void on the other. Use the highest head that any node or gateway knows, and make sure that the old keys are destroyed.
 """
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the actions and their options."""
     parser.description = (
-        "Only for a quorum that is lost for good: if the old validators can return, an override forks the chain."
+        "Use only if the quorum is permanently lost. If the old validators return, an override forks the chain."
     )
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
-    make = actions.add_parser("make", help="write an override for the height after a stopped node's head")
+    make = actions.add_parser("make", help="write an override that applies after a stopped node's last block")
     add_stopped_node(make)
     make.add_argument("--validator", action="append", required=True, metavar="ADDRESS", help="a new validator")
     make.add_argument("--out", type=Path, default=Path("override.json"), metavar="F", help="default: override.json")
@@ -57,14 +57,14 @@ def _require_one(overrides: tuple[Override, ...]) -> tuple[Override, ...]:
 
 
 def _make_override(options: argparse.Namespace) -> int:
-    """Write an override for the height after a stopped node's head."""
+    """Write an override that applies after a stopped node's last block."""
     config = load_config(config_file(options.folder))
     try:
         validators = tuple(sorted({parse_address(text) for text in options.validator}))
     except ValueError as error:
         raise ClusterError(str(error)) from None
     if options.out.exists():
-        raise ClusterError(f"{options.out} exists already and is left as it is")
+        raise ClusterError(f"{options.out} exists already and was not overwritten")
     database = LevelDB(config.data)
     try:
         ledger = Ledger(database, load_genesis(config.genesis))
@@ -81,7 +81,7 @@ def _make_override(options: argparse.Namespace) -> int:
 
 def _show_override(found: Override) -> int:
     print(f"chain {found.domain.chain_id}, genesis 0x{found.domain.genesis_hash.hex()}")
-    print(f"above height {found.height}, block 0x{found.parent_hash.hex()}, these validators decide:")
+    print(f"the validators after block {found.height} (0x{found.parent_hash.hex()}) are:")
     signers = found.signers()
     for address in found.validators:
         print(f"  0x{address.hex()}  {'signed' if address in signers else 'has not signed'}")

@@ -23,14 +23,14 @@ from serving.stopping import run_until_stopped
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
-        "Writes the hash of the last block into a public chain whenever there are new ballots or anchors, "
-        "and waits until the transaction is final. It runs in the foreground; docs/PUBLISH.md has a "
-        "configuration to copy. If there is no key yet, the command makes one."
+        "Writes the hash of the newest final block to a public chain whenever there are new ballots or anchors, "
+        "and waits until that transaction is final. The command runs in the foreground, and creates its key file "
+        "if there is none. docs/PUBLISH.md has a sample configuration."
     )
     parser.add_argument("--config", type=Path, required=True, metavar="F", help="the publisher's TOML file")
     parser.add_argument("--check", action="store_true", help="test the endpoints and show the costs, but send nothing")
     add_source_options(parser)
-    parser.add_argument("--log-format", choices=("text", "json"), help="default: F's format")
+    parser.add_argument("--log-format", choices=("text", "json"), help="default: as set in the --config file")
 
 
 def run(options: argparse.Namespace) -> int:
@@ -51,7 +51,7 @@ def run(options: argparse.Namespace) -> int:
         uvloop.run(run_until_stopped(publish(config, key, source, api_key)))
         lock.release()
     except InUse:
-        raise ClusterError(f"another process uses the key {config.key}: a publisher needs one of its own") from None
+        raise ClusterError(f"another process uses the key {config.key}: each publisher needs its own key") from None
     except OSError as error:
         raise ClusterError(f"signed transactions cannot be saved, so no more are sent: {error}") from None
     return 0
@@ -62,7 +62,7 @@ def _load_or_make_key(config: PublishConfig) -> SigningKey:
         return load_key(config.key, config.key_password_file, what="the publisher's key")
     password = None if config.key_password_file is None else read_password(config.key_password_file)
     key = create_key(config.key, password)
-    print(f"made {config.key}: send some coins of {config.network} to 0x{key.address.hex()}")
+    print(f"created the key {config.key}: fund its account 0x{key.address.hex()} on {config.network}")
     return key
 
 

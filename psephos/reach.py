@@ -10,7 +10,7 @@ from psephos.nodeclient import NodeClient
 
 SYNCED_S = 3.0  # a validator counts as active if it reaches the queried node's height within this time
 REMEDY = (
-    "To bring the chain back, start the missing validators; if they are lost for good, see `psephos override`, "
+    "To bring the chain back, start the missing validators. If they are permanently lost, see `psephos override` "
     "and 'A quorum lost for good' in docs/OPERATIONS.md"
 )
 
@@ -26,7 +26,7 @@ def find_absent(node: NodeClient, validators: Collection[str]) -> dict[str, str]
 
 
 def absent_of(status: Mapping[str, Any], validators: Collection[str], height: int) -> dict[str, str]:
-    """Like `find_absent`, for a given answer of `poa_status`. Validators that have not reported `height` are absent."""
+    """Like `find_absent`, but uses one `poa_status` response. A peer counts as inactive until it reaches `height`."""
     heights = {peer["address"]: peer["height"] for peer in status["peers"]}
     absent = {}
     for address in validators:
@@ -42,10 +42,10 @@ def absent_of(status: Mapping[str, Any], validators: Collection[str], height: in
 
 
 def check_quorum(count: int, present: int, *, is_sure: bool) -> str:
-    """Check that `present` out of `count` validators are a quorum. Returns an empty string if they are.
+    """Check that `present` active validators out of `count` form a quorum. Returns an empty string if they do.
 
-    Otherwise, raises ClusterError, because the chain would halt and could not accept a vote to undo the change. If the
-    operator has confirmed the risk (`is_sure`), returns a warning instead.
+    Without a quorum, the chain would halt, and no vote could undo the change. In that case, this function raises
+    ClusterError, or returns a warning if the operator has accepted the risk (`is_sure`).
     """
     needed = quorum(count)
     if present >= needed:

@@ -11,5 +11,5 @@ add_options = add_process_name
 
 def run(options: argparse.Namespace) -> int:
     """Wake the process."""
-    signal_process(options, signal.SIGCONT, "goes on")
+    signal_process(options, signal.SIGCONT, "has resumed")
     return 0

@@ -13,10 +13,10 @@ from psephos.governance import Change, name_address, print_proposal, read_propos
 from psephos.nodeclient import NodeClient, find_node, known_names
 from psephos.options import add_key_options, add_node_options
 
-# By default, new rules take effect this many blocks after the proposal. That is seconds under load, and minutes on an
-# idle network.
+# By default, new rules take effect this many blocks after the proposal. These blocks take seconds under load, and
+# minutes on an idle network.
 AHEAD_BLOCKS = 100
-_OLD = {"version": "0x1", "newest": "0x1", "decided": None}  # for nodes of version 0.1.0, which do not report rules
+_OLD = {"version": "0x1", "newest": "0x1", "decided": None}  # assumed for 0.1.0 nodes, which report no rules
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -32,7 +32,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         default="show",
         help="propose: propose the next version, or vote for it; withdraw: cancel a decision that is not in force yet",
     )
-    parser.add_argument("--version", type=int, metavar="N", help="the version (default: the newest possible)")
+    parser.add_argument("--version", type=int, metavar="N", help="the rules version (default: the newest supported)")
     parser.add_argument("--height", type=int, metavar="H", help="the activation height (default: 100 blocks ahead)")
     parser.add_argument("--yes", action="store_true", help="propose even if some validators are not ready")
     add_key_options(parser)
@@ -40,7 +40,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Show the rules, propose the next version or vote for it, or withdraw a decision that is not in force yet."""
+    """Run the chosen action: show the rules, vote for a new version, or withdraw a pending upgrade."""
     with closing(find_node(options.data_dir, options.rpc)) as node:
         network = _Network(node, known_names(options.data_dir))
         if options.action == "propose":
@@ -84,7 +84,7 @@ def _show(node: NodeClient, network: _Network) -> int:
     print(f"version {network.version} of the rules is in force")
     if network.decided:
         left = max(network.decided.height - network.height, 0)
-        print(f"version {wanted} is decided, in force from height {network.decided.height} on: {left} blocks from now")
+        print(f"version {wanted} is decided, and takes effect at height {network.decided.height} (in {left} blocks)")
     elif wanted > network.version:
         print(f"version {wanted} can be proposed: psephos rules propose")
     for address in network.validators:
@@ -108,8 +108,8 @@ def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -
         raise ClusterError(
             f"not every validator is ready for version {version}:\n"
             + "".join(f"  {network.describe(address, version)}\n" for address in unready)
-            + f"Update these validators first, or pass --yes to vote anyway. The rules then change once a quorum of "
-            f"{quorum(len(network.validators))} is ready, and the other validators stop until they run a newer psephos."
+            + "Update these validators first, or pass --yes to vote anyway. With --yes, the rules change only when "
+            f"{quorum(len(network.validators))} validators (a quorum) are ready. The others then stop until updated."
         )
     proposed = [found for _, found in _open_proposals(node) if found.version == version]
     height = options.height or (proposed[-1].height if proposed else network.height + AHEAD_BLOCKS)

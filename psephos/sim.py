@@ -18,7 +18,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "Simulates one network for each seed, on all cores. The nodes run the real code, but their clocks, network "
         "and disks are simulated, with injected faults. A failed run prints its seed and the fewest faults that "
         "reproduce the failure. Exit code 0: every invariant held; "
-        "1: an invariant failed, or this is not a checkout of the repository with the packages for its tests."
+        "1: an invariant failed, or the repository's simulator or test dependencies are missing."
     )
     parser.add_argument("--seeds", type=int, default=100, metavar="N", help="the number of seeds (default: 100)")
     parser.add_argument("--from", dest="first", type=int, default=0, metavar="K", help="the first seed (default: 0)")
@@ -33,7 +33,7 @@ def run(options: argparse.Namespace) -> int:
     if not (CHECKOUT / SIMULATOR).is_file():
         print(
             f"✗ psephos sim: there is no {SIMULATOR} in {CHECKOUT}. The simulator is not installed with the package; "
-            "clone the repository and run 'make sim', or this command from its .venv",
+            "clone the repository and run 'make sim' there, or use the clone's .venv/bin/psephos",
             file=sys.stderr,
         )
         return 1

@@ -98,7 +98,7 @@ class GrowthRate:
         self._last = numbers
 
     def per_s(self, name: str, what: str) -> float | None:
-        """How much the counter `what` of the node `name` grows per second; None before the second sample."""
+        """The growth per second of a node's "height", "ballots" or "anchors"; None until there are two samples."""
         return self._per_s.get((name, what))
 
 

@@ -1,8 +1,8 @@
-"""Stores a batch's Merkle tree in a file, written in one pass over the leaves and read node by node.
+"""Stores a batch's Merkle tree in a file. Writing takes one pass over the leaves, and nodes are read on demand.
 
-The file begins with a line of JSON: format, algorithm, number of leaves. Then come the 32-byte hashes of all complete
-subtrees, level by level, from the leaves (level 0) up; level L has size >> L hashes. A million leaves take 64 MB, and
-every proof can be made from the file.
+The first line is JSON with the format, the algorithm and the number of leaves (`size`). The 32-byte hashes of all
+complete subtrees follow, level by level, starting with the leaves (level 0). Level L has `size >> L` hashes. A million
+leaves take 64 MB. The file is enough to build any inclusion proof.
 """
 
 import json
@@ -19,7 +19,7 @@ from merkle.trees import RFC6962
 
 FORMAT = "psephos-tree"
 CHUNK = 8_192
-REPEATS_AT_ONCE = 1_000_000  # leaves that are compared at a time
+REPEATS_AT_ONCE = 1_000_000  # how many leaves one pass of the search for duplicates keeps in memory
 _COPY_BYTES = 1 << 20
 
 
@@ -28,7 +28,7 @@ class TreeFileError(ValueError):
 
 
 def write_tree(path: Path, leaf_hashes: Iterable[bytes]) -> tuple[int, bytes]:
-    """Write the tree of these leaves, and return its size and root. Memory does not grow with the batch.
+    """Write the tree of these leaves, and return its size and root. Memory use is independent of the batch size.
 
     Raises OSError.
     """
@@ -107,9 +107,9 @@ class TreeFile:
             left -= len(data) // HASH_BYTES
 
     def repeats(self) -> tuple[int, int | None]:
-        """The number of leaves that are equal to an earlier one, and the index of the first such leaf.
+        """Return the number of duplicate leaves, and the index of the first duplicate (None if there is none).
 
-        Each pass over the leaves compares about REPEATS_AT_ONCE of them, so that memory does not grow with the batch.
+        To limit memory use, the search makes several passes. Each pass compares about REPEATS_AT_ONCE leaves.
         """
         parts = self.size // REPEATS_AT_ONCE + 1
         count, first = 0, self.size

@@ -83,5 +83,5 @@ def parse_proof(path: Path) -> TreeProof:
     if isinstance(found, ProductReceipt):
         return found.proof
     if not isinstance(found, TreeProof):
-        raise ClusterError(f"{path} is not a proof of a batch's tree")
+        raise ClusterError(f"{path} is not a Merkle proof for a product in a batch")
     return found

@@ -1,4 +1,4 @@
-"""`psephos trustee`: commands for trustees. They decrypt the sums of secret elections, each on their own computer."""
+"""`psephos trustee`: commands for a trustee, who helps to decrypt the tallies of secret elections."""
 
 import argparse
 import shutil
@@ -64,7 +64,7 @@ def _init(options: argparse.Namespace) -> int:
     write_atomically(folder / CONFIG_FILES["observer"], render_trustee(network, me))
     print(f"{folder} is ready. Give the validators' operators this address, over a channel that you trust:")
     print(f"\n  {address}\n")
-    print(f"Then start it, and leave it running: psephos node --config {folder / CONFIG_FILES['observer']}")
+    print(f"Then start the node, and leave it running: psephos node --config {folder / CONFIG_FILES['observer']}")
     print(f"To see its state: psephos trustee status --folder {folder}")
     return 0
 
@@ -133,16 +133,16 @@ def _backup(options: argparse.Namespace) -> int:
         out.mkdir(mode=0o700)
         for name in COPIED:
             shutil.copy(options.folder / name, out / name)
-        # Leave out the secrets that were used to make the key: the node erases them later, but cannot erase a copy.
+        # Omit the key ceremony's temporary secrets. The node erases them later, but could not erase them from a backup.
         write_kept(out / _secrets_name(options.folder), replace(kept, secrets={}))
         sync_folder(out)
     except FileExistsError:
         raise ClusterError(f"{out} exists already: name a new folder, and then destroy the old copy") from None
     except OSError as error:
         raise ClusterError(f"{out} cannot be written: {error.strerror}") from None
-    print(f"✓ {out} can decrypt elections with key {', '.join(map(str, kept.shares))}. Keep it locked away")
-    print(f"  Try it: psephos trustee rehearse --folder {out} --rpc http://…")
-    print("  If this computer is lost, copy the folder to another one and start its node there. Never run both")
+    print(f"✓ {out} holds this trustee's share of key {', '.join(map(str, kept.shares))}. Keep the backup locked away")
+    print(f"  Test the backup: psephos trustee rehearse --folder {out} --rpc http://…")
+    print("  If this computer is lost, copy the backup to another one and start the node there. Never run both nodes")
     return 0
 
 
@@ -156,10 +156,10 @@ def _rehearse(options: argparse.Namespace) -> int:
         for number, share in kept.shares.items():
             fits = multiply_base(share) == _read_public_share(node, number, address)
             faults += not fits
-            print(f"✓ can decrypt under key {number}" if fits else f"✗ has a wrong share of key {number}")
+            print(f"✓ the share of key {number} is correct" if fits else f"✗ the share of key {number} is wrong")
         (newest,) = node.read(CONTRACT, "keyInForce")
     if newest not in kept.shares:
-        print(f"✗ the folder has no share of key {newest}, which new elections use: make a new copy")
+        print(f"✗ new elections use key {newest}, but the folder has no share of it: make a new backup")
     return int(faults > 0 or newest not in kept.shares)
 
 

@@ -49,8 +49,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     renew = actions.add_parser(
         "renew",
         help="vote for a new key, keeping the same trustees",
-        description="Stolen shares can decrypt all ballots under their key: renew it regularly, and before an "
-        "important election.",
+        description="A thief with enough shares of a key can decrypt every ballot encrypted with that key. Renew the "
+        "key regularly, and before an important election.",
     )
     listing = actions.add_parser("list", help="show the trustees, and who is holding up a key ceremony")
     for action in (propose, renew):
@@ -89,20 +89,20 @@ def show(node: NodeClient, names: dict[str, str]) -> None:
     """Print the trustees, and the state of a running key ceremony."""
     in_force, newest = newest_ceremonies(node)
     if newest is None:
-        print("There are no trustees, and secret elections do not open: psephos trustees propose ADDRESS …")
+        print("There are no trustees, so secret elections cannot open. Run: psephos trustees propose ADDRESS …")
         return
     if in_force is not None:
         print(f"Key {in_force.number} is in force. Any {in_force.threshold} of these trustees can decrypt a tally:")
         _print_members(in_force.members, names)
     if newest == in_force:
         return
-    print(f"Ceremony {newest.number} makes a new key: {ROUNDS[newest.phase]}. It waits for:")
+    print(f"Ceremony {newest.number} is generating a new key ({ROUNDS[newest.phase]}). It is waiting for:")
     _print_members(newest.awaited, names)
     made, met = node.read(CONTRACT, "complaints", newest.number)
     for member, complained, accused in zip(newest.members, made, met, strict=True):
         if complained or accused:
             name = name_address(member, names)
-            print(f"  {name} restarted the ceremony {complained} times, and caused {accused} restarts by others")
+            print(f"  {name} made {complained} complaints and received {accused}. Each complaint restarts the ceremony")
     if max(made) >= trustees.COMPLAINTS_MAX:
         print("  Key shares keep failing checks: a trustee named above is faulty or dishonest. Vote to replace it")
 
@@ -117,7 +117,7 @@ def _read_proposed_set(options: argparse.Namespace, node: NodeClient) -> tuple[t
     if options.action == "renew":
         newest = newest_ceremonies(node)[1]
         if newest is None:
-            raise ClusterError("there are no trustees yet: psephos trustees propose ADDRESS …")
+            raise ClusterError("there are no trustees yet. Run: psephos trustees propose ADDRESS …")
         return tuple(map(parse_address, newest.members)), newest.threshold
     try:
         members = tuple(map(parse_address, options.members))
@@ -139,5 +139,5 @@ def _vote(
                 voter = name_address("0x" + key.address.hex(), names)
                 print(f"{voter} voted for {len(members)} trustees: {values[3]} of {values[4]} votes needed")
             elif name == "CeremonyBegun":
-                print(f"decided: ceremony {values[0]} has begun. `psephos trustees list` shows who is missing")
+                print(f"decided: ceremony {values[0]} has begun. `psephos trustees list` shows its progress")
                 return

@@ -63,7 +63,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _set_lan_access(network: Network, table: ProcessTable, *, wanted: bool) -> str:
-    """Open the gateway to other machines, or close it. Returns the API key for an open gateway, else an empty text."""
+    """Allow or deny other machines access to the gateway. Returns the API key if access is allowed, else ""."""
     gateway = network.gateway
     if gateway is None:
         if wanted:
@@ -95,7 +95,7 @@ def _apply_options(options: argparse.Namespace, network: Network, table: Process
     if options.evm and "evm" not in json.loads((table.data_dir / "genesis.json").read_bytes()):
         raise ClusterError(
             f"the network in {table.data_dir} was made without --evm, and its genesis cannot change: "
-            "use another --data-dir for one that runs contracts in Solidity"
+            "to run Solidity contracts, create a new network in another --data-dir"
         )
     ports = read_ports(options, network.ports)
     ports.check(len(network.of_kind(*NODES)))

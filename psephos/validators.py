@@ -25,9 +25,9 @@ def run(options: argparse.Namespace) -> int:
 
 
 def strength(count: int) -> str:
-    """A description of the faults that a set of `count` validators survives."""
+    """Describe the quorum and the fault tolerance of a set of `count` validators."""
     return (
-        f"{count} validators, quorum {quorum(count)}: survive {crash_tolerance(count)} crashed and "
+        f"{count} validators, quorum {quorum(count)}: tolerates {crash_tolerance(count)} crashed and "
         f"{tolerance(count)} Byzantine"
     )
 
@@ -50,8 +50,9 @@ def _check_active_quorum(options: argparse.Namespace, node: NodeClient, after: s
     """
     absent, names = find_absent(node, after), known_names(options.data_dir)
     for address, reason in sorted(absent.items()):
-        todo = "" if address in now else ": list it in that node's [p2p] observers, start it, and let it sync first"
-        print(f"warning: {name_address(address, names)} {reason}{todo}; until it takes part, it counts as crashed")
+        advice = ". First add it to the validators' [p2p] observers, start it, and let it sync"
+        warning = f"{name_address(address, names)} {reason}, so it counts as crashed until it takes part"
+        print(f"warning: {warning}{'' if address in now else advice}")
     if warning := check_quorum(len(after), len(after) - len(absent), is_sure=options.yes):
         print(f"warning: {warning}")
 

@@ -17,8 +17,8 @@ from light.receipt_check import Step
 from psephos.trust import add_trust_options, parse_hash, parse_proof, read_document, trusted_domain, trusted_overrides
 
 HONEST_LIMIT = (
-    "This holds unless a quorum of former validators works together to forge later blocks; "
-    "to rule that out, use --checkpoint to name a block that you know from another source."
+    "One risk remains: a quorum of former validators could collude to forge later blocks. "
+    "To rule that out, use --checkpoint to name a block that you know from another source."
 )
 
 
@@ -33,7 +33,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--checkpoint",
         metavar="HASH|FILE",
-        help="a trusted block hash, or a file that proves that a block hash was published in a public chain",
+        help="a trusted block hash, or a file with proof of the hash's publication on a public chain",
     )
     parser.add_argument("--proof", type=Path, metavar="PROOF", help="a product's proof; FILE is its anchor's receipt")
     parser.add_argument("--explain", action="store_true", help="show every hash")
@@ -96,7 +96,7 @@ def _public_steps(found: Checkable, published: Published) -> Iterator[Step]:
     head = found.anchor.head if isinstance(found, ProductReceipt) else getattr(found, "head", found)
     if not isinstance(head, LogHead) or head.header.hash != published.named.block_hash:
         height = published.named.height
-        reason = f"it names block {height}, not this receipt's block: request the receipt with checkpoint=published"
+        reason = f"it is for block {height}, but the receipt is not. Request the receipt with checkpoint=published"
         raise InvalidReceipt("the publication", reason)
     yield from published.steps(head.header.timestamp)
 

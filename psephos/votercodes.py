@@ -28,8 +28,8 @@ from psephos.gatewayclient import GatewayClient, add_gateway_options, find_gatew
 from psephos.offline import progress
 from serving.files import sync_folder, write_atomically
 
-LOOKS = 60
-AGAIN_S = 0.5
+POLLS_MAX = 60
+POLL_INTERVAL_S = 0.5
 UNCHECKED = ".unchecked"  # the file of codes has this suffix until the lists on the chain have been verified
 
 
@@ -65,7 +65,7 @@ def run(options: argparse.Namespace) -> int:
     if unchecked.exists():
         unchecked.replace(options.out)
         sync_folder(options.out.absolute().parent)
-    print(f"✓ {options.out} holds {len(codes):,} codes. Each casts one ballot: hand them out, then destroy the file")
+    print(f"✓ {options.out} holds {len(codes):,} codes, one per voter. Hand them out, then destroy the file")
     return 0
 
 
@@ -140,11 +140,11 @@ def _register_voters(gateway: GatewayClient, id_: int, listed: list[str]) -> Non
 
 async def _wait_for_list(chain: ChainReader, id_: int) -> None:
     """Wait until the verified chain has the complete list of voters. The nodes that we query may lag the gateway."""
-    for _ in range(LOOKS):
+    for _ in range(POLLS_MAX):
         found = await chain.election(id_)
         if found is not None and found.secret is not None and found.secret.is_listed:
             return
-        await asyncio.sleep(AGAIN_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
     raise NoValidator(f"election {id_} has no complete list of voters on the chain")
 
 

@@ -24,7 +24,7 @@ elif ! docker info > /dev/null 2>&1; then
 fi
 
 compose=(docker compose --project-name psephos-check)
-# Port 0 is any free port, so a network that already runs here is not disturbed.
+# Port 0 lets Docker choose a free port. This avoids conflicts with a network that is already running on this machine.
 export PSEPHOS_GATEWAY_PORT=0 PSEPHOS_RPC_PORT_1=0 PSEPHOS_RPC_PORT_2=0 PSEPHOS_RPC_PORT_3=0 PSEPHOS_BOOTNODE_PORT=0
 export PSEPHOS_OBSERVER_PORT=0 PSEPHOS_PROMETHEUS_PORT=0 PSEPHOS_GRAFANA_PORT=0
 

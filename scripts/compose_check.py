@@ -99,7 +99,7 @@ class Composed:
         return self.http.post(self.rpc_url(service), json=body).json()["result"]
 
     def height(self, service: str) -> int:
-        """A node's final height."""
+        """The height of a node's newest final block."""
         return int(self.call(service, "eth_blockNumber"), 16)
 
     def vote(self, *, wait_s: int = 10) -> httpx.Response:
@@ -143,7 +143,7 @@ def check_hardening(composed: Composed, services: tuple[str, ...]) -> None:
     for service in services:
         found = composed.inspect(service)
         host = found["HostConfig"]
-        assert host["ReadonlyRootfs"], f"{service}: its root file system can be written"
+        assert host["ReadonlyRootfs"], f"{service}: its root file system is writable"
         assert host["CapDrop"] == ["ALL"], f"{service}: capabilities {host['CapDrop']}"
         assert not host["CapAdd"], f"{service}: capabilities {host['CapAdd']}"
         assert not host["Privileged"], f"{service}: privileged"
@@ -154,7 +154,7 @@ def check_hardening(composed: Composed, services: tuple[str, ...]) -> None:
         assert host["RestartPolicy"]["Name"] == "unless-stopped", f"{service}: {host['RestartPolicy']}"
         assert found["Config"]["User"] == USER, f"{service}: runs as {found['Config']['User']!r}"
         for port, published in (host["PortBindings"] or {}).items():
-            assert {each["HostIp"] for each in published} == {"127.0.0.1"}, f"{service}: {port} is open to others"
+            assert {each["HostIp"] for each in published} == {"127.0.0.1"}, f"{service}: {port} is not localhost-only"
         for mount in found["Mounts"]:
             if mount["Type"] != "tmpfs":
                 assert mount["Type"] == "volume", f"{service}: {mount}"
@@ -166,8 +166,8 @@ def check_hardening(composed: Composed, services: tuple[str, ...]) -> None:
         assert fields["NoNewPrivs"].strip() == "1", f"{service}: {status}"
         write = composed.docker("exec", found["Id"], "sh", "-c", "touch /app/x /etc/x 2>&1; pip 2>&1", check=False)
         assert write.count("Read-only file system") == 2, f"{service}: {write}"
-        assert "not found" in write, f"{service}: pip is there"
-    say(f"{len(services)} containers are hardened as promised")
+        assert "not found" in write, f"{service}: pip is installed"
+    say(f"{len(services)} containers pass the hardening checks")
 
 
 def check_secrets(composed: Composed) -> None:
@@ -195,11 +195,14 @@ def check_kill(composed: Composed) -> None:
     composed.docker("kill", composed.container("validator-3"))
     composed.run("up", "--detach", "--wait")
     composed.wait_until_healthy()
-    composed.check_votes_confirm("gateway and a validator killed, and up again")
+    composed.check_votes_confirm("after killing and restarting the gateway and a validator")
 
 
 def check_pause(composed: Composed) -> None:
-    """Votes must go on with one validator paused. With two paused, no vote is lost, even if the gateway is killed."""
+    """Check that voting continues with one validator paused.
+
+    With two validators paused, no acknowledged vote may be lost, even if the gateway is killed.
+    """
     composed.pause("validator-3")
     composed.check_votes_confirm("a validator paused")
     composed.pause("validator-2")
@@ -209,11 +212,11 @@ def check_pause(composed: Composed) -> None:
     composed.docker("start", composed.container("gateway"))
     composed.run("unpause", "validator-2", "validator-3")
     composed.wait_until_healthy()
-    say("two validators paused, then the gateway killed: the pending votes are confirmed")
+    say("no pending vote was lost while two validators were paused and the gateway was killed")
 
 
 def check_partition(composed: Composed) -> None:
-    """Check that votes go on while one validator has no network, and that it catches up afterwards."""
+    """Check that voting continues while one validator has no network, and that it catches up afterwards."""
     network = next(iter(composed.inspect("validator-1")["NetworkSettings"]["Networks"]))
     composed.docker("network", "disconnect", network, composed.container("validator-1"))
     composed.check_votes_confirm("a validator cut off")
@@ -238,7 +241,7 @@ def check_observer(composed: Composed) -> None:
     files = profile.run("exec", "-T", "observer", "ls", "/network/observer").split()
     assert "guard" not in files, files
     assert "chain" in files, files
-    say("the observer follows and signs nothing")
+    say("the observer follows the chain and does not sign blocks")
     profile.run("rm", "--stop", "--force", "observer")
 
 
@@ -261,7 +264,7 @@ def check_profiles(composed: Composed) -> None:
         assert service["cap_drop"] == ["ALL"], name
         for source in _bind_mounts(service):
             assert source.exists(), f"{name} mounts {source}, which is not there"
-    say(f"{len(services)} services in all profiles")
+    say(f"the configuration of all {len(services)} services is valid")
 
 
 def _bind_mounts(service: dict[str, Any]) -> Iterator[Path]:

@@ -10,7 +10,7 @@ DEADLINE_S = 120
 
 
 def await_quorum(client: httpx.Client) -> None:
-    """Return once the gateway reaches a quorum. Raises TimeoutError."""
+    """Wait until the gateway can reach a quorum of validators. Raises TimeoutError."""
     deadline = time.monotonic() + DEADLINE_S
     while time.monotonic() < deadline:
         try:
@@ -23,7 +23,10 @@ def await_quorum(client: httpx.Client) -> None:
 
 
 def main(url: str, election: int, ballots: int) -> int:
-    """Returns exit code 0 once all records are confirmed. A development network creates the election on demand."""
+    """Send ballots and an anchor, and return 0 once all are confirmed.
+
+    The election need not exist: a development network creates it on demand.
+    """
     with httpx.Client(base_url=url, timeout=15, headers={"prefer": "wait=10"}, trust_env=False) as client:
         await_quorum(client)
         for number in range(ballots):
@@ -33,7 +36,7 @@ def main(url: str, election: int, ballots: int) -> int:
             assert answer.json()["status"] == "confirmed", answer.text
         second = {"voter_id": f"{election}-0", "election_id": election, "choice": 1}
         answer = client.post("/api/votes/submit", json=second)
-        assert answer.status_code == 409, f"a second vote of one voter: {answer.text}"
+        assert answer.status_code == 409, f"a voter's second vote was not refused with 409: {answer.text}"
         results = client.get("/api/votes/results", params={"election_id": election}).json()
         assert (results["total"], results["verified"]) == (ballots, True), results
         anchor = {

@@ -96,7 +96,7 @@ show() {
     done
     if [ -t 2 ]; then printf '\r\033[K' >&2; fi
 }
-# shellcheck disable=SC2086  # only_binary is one word or none
+# shellcheck disable=SC2086  # $only_binary is unquoted, so that an empty value adds no argument
 {
     "$venv/bin/python" -m pip install --disable-pip-version-check --no-input --require-hashes $only_binary \
         -r "$lock" 2>&1 && : > "$venv/.installed"

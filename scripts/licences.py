@@ -1,7 +1,7 @@
 """Writes docs/LICENCES.md, which lists the licence of each runtime dependency. Reads the installed packages' metadata.
 
-`licences.py` writes the file; `licences.py --check` fails if it is out of date. Both fail at a licence that is not
-known to be compatible, so that nobody adds one without having read it.
+`licences.py` writes the file; `licences.py --check` fails if it is out of date. Both fail if a licence is not
+listed in COMPATIBLE, so that someone has to read each new licence.
 """
 
 import re
@@ -21,9 +21,9 @@ SPDX_ALIASES = {
     "MIT License": "MIT",
     "PSFL (Keccak: CC0 1.0 Universal)": "PSF-2.0 AND CC0-1.0",
 }
-# A program under the Apache License 2.0 may use unchanged packages under any of these licences. MPL-2.0 requires that
-# changes to files under it be published; there are no such changes. GPL, AGPL, SSPL and "non-commercial"
-# are not listed, because each sets conditions for the whole program.
+# A program under the Apache License 2.0 may use unchanged packages under any of these licences. MPL-2.0 requires
+# publishing any changes to the package's files, but Psephos makes none. GPL, AGPL, SSPL and "non-commercial" licences
+# are not listed, because they impose conditions on the whole program.
 COMPATIBLE = {
     "Apache-2.0",
     "BSD-2-Clause",
@@ -43,12 +43,12 @@ HEAD = """\
 
 Psephos is under the Apache License 2.0. The table lists its runtime dependencies: every package of `requirements.lock`,
 with the licence that the package itself names. All of these licences allow use as a dependency of Psephos.
-`scripts/licences.py` writes this file, and fails at a licence that it does not know. Development tools
+`scripts/licences.py` writes this file, and fails if it finds an unknown licence. Development tools
 (`requirements-dev.lock`) are not shipped. The Compose profile `observability` starts Prometheus (Apache-2.0) and
 Grafana (AGPL-3.0-only) as separate programs.
 
-Some wheels contain compiled libraries: plyvel has LevelDB (BSD-3-Clause) and Snappy (BSD-3-Clause), coincurve has
-libsecp256k1 (MIT), cryptography OpenSSL (Apache-2.0), uvloop libuv (MIT) and aiohttp llhttp (MIT).
+Some wheels contain compiled libraries: LevelDB and Snappy (both BSD-3-Clause) in plyvel, libsecp256k1 (MIT) in
+coincurve, OpenSSL (Apache-2.0) in cryptography, libuv (MIT) in uvloop, and llhttp (MIT) in aiohttp.
 
 | package | version | licence | needed by |
 |---|---|---|---|
@@ -56,7 +56,7 @@ libsecp256k1 (MIT), cryptography OpenSSL (Apache-2.0), uvloop libuv (MIT) and ai
 
 
 class LicenceError(Exception):
-    """A package whose licence is missing or not known to be compatible; the message says which."""
+    """A package's licence cannot be determined, or is not known to be compatible."""
 
 
 def locked(text: str) -> list[tuple[str, str, str]]:
@@ -77,7 +77,7 @@ def licence_of(name: str, version: str) -> str:
     except PackageNotFoundError:
         raise LicenceError(f"{name} is in the lock file, but not installed: run `make environment-dev`") from None
     if found.version != version:
-        raise LicenceError(f"{name} {version} is locked and {found.version} installed: run `make environment-dev`")
+        raise LicenceError(f"{name} is at {found.version}, but locked to {version}: run `make environment-dev`")
     metadata = found.metadata
     classifiers = [
         text.rpartition(" :: ")[2] for text in metadata.get_all("Classifier") or () if text.startswith("License ::")

@@ -1,9 +1,9 @@
 """Reads request bodies within limits of time and size, and decompresses them.
 
-A body that cannot be read is its sender's error, never a failure of this process.
+An unreadable body always causes a client error (4xx), never a server error.
 
-Servers that use this module set `auto_decompress=False`. aiohttp's own decompression answers some broken bodies and
-unknown encodings with a server error, or with advice to install a library.
+Servers that use this module set `auto_decompress=False`. Otherwise, aiohttp would answer some broken bodies and
+unknown encodings with a server error, or tell the client to install a library.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ _RAW_DEFLATE = -15  # some senders leave out the zlib header that RFC 9110 asks 
 
 
 class BodyRefused(Exception):
-    """A body that cannot be read: the HTTP status, a stable code, and the reason in words."""
+    """A request body cannot be read. Carries the HTTP status, a stable error code and a message."""
 
     def __init__(self, status: int, code: str, reason: str) -> None:
         super().__init__(reason)
@@ -37,7 +37,7 @@ async def read_body(request: web.Request, within_s: float) -> bytes:
     """
     bytes_max = request.client_max_size
     try:
-        if request.content.is_eof():  # small bodies arrive with the head: no timer needed
+        if request.content.is_eof():  # the whole body has already arrived, so no timeout is needed
             raw = request.content.read_nowait()
         else:
             async with asyncio.timeout(within_s):
@@ -87,4 +87,4 @@ def _broken(coding: str) -> BodyRefused:
 
 
 def _too_large(bytes_max: int) -> BodyRefused:
-    return BodyRefused(413, "request-entity-too-large", f"The body is too large: at most {bytes_max} bytes are read.")
+    return BodyRefused(413, "request-entity-too-large", f"The body is too large: the limit is {bytes_max} bytes.")

@@ -1,7 +1,7 @@
 """Guards a listening socket: limits connections, and ends those that send too slowly, read nothing or stay idle.
 
-aiohttp's own timeouts begin only after a request's head. Without this guard, a client that sends half a head, or never
-reads its answer, stays connected for ever.
+aiohttp's own timeouts start only once a request's headers have arrived. Without this guard, a client could stay
+connected for ever by sending incomplete headers, or by never reading the response.
 """
 
 import asyncio
@@ -35,12 +35,12 @@ class Guarded(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.requests = 0  # the number of requests in progress
         self.since = time.monotonic()  # when the last request ended, or the next one began to arrive
-        self.started = True  # a request is arriving, or the connection is new and awaits its first request
+        self.started = True  # True while a request is arriving, and while a new connection awaits its first request
         self.received_bytes = 0  # the bytes of requests that are arriving or being answered
         self.paused_at: float | None = None
         self.address = ""  # the peer's IP address
         self.is_ending = False  # the connection was aborted, and is not closed yet
-        # Set only for a WebSocket. The WebSocket handler, not this guard, then disconnects slow readers.
+        # Set only for a WebSocket. Slow readers of a WebSocket are disconnected by its handler, not by this guard.
         self.frames: Frames | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -62,7 +62,7 @@ class Guarded(asyncio.Protocol):
             self._inner.data_received(data)
 
     def upgrade(self, early: bytes) -> None:
-        """Treat the connection as a WebSocket from now on. `early`: bytes that came after the upgrade request."""
+        """Treat the connection as a WebSocket from now on. `early` is the data that followed the upgrade request."""
         self.frames = Frames()
         self._follow(self.frames, early)
 
@@ -100,7 +100,7 @@ class Guarded(asyncio.Protocol):
         """Whether the connection has exceeded a time limit, and must end."""
         if self.frames is not None:
             if self.transport is not None and not self.transport.is_reading():
-                self.since = now  # do not blame the client: the server itself pauses reading while it answers calls
+                self.since = now  # restart the timeout: the server has paused reading to answer calls
             return self.started and now - self.since > sender_s
         if self.paused_at is not None and now - self.paused_at > sender_s:
             return True  # the client does not read its answer
@@ -115,12 +115,12 @@ class ConnectionGuard:
     Args:
         connections_max: the maximum number of open connections.
         per_address_max: the maximum number of connections from one address (default: `connections_max`).
-        sender_s: the timeout for receiving a request's head, and for the client to read an answer.
+        sender_s: how long a client may take to send a request's headers, or to read an answer.
         idle_s: how long a connection is kept between two requests.
         bytes_max: the limit on the total size of all requests in progress. The same limit applies separately to
             unread answers. Above either limit, the connections that hold the most bytes are closed.
-        stop: after this signal, each connection ends with its next answer, so that load balancers move its client to
-            another process.
+        stop: after this signal, each connection closes after its next answer, so that a load balancer moves the client
+            to another process.
     """
 
     def __init__(
@@ -180,9 +180,9 @@ class ConnectionGuard:
         if self._is_over:
             return False
         if self._counts[connection.address] >= self._per_address_max:
-            if not self._make_room(one for one in self._connections if one.address == connection.address):
+            if not self._evict_idle(one for one in self._connections if one.address == connection.address):
                 return False
-        elif len(self._connections) >= self._max and not self._make_room(self._connections):
+        elif len(self._connections) >= self._max and not self._evict_idle(self._connections):
             return False
         self._connections[connection] = None
         self._counts[connection.address] += 1
@@ -190,7 +190,7 @@ class ConnectionGuard:
             self._by_transport[connection.transport] = connection
         return True
 
-    def _make_room(self, connections: Iterable[Guarded]) -> bool:
+    def _evict_idle(self, connections: Iterable[Guarded]) -> bool:
         """Evict one idle connection. Returns False if none is idle.
 
         Picks the address with the most connections, and then its connection that has been idle the longest. Connections
@@ -220,7 +220,7 @@ class ConnectionGuard:
         return True
 
     def begin(self, request: web.Request) -> Guarded | None:
-        """Record that a request's head has arrived. Returns its connection."""
+        """Record that a request's headers have arrived. Returns its connection."""
         return self.begin_over(request.transport)
 
     def begin_over(self, transport: asyncio.BaseTransport | None) -> Guarded | None:
@@ -243,7 +243,7 @@ class ConnectionGuard:
         connection.received_bytes = 0
 
     def left_s(self, request: web.Request) -> float:
-        """How long the rest of a request may take to arrive: head and body share one time limit."""
+        """The seconds left for the request's body to arrive. Headers and body share one time limit."""
         connection = self._by_transport.get(request.transport) if request.transport is not None else None
         return self._sender_s - (time.monotonic() - connection.since if connection is not None else 0)
 
@@ -286,7 +286,7 @@ async def stop_listening(server: asyncio.Server) -> None:
     """
     loop = asyncio.get_running_loop()
     for listening in server.sockets:
-        loop.remove_reader(listening.fileno())  # without effect on uvloop, which watches the socket in another way
+        loop.remove_reader(listening.fileno())  # stops accepting; has no effect on uvloop
     await asyncio.sleep(0)
     server.close()
 

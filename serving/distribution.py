@@ -1,4 +1,4 @@
-"""Histograms for one event loop: recording a value costs a binary search and two additions."""
+"""Cheap histograms without locks. Recording a value costs only a binary search and two additions."""
 
 from bisect import bisect_left
 from collections import Counter
@@ -10,7 +10,7 @@ FAST_S = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 
 
 
 class Distribution:
-    """A histogram: how many values lay at or below each bound, and their sum. For one thread or event loop."""
+    """A histogram that counts values in buckets, and keeps the sum of all values. It is not thread-safe."""
 
     __slots__ = ("_bounds", "_counts", "sum")
 
@@ -30,7 +30,7 @@ class Distribution:
         return sum(self._counts)
 
     def buckets(self) -> list[tuple[str, float]]:
-        """Prometheus's cumulative buckets: the upper bound as text, and how many values lay at or below it."""
+        """Return cumulative buckets for Prometheus, as pairs of (upper bound, number of values up to that bound)."""
         names = [*(f"{bound:g}" for bound in self._bounds), "+Inf"]
         return [(name, float(count)) for name, count in zip(names, accumulate(self._counts), strict=True)]
 

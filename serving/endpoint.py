@@ -1,4 +1,4 @@
-"""Parses `host:port`, to listen at or connect to. The host is a name, an IPv4 address, or an IPv6 one in brackets."""
+"""Parses `host:port` strings. The host is a name, an IPv4 address, or an IPv6 address in brackets."""
 
 import re
 from ipaddress import IPv6Address, ip_address
@@ -20,12 +20,12 @@ class Endpoint(NamedTuple):
 
 
 def parse_bind(text: str) -> Endpoint:
-    """The endpoint in `text`, to listen at; port 0 lets the system choose one. Raises ValueError."""
+    """Parse a `host:port` to listen on. Port 0 lets the system choose a port. Raises ValueError."""
     return parse_endpoint(text, port_min=0)
 
 
 def parse_endpoint(text: str, *, port_min: int = 1) -> Endpoint:
-    """The endpoint in `text`, to connect to. Raises ValueError."""
+    """Parse a `host:port` to connect to. Raises ValueError."""
     host, colon, port_text = text.rpartition(":")
     if not colon or not host or not _PORT.fullmatch(port_text) or not port_min <= (port := int(port_text)) <= 65535:
         expected = f"expected HOST:PORT, for instance 127.0.0.1:8001, with a port from {port_min} to 65535"
@@ -41,7 +41,7 @@ def parse_endpoint(text: str, *, port_min: int = 1) -> Endpoint:
 
 
 def is_wildcard(host: str) -> bool:
-    """Whether `host` stands for every address of a machine: a server can listen there, but nobody can connect to it."""
+    """Whether `host` is a wildcard address such as 0.0.0.0, which is valid for listening but not for connecting."""
     try:
         return ip_address(host).is_unspecified
     except ValueError:

@@ -1,8 +1,8 @@
 """The fast lane: answers plain JSON POSTs without using aiohttp's router or its request and response objects.
 
-This is much cheaper. aiohttp still parses all requests, and serves the unusual ones: those that arrive in parts, are
-pipelined, or end their connection. docs/adr/0007 lists the requests that take the fast lane, and what each
-saves.
+This saves CPU time. aiohttp still parses all requests. It also serves the unusual ones, such as requests that arrive in
+parts, are pipelined, or close their connection. docs/adr/0007 lists the requests that take the fast lane, and the
+measured savings.
 """
 
 import asyncio
@@ -33,10 +33,10 @@ class PendingRequest:
 
 
 class FastHandler(web.RequestHandler):
-    """aiohttp's handler of one connection, except that requests accepted by `begin` bypass aiohttp.
+    """Extends aiohttp's connection handler. Requests that the `begin` method accepts bypass aiohttp's processing.
 
     Args:
-        paths: the paths of the requests that `begin` may accept; they are POSTs of JSON.
+        paths: the URL paths whose JSON POSTs are offered to `begin`.
     """
 
     __slots__ = ("_paths", "_pending", "guard", "handed_over")
@@ -59,7 +59,7 @@ class FastHandler(web.RequestHandler):
         if waiter is None or waiter.done():  # aiohttp is serving a request
             super().data_received(data)
             return
-        self._waiter = None  # aiohttp must not wake before `_takes_first` has decided
+        self._waiter = None  # keep aiohttp's task asleep until the request has been offered to `begin`
         try:
             super().data_received(data)
         finally:
@@ -84,7 +84,7 @@ class FastHandler(web.RequestHandler):
     def _takes_first(self) -> bool:
         """Offer the first queued request to `begin`. Returns whether `begin` accepted it.
 
-        The request must be the only one in the queue, and a complete, plain JSON POST to one of `paths`.
+        Only a complete, plain JSON POST to one of `paths` is offered, and only if no other request is queued.
         """
         message, payload = self._messages[0]
         if (
@@ -136,7 +136,7 @@ class FastHandler(web.RequestHandler):
         self._go_on()
 
     def hand_over(self, pending: PendingRequest) -> None:
-        """Let aiohttp finish this request, unless the client has gone."""
+        """Let aiohttp finish this request, unless the client has disconnected."""
         self._pending = None
         is_there = self.transport is not None and not self.transport.is_closing()
         if is_there and self._waiter is not None and not self._waiter.done():
@@ -149,7 +149,7 @@ class FastHandler(web.RequestHandler):
             self._handler_waiter.set_result(None)
 
     def close(self) -> None:
-        """Take no more requests; a caller who waits for an answer, or reads one, still gets it."""
+        """Stop accepting requests. An answer that is pending or partly sent is still delivered."""
         if self._pending is None and not self._paused:
             super().close()
         else:
@@ -164,12 +164,12 @@ class FastHandler(web.RequestHandler):
     def _process_keepalive(self) -> None:
         if self._pending is None:
             super()._process_keepalive()
-        else:  # a request waits for its answer, so check again later
+        else:  # a request is still in progress, so check again later
             self._keepalive_handle = self._loop.call_later(self._keepalive_timeout, self._process_keepalive)
 
 
 def _refilled(raw: bytes, handler: FastHandler) -> StreamReader:
-    """A new stream with this body, for aiohttp: the request's own stream was read already."""
+    """Put the body into a new stream for aiohttp, because the request's original stream has been consumed."""
     payload = StreamReader(handler, len(raw), loop=handler._loop)  # the whole body fits, so reading never pauses
     payload.feed_data(raw)
     payload.feed_eof()
@@ -178,7 +178,7 @@ def _refilled(raw: bytes, handler: FastHandler) -> StreamReader:
 
 @lru_cache(maxsize=2)
 def _dated(now_s: int) -> str:
-    """The Date and Server headers of a response, and the blank line after them. Cached: they change once a second."""
+    """The Date and Server headers and the closing blank line. Cached, since the date changes only once a second."""
     moment = time.gmtime(now_s)
     day = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")[moment.tm_wday]
     month = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")[moment.tm_mon - 1]

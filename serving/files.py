@@ -1,4 +1,4 @@
-"""Writes small files so that a crash leaves the old content or the new."""
+"""Writes small files atomically: after a crash, a file has either its old or its new content."""
 
 import os
 from pathlib import Path

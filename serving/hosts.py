@@ -51,8 +51,8 @@ class Hosts:
 
     Args:
         names: the allowed names; "*" for any.
-        plain: whether to allow names without a dot, too, such as those of containers in one network. No attacker
-            can register such a name.
+        plain: whether to also allow names without a dot, such as container names. This is safe, because an attacker
+            cannot register such a name.
     """
 
     def __init__(self, names: Iterable[str], *, plain: bool = False) -> None:

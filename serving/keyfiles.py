@@ -31,13 +31,13 @@ _KEY_HINT = "; `psephos keys new` makes one"
 
 
 class SecretError(OperatorError):
-    """A key or secret file is missing, open to others, or malformed. The message never shows its content."""
+    """A key or secret file is missing, not private, or malformed. The message never shows its content."""
 
 
 def read_private(path: Path, what: str, hint: str = "; `psephos init` makes it") -> bytes:
-    """The content of a file that only its owner may read. Raises SecretError when it is missing or open to others.
+    """Read a private file. Raises SecretError if the file is missing, or if other users have access to it.
 
-    `what`: the file's name in errors. `hint`: advice for the error about a missing file.
+    `what` describes the file in error messages. `hint` is appended to the message if the file is missing.
     """
     if looks_like_secret(path.name):
         raise SecretError(f"{what}: expected a file name, but found what looks like a secret")
@@ -83,7 +83,7 @@ def read_or_make_secret(path: Path, what: str) -> bytes:
     try:
         if not path.exists():
             write_private(path, f"0x{secrets.token_hex(SECRET_BYTES)}\n")
-            log.info("made %s in %s, which did not exist", what, path)
+            log.info("created %s in the new file %s", what, path)
     except FileExistsError:
         pass  # another process made the file meanwhile: use its secret
     except OSError as error:
@@ -104,7 +104,7 @@ def _parse_secret(content: bytes, path: Path, what: str) -> bytes:
 def write_private(path: Path, content: str) -> None:
     """Write a new file with mode 0600, and sync it and its folder. Raises FileExistsError if the file exists.
 
-    An incomplete file is deleted again, since half a key would block the next attempt.
+    If writing fails, the incomplete file is deleted, so that it does not block the next attempt.
     """
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
@@ -155,9 +155,9 @@ def key_text(key: SigningKey, password: bytes | None = None) -> str:
 
 
 def load_key(path: Path, password_file: Path | None = None, *, what: str = "the key file") -> SigningKey:
-    """Read a key file. Raises SecretError if it is missing, open to others, or not a key; never quotes its content.
+    """Read a key file. Raises SecretError if the file is missing, is not private, or holds no valid key.
 
-    `password_file` is needed for a keystore and ignored for a line of hex; `what` names the file in errors.
+    Only a keystore needs `password_file`. `what` describes the file in error messages, which never show its content.
     """
     content = read_private(path, what, _KEY_HINT)
     if not looks_like_keystore(content):

@@ -1,4 +1,4 @@
-"""Reads password-protected private keys: keystore V3 of geth and eth-account (Web3 Secret Storage)."""
+"""Reads password-protected private keys in the V3 keystore format (Web3 Secret Storage) of geth and eth-account."""
 
 import json
 import re
@@ -33,10 +33,10 @@ def parse_keystore(content: bytes) -> dict[str, Any]:
     except (ValueError, RecursionError):
         document = None
     if not isinstance(document, dict):
-        raise KeystoreError(f"is not a JSON object of at most {KEYSTORE_BYTES_MAX} bytes")
+        raise KeystoreError(f"the file is not a JSON object of at most {KEYSTORE_BYTES_MAX} bytes")
     document = {str(name).lower(): value for name, value in document.items()}  # old programs write "Crypto"
     if document.get("version") != 3:
-        raise KeystoreError(f"has version {document.get('version')!r}, expected a keystore of version 3")
+        raise KeystoreError(f"the file has version {document.get('version')!r}, expected version 3")
     try:
         crypto = document["crypto"]
         kdf, parameters = crypto["kdf"], crypto["kdfparams"]
@@ -51,14 +51,14 @@ def parse_keystore(content: bytes) -> dict[str, Any]:
     if values[-1] != 32:
         raise KeystoreError(f"kdfparams dklen {values[-1]}: expected 32")
     if kdf == "scrypt" and (128 * values[0] * values[1] > SCRYPT_BYTES_MAX or values[2] > 16):
-        raise KeystoreError(f"its scrypt would need more than {SCRYPT_BYTES_MAX >> 20} MiB, or more than 16 lanes")
+        raise KeystoreError(f"its scrypt parameters need more than {SCRYPT_BYTES_MAX >> 20} MiB, or have p above 16")
     if kdf == "pbkdf2" and values[0] > PBKDF2_ROUNDS_MAX:
         raise KeystoreError(f"kdfparams c {values[0]}: at most {PBKDF2_ROUNDS_MAX}")
     return document
 
 
 def open_keystore(content: bytes, password: bytes) -> SigningKey:
-    """The key in a keystore; takes about a second and 256 MiB by design. Raises KeystoreError."""
+    """Decrypt a keystore's key. By design, this takes about a second and 256 MiB of memory. Raises KeystoreError."""
     from eth_keyfile.keyfile import decode_keyfile_json  # imported here, since the import takes half a second
 
     document = parse_keystore(content)
@@ -67,10 +67,10 @@ def open_keystore(content: bytes, password: bytes) -> SigningKey:
     except (ValueError, TypeError, KeyError, AssertionError) as error:
         if "MAC mismatch" in str(error):
             raise KeystoreError("the password is wrong, or the keystore is damaged") from None
-        raise KeystoreError("is damaged: its fields do not make a private key") from None
+        raise KeystoreError("the file is damaged: it does not contain a valid private key") from None
     named = str(document.get("address") or key.address.hex()).lower().removeprefix("0x")
     if named != key.address.hex():
-        raise KeystoreError(f"names address 0x{named[:40]} but holds the key of 0x{key.address.hex()}")
+        raise KeystoreError(f"the file names address 0x{named[:40]} but holds the key of 0x{key.address.hex()}")
     return key
 
 

@@ -1,4 +1,4 @@
-"""Log lines, as text for people or JSON for programs: one line for each record, with the id of its request."""
+"""Formats logs as text for people, or as JSON for programs. Each record is one line, and includes its request id."""
 
 import json
 import logging
@@ -67,7 +67,7 @@ class TextFormatter(logging.Formatter):
 
 
 class JsonFormatter(logging.Formatter):
-    """One object on each line: time (UTC, RFC 3339), level, process, logger, message, then the record's own fields."""
+    """Formats a record as JSON with time (UTC, RFC 3339), level, process, logger, message and any extra fields."""
 
     def __init__(self, name: str) -> None:
         super().__init__()

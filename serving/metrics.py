@@ -1,7 +1,7 @@
-"""A process's metrics for Prometheus: their definitions, the page that a scrape reads, and the listener.
+"""Defines a process's Prometheus metrics, and serves them over HTTP.
 
-Processes keep plain integers and `Distribution`s, and put them on a `Page` at each scrape: nothing is computed, locked
-or allocated for metrics between two scrapes.
+A process keeps its metrics as plain integers and `Distribution`s, and copies them to a `Page` at each scrape. Between
+scrapes, metrics need no further computation, locks or allocations.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 REQUEST_BYTES_MAX = 8_192
-REQUEST_S_MAX = 5.0  # a scraper that takes longer to ask, or to read the answer, is disconnected
+REQUEST_S_MAX = 5.0  # the time limit for a scraper to send its request and read the answer
 CONNECTIONS_MAX = 16
 LAG_EVERY_S = 0.25
 
@@ -70,12 +70,12 @@ class Page(Collector):
         family.add_metric(labels, distribution.buckets(), distribution.sum)
 
     def put_counts(self, metric: Metric, counts: Mapping[str, int]) -> None:
-        """Add a sample for each value of the metric's one label."""
+        """Add the samples of a metric with a single label. `counts` maps each label value to its count."""
         for label, count in sorted(counts.items()):
             self.put(metric, count, label)
 
     def put_distributions(self, metric: Metric, distributions: Iterable[tuple[str, Distribution]]) -> None:
-        """Add a histogram for each value of the metric's one label."""
+        """Add the histograms of a metric with a single label, given as pairs of (label value, histogram)."""
         for label, distribution in distributions:
             self.put_distribution(metric, distribution, label)
 
@@ -115,7 +115,7 @@ Fill = Callable[[Page], Awaitable[None]]
 
 
 class MetricsServer:
-    """Answers GET /metrics on a listener of its own, so that the metrics need not be public.
+    """Answers GET /metrics on a separate port, so that the metrics can stay private.
 
     Args:
         bind: host and port; port 0 lets the system choose.
@@ -139,7 +139,10 @@ class MetricsServer:
         self._one_at_a_time = asyncio.Lock()
 
     async def start(self) -> None:
-        """Listen, and watch the event loop. Raises OSError when the port is taken, or the URL cannot be written."""
+        """Start listening, and start measuring the event loop's lag.
+
+        Raises OSError if the port is in use, or if `url_file` cannot be written.
+        """
         host, port = self._bind
         self._server = await asyncio.start_server(self._serve, host, port, limit=REQUEST_BYTES_MAX)
         self._watching = asyncio.create_task(self._measure_loop_lag(), name="lag")
@@ -158,7 +161,7 @@ class MetricsServer:
             await stop_listening(self._server)
 
     async def page(self) -> bytes:
-        """The page for a scraper."""
+        """Collect all metrics, and return them in Prometheus's text format."""
         async with self._one_at_a_time:
             page = Page(self._metrics)
             await self._fill(page)
@@ -185,7 +188,7 @@ class MetricsServer:
             pass  # a malformed or slow request gets no answer
         finally:
             self._connections -= 1
-            writer.transport.abort()  # closing would wait for ever for a client that does not read
+            writer.transport.abort()  # unlike close(), abort() does not wait for the client to read
 
     async def _answer(self, request: bytes) -> bytes:
         method, _, rest = request.partition(b"\r\n")[0].partition(b" ")

@@ -1,6 +1,6 @@
-"""A process's settings: a TOML file checked by pydantic, every key overridable by an environment variable.
+"""Loads a process's settings from a TOML file, and validates them with pydantic. Paths are relative to that file.
 
-`PSEPHOS_NODE_RPC__BIND=0.0.0.0:8545` stands for `bind` in the table `[rpc]`. Paths are relative to the file's folder.
+An environment variable can override any key. For example, `PSEPHOS_NODE_RPC__BIND` sets `bind` in the table `[rpc]`.
 """
 
 import json
@@ -65,8 +65,8 @@ class MetricsConfig(Table):
 
     bind: Bind | None = Field(
         default=None,
-        description="host:port that serves GET /metrics without authentication; off if left out; port 0 picks a free "
-        "port, which is written to `url_file`",
+        description="the host:port at which to serve GET /metrics, without authentication (default: off). With port "
+        "0, the system picks a free port; see `url_file`",
     )
     url_file: Path = Field(default=Path("metrics.url"), description="where to write the URL of the metrics")
 

@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
-SLICE_S = 0.002  # after this much work, other tasks get the event loop
+SLICE_S = 0.002  # after this many seconds of work, a Budget yields to the event loop
 
 CLIENT: ContextVar[str] = ContextVar("client", default="")
 """The client whose request is being served: an IP address, or an API key's name."""
@@ -25,8 +25,8 @@ AHEAD_MAX = 3
 class Shares:
     """A pool of `places` slots that clients share.
 
-    A client that holds less than an equal share gets a slot even if the pool is full. So no client can lock out
-    another. As a result, the limit is soft: 4 clients can hold about twice `places`, and 256 clients about six times.
+    A client that holds less than an equal share gets a slot even if the pool is full, so no client can lock out
+    another. The limit is therefore soft: 4 clients can hold about 2 * `places` slots, and 256 about 6 * `places`.
     """
 
     def __init__(self, places: int) -> None:
@@ -58,7 +58,7 @@ class FairQueue(Generic[Item]):
     """
 
     def __init__(self) -> None:
-        self._by_client: dict[str, deque[Item]] = {}  # in the order in which clients are served
+        self._by_client: dict[str, deque[Item]] = {}  # each client's items; the first client is served next
 
     def __bool__(self) -> bool:
         return bool(self._by_client)
@@ -122,11 +122,11 @@ class FairLock:
 class Budget(FairLock):
     """A lock that throttles expensive work to the fraction `share` of a core, by pausing between uses.
 
-    Without this limit, one caller's long requests would delay the process's own duties. After an idle period, a burst
-    of `saved_s` seconds of work runs without pauses.
+    Without this limit, one caller's long requests would delay the process's urgent work. After an idle period, up to
+    `saved_s` seconds of work can run without a pause.
 
-    The budget counts elapsed time, not CPU time. So on busy cores, throttled work gets less CPU time, which leaves more
-    for urgent work.
+    The budget counts elapsed time, not CPU time. When the cores are busy, throttled work therefore gets less CPU time,
+    and urgent work gets more.
     """
 
     def __init__(self, share: float, saved_s: float = 1.0, is_scarce: Callable[[], bool] = lambda: True) -> None:

@@ -1,4 +1,4 @@
-"""Settings for all tests: no property test fails because the machine is slow."""
+"""Turns off Hypothesis's time limits, so that a slow machine cannot fail a property test."""
 
 from hypothesis import HealthCheck, settings
 

@@ -1,4 +1,4 @@
-"""Checks that import-linter cannot make: purity beyond imports, size limits, and the separation of the node's shell."""
+"""Architecture rules that import-linter cannot check: no I/O in pure code, size limits, isolation of the node shell."""
 
 import ast
 import re
@@ -76,7 +76,7 @@ def graph() -> grimp.ImportGraph:
 
 
 def shells() -> set[str]:
-    """The modules of the node's shell: those directly in `node`, not in its subfolders, except the pure ones."""
+    """The modules of the node's shell, which are the impure modules at the top level of `node`."""
     found = {f"node.{path.stem}" for path in (ROOT / "node").glob("*.py") if path.stem != "__init__"}
     return found - set(pure_sources())
 
@@ -133,7 +133,7 @@ def test_each_file_says_what_it_is_for() -> None:
 
 
 def test_docstrings_begin_with_a_noun_or_a_verb() -> None:
-    """For example "Answers every caller", not "Whoever asks is told"."""
+    """A docstring must not begin with a word like "Whoever": write "Answers every caller" instead."""
     for path in FILES:
         for node in ast.walk(parsed(path)):
             if isinstance(node, (ast.Module, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)):
@@ -144,7 +144,7 @@ def test_docstrings_begin_with_a_noun_or_a_verb() -> None:
 
 @pytest.mark.parametrize("package", PRODUCT)
 def test_importing_a_package_loads_nothing(package: str) -> None:
-    """Importing a pure module must not load its package's server. `merkle` has no server, so it may contain code."""
+    """Each `__init__.py` must be empty, so that importing a pure module loads no server code. `merkle` is exempt."""
     for path in (ROOT / package).rglob("__init__.py"):
         if path == ROOT / "merkle" / "__init__.py":
             continue
@@ -167,7 +167,7 @@ def test_nothing_is_left_for_later() -> None:
     "room", ["merkle", "serving", "chain", "light", "node.consensus", "node.p2p", "node.rpc", "gateway", "bootnode"]
 )
 def test_rooms_never_reach_the_nodes_shell(room: str) -> None:
-    """Direct and indirect imports are forbidden. Every module in the shell's folder counts, also new ones."""
+    """These packages must not import a module of the node's shell, even indirectly. New shell modules count, too."""
     assert len(shells()) > 3
     reached = graph().find_upstream_modules(room, as_package=True) & shells()
     chains = {
@@ -186,7 +186,7 @@ def test_only_the_signing_module_touches_the_curve_and_only_keccak_the_hash() ->
 
 
 def test_each_public_type_has_a_name_of_its_own() -> None:
-    """Readers stumble over a name with two meanings."""
+    """No two public classes may share a name, because that confuses readers."""
     modules: dict[str, list[str]] = {}
     for path in MODULES:
         for node in parsed(path).body:
@@ -197,7 +197,7 @@ def test_each_public_type_has_a_name_of_its_own() -> None:
 
 
 def test_documents_name_code_that_exists() -> None:
-    """Documents name code as `room/file.py` or `room/file.py:function`, from the project's root."""
+    """Documents name code as `package/file.py` or `package/file.py:function`, relative to the project's root."""
     for document in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")):
         for name, function in re.findall(r"`([\w/]+/\w+\.py)(?::(\w+))?`", document.read_text()):
             assert (ROOT / name).is_file(), f"{shown(document)} names {name}"
@@ -207,7 +207,7 @@ def test_documents_name_code_that_exists() -> None:
 
 def test_the_gateways_folder_shows_its_parts_at_a_glance() -> None:
     parts = [path for path in (ROOT / "gateway").iterdir() if path.suffix == ".py" or list(path.glob("*.py"))]
-    assert len(parts) - 1 <= 20, "group some of gateway/ in a folder"  # __init__.py aside
+    assert len(parts) - 1 <= 20, "group some of gateway/ in a folder"  # do not count __init__.py
 
 
 def test_test_files_have_names_of_their_own() -> None:
@@ -260,6 +260,6 @@ def test_pages_make_no_markup_of_text(path: Path) -> None:
 
 
 def test_no_message_relies_on_an_exception_being_false() -> None:
-    """An exception is true even if its text is empty, so a fallback text needs `str(error) or ...`."""
+    """An exception is truthy even if its message is empty. Write `str(error) or ...`, not `error or ...`."""
     for path in MODULES:
         assert not re.search(r"\b(\w+) or type\(\1\)", path.read_text()), shown(path)

@@ -1,4 +1,4 @@
-"""scripts/environment.sh: a clear error for each unsuitable Python, and no work if nothing has changed."""
+"""scripts/environment.sh must reject an unsuitable Python with a clear error, and do nothing if nothing has changed."""
 
 import os
 import shutil
@@ -88,7 +88,7 @@ def test_made_once_usable_from_anywhere_and_made_again_when_moved(checkout: Path
 
 
 def test_a_link_to_the_environment_of_another_tree_is_left_alone(checkout: Path, tmp_path: Path) -> None:
-    """That environment belongs to another folder. Making it anew here would delete the other folder's environment."""
+    """If `.venv` is a symlink to another checkout's environment, rebuilding it would destroy that environment."""
     theirs = tmp_path / "theirs"
     (theirs / "bin").mkdir(parents=True)
     (checkout / ".venv").symlink_to(theirs)

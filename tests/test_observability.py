@@ -1,4 +1,4 @@
-"""Checks deploy/observability against the existing metrics, and the runbook in docs/OPERATIONS.md against both."""
+"""Checks that the metrics, the files in deploy/observability and the runbook in docs/OPERATIONS.md match each other."""
 
 import re
 from typing import Any
@@ -47,7 +47,7 @@ def test_every_metric_and_label_in_use_exists(where: str, expression: str) -> No
 
 
 def test_counters_are_looked_at_as_rates() -> None:
-    """A counter's value depends on the process's age. Only counters of forbidden events may be compared directly."""
+    """Counters grow with uptime, so queries must use `rate` or `increase`. Only the equivocation counter is exempt."""
     for where, expression in expressions():
         for name in names_in(expression)[0]:
             if name.endswith("_total") and name != "psephos_equivocations_total":

@@ -1,4 +1,4 @@
-"""Tests where dependencies come from, and that each ignored warning of the security linter has a reason."""
+"""Checks the origin of our dependencies, and that each suppressed warning of the security linter states a reason."""
 
 import re
 import subprocess

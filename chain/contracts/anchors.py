@@ -31,7 +31,7 @@ _ANCHOR_GAS = 40_000
 _VIEW_GAS = 5_000
 _ITEM_GAS = 2_000
 _ARGUMENTS = 4
-_OFFSET = (96).to_bytes(32, "big")  # where the algorithm begins in the event's data: after three words
+_OFFSET = (96).to_bytes(32, "big")  # offset of the `algorithm` string in the event's data (three words)
 _BY_BATCH_ID = flatlog.id_prefix(ANCHORS_LOG)
 
 ABI = load_abi("Anchors")
@@ -66,7 +66,7 @@ def end_block(block: BlockContext) -> None:
 
 
 def anchor_of(state: State, batch_id: bytes) -> Anchor | None:
-    """The anchor of a batch at this state's height."""
+    """The anchor of a batch as of `state`, or None."""
     index = flatlog.index_of(state, ANCHORS_LOG, batch_id, state.storage(ANCHORS, SIZE_SLOT))
     return None if index is None else anchor_at(state, index)
 

@@ -61,9 +61,9 @@ def unchecked_ballots(state: State, domain: Domain, transaction: Transaction) ->
 
 
 def check_ballots(election: BallotForm, ballots: Sequence[bytes]) -> None:
-    """Check packed ballots. Raises InvalidTransaction: one invalid ballot makes the whole transaction invalid.
+    """Check packed ballots. Raises InvalidTransaction if any ballot is invalid.
 
-    So gateways check each ballot before they put it into a transaction.
+    One invalid ballot invalidates the whole transaction, so gateways check each ballot before they include it.
     """
     for _, fault in check_all_packed(election, ballots):
         raise InvalidTransaction("invalid secret ballot", str(fault))

@@ -124,14 +124,14 @@ def unpack_records(packed: bytes) -> list[tuple[int, int]]:
 
 
 def read_tally(state: State, election: Election) -> Tally:
-    """The tally at this state's height."""
+    """The election's tally as of `state`."""
     first = data_slot(election.base + COUNTS)
     counts = [state.storage(ELECTIONS, first + option) for option in range(options_count(state, election))]
     return Tally(counts, state.storage(ELECTIONS, election.base + SEALED))
 
 
 def ballot_by_nullifier(state: State, election: Election, nullifier: bytes) -> Ballot | None:
-    """The ballot under a nullifier, at this state's height."""
+    """The ballot with this nullifier as of `state`, or None."""
     size = state.storage(ELECTIONS, election.base + LOG_SIZE)
     index = flatlog.index_of(state, election.number, nullifier, size)
     return None if index is None else ballot_at(state, election, index)
@@ -146,7 +146,7 @@ def ballot_at(state: State, election: Election, index: int) -> Ballot:
 
 
 def _packed_record(state: State, height: int, position: int, begin: int) -> bytes:
-    """The packed record at `begin` in the calldata of a final block's transaction; `begin` is 0 for `cast`."""
+    """Read the packed record at offset `begin` in a final transaction's calldata. `begin` is 0 for a `cast` call."""
     data = state.calldata(height, position)
     if begin == 0:
         return _cast_record(data)
@@ -155,7 +155,7 @@ def _packed_record(state: State, height: int, position: int, begin: int) -> byte
 
 
 def _cast_record(data: bytes) -> bytes:
-    """The packed record equivalent to the calldata of `cast`. Reverts if the calldata is malformed."""
+    """Convert the calldata of `cast` into a packed record. Reverts if the calldata is malformed."""
     begin, end = ABI.tail_bytes(data, _CAST_ARGUMENTS)
     kind = int.from_bytes(data[100:132], "big")
     if kind > 255:
@@ -164,7 +164,7 @@ def _cast_record(data: bytes) -> bytes:
 
 
 def ballot_by_record_id(state: State, election: Election, record_id: bytes) -> Ballot | None:
-    """The ballot under a record id, at this state's height."""
+    """The ballot with this record id as of `state`, or None."""
     stored = state.record(flatlog.record_id_prefix(election.number) + record_id)
     if stored is None:
         return None
@@ -208,13 +208,13 @@ class _BallotBox:
         self._entries: list[bytes] = []  # the new entries of the log
         self._leaf_hashes: list[bytes] = []
         self._choices: list[int] = []  # the option of each open ballot; -1 for a sealed or secret ballot
-        # After a conflict, this is the log index of the existing ballot.
-        self.standing = 0
+        # When a nullifier or record id is already in use, this is the log index of the ballot that uses it.
+        self.existing_index = 0
 
     def put(self, data: bytes, places: Iterable[tuple[int, int]], offset: int | None) -> bytes:
         """Check the packed records at `places` in `data`, and collect the accepted ones. Returns the Outcome of each.
 
-        `offset` is where `data` begins in the calldata; None for `cast`, whose calldata has no packed record.
+        `offset` is the position of `data` in the calldata. It is None for `cast`, whose calldata has no packed record.
 
         The code is one loop over local variables, since function calls and attribute lookups would double its run time.
         """
@@ -250,9 +250,9 @@ class _BallotBox:
             record_key = by_record_id + data[middle : begin + 64]
             stored = new.get(key) or record(key)
             if stored is not None and is_before(stored, index):
-                # A repeated ballot may have a new record id, so hash it with the stored id and compare the leaf hashes.
-                standing, leaf_hash = self._read_existing_entry()
-                again = leaf_prefix + standing[:64] + data[begin + 64 : end]
+                # Is it the same ballot again? Its record id may differ, so compute its leaf hash with the stored id.
+                existing, leaf_hash = self._read_existing_entry()
+                again = leaf_prefix + existing[:64] + data[begin + 64 : end]
                 outcomes.append(1 if sha256(again).digest() == leaf_hash else 2)
                 continue
             stored = new.get(record_key) or record(record_key)
@@ -285,16 +285,16 @@ class _BallotBox:
         return self._secret is not None and nullifier == credential and is_listed(self._state, self._secret, credential)
 
     def _is_before(self, stored: bytes, index: int) -> bool:
-        """Whether a stored log index is below `index`, the log's current size. Saves the stored index in `standing`.
+        """Decode `stored` into `existing_index`, and return whether it is below `index`, the log's current size.
 
         This check matters for calls on a past state, because the lookup by id also finds ballots that were cast later.
         """
-        self.standing = int.from_bytes(stored, "big")
-        return self.standing < index
+        self.existing_index = int.from_bytes(stored, "big")
+        return self.existing_index < index
 
     def _read_existing_entry(self) -> tuple[bytes, bytes]:
-        """The log entry and leaf hash of the ballot at index `standing`, from this call, this block or the database."""
-        index, log = self.standing, self._election.number
+        """Read the log entry and leaf hash at `existing_index`, from this call, this block or the database."""
+        index, log = self.existing_index, self._election.number
         if index >= self._first:
             return self._entries[index - self._first], self._leaf_hashes[index - self._first]
         appended = self._call.block.appended.get(log)
@@ -369,9 +369,9 @@ def _cast(call: Call) -> bytes:
     nullifier, record_id, kind, content = record[:32], record[32:64], record[64], record[RECORD_HEAD_BYTES:]
     (outcome,) = box.put(record, ((0, len(record)),), None)
     if outcome in (Outcome.REPEATED, Outcome.NULLIFIER_USED):
-        raise ABI.revert("AlreadyCast", nullifier, box.standing)
+        raise ABI.revert("AlreadyCast", nullifier, box.existing_index)
     if outcome == Outcome.RECORD_ID_TAKEN:
-        raise ABI.revert("RecordIdTaken", record_id, box.standing)
+        raise ABI.revert("RecordIdTaken", record_id, box.existing_index)
     if outcome == Outcome.CHOICE_OUTSIDE:
         election = require_election(call.block.state, int.from_bytes(data[4:36], "big"))
         raise ABI.revert("InvalidChoice", content[0], options_count(call.block.state, election))
@@ -406,7 +406,7 @@ def _ballot_by_record_id(call: Call, id_: int, record_id: bytes) -> tuple[object
 
 
 def _ballots(call: Call, id_: int, first: int, count: int) -> tuple[object, ...]:
-    """A page of ballots within the PAGE_* limits. It has at least one ballot, unless none is left.
+    """Return a page of ballots. The PAGE_* limits cap its size, but always allow at least one ballot.
 
     A page may be shorter than `count`, so callers continue after its last ballot.
     """

@@ -48,7 +48,7 @@ class BlockContext:
 
 @dataclass(slots=True)
 class Call:
-    """One call of a contract. `gas_used` starts with the intrinsic gas. `value` (in wei) is transferred already."""
+    """A contract call. `gas_used` starts at the intrinsic gas. `value` (in wei) has already been transferred."""
 
     block: BlockContext
     sender: bytes

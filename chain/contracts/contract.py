@@ -99,7 +99,7 @@ class Abi:
         return event.name, arguments
 
     def revert(self, name: str, *arguments: object) -> Revert:
-        """The exception with which a contract refuses a call."""
+        """Build the Revert exception for the ABI error `name`. The caller raises it."""
         return Revert(self.encode_error(name, *arguments))
 
     def bind(
@@ -111,9 +111,9 @@ class Abi:
     ) -> Handler:
         """A handler that charges `gas`, decodes the arguments, calls `function` and encodes what it returns.
 
-        `check` sees the calldata before anything is decoded.
+        `check` validates the raw calldata before it is decoded.
 
-        Transactions cannot call views: nobody would see the result, and large reads take much time for little gas.
+        Transactions cannot call views: nobody would see the result, and large reads are slow but cost little gas.
         """
         signature = self.functions[name]
 
@@ -172,14 +172,14 @@ class NativeContract:
         self.name = abi.name
         self.address = address
         self.initialise = initialise
-        # 0xfe is the EVM's INVALID opcode: an EVM without this native contract fails at once, and does no harm.
+        # 0xfe is the EVM's INVALID opcode: if an ordinary EVM runs this placeholder code, the call fails harmlessly.
         self.code = b"\xfe" + f"psephos:{abi.name}:1".encode()
         self._handlers = {abi.functions[name].id: handler for name, handler in handlers.items()}
 
     def call(self, call: Call) -> bytes:
         """Answer a call with its ABI-encoded output. Raises Revert or OutOfGas; the caller then reverts the state."""
         if call.value:
-            raise Revert(b"")  # like Solidity's functions that are not payable
+            raise Revert(b"")  # as a non-payable Solidity function does
         handler = self._handlers.get(call.data[:4])
         if handler is None:
             raise self.abi.revert("UnknownFunction", call.data[:4].ljust(4, b"\0"))

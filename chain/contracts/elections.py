@@ -49,7 +49,7 @@ _REGISTRARS, _REGISTRAR, COUNTS, SEALED = range(7, 11)
 
 KIND_OPEN = 0
 KIND_SEALED = 1
-KIND_SECRET = 2  # a secret election accepts only this kind of ballot; the SecretElections contract creates it
+KIND_SECRET = 2  # the only kind of ballot that a secret election accepts (see the SecretElections contract)
 KIND_NAMES = {KIND_OPEN: "open", KIND_SEALED: "sealed", KIND_SECRET: "secret"}
 KINDS_ALL = 3
 OPTIONS_RANGE = (2, 64)
@@ -112,7 +112,7 @@ class Election:
 
 @dataclass(frozen=True, slots=True)
 class Definition:
-    """The definition of an election. Closing and cancelling change only fields of `election`."""
+    """The definition of an election. Only its `election` field can change, when it is closed or cancelled."""
 
     election: Election
     title: str
@@ -122,7 +122,7 @@ class Definition:
 
 
 def read_election(state: Slots, id_: int) -> Election | None:
-    """The election with this id; None when nobody created it."""
+    """The election with this id, or None if it does not exist."""
     base = mapping_slot(id_, ELECTIONS_SLOT)
     origin = state.storage(ELECTIONS, base + _ORIGIN)
     if origin == 0:
@@ -155,7 +155,7 @@ def options_count(state: State, election: Election) -> int:
 
 
 def may_cast(state: State, election: Election, sender: bytes) -> bool:
-    """Whether `sender` may cast: it is one of the election's registrars, or a gateway if the election lists none."""
+    """Whether `sender` may cast ballots. Only the election's registrars may; if it has none, the gateways may."""
     if state.storage(ELECTIONS, election.base + _REGISTRARS) == 0:
         return validators.is_gateway(state, sender)
     slot = mapping_slot(int.from_bytes(sender, "big"), election.base + _REGISTRAR)
@@ -268,7 +268,7 @@ def create(
 
 
 def close(call: Call, id_: int) -> tuple[object, ...]:
-    """Close an election now. Registrars may still deliver earlier ballots until the delivery grace is over."""
+    """Close an election now. Registrars may still deliver earlier ballots until the grace period ends."""
     election = _require_changeable(call, id_, (ElectionState.SCHEDULED, ElectionState.OPEN))
     slot = election.base + _SCHEDULE
     schedule = call.block.state.storage(ELECTIONS, slot) & ~(0xFFFFFFFFFFFFFFFF << 64)
@@ -289,7 +289,7 @@ def cancel(call: Call, id_: int) -> tuple[object, ...]:
 
 
 def election_view(call: Call, id_: int) -> tuple[object, ...]:
-    """The fields that the view `election` returns; zeros and the state UNKNOWN for an unknown id."""
+    """Implement the view function `election`. For an unknown id, return zeros and the state UNKNOWN."""
     found = definition(call.block.state, id_)
     if found is None:
         return "", (), 0, 0, 0, 0, int(ElectionState.UNKNOWN), bytes(20), (), bytes(32)
@@ -309,7 +309,7 @@ def election_view(call: Call, id_: int) -> tuple[object, ...]:
 
 
 def definition(state: Slots, id_: int) -> Definition | None:
-    """Everything that the contract stores about an election except its ballots; None when nobody created it."""
+    """Everything that the contract stores about an election except its ballots; None for an unknown id."""
     election = read_election(state, id_)
     if election is None:
         return None
@@ -326,7 +326,7 @@ def definition(state: Slots, id_: int) -> Definition | None:
 
 
 def definition_slots(id_: int) -> list[int]:
-    """The slots that `definition` reads for every election. `read_election` reads only the first two."""
+    """The storage slots that `definition()` always reads. `read_election()` reads only the first two of them."""
     base = mapping_slot(id_, ELECTIONS_SLOT)
     return [base + offset for offset in (_SCHEDULE, _ORIGIN, _KEY_CHECK, _TITLE, _OPTIONS, _REGISTRARS)]
 

@@ -12,8 +12,8 @@ key consists of `keyspace.RECORD`, the log number (u32) and one of these suffixe
     "codes" ‖ chunk (4)               → public credentials that may vote; secret elections only
 
 An entry is its id (32), its record id (32; elections only), the contract's own body, and its leaf hash (32). Entries
-are never changed or removed. So the log at a past height consists of its first entries, up to the size that the
-contract's storage had at that height.
+are never changed or removed. So the log at a past height is its first N entries, where N is the log size that the
+contract recorded at that height.
 
 The "n" and "r" keys are not written to the database, because random ids would cause constant compaction. Instead,
 `node.storage.recordindex` looks up ids with the help of the rows.
@@ -43,7 +43,7 @@ ANCHOR_ENTRY_BYTES = 143  # length of an entry as the contract makes it, without
 BALLOT_ENTRY_BYTES = 76
 _ID, _RECORD_ID, _FRONTIER = b"n", b"r", b"f"
 
-Get = Callable[[bytes], bytes | None]  # reads a database by a key of `chain.keyspace`
+Get = Callable[[bytes], bytes | None]  # returns the database value for a `chain.keyspace` key
 
 
 def id_prefix(log: int) -> bytes:
@@ -71,7 +71,7 @@ def index_of(state: State, log: int, id_: bytes, size: int) -> int | None:
 
 
 def entry_at(state: State, log: int, index: int) -> bytes:
-    """The entry at an index below the log's size in a final block. Raises LedgerError if it is missing."""
+    """Read the entry at `index`, which must already be in a final block. Raises LedgerError if it is missing."""
     return _entry(state.record(_row_key(log, index // ROW_ENTRIES)), log, index)
 
 
@@ -103,7 +103,7 @@ def node_reader(state: State, log: int) -> Callable[[int, int], bytes]:
 
 
 def grown_logs(writes: Mapping[bytes, bytes]) -> Iterator[tuple[int, int]]:
-    """The logs that a block's writes append to, each with its size after the block."""
+    """Yield (log number, new size) for each log that grows through a block's `writes`."""
     for key, value in writes.items():
         if len(key) == 6 and key[0] == keyspace.RECORD[0] and key[5] == _FRONTIER[0]:
             yield int.from_bytes(key[1:5], "big"), Frontier.decode(value).size
@@ -116,9 +116,9 @@ def stored_size(get: Get, log: int) -> int:
 
 
 def stored_ids(get: Get, log: int, first: int, end: int) -> Iterator[dict[bytes, bytes]]:
-    """Yield one mapping per row, from lookup key to log index, for the entries with first ≤ index < end.
+    """Yield a dict that maps lookup keys to log indexes for each stored row.
 
-    Raises LedgerError.
+    Only entries with first ≤ index < end are included. Raises LedgerError.
     """
     kinds = (_ID,) if log == ANCHORS_LOG else (_ID, _RECORD_ID)
     prefixes = [_key(log, kind) for kind in kinds]
@@ -135,7 +135,7 @@ def stored_ids(get: Get, log: int, first: int, end: int) -> Iterator[dict[bytes,
 
 
 def is_stored_at(get: Get, key: bytes, index: int) -> bool:
-    """Whether the log entry at `index` has the id that the lookup key `key` contains. Raises LedgerError."""
+    """Whether the id in the lookup key `key` matches the log entry at `index`. Raises LedgerError."""
     log = int.from_bytes(key[1:5], "big")
     entry = _entry(get(_row_key(log, index // ROW_ENTRIES)), log, index)
     begin = HASH_BYTES if key[5:6] == _RECORD_ID else 0
@@ -149,7 +149,7 @@ def append(state: State, log: int, appended: Appended) -> bytes:
     frontier = Frontier() if stored is None else Frontier.decode(stored)
     first = appended.first_index
     if frontier.size != first:
-        raise LedgerError(f"log {log} has {frontier.size} stored entries, expected {first} as in the state")
+        raise LedgerError(f"log {log} has {frontier.size} stored entries, but the state says {first}")
     completed = frontier.extend(appended.leaf_hashes)
     _extend_rows(state, partial(_row_key, log), first, appended.entries, appended.leaf_hashes)
     for level, index, hashes in completed:
@@ -161,9 +161,10 @@ def append(state: State, log: int, appended: Appended) -> bytes:
 
 
 def _extend_rows(state: State, key: Callable[[int], bytes], first: int, *columns: list[bytes]) -> None:
-    """Append items to rows, each of which has room for ROW_ENTRIES items. An item has one part from each column.
+    """Append items to stored rows, which hold up to ROW_ENTRIES items each.
 
-    `first` is the position of the first item in the whole sequence. All parts of a column have the same length.
+    Item i is the concatenation of element i of every column. Within a column, all elements have the same length.
+    `first` is the index of the first new item, counted across all rows.
     """
     row, offset = divmod(first, ROW_ENTRIES)
     item_bytes = sum(len(column[0]) for column in columns)

@@ -47,7 +47,7 @@ MEMBERS_MAX = {Role.VALIDATOR: VALIDATORS_MAX, Role.GATEWAY: GATEWAYS_MAX}
 
 
 class Membership(NamedTuple):
-    """Whether an address belongs to a set, and the number of the change that last added or removed it."""
+    """An address's membership in a set. `changed` is the serial number of the last change that added or removed it."""
 
     member: bool
     changed: int
@@ -96,12 +96,12 @@ def gateways(state: Slots) -> tuple[bytes, ...]:
 
 
 def members(state: Slots, role: Role) -> tuple[bytes, ...]:
-    """The members of a set, including every change decided so far, in ascending order."""
+    """The validators or the gateways, in ascending order. All changes decided so far are applied."""
     return read_addresses(state, VALIDATORS, _SET[role])
 
 
 def membership(state: Slots, role: Role, address: bytes) -> Membership:
-    """Whether `address` is a member after every change decided so far, and the number of its last change."""
+    """Read the Membership of `address` in this role. All changes decided so far are applied."""
     value = state.storage(VALIDATORS, membership_slot(role, address))
     return Membership(value & 1 == 1, value >> 8)
 
@@ -141,7 +141,7 @@ def may_send(state: StorageReader, address: bytes) -> bool:
 
 
 def chain_id(state: Slots) -> int:
-    """The chain id that genesis chose."""
+    """The chain id from genesis."""
     return state.storage(VALIDATORS, _CHAIN_ID)
 
 
@@ -185,7 +185,7 @@ def _replace(state: Slots, role: Role, removed: set[bytes], added: set[bytes], c
 
 
 def _is_set(state: StorageReader, mapping: int, address: bytes) -> bool:
-    """Read the flag for `address` from a mapping: the bool in `accounts`, or `Membership.member`."""
+    """Whether `address` is listed in `mapping`, which is either `accounts` or a Membership mapping."""
     return state.storage(VALIDATORS, mapping_slot(int.from_bytes(address, "big"), mapping)) & 1 == 1
 
 

@@ -45,7 +45,7 @@ class ProposalKind(IntEnum):
 
     @property
     def role(self) -> Role:
-        """Whether the proposal would change the validators or the gateways."""
+        """The set that the proposal would change: validators or gateways."""
         return Role.VALIDATOR if self <= ProposalKind.REPLACE_VALIDATOR else Role.GATEWAY
 
     @property
@@ -118,7 +118,7 @@ def count(state: Slots) -> int:
 
 
 def needed(state: Slots) -> int:
-    """How many votes decide a proposal: the smallest number that is more than half of the validators."""
+    """The number of votes needed to pass a proposal: a strict majority of the validators."""
     return len(members.next_validators(state)) // 2 + 1
 
 
@@ -163,7 +163,7 @@ def open_proposal(
 
 
 def votes(state: Slots, index: int) -> list[ProposalVote]:
-    """Every vote given on a proposal, in order."""
+    """Every vote cast on a proposal, in order."""
     length_slot = _slot(index) + 3
     first = data_slot(length_slot)
     values = (state.storage(VALIDATORS, first + i) for i in range(state.storage(VALIDATORS, length_slot)))
@@ -171,13 +171,13 @@ def votes(state: Slots, index: int) -> list[ProposalVote]:
 
 
 def counts(state: Slots, vote: ProposalVote) -> bool:
-    """Whether a vote counts: its voter has been a validator from the vote until now."""
+    """Whether a vote still counts. It counts only if the voter has remained a validator since voting."""
     voter = members.membership(state, Role.VALIDATOR, vote.voter)
     return voter.member and vote.changes >= voter.changed
 
 
 def counted_voters(state: Slots, index: int) -> list[bytes]:
-    """The validators whose votes on a proposal count now."""
+    """The validators whose votes on a proposal are still valid."""
     return [vote.voter for vote in votes(state, index) if counts(state, vote)]
 
 

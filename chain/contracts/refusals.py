@@ -11,8 +11,8 @@ _WORDS = {
     "AlreadyMember": "{0} is a member already",
     "AlreadyVoted": "{1} has already voted on proposal {0}",
     "AnchorExists": "the batch is already anchored, with the root {1}",
-    "CodesTaken": "election {0} already has {1} codes: another account has issued some",
-    "ElectionExists": "there is an election {0} already",
+    "CodesTaken": "election {0} already has {1} voter codes: another account issued codes in the meantime",
+    "ElectionExists": "election {0} already exists",
     "InvalidAccount": "{0}: {1}",
     "InvalidAnchor": "{0}",
     "InvalidBallot": "{0}",
@@ -27,10 +27,10 @@ _WORDS = {
     "LastValidator": "the last validator cannot be removed",
     "MalformedBallots": "the record at byte {0} of the batch is not a ballot",
     "NotAllowedToCreate": "the account {0} may not create elections",
-    "NotCreator": "the account {0} neither created the election nor may cast in it",
+    "NotCreator": "the account {0} did not create the election, and may not cast ballots in it",
     "NotGateway": "the account {0} is not a gateway of this network",
     "NotMember": "{0} is not a member",
-    "NotRegistrar": "the account {0} may not cast in this election",
+    "NotRegistrar": "the account {0} may not cast ballots in this election",
     "NotSecret": "election {0} is not secret",
     "NotTrustee": "the account {0} is not a trustee",
     "NotValidator": "{0} is not a validator",
@@ -40,7 +40,7 @@ _WORDS = {
     "TooManyMembers": "there can be at most {0} members",
     "UnknownElection": "there is no election {0}",
     "UnknownFunction": "the contract has no function {0}",
-    "UnknownKind": "there is no kind {0} of proposals",
+    "UnknownKind": "unknown proposal kind {0}",
     "UnknownProposal": "there is no proposal {0}",
 }
 _ELECTION_STATES: dict[object, str] = {
@@ -53,7 +53,7 @@ _ELECTION_STATES: dict[object, str] = {
 
 
 def in_words(name: str, arguments: Sequence[object]) -> str:
-    """The error of a native contract as a sentence. `Abi.decode_error` gives its `name` and `arguments`."""
+    """Format a native contract's error as a sentence. `name` and `arguments` come from `Abi.decode_error`."""
     shown = [f"0x{one.hex()}" if isinstance(one, bytes) else str(one) for one in arguments]
     if name == "ElectionNotOpen":
         return f"election {shown[0]} {_ELECTION_STATES.get(arguments[1], 'is not open')}"

@@ -19,7 +19,7 @@ _ADDED: dict[int, tuple[NativeContract, ...]] = {
 
 
 def contracts_of(version: int) -> Mapping[bytes, NativeContract]:
-    """The native contracts by address under a version of the rules."""
+    """Return a mapping from address to native contract for the given rules version."""
     return _CONTRACTS[version]
 
 
@@ -51,7 +51,7 @@ def place_contracts(state: State, before: int, version: int) -> None:
 def begin_block(block: BlockContext, override: Sequence[bytes] | None, upgraded: Upgrade | None) -> None:
     """Activate this height's validators: `override` if it is given, otherwise the elected set.
 
-    `upgraded`: newer rules that this block activates. They apply to transactions from the next block on.
+    If `upgraded` is given, also activate that rules upgrade. The new rules apply from the next block on.
     """
     if override is None:
         validators.begin_block(block.state)

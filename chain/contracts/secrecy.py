@@ -147,11 +147,11 @@ def election_text(state: Slots, domain: Domain, secret: Secret) -> str | None:
 
 
 known_election = lru_cache(maxsize=256)(read_election)
-"""`read_election` with a cache, since the same texts are parsed again and again."""
+"""A cached version of `read_election`. The same election texts are parsed repeatedly."""
 
 
 def encrypted_election(state: Slots, domain: Domain, id_: int) -> BallotForm | None:
-    """The form that ballots of the election `id_` must have; None if it is not secret or has no key yet."""
+    """Return the BallotForm of the election `id_`, or None if the election is not secret or has no key yet."""
     secret = read_secret(state, id_)
     text = None if secret is None else election_text(state, domain, secret)
     return None if text is None else known_election(text)
@@ -279,7 +279,7 @@ def require_secret(state: State, id_: int) -> Secret:
 
 
 def content_bytes(state: Slots, domain: Domain, id_: int) -> int:
-    """The length in bytes of each ballot of a secret election; 0 as long as none can be cast."""
+    """The length in bytes of each ballot of a secret election; 0 if the election cannot accept secret ballots now."""
     secret = read_secret(state, id_)
     found = encrypted_election(state, domain, id_) if secret and is_open(secret) else None
     return 0 if found is None else shape_of(found).bytes_count

@@ -1,8 +1,10 @@
 """The SecretElections contract. Ballots are encrypted and carry validity proofs. Only their sum is decrypted.
 
-The Elections contract keeps the schedule, the registrars and the log of ballots, under the same id; `secrecy` keeps the
-state that only secret elections have. `castBatch` casts a ballot of kind 2 like any other: its content is a packed
-ballot (`chain.secret.packed`), and its nullifier is the voter's public credential.
+A secret election also exists in the Elections contract, under the same id. That contract stores the schedule, the
+registrars and the ballot log. The module `secrecy` stores the state that only secret elections have.
+
+Secret ballots (kind 2) are cast with `castBatch`, like all ballots. A secret ballot's content is a packed ballot
+(`chain.secret.packed`), and its nullifier is the voter's public credential.
 """
 
 from dataclasses import replace
@@ -118,14 +120,15 @@ def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> tupl
     if not elections.may_change(state, elections.require_election(state, id_), call.sender):
         raise ABI.revert("NotCreator", call.sender)
     if not secret.has_codes:
-        raise ABI.revert("NotNow", id_, "its voters have no codes")
+        raise ABI.revert("NotNow", id_, "the election does not use voter codes")
     if secret.is_listed:
-        raise ABI.revert("NotNow", id_, "the list of credentials is complete")
+        raise ABI.revert("NotNow", id_, "the list of credentials is complete, so no more can be added")
     count = len(points) // 32
     call.charge(_CREDENTIAL_GAS * count)
     if len(points) % 32 or not (count == CREDENTIALS_AT_ONCE or (is_last and 0 < count < CREDENTIALS_AT_ONCE)):
         raise ABI.revert(
-            "InvalidCredentials", f"{len(points)} bytes, expected {CREDENTIALS_AT_ONCE} × 32, or fewer in the last part"
+            "InvalidCredentials",
+            f"{len(points)} bytes, expected {CREDENTIALS_AT_ONCE} credentials of 32 bytes (fewer if last chunk)",
         )
     if secret.credential_count + count > CREDENTIALS_MAX:
         raise ABI.revert("InvalidCredentials", f"an election can have at most {CREDENTIALS_MAX} credentials")
@@ -156,7 +159,7 @@ def _delivered(call: Call, id_: int) -> tuple[object, ...]:
     if not elections.may_cast(state, found, sender):
         raise ABI.revert("NotRegistrar", sender)
     if found.state_at(call.block.timestamp) is not ElectionState.DELIVERING:
-        raise ABI.revert("NotNow", id_, "it has not closed, or its time of delivery is over")
+        raise ABI.revert("NotNow", id_, "the election has not closed yet, or its delivery period is over")
     state.set_storage(SECRET_ELECTIONS, _delivered_slot(secret, sender), 1)
     listed = elections.registrars_of(state, found) or upgrade.without_markers(validators.gateways(state))
     is_last = all(state.storage(SECRET_ELECTIONS, _delivered_slot(secret, each)) for each in listed)
@@ -178,16 +181,16 @@ def _require_decryptable(call: Call, id_: int) -> tuple[Secret, Ceremony, Ballot
     if key is None or found is None or not is_over(state, secret, call.block.timestamp):
         raise ABI.revert("NotNow", id_, "ballots may still arrive")
     if elections.ballot_count(state, id_) < secret.ballots_min:
-        raise ABI.revert("NotNow", id_, f"it has fewer than {secret.ballots_min} ballots, so they are never decrypted")
+        raise ABI.revert("NotNow", id_, f"an election with fewer than {secret.ballots_min} ballots is never decrypted")
     if read_counts(state, secret) is not None:
-        raise ABI.revert("NotNow", id_, "it is already counted")
+        raise ABI.revert("NotNow", id_, "the election is already counted")
     return secret, key, found
 
 
 def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> tuple[object, ...]:
     """Check and store a trustee's partial decryption.
 
-    The additional `proof` is needed because a trustee can forge Belenios' own proofs for a wrong decryption.
+    `decryption` already contains Belenios' proofs, but a trustee could forge those. So an extra `proof` is required.
     """
     state = call.block.state
     secret, key, found = _require_decryptable(call, id_)

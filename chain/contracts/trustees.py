@@ -64,7 +64,7 @@ _Result = TypeVar("_Result")
 
 
 class Phase(IntEnum):
-    """The phase of a ceremony. In COMMIT, DEAL and CONFIRM, it expects the message of that name from every trustee."""
+    """The phase of a ceremony. COMMIT, DEAL and CONFIRM are its rounds; every trustee sends one message in each."""
 
     UNKNOWN = 0
     COMMIT = 1
@@ -107,7 +107,7 @@ def key_in_force(state: Slots) -> int:
 
 
 def first_key(state: Slots) -> int:
-    """The ceremony that made the network's first key; 0 as long as there is none."""
+    """The number of the ceremony that made the network's first key; 0 if there is no key yet."""
     return state.storage(TRUSTEES, _FIRST)
 
 
@@ -131,7 +131,7 @@ def certificates(state: Slots, found: Ceremony) -> list[str]:
 
 
 def commitment(state: Slots, found: Ceremony, place: int) -> bytes:
-    """The hash to which the member at `place` has committed in the first round."""
+    """The commitment (a hash) that the member at index `place` sent in the first round."""
     return state.storage(TRUSTEES, data_slot(_base(found.number) + _COMMITMENTS) + place).to_bytes(32, "big")
 
 
@@ -149,21 +149,21 @@ def share_keys(state: Slots, found: Ceremony) -> tuple[bytes, ...]:
 
 
 def document(state: Slots, found: Ceremony) -> str:
-    """The document that proves a confirmed key. The archives of elections contain it."""
+    """Build the document that proves how the ceremony's confirmed key was made. Election archives include it."""
     points = [part.decode() for part in _parts(state, found, _POINTS)]
     confirmations = [part.decode() for part in _parts(state, found, _CONFIRMATIONS)]
     return ceremony.trustees_text(certificates(state, found), points, confirmations)
 
 
 def is_trustee(state: StorageReader, address: bytes) -> bool:
-    """Whether an address belongs to the trustees of one of the newest ceremonies."""
+    """Whether the address is a trustee in one of the last RECENT ceremonies."""
     last = newest(state)
     found = (read_ceremony(state, number) for number in range(last, max(last - RECENT, 0), -1))
     return any(one is not None and address in one.members for one in found)
 
 
 def complaints(state: Slots, found: Ceremony) -> tuple[list[int], list[int]]:
-    """Count the complaints since the trustees were elected. Returns two lists by member: made and received."""
+    """Return two lists: how many complaints each member has made, and has received, since the set was elected."""
     said = state.storage(TRUSTEES, _base(found.number) + _COMPLAINTS)
     made, met = (
         [said >> 4 * (first + place) & 15 for place in range(len(found.members))] for first in (0, MEMBERS_MAX)
@@ -184,7 +184,7 @@ def _parts(state: Slots, found: Ceremony, which: int) -> list[bytes]:
 
 
 def begin(state: Slots, members: Sequence[bytes], threshold: int) -> int:
-    """Begin a ceremony and return its number. An unfinished ceremony is abandoned. Genesis may begin the first one."""
+    """Begin a new ceremony and return its number. If the previous ceremony is unfinished, it is abandoned."""
     number = newest(state) + 1
     state.set_storage(TRUSTEES, _COUNT, number)
     base = _base(number)
@@ -196,17 +196,18 @@ def begin(state: Slots, members: Sequence[bytes], threshold: int) -> int:
 def check_set(members: Sequence[bytes], threshold: int) -> str:
     """Validate a set of trustees and its threshold. Returns an error message, or "" if they are valid."""
     if not 1 <= len(members) <= MEMBERS_MAX or len(set(members)) != len(members):
-        return f"trustees must be 1 to {MEMBERS_MAX} different addresses"
+        return f"the trustee list must have 1 to {MEMBERS_MAX} different addresses"
     least = min(2, len(members))  # with a threshold of 1, any trustee could decrypt ballots alone
     if not least <= threshold <= len(members):
-        return f"the threshold of {len(members)} trustees must be {least} to {len(members)}, not {threshold}"
+        return f"with {len(members)} trustees, the threshold must be {least} to {len(members)}, not {threshold}"
     return ""
 
 
 def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[object, ...]:
     """Vote for a set of trustees. Once more than half of the validators have done so, a ceremony begins.
 
-    Votes always apply to the next ceremony. So validators can rotate the key by proposing the current set again.
+    Every ceremony makes a new key, so validators can rotate the key by voting for the current set again.
+    A vote counts only for the next ceremony.
     """
     state = call.block.state
     if not validators.is_validator(state, call.sender):
@@ -312,8 +313,9 @@ def _complain(call: Call, number: int, dealer: int) -> tuple[object, ...]:
 
     A trustee complains if it has lost its secrets, or if its share does not match the dealer's points.
 
-    The event names the sender and the dealer, since nobody else can tell which of them is lying. A trustee may complain
-    COMPLAINTS_MAX times. After that, the ceremony waits for this trustee until validators vote for another set.
+    The emitted event names both the sender and the dealer, because nobody else can tell which of them is lying.
+    A trustee may complain COMPLAINTS_MAX times. Further complaints are refused, so the ceremony stalls until this
+    trustee sends its message or the validators elect trustees again.
     """
     found = read_ceremony(call.block.state, number)
     if found is None or not found.awaited:
@@ -342,7 +344,7 @@ def _text(data: bytes) -> str:
 
 
 def _check(check: Callable[..., _Result], *arguments: object) -> _Result:
-    """Run a check of the ceremony; if it fails, revert with its reason."""
+    """Call `check(*arguments)`, and turn an InvalidTrustees error into a revert with the same message."""
     try:
         return check(*arguments)
     except InvalidTrustees as error:

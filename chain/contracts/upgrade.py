@@ -1,8 +1,8 @@
 """Reads the validators' decisions to upgrade the rules.
 
 A decision ("version V from height H") is encoded as a special address, called a marker. The validators vote to add the
-marker to the gateway list, which is possible under every rules version. Nobody can sign as a marker, so older programs
-can safely ignore it. Newer programs read the decision from it.
+marker to the gateway list, which is possible under every rules version. Nobody has a marker's private key, so the entry
+is harmless to older programs. Newer programs read the decision from the marker.
 
 The rules change in an empty block at or above height H, as soon as a proposer sees that a quorum supports the new
 version. docs/adr/0008 explains why.
@@ -22,19 +22,19 @@ _PREFIX = b"psephos rules"
 
 
 class Upgrade(NamedTuple):
-    """Newer rules, and the first height that may activate them."""
+    """A decision to upgrade: the new rules version, and the earliest height at which it may be activated."""
 
     version: int
     height: int
 
 
 def marker(upgrade: Upgrade) -> bytes:
-    """The address that stands for a decision: "psephos rules" ‖ version (u16) ‖ height (u40)."""
+    """Encode an upgrade as a marker address: "psephos rules" ‖ version (u16) ‖ height (u40)."""
     return _PREFIX + upgrade.version.to_bytes(2, "big") + upgrade.height.to_bytes(5, "big")
 
 
 def read_marker(address: bytes) -> Upgrade | None:
-    """The decision that an address stands for; None for an ordinary address."""
+    """Decode the upgrade from a marker address. Returns None if the address is not a marker."""
     if not address.startswith(_PREFIX):
         return None
     return Upgrade(int.from_bytes(address[13:15], "big"), int.from_bytes(address[15:], "big"))

@@ -1,8 +1,8 @@
 """The Validators contract: the validators and the gateways, and the validators' votes to change them.
 
-A proposal passes once more than half of the validators vote for it. A new validator set takes over at the next height,
-and the block's header holds that set's hash. New gateways may act from the next transaction on. For the storage, see
-`members` and `proposals`.
+A proposal passes once more than half of the validators vote for it. A new validator set takes over at the next height.
+Each block header holds the hash of the next height's set. A new gateway may act from the next transaction on.
+The modules `members` and `proposals` describe the storage layout.
 """
 
 from chain.contracts import addresses, members, proposals
@@ -39,7 +39,7 @@ __all__ = [
     "override_validators",
 ]
 
-PAGE_MAX = 100  # proposals in one answer
+PAGE_MAX = 100  # the most proposals that one view call returns
 _VIEW_GAS = 5_000
 _PROPOSE_GAS = 200_000
 _VOTE_GAS = 100_000
@@ -107,7 +107,7 @@ def _decide(call: Call, proposal: Proposal) -> None:
     role = proposal.kind.role
     _check_size(state, role, len(proposal.added) - len(proposal.removed))
     for added in proposal.added:
-        # Only a proposal that was opened before rules version 3 can fail this check.
+        # Check again, because rules version 3 reserves more addresses, and the proposal may have been opened earlier.
         if _is_contract(state, added):
             raise ABI.revert("InvalidAccount", added, _NOBODY_SIGNS)
     proposals.mark_decided(state, proposal, height)
@@ -122,9 +122,9 @@ def _require_validator(call: Call) -> None:
 
 
 def _check_new(state: State, kind: ProposalKind, account: bytes, replacement: bytes) -> None:
-    """Revert unless the proposal is possible now. The set's size is checked again when the proposal is decided."""
+    """Revert if a new proposal is invalid for the current members. `_decide` checks the member count again later."""
     if not kind.replaces and replacement != NOBODY:
-        raise ABI.revert("InvalidAccount", replacement, "only a replacement names two addresses")
+        raise ABI.revert("InvalidAccount", replacement, "only proposals to replace a member take a second address")
     added = replacement if kind.replaces else account
     if kind.adds or kind.replaces:
         if added == NOBODY or _is_contract(state, added):
@@ -193,7 +193,7 @@ def _proposals(call: Call, first: int, count: int) -> tuple[object, ...]:
 def _proposal_view(call: Call, index: int) -> tuple[object, ...]:
     state = call.block.state
     proposal = proposals.read(state, index)
-    assert proposal is not None, "the index was below the count"
+    assert proposal is not None, "callers pass only indexes of existing proposals"
     return (
         index,
         int(proposal.kind),

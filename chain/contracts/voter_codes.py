@@ -1,4 +1,4 @@
-"""The VoterCodes contract counts the codes issued for non-secret elections, and stores texts to show to voters.
+"""The VoterCodes contract. It counts the voter codes of non-secret elections, and stores texts to show to voters.
 
 The codes themselves are derived from the election's key, so they are not stored. Storage, in Solidity's layout:
 
@@ -44,7 +44,7 @@ def _create(call: Call, texts: str, creation: bytes) -> tuple[object, ...]:
     if maker is None:
         raise ABI.revert("UnknownFunction", creation[:4].ljust(4, b"\0"))
     if (size := len(texts.encode())) > TEXTS_BYTES_MAX:
-        raise ABI.revert("InvalidCalldata", f"the voters' texts have {size} bytes, at most {TEXTS_BYTES_MAX}")
+        raise ABI.revert("InvalidCalldata", f"the voters' texts have {size} bytes; the limit is {TEXTS_BYTES_MAX}")
     call.charge(elections.CREATE_WORD_GAS * (size // 32))
     inner = replace(call, data=creation)
     maker.call(inner)
@@ -54,7 +54,7 @@ def _create(call: Call, texts: str, creation: bytes) -> tuple[object, ...]:
 
 
 def _issue(call: Call, id_: int, first: int, count: int) -> tuple[object, ...]:
-    """Issue the codes `first` to `first + count - 1`. If two gateways issue the same numbers, one is refused."""
+    """Issue `count` codes, numbered from `first`. Reverts unless `first` is the next unused number."""
     state = call.block.state
     election = elections.read_election(state, id_)
     if election is None:
@@ -62,16 +62,16 @@ def _issue(call: Call, id_: int, first: int, count: int) -> tuple[object, ...]:
     if not elections.may_cast(state, election, call.sender):
         raise ABI.revert("NotRegistrar", call.sender)
     if election.kinds >> KIND_SECRET & 1:
-        raise ABI.revert("NotNow", id_, "a secret election has codes of its own")
+        raise ABI.revert("NotNow", id_, "a secret election gets its codes through SecretElections.addCredentials")
     if election.state_at(call.block.timestamp) not in (ElectionState.SCHEDULED, ElectionState.OPEN):
-        raise ABI.revert("NotNow", id_, "it no longer accepts ballots")
+        raise ABI.revert("NotNow", id_, "the election no longer accepts ballots")
     before = issued(state, id_)
     if first != before:
         raise ABI.revert("CodesTaken", id_, before)
     if not before and elections.ballot_count(state, id_):
         raise ABI.revert("NotNow", id_, "some voters have voted without codes, and could vote again with a code")
     if not count or before + count > CODES_MAX:
-        raise ABI.revert("NotNow", id_, f"it has {before} codes, and can have from 1 to {CODES_MAX}")
+        raise ABI.revert("NotNow", id_, f"cannot issue {count} more codes; expected 1 to {CODES_MAX - before}")
     state.set_storage(VOTER_CODES, mapping_slot(id_, _ISSUED_SLOT), before + count)
     call.event_logs.append(ABI.encode_event(VOTER_CODES, "CodesIssued", id_, first, count))
     return ()

@@ -12,7 +12,7 @@ _ADDRESS_MAX = (1 << 160) - 1
 
 
 def touch(f: Frame, number: int) -> bytes:
-    """The address in a stack word. Charges for the access and marks the address as warm."""
+    """Convert a stack word to an address, charge gas for accessing that account, and mark it as warm."""
     address = (number & _ADDRESS_MAX).to_bytes(20, "big")
     warm_up(f, address, COLD_ACCOUNT_GAS)
     return address

@@ -16,7 +16,7 @@ INITCODE_BYTES_MAX = 49_152  # EIP-3860
 DEPTH_MAX = 1_024
 CREATE_GAS = 32_000
 CODE_BYTE_GAS = 200
-# Call data of at least this size is passed as a memoryview, because no gas is charged for copying it.
+# Call data of at least this size is passed as a memoryview. A copy would take time that no gas pays for.
 VIEWED_BYTES_MIN = 4_096
 _NONCE_MAX = (1 << 64) - 1
 
@@ -30,11 +30,11 @@ def call(f: Frame, s: Stack, kind: str) -> None:
     """CALL, CALLCODE, DELEGATECALL and STATICCALL."""
     gas, number = s.pop(), s.pop()
     value = s.pop() if kind in ("CALL", "CALLCODE") else 0
-    at, size, to, room = s.pop(), s.pop(), s.pop(), s.pop()
+    at, size, to, return_size = s.pop(), s.pop(), s.pop(), s.pop()
     if value and kind == "CALL":
         f.refuse_static()
     f.ensure_memory(at, size)
-    f.ensure_memory(to, room)
+    f.ensure_memory(to, return_size)
     state = f.execution.state
     code_address = touch(f, number)
     if value:
@@ -68,7 +68,7 @@ def call(f: Frame, s: Stack, kind: str) -> None:
         gas=gas,
         depth=f.depth + 1,
         is_static=f.is_static or kind == "STATICCALL",
-        room=(to, room),
+        return_area=(to, return_size),
     )
     if value and address != f.address:
         state.add_balance(f.address, -value)
@@ -173,8 +173,8 @@ def resume(f: Frame, child: Frame) -> None:
     if child.is_creation:
         f.stack.append(int.from_bytes(child.address, "big") if succeeded else 0)
         return
-    to, room = child.room
-    size = min(room, len(child.output))
+    to, return_size = child.return_area
+    size = min(return_size, len(child.output))
     if size:
         f.memory[to : to + size] = child.output[:size]
     f.stack.append(int(succeeded))

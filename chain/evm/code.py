@@ -1,7 +1,7 @@
-"""Contract code, divided into basic blocks: constant gas and stack use are checked only once for each `Piece`.
+"""Divides contract code into basic blocks (`Piece`), so that static gas and stack depth are checked once per block.
 
-So an exceptional halt may come a few instructions early. This has no effect, as a halt undoes the whole frame and takes
-all its gas.
+These checks run at the start of a basic block, so an exceptional halt may come a few instructions early. The result is
+the same, because a halt undoes the whole frame and consumes all its gas.
 """
 
 from collections.abc import Callable
@@ -34,7 +34,7 @@ def find_destinations(code: bytes) -> bytes:
 
 
 class Program:
-    """One contract's code. Pieces are made when they first run.
+    """One contract's code. Each basic block (`Piece`) is decoded when it first runs.
 
     `destinations` is the result of `find_destinations`. If it is None, it is computed at the first jump. With
     `is_traced`, each piece holds a single instruction, so that the tracer sees every step.
@@ -45,7 +45,7 @@ class Program:
     def __init__(self, code: bytes, destinations: bytes | None = None, *, is_traced: bool = False) -> None:
         self.code = code
         self.pieces: dict[int, Piece] = {}
-        self.targets: set[int] = set()  # destinations that were jumped to
+        self.targets: set[int] = set()  # jump destinations that `check_target` has already validated
         self._destinations = destinations
         self._is_traced = is_traced
 
@@ -63,7 +63,7 @@ class Program:
         return self._destinations[to >> 3] >> (to & 7) & 1 == 1
 
     def make_piece(self, start: int) -> Piece:
-        """Prepare the basic block (`Piece`) at `start`. It ends before a JUMPDEST, so that pieces never overlap."""
+        """Decode the basic block at offset `start`. It stops before the next JUMPDEST, so that blocks never overlap."""
         code, size = self.code, len(self.code)
         pc, gas = start, 0
         while pc < size and code[pc] == JUMPDEST:
@@ -100,7 +100,7 @@ class Program:
         return self._cache_piece(start, Piece(gas, -lowest, STACK_MAX - highest, tuple(steps), pc))
 
     def _fold_constant_jump(self, opcode: int, steps: list[Step], pc: int) -> int:
-        """Return the start of the next piece. If the jump directly follows a PUSH of its destination, merge the two."""
+        """If `steps` ends with a PUSH and a jump, merge them into a direct jump. Returns the `pc` to continue at."""
         if opcode not in (JUMP, JUMPI) or len(steps) < 2 or steps[-2][0] is not push:
             return pc
         to: int = steps[-2][1]
@@ -128,7 +128,7 @@ class Programs:
         self._bytes_count = 0
 
     def get(self, code: bytes, code_hash: bytes, find: Callable[[bytes], bytes | None]) -> Program:
-        """The program of this code; `find` returns its stored jump destinations, if there are any."""
+        """Return the cached program for `code`, or build it. `find` looks up stored jump destinations by code hash."""
         if code_hash == NOT_STORED:
             return Program(code)
         program = self._known.get(code_hash)

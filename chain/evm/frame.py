@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, Protocol
 from chain.receipt import EventLog
 from chain.state import State
 
-MEMORY_BYTES_MAX = 1 << 32  # more than any gas limit pays for
+MEMORY_BYTES_MAX = 1 << 32  # no gas limit is high enough to pay for this much memory
 ENDED = -1  # `pc` has this value when the frame has ended
 CALLING = -2  # `pc` has this value while the frame waits for the call in `child`
 NOT_STORED = b""  # placeholder `code_hash` for init code, which runs once and is never stored
@@ -50,10 +50,10 @@ class Piece(NamedTuple):
 
 
 class RunnableCode(Protocol):
-    """Code that is ready to run: `code.Program`."""
+    """The interface of contract code that is ready to run. `code.Program` implements it."""
 
     pieces: dict[int, Piece]
-    targets: set[int]  # JUMPDESTs that were jumped to
+    targets: set[int]  # jump destinations that `check_target` has already validated
 
     def make_piece(self, start: int) -> Piece:
         """Build the basic block that begins at the code offset `start`."""
@@ -100,7 +100,8 @@ class Execution:
 
     `code_gas` is a separate budget for storing code, and is spent before a frame's own gas. It allows large contracts
     to be deployed despite the low gas limit for computation. `code_gas_used` is the total gas spent on storing code.
-    For `on_tick`, see `chain.calls.call`.
+
+    `on_tick` is called regularly while code runs. It can yield to urgent work, or raise to abort the execution.
     """
 
     state: State
@@ -113,7 +114,7 @@ class Execution:
     may_create: bool = True  # whether the transaction may create contracts, directly or through other contracts
     on_tick: Callable[[], None] = lambda: None
     tracer: Tracer | None = None
-    warm: dict[Any, bool] = field(default_factory=dict)  # addresses and (address, slot) pairs that are cheap to access
+    warm: dict[Any, bool] = field(default_factory=dict)  # accounts and slots that are warm (EIP-2929), so cost less gas
     original: dict[tuple[bytes, int], int] = field(default_factory=dict)  # values of slots before the transaction
     transient: dict[tuple[bytes, int], int] = field(default_factory=dict)
     created: dict[bytes, bool] = field(default_factory=dict)
@@ -122,7 +123,7 @@ class Execution:
     event_logs: list[EventLog] = field(default_factory=list)
     missing: str = ""  # name of a precompiled contract that was called, but is not available
 
-    values: tuple[int, ...] = ()  # the entries of `Frame.values` that are the same for all frames
+    values: tuple[int, ...] = ()  # the block's and transaction's constants; each frame copies them to `Frame.values`
 
     def __post_init__(self) -> None:
         block = self.block
@@ -145,7 +146,7 @@ class Execution:
 
 
 class Value(IntEnum):
-    """Indexes into `Frame.values`. Each value is constant within a frame; an instruction pushes it onto the stack."""
+    """Positions in `Frame.values`. Each is named after the instruction that pushes this constant onto the stack."""
 
     ADDRESS = 0
     CALLER = 1
@@ -173,7 +174,7 @@ class Frame:
     __slots__ = (
         "address", "caller", "child", "code", "code_address", "code_hash", "data", "depth", "execution", "gas",
         "is_creation", "is_static", "kind", "logs_count", "memory", "output", "pc", "program", "reason",
-        "resume_pc", "returned", "room", "snapshot", "stack", "status", "value", "values",
+        "resume_pc", "return_area", "returned", "snapshot", "stack", "status", "value", "values",
     )  # fmt: skip
 
     def __init__(
@@ -191,7 +192,7 @@ class Frame:
         gas: int,
         depth: int = 0,
         is_static: bool = False,
-        room: tuple[int, int] = (0, 0),
+        return_area: tuple[int, int] = (0, 0),
     ) -> None:
         self.execution = execution
         self.kind = kind  # the instruction that began the frame
@@ -200,7 +201,7 @@ class Frame:
         self.code, self.code_hash = code, code_hash
         self.value, self.data = value, data
         self.gas, self.depth, self.is_static = gas, depth, is_static
-        self.room = room  # position and size of the output in the caller's memory
+        self.return_area = return_area  # (offset, size): where the output goes in the caller's memory
         self.snapshot, self.logs_count = execution.state.snapshot(), len(execution.event_logs)
         self.stack: list[int] = []
         self.memory = bytearray()
@@ -221,7 +222,7 @@ class Frame:
         self.reason = ""  # why the frame halted exceptionally
 
     def charge(self, gas: int) -> None:
-        """Use `gas`. Raises Halt if less is left."""
+        """Deduct `gas` from the frame's gas. Raises Halt if the frame runs out of gas."""
         self.gas -= gas
         if self.gas < 0:
             raise Halt("out of gas")
@@ -240,7 +241,7 @@ class Frame:
             self.grow(at + size)
 
     def read(self, at: int, size: int) -> bytes:
-        """A piece of memory."""
+        """Return `size` bytes of memory from offset `at`, growing the memory if necessary."""
         if not size:
             return b""
         self.ensure_memory(at, size)

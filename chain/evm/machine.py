@@ -8,7 +8,7 @@ from chain.evm.code import Program, Programs, find_destinations
 from chain.evm.frame import CALLING, ENDED, Ending, Frame, Halt, Tracer
 
 PIECES_PER_TICK = 256  # call `on_tick` after this many basic blocks (`frame.Piece`), about every 0.2 ms
-TURNS_PER_TICK = 32  # also call `on_tick` after this many switches between frames
+TURNS_PER_TICK = 32  # also call `on_tick` after this many frame switches (calls and returns)
 _PROGRAMS = Programs()
 
 
@@ -58,7 +58,7 @@ def _keep_destinations(frame: Frame) -> None:
 
 
 def _begin(frame: Frame) -> None:
-    """Prepare a frame's code. A frame without code to run ends at once."""
+    """Load a frame's program. A frame that calls a built-in contract or an account without code finishes here."""
     execution = frame.execution
     if execution.tracer is not None:
         execution.tracer.enter(frame)

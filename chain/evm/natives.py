@@ -8,7 +8,7 @@ from chain.contracts.contract import Abi, NativeContract
 from chain.evm.access import COLD_SLOT_GAS
 from chain.evm.frame import Builtin, BuiltinAnswer, Ending, Frame
 
-# These views read little data, and their results are correct even in the middle of a block.
+# The views that EVM contracts may call. They read little data, and are correct even while a block is being executed.
 VIEWS: Mapping[str, tuple[str, ...]] = {
     "Elections": ("election", "tally", "electionCount"),
     "Anchors": ("anchorOf",),
@@ -51,7 +51,7 @@ def _answer(block: BlockContext, contract: NativeContract, views: frozenset[byte
 
 
 def natives_of(block: BlockContext, contracts: Mapping[bytes, NativeContract]) -> dict[bytes, Builtin]:
-    """The native contracts of a block, by address."""
+    """Wrap each native contract so that EVM code in `block` can call its views. Returns the wrappers by address."""
     return {
         address: partial(
             _answer, block, contract, frozenset(contract.abi.functions[name].id for name in VIEWS[contract.name])

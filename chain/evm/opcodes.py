@@ -1,4 +1,4 @@
-"""The EVM's instructions in Ethereum's Osaka upgrade: the constant gas, the stack items and the handler of each."""
+"""The table of EVM instructions as of Ethereum's Osaka upgrade, with each one's static gas, stack use and handler."""
 
 from typing import Any, NamedTuple
 

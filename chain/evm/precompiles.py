@@ -1,4 +1,4 @@
-"""Precompiled contracts 1 to 5 and 256.
+"""The precompiled contracts at the addresses 1 to 5 and 256: ecrecover, SHA-256, RIPEMD-160, identity, MODEXP, P-256.
 
 Calls to the other precompiles fail, because a Python implementation would be too slow for their gas prices.
 """
@@ -37,7 +37,7 @@ _MISSING = {
 
 
 def _hash(base_gas: int, word_gas: int, function: Callable[[bytes], bytes], frame: Frame) -> BuiltinAnswer:
-    """Answer with the result of `function` for the call data. The gas depends only on the data's length."""
+    """Run a precompile that applies `function` to the call data. It costs `base_gas`, plus `word_gas` per word."""
     left = frame.gas - base_gas - word_gas * ((len(frame.data) + 31) >> 5)
     return _HALTED if left < 0 else BuiltinAnswer(Ending.SUCCEEDED, left, function(bytes(frame.data)))
 
@@ -61,7 +61,7 @@ def _ripemd160(data: bytes) -> bytes:
 
 
 def _modexp(frame: Frame) -> BuiltinAnswer:
-    """Big modular exponentiation (EIP-198), at the price of EIP-7883."""
+    """Modular exponentiation of big integers (EIP-198). The gas cost follows EIP-7883."""
     data = bytes(frame.data)
     base_size, exponent_size, modulus_size = (
         int.from_bytes(data[at : at + 32].ljust(32, b"\0"), "big") for at in (0, 32, 64)
@@ -85,11 +85,11 @@ def _modexp(frame: Frame) -> BuiltinAnswer:
 
 
 def _p256_verify(data: bytes) -> bytes:
-    """Check an ECDSA signature over P-256 (EIP-7951). Returns 1 as a word if it is valid, otherwise nothing."""
+    """Check an ECDSA signature over P-256 (EIP-7951). Returns the 32-byte word 1 if it is valid, otherwise b""."""
     if len(data) != 160:
         return b""
     r, s, x, y = (int.from_bytes(data[at : at + 32], "big") for at in (32, 64, 96, 128))
-    if x >= _P256_MODULUS or y >= _P256_MODULUS:  # `cryptography` would accept them modulo P
+    if x >= _P256_MODULUS or y >= _P256_MODULUS:  # `cryptography` would silently reduce such coordinates
         return b""
     try:
         key = ec.EllipticCurvePublicNumbers(x, y, ec.SECP256R1()).public_key()

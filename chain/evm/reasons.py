@@ -19,7 +19,7 @@ _PANICS = {
 
 
 def solidity_reason(output: bytes) -> str:
-    """The reason in revert data; empty if there is none, or if the contract defines the error itself."""
+    """Decode the reason from revert data. Returns "" if there is no reason, or if the data is a custom error."""
     try:
         if output.startswith(_ERROR):
             return str(decode(["string"], output[4:])[0])

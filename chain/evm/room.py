@@ -33,8 +33,8 @@ class CodeReader(StorageReader, Protocol):
 class ContractRoom:
     """A block's remaining gas budgets for EVM code: one for computation and one for storing code.
 
-    Running EVM code delays the ballots in the same block. So the computation budget is small, whatever the block's gas
-    limit is. `gas_max` is the budget of a whole block, and therefore also the limit for a single transaction.
+    Running EVM code delays the ballots in the same block. The computation budget is therefore small, and independent of
+    the block's gas limit. `gas_max` is the full computation budget; it also limits a single transaction.
     """
 
     block: BlockValues
@@ -46,15 +46,15 @@ class ContractRoom:
     tracer: Tracer | None = None
 
     def check(self, state: State, transaction: Transaction, gas_left: int) -> None:
-        """Raise InvalidTransaction unless the block has room for the transaction's whole gas limit, as on Ethereum.
+        """Raise InvalidTransaction unless the transaction's whole gas limit fits into the block, as on Ethereum.
 
-        `gas_left`: the gas left in the block as a whole.
+        The argument `gas_left` is the block's total remaining gas, as opposed to its EVM budget (`self.gas_left`).
         """
         check_contract_transaction(state, transaction)
         gas = transaction.gas_limit - transaction.intrinsic_gas
         computing = min(gas, self.gas_max)
         if computing > self.gas_left or gas - computing > self.code_gas_left or transaction.gas_limit > gas_left:
-            raise InvalidTransaction("gas limit reached", f"tx gas {gas}, left for contracts {self.gas_left}")
+            raise InvalidTransaction("gas limit reached", f"tx gas {gas}, EVM gas left in the block {self.gas_left}")
 
     def run(self, state: State, transaction: Transaction) -> ContractOutcome:
         """Run a transaction that has passed `check`. The caller has increased the sender's nonce already."""
@@ -106,7 +106,7 @@ def is_for_code(state: CodeReader, to: bytes) -> bool:
 
 
 def message_of(transaction: Transaction) -> ContractMessage:
-    """The message that a transaction runs."""
+    """Convert a transaction into the message that the EVM executes."""
     return ContractMessage(
         sender=transaction.sender,
         nonce=transaction.nonce,
@@ -141,5 +141,5 @@ def check_contract_transaction(state: StorageReader, transaction: Transaction) -
     if not terms.may_deploy(state, transaction.sender):
         raise InvalidTransaction(
             "sender account not authorized to create contracts",
-            f"0x{transaction.sender.hex()} is not in the list 'evm.deployers' of genesis",
+            f"0x{transaction.sender.hex()} is not in the genesis field 'evm.deployers'",
         )

@@ -2,7 +2,7 @@
 
 They are stored in the Validators contract, in the slots after the rules version:
 
-    slot 15  uint256 contractGas      gas for running code in a block; 0: this network runs no contracts' code
+    slot 15  uint256 contractGas      gas for running code in a block; 0 if the network has no EVM
     slot 16  bool deployersListed     only transactions from `deployers` may create contracts
     slot 17  mapping(address => bool) deployers
 """
@@ -41,7 +41,7 @@ class ContractTerms:
 
 
 def initialise(state: State, terms: ContractTerms) -> None:
-    """Write the terms into block 0, with the contracts that Ethereum's tools expect on every network."""
+    """Write the EVM settings into the genesis state, and install the standard contracts that Ethereum tools expect."""
     state.set_storage(VALIDATORS, _GAS_SLOT, terms.gas)
     if terms.deployers is not None:
         state.set_storage(VALIDATORS, _LISTED_SLOT, 1)
@@ -53,7 +53,7 @@ def initialise(state: State, terms: ContractTerms) -> None:
 
 
 def contract_gas(state: StorageReader) -> int:
-    """Gas that contracts' code may use in a block; 0 if this network runs none."""
+    """The gas budget per block for EVM code; 0 if this network has no EVM."""
     return state.storage(VALIDATORS, _GAS_SLOT)
 
 
@@ -68,7 +68,7 @@ def remember_parent(state: Slots, number: int, parent_hash: bytes) -> None:
 
 
 def hash_of(state: StorageReader, height: int) -> int:
-    """The hash of one of the last HISTORY_BLOCKS blocks."""
+    """The hash of the block at `height`, which must be one of the last HISTORY_BLOCKS blocks."""
     return state.storage(HISTORY, height % HISTORY_BLOCKS)
 
 

@@ -1,4 +1,4 @@
-"""Traces of a transaction's instructions or calls, in the terms of geth's tracers."""
+"""Tracers that record a transaction's instructions or its calls. They are modelled on geth's tracers."""
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -8,7 +8,7 @@ from chain.evm.opcodes import INSTRUCTIONS
 from chain.receipt import EventLog
 
 ITEMS_MAX = 500_000  # size limit of a trace, in words of stack, memory, storage and call data
-CALLS_DEPTH_MAX = 100  # deeper calls are left out, since JSON cannot be written with more nesting
+CALLS_DEPTH_MAX = 100  # deeper calls are omitted from the trace, because the JSON encoder limits nesting
 
 
 class TraceTooLong(Exception):
@@ -101,7 +101,7 @@ class CallTracer:
         self._items_count = 0
 
     def enter(self, frame: Frame) -> None:
-        """Begin a call inside the innermost open one."""
+        """Record a new call as a child of the call that is currently running."""
         data = frame.code if frame.is_creation else bytes(frame.data)
         self._items_count += 8 + len(data) // 32
         if self._items_count > ITEMS_MAX:
@@ -122,7 +122,7 @@ class CallTracer:
         """Do nothing: only calls are recorded."""
 
     def leave(self, frame: Frame) -> None:
-        """End the innermost open call."""
+        """Record the result of the call that has just ended."""
         call = self._open.pop()
         call.gas_used, call.output = call.gas - frame.gas, frame.output
         if frame.status is not Ending.SUCCEEDED:

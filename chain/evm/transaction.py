@@ -1,4 +1,4 @@
-"""Runs a transaction or a call that uses contracts' code, by the rules of Ethereum's Osaka upgrade."""
+"""Runs a transaction or a call in the EVM, following the rules of Ethereum's Osaka upgrade."""
 
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
@@ -63,9 +63,10 @@ def execute(
     on_tick: Callable[[], None] = lambda: None,
     tracer: Tracer | None = None,
 ) -> ContractOutcome:
-    """Run a message. The caller has increased the sender's nonce and checked that the balance covers value and gas.
+    """Run a message in the EVM. Gas beyond `computing_gas_max` can be spent only on storing new contract code.
 
-    Gas beyond `computing_gas_max` can only pay for storing code. The caller charges the fees.
+    The caller must first increment the sender's nonce, and check that the sender can pay the value and the gas.
+    The caller also charges the fees afterwards.
     """
     gas = message.gas_limit - message.intrinsic_gas
     code_gas = max(0, gas - computing_gas_max)

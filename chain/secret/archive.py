@@ -1,8 +1,8 @@
 """Belenios' archive of an election: an append-only file of events, each of which contains the previous one's hash.
 
-The file is a tar file with old-style headers, and its events determine every byte (Belenios specification, "Archive").
-The texts of an event precede it in the file. An event's last text is its payload, and may refer to the earlier texts by
-hash.
+The archive is a tar file with old-style headers (Belenios specification, "Archive"). The same events and timestamp
+always give the same bytes. An event can have JSON documents ("texts"), which precede it in the file. The last of these
+texts is the event's payload, and may refer to the earlier texts by hash.
 """
 
 import hashlib
@@ -22,7 +22,7 @@ class InvalidArchive(PeerError):
 
 
 class Event(NamedTuple):
-    """One event and its texts, in order."""
+    """One event of an archive. `texts` are the JSON documents that belong to it; the last one is its payload."""
 
     kind: str
     texts: tuple[str, ...] = ()
@@ -34,7 +34,7 @@ def text_hash(text: str) -> str:
 
 
 def write_archive(timestamp: int, events: Iterable[Event]) -> Iterator[bytes]:
-    """Yield the entries of an archive's file. `timestamp` says when the archive was begun, in seconds."""
+    """Yield the tar entries of an archive. `timestamp` is the archive's creation time, in Unix seconds."""
     yield _entry("BELENIOS", compact_json({"version": 1, "timestamp": str(timestamp)}), timestamp)
     parent: dict[str, object] = {}
     for height, event in enumerate(events):

@@ -63,7 +63,7 @@ def check_ballots(election: BallotForm, ballots: Iterable[EncryptedBallot], firs
 
 
 def audit_election(events: Sequence[Event], check: CheckBallots = check_ballots) -> Audited:
-    """Check everything that the events of an archive claim. Raises InvalidArchive with the first fault."""
+    """Verify an election from the events of its archive. Raises InvalidArchive at the first fault."""
     try:
         return _audit(events, check)
     except InvalidArchive:

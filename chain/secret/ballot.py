@@ -1,9 +1,9 @@
 """Belenios' encrypted ballots: how to encrypt and check them, and what they prove.
 
-A ballot has one ElGamal ciphertext for each option: of 1 if the voter chose the option, otherwise of 0. The ballot also
-proves statements about these ciphertexts. Each statement says that one of several (ciphertext, value) pairs is true,
-without saying which (Cramer, Damgård, Schoenmakers 1994). The voter's public credential is inside every proof, so no
-other voter can use a copied ballot.
+A ballot has one ElGamal ciphertext per option, which encrypts 1 if the voter chose the option and 0 otherwise. The
+ballot also carries zero-knowledge proofs. Each proof lists several claims of the form "this ciphertext encrypts this
+value", and shows that one of them is true without revealing which (Cramer, Damgård, Schoenmakers 1994). Every proof is
+bound to the voter's public credential, so no other voter can use a copied ballot.
 """
 
 import hashlib
@@ -41,7 +41,7 @@ OPTIONS_MAX = 64
 
 
 class InvalidBallot(PeerError):
-    """A ballot that is malformed, or whose signature or proofs do not hold for its election."""
+    """The ballot is malformed, or its signature or one of its proofs is invalid for this election."""
 
 
 class Ciphertext(NamedTuple):
@@ -110,7 +110,7 @@ def read_election(text: str) -> BallotForm:
         raise ValueError(f"the election has version {version!r} and group {group!r}, expected 1 and 'Ed25519'")
     questions = document.get("questions")
     if not isinstance(questions, list) or len(questions) != 1:
-        raise ValueError("the election's 'questions': expected exactly one entry")
+        raise ValueError("the election's 'questions' must have exactly one entry")
     uuid, key = document.get("uuid"), read_point(document.get("public_key"))
     if not isinstance(uuid, str) or not is_valid_point(key):
         raise ValueError("the election lacks a 'uuid', or its 'public_key' is not a point of the group")
@@ -123,7 +123,7 @@ def _read_question(document: Any) -> Question:
     options, text = document.get("answers"), document.get("question")
     low, high, blank = document.get("min"), document.get("max"), document.get("blank", False)
     if not (isinstance(options, list) and options and all(isinstance(option, str) for option in options)):
-        raise ValueError("the question's 'answers' must be a list of texts")
+        raise ValueError("the question's 'answers' must be a non-empty list of strings")
     if len(options) > OPTIONS_MAX:
         raise ValueError(f"the question has {len(options)} answers, expected at most {OPTIONS_MAX}")
     if type(low) is not int or type(high) is not int or not 0 <= low <= high <= len(options):
@@ -190,7 +190,7 @@ def encrypt_ballot(election: BallotForm, credential: int, choices: Sequence[int]
 def encrypt_with_commitments(
     election: BallotForm, credential: int, choices: Sequence[int], draw: Draw
 ) -> tuple[EncryptedBallot, list[bytes]]:
-    """Like `encrypt_ballot`, but also return the proofs' commitments, as `check_proofs` does: packing needs these."""
+    """Like `encrypt_ballot`, but also return the proofs' commitments, which are needed to pack the ballot."""
     question = election.question
     chosen = set(choices)
     if len(chosen) != len(choices) or not chosen <= set(range(len(question.options))):
@@ -225,12 +225,12 @@ def _prove(
 ) -> tuple[tuple[Proof, ...], list[bytes]]:
     """Prove that one branch is true, without showing which. Returns the proof and its commitments.
 
-    The proofs of the other branches are simulated. The true branch gets the challenge with which all challenges add up
-    to the hash of the commitments.
+    The proofs of the other branches are simulated. The true branch's challenge is then chosen so that all challenges
+    add up to the hash of the commitments.
 
-    For each ciphertext, `values` has the number that it encrypts, and `hidden` its randomness r. Since r is known, a
-    simulated challenge c and response z have the commitments (z + c r) G and (z + c r) Y + c (encrypted - claimed
-    value) G. This is faster than multiplying the ciphertext.
+    `values` maps each ciphertext to the number that it encrypts, and `hidden` maps it to its randomness r.
+    Knowing r is a shortcut that avoids multiplying the ciphertext. For a simulated challenge c and response z, the two
+    commitments are (z + c r) G and (z + c r) Y + c d G, where d is the encrypted value minus the claimed value.
     """
     true = next(i for i, (which, value) in enumerate(statement.branches) if values[which] == value)
     invented = [Proof(draw(), draw()) for _ in statement.branches]
@@ -250,14 +250,14 @@ def _prove(
 
 
 def ballot_text(election: BallotForm, ballot: EncryptedBallot) -> str:
-    """The ballot as Belenios' JSON: the one text that is hashed, published and archived."""
+    """Return the ballot's canonical JSON in Belenios' format. This exact text is hashed, published and archived."""
     unsigned = _unsigned_text(election, ballot)
     signature = compact_json({"hash": fingerprint(unsigned), "proof": proof_document(ballot.signature)})
     return f'{unsigned[:-1]},"signature":{signature}}}'
 
 
 def signed_text(election: BallotForm, ballot: EncryptedBallot) -> str:
-    """The first part of the text that the signature covers. This part contains the unsigned ballot's hash."""
+    """Return the prefix of the text that the voter signs. The prefix contains the hash of the unsigned ballot."""
     return f"sig|{fingerprint(_unsigned_text(election, ballot))}|"
 
 
@@ -294,7 +294,7 @@ def read_ballot(election: BallotForm, text: str) -> EncryptedBallot:
 
 
 def take_ballot(election: BallotForm, text: str) -> EncryptedBallot:
-    """Like `read_ballot`, but accept spaces and any order of fields, since programs that encrypt differ in these.
+    """Like `read_ballot`, but accept any whitespace and field order, because clients format their JSON differently.
 
     Raises InvalidBallot.
     """
@@ -329,14 +329,14 @@ def _difference(document: dict[str, Any], expected: dict[str, Any]) -> str:
     The ballot's points and scalars are known to be well-formed. Usually, the voter's program hashed the wrong text.
     """
     for name, hint in (
-        ("election_uuid", "it is for another election"),
-        ("election_hash", "the hash of the exact text in 'encryption', which must not be re-encoded"),
+        ("election_uuid", "the ballot is for another election"),
+        ("election_hash", "hash the exact text in 'encryption', without re-encoding it"),
     ):
         if document.get(name) != expected[name]:
-            return f"its {name!r} is {document.get(name)!r:.80}, expected {expected[name]!r}: {hint}"
+            return f"the ballot's {name!r} is {document.get(name)!r:.80}, expected {expected[name]!r}: {hint}"
     if document["signature"].get("hash") != expected["signature"]["hash"]:
-        return "its 'hash' does not match its canonical text without the signature (no spaces, the fields in order)"
-    return "it has fields that do not belong in a Belenios ballot"
+        return "the signature's 'hash' must be the hash of the unsigned ballot's JSON (no spaces, the fields in order)"
+    return "the ballot has fields that do not belong in a Belenios ballot"
 
 
 def check_shape(election: BallotForm, ballot: EncryptedBallot) -> None:
@@ -346,7 +346,7 @@ def check_shape(election: BallotForm, ballot: EncryptedBallot) -> None:
         raise InvalidBallot(f"the ballot has {len(ballot.ciphertexts)} ciphertexts, expected {expected}")
     branches = [len(statement.branches) for statement in statements(election, "")]
     if [len(row) for row in ballot.proofs] != branches:
-        raise InvalidBallot("the ballot's proofs: expected one part for each value that the election allows")
+        raise InvalidBallot("the ballot has the wrong number of proofs, or a proof has the wrong number of branches")
 
 
 # --- checking a ballot -------------------------------------------------------------------------------------------
@@ -363,7 +363,7 @@ def check_signature(election: BallotForm, ballot: EncryptedBallot) -> None:
 def check_proofs(election: BallotForm, ballot: EncryptedBallot) -> list[bytes]:
     """Check that the ballot encrypts a choice that the election allows. Raises InvalidBallot.
 
-    Returns the proofs' commitments, two points for each branch, which the packed form needs.
+    Returns the proofs' commitments (two points per branch), which are needed to pack the ballot.
     """
     for number, ciphertext in enumerate(ballot.ciphertexts):
         if not all(map(is_valid_point, ciphertext)):
@@ -383,7 +383,7 @@ def check_proofs(election: BallotForm, ballot: EncryptedBallot) -> list[bytes]:
 
 
 def _commitments(key: bytes, ciphertext: Ciphertext, value: int, proof: Proof) -> tuple[bytes, bytes]:
-    """The commitments that the prover must have made if the branch's challenge and response are right."""
+    """Recompute the two commitments of a proof's branch from its challenge and response."""
     beta = subtract(ciphertext.beta, multiply_base(value)) if value else ciphertext.beta
     return (
         add(multiply_base(proof.response), multiply(proof.challenge, ciphertext.alpha)),

@@ -2,7 +2,8 @@
 
 Each proof is an equation between a commitment and a sum of points. All equations are multiplied by random numbers and
 added up, so that a single false equation makes the total false (Bellare, Garay, Rabin 1998). This module accepts a
-batch only if libsodium would accept each of its ballots, and leaves doubtful ballots to `check_packed`.
+batch only if libsodium would accept each of its ballots. A failed batch is split in half and checked again. Small
+batches are checked one ballot at a time by `check_packed`.
 """
 
 from collections import OrderedDict
@@ -14,7 +15,7 @@ from chain.secret.edwards import COIN_BYTES, POINTS_MAX, Products, add_up, cance
 from chain.secret.group import GENERATOR, IDENTITY, ORDER
 from chain.secret.packed import check_packed, shape_of, split, split_integers, unpack_scalars
 
-POINTS_MIN = 150  # the points of four ballots with five options; fewer ballots are checked faster one by one
+POINTS_MIN = 150  # below this many points (about four five-option ballots), checking one by one is faster
 
 SUMMED_MIN = 4
 SUMMED_KEPT = 16
@@ -44,7 +45,7 @@ def check_all_packed(
 
 
 def _all_hold(election: BallotForm, ballots: Sequence[bytes]) -> bool:
-    """Verify all ballots in one combined equation. True means that all are valid; False needs a closer check.
+    """Verify all ballots in one combined equation. True means that all are valid; False is inconclusive.
 
     The equation's random coefficients are derived from a hash of the batch, so an attacker cannot choose them.
     """
@@ -61,11 +62,12 @@ def _all_hold(election: BallotForm, ballots: Sequence[bytes]) -> bool:
         except InvalidBallot:
             return False
         if IDENTITY in split(packed[: 32 * (known_count - 2)], 32):
-            return False  # `check_packed`, too, refuses the identity point as a credential or in a ciphertext
+            return False  # as in `check_packed`, credentials and ciphertexts must not contain the identity point
         stream = shake_256(seed + number.to_bytes(8, "little")).digest(COIN_BYTES * (2 + points_count - known_count))
         draws = iter(split_integers(stream, COIN_BYTES))
         alpha, beta = next(draws), next(draws)
-        # The factors of each ciphertext's alpha and beta. The last pair is for the sum of the options (SUM is -1).
+        # `times` holds two multipliers per ciphertext, one for its alpha and one for its beta. The last pair belongs to
+        # the sum of the options' ciphertexts, so that the index SUM (-1) selects it.
         times = [0, 0] * election.question.blank + [alpha, beta] * len(election.question.options) + [-alpha, -beta]
         for which, value in branches:
             alpha, beta, challenge, response = next(draws), next(draws), next(proofs), next(proofs)
@@ -89,7 +91,7 @@ def _all_hold(election: BallotForm, ballots: Sequence[bytes]) -> bool:
     totals = cancel(left, right, more_coins, known_count)
     if totals is None:
         return False
-    sums = totals[1:-2]  # without the totals of the credentials (the first) and of the options' sums (the last two)
+    sums = totals[1:-2]  # keep the ciphertext columns; drop the credential (first) and the options' sum (last two)
     _summed[_hash([ballot[32 : 32 + 32 * len(sums)] for ballot in ballots])] = sums
     if len(_summed) > SUMMED_KEPT:
         _summed.popitem(last=False)

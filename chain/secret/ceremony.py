@@ -7,7 +7,7 @@ The scheme is Pedersen's (1991) with Belenios' documents, so that `read_trustees
 2. Every trustee publishes the points, and sends each trustee a share, encrypted to the key in its certificate.
 3. Every trustee checks its shares against the points, adds them up, and confirms with the public key of the sum.
 
-All secrets are fresh for each ceremony. Once the key is confirmed, a trustee needs only its share, and erases the rest.
+All secrets are fresh for each ceremony. Once the key is confirmed, a trustee erases every secret except its share.
 """
 
 import hashlib
@@ -48,7 +48,7 @@ SHARE_BYTES = 32 + 32 + sodium.crypto_secretbox_MACBYTES  # ephemeral point, enc
 
 
 class BadShare(PeerError):
-    """A dealer's share that cannot be decrypted, or does not fit the dealer's points. The ceremony starts again."""
+    """A received share cannot be decrypted, or does not match its dealer's points. The ceremony must restart."""
 
     def __init__(self, dealer: int) -> None:
         super().__init__(f"the share from trustee {dealer} does not match that trustee's points")
@@ -62,7 +62,7 @@ class Secrets(NamedTuple):
     size: int  # how many trustees there are
     signer: int
     decrypter: int
-    polynomial: tuple[int, ...]  # as many coefficients as the threshold
+    polynomial: tuple[int, ...]  # the coefficients; their number equals the threshold
 
 
 class Dealing(NamedTuple):
@@ -83,7 +83,7 @@ def new_secrets(number: int, count: int, threshold: int, draw: Draw) -> Secrets:
 
 
 def certificate(secrets: Secrets, draw: Draw) -> str:
-    """First round: publish this trustee's two public keys, for verifying signatures and for encrypting shares."""
+    """First round: build a certificate with this trustee's public signing key and public encryption key."""
     keys = point_text(multiply_base(secrets.signer)), point_text(multiply_base(secrets.decrypter))
     return _signed(secrets, _keys_message(secrets.number, secrets.size, len(secrets.polynomial), *keys), draw)
 
@@ -114,7 +114,7 @@ def deal(secrets: Secrets, certificates: Sequence[str], draw: Draw) -> Dealing:
 
 
 def receive(secrets: Secrets, dealings: Sequence[Dealing]) -> int:
-    """Third round: this trustee's share of the common secret. Raises BadShare, which names the dealer."""
+    """Third round: decrypt, check and add up the shares dealt to this trustee. Raises BadShare, naming the dealer."""
     total = 0
     for dealer, dealing in enumerate(dealings, 1):
         points = _points(dealing.points)
@@ -179,7 +179,7 @@ def check_confirmation(text: str, number: int, certificates: Sequence[str], poin
 
 
 def common_key_of(points: Sequence[str]) -> bytes:
-    """The trustees' common key, from the checked points of all of them."""
+    """Compute the trustees' common public key. `points` holds each trustee's already verified polynomial points."""
     return add_polynomials(list(map(_points, points)))[0]
 
 
@@ -226,7 +226,7 @@ def _check_form(document: dict[str, Any], message: str) -> None:
     Belenios re-encodes a document before checking it, so an extra field would make the archive invalid.
     """
     if list(document) != ["message", "signature"] or document["message"] != message:
-        raise ValueError("its fields, or their order, are not those of Belenios")
+        raise ValueError("the document must have exactly the fields that Belenios writes, in the same order")
 
 
 def _read(text: str) -> dict[str, Any]:
@@ -246,7 +246,7 @@ def _signer(certificate_: str) -> tuple[bytes, dict[str, int]]:
 
 
 def _points(text: str) -> list[bytes]:
-    """The points of a polynomial that was checked before."""
+    """Read a polynomial's points from a signed message that has already been verified."""
     return [read_point(point) for point in json.loads(_read(text)["message"])["coefexps"]]
 
 

@@ -6,7 +6,7 @@ from chain.secret.group import multiply_base
 SYMBOLS = "123456789ABCDEFGHJKLMNPQRSTUVWXYZ"  # without 0, I and O, which look like other symbols
 _GROUPS = (5, 6, 5, 6)
 CODES = len(SYMBOLS) ** sum(_GROUPS)
-"""The number of possible codes, 2^111. It is large because anybody can test guesses against public credentials."""
+"""The number of possible codes, about 2^111. It must be large, because anyone can test guessed codes offline."""
 
 
 def write_code(number: int) -> str:
@@ -22,7 +22,7 @@ def read_code(text: str) -> str:
     """Turn a typed code into Belenios' form, ignoring case, spaces and hyphens. Raises ValueError."""
     symbols = "".join(symbol for symbol in text.upper() if symbol not in " -\t")
     if len(symbols) != sum(_GROUPS) or not set(symbols) <= set(SYMBOLS):
-        raise ValueError(f"a voter's code must have {sum(_GROUPS)} digits and letters without 0, I and O")
+        raise ValueError(f"a voter's code must have {sum(_GROUPS)} letters or digits, and never contains 0, I or O")
     return _grouped(symbols)
 
 

@@ -1,7 +1,7 @@
 """Adds up many points of Edwards25519 at once, in WebAssembly. Not constant-time, so never pass it secret data.
 
-`edwards.wat` has the module's code except for the arithmetic of field elements, which this file generates. An element
-is five words of 51 bits, which may grow to 54 bits between multiplications (Bernstein and others 2011).
+The point arithmetic is in `edwards.wat`. This file generates the code for the field arithmetic. A field element is
+stored as five 51-bit words, which may grow to 54 bits between multiplications (Bernstein et al. 2011).
 """
 
 import atexit
@@ -15,8 +15,8 @@ from importlib import resources
 from typing import Any, NamedTuple
 
 P = 2**255 - 19
-COIN_BYTES = 16  # 128 random bits: a check accepts false data with a chance of 2^-128
-POINTS_MAX = 8_192  # the most points in one call; more would not fit a core's cache
+COIN_BYTES = 16  # size of a random coefficient; with 128 bits, invalid data passes with probability 2^-128
+POINTS_MAX = 8_192  # limit per call, so that the points fit into the CPU cache
 _MASK = 2**51 - 1
 _D = -121665 * pow(121666, -1, P) % P
 _CONSTANTS = {"ZERO": 0, "ONE": 1, "D": _D, "2D": 2 * _D % P, "ROOT": pow(2, (P - 1) // 4, P)}  # ROOT² = -1 mod P
@@ -32,7 +32,7 @@ _PAGES = (_POINTS + _POINT * POINTS_MAX >> 16) + 1
 
 
 def _words(name: str) -> list[str]:
-    """WebAssembly code that loads an element's words: from a constant, a part of a point ("point.part") or locals."""
+    """Generate code that loads a field element's five words. `name` is a constant, a "point.part" or a variable."""
     if name in _CONSTANTS:
         return [f"(i64.const {_CONSTANTS[name] >> 51 * i & _MASK})" for i in range(5)]
     point, _, part = name.partition(".")
@@ -63,7 +63,7 @@ def _multiply(left: list[str], right: list[str]) -> str:
     code = [_set("i", left), "" if is_square else _set("j", right)]
     code.append(_set("over", (f"(i64.mul {word} (i64.const 19))" for word in _words("i" if is_square else "j"))))
     code.append(_set("twice", (f"(i64.shl {word} (i64.const 1))" for word in _words("i"))) if is_square else "")
-    # With this order of terms and factors, the compiled code copies the fewest words, which saves a tenth of the time.
+    # This order of terms and factors minimises copying in the compiled code, and saves 10% of the run time.
     order = range(4, -1, -1) if is_square else range(5)
     for k in range(5):
         pairs = [(i, (k - i) % 5) for i in order]
@@ -94,7 +94,10 @@ def _reduce(words: list[str]) -> str:
 
 
 def _formula(target: str, left: str, sign: str, right: str) -> str:
-    """WebAssembly code for `target = left sign right`. Signs: + - * ^ (square `right` times), % (reduce modulo P)."""
+    """Generate WebAssembly code for the assignment `target = left <sign> right`.
+
+    `sign` is an operator: +, -, *, ^ (square `left`, `right` times in a row) or % (reduce `left` modulo P).
+    """
     a, result = _words(left), _words("r")
     if sign == "*":
         return _multiply(a, _words(right)) + _set(target, result)
@@ -141,7 +144,7 @@ def _compiled() -> Any:
         config = wasmtime.Config()
         config.wasm_wide_arithmetic = True  # allows products of 128 bits
         engine = wasmtime.Engine(config)
-        atexit.register(_compiled.cache_clear)  # frees engine and module while the interpreter still works
+        atexit.register(_compiled.cache_clear)  # free the engine and the module before Python shuts down
         atexit.register(_idle.clear)
         return engine, wasmtime.Module(engine, _module_text())
     except Exception:  # after any error, callers fall back to libsodium
@@ -179,7 +182,7 @@ class _Instance:
         return int(self._exports[name](self._store, *arguments) or 0)
 
     def add_up(self, count: int, columns: int) -> list[bytes]:
-        """The sum of each column of the decoded points, which are in rows. An incomplete last row is ignored."""
+        """Treat the decoded points as a table, and return each column's sum. An incomplete last row is ignored."""
         end = _SUMS + _POINT * columns
         self.call("add_up", _POINTS, count - count % columns, _SUMS, end)
         return list(map(self.read_point, range(_SUMS, end, _POINT)))
@@ -229,17 +232,17 @@ class Products(NamedTuple):
 
 
 def cancel(left: Products, right: Products, coins: bytes, columns: int = 1) -> list[bytes] | None:
-    """Check that all points are in the prime-order subgroup, and that the sum of all scalar × point is the identity.
+    """Check that all points are in the prime-order subgroup, and that the products scalar × point sum to zero.
 
     The left points form a table with `columns` columns, stored row by row. Returns the sum of each column, ignoring an
-    incomplete last row. Returns None if the check fails or memory is short.
+    incomplete last row. Returns None if the check fails or there is not enough memory.
 
     `coins` holds COIN_BYTES random bytes for each bit position of the left and right scalars. Three inputs must be
     unpredictable when the points are chosen: `coins`, the right scalars, and the XOR of any set of left scalars.
 
     The subgroup check has two steps. First, for each bit position, it adds up the points whose scalar has that bit set.
-    If any point is outside the subgroup, so is one of these sums. Second, it tests 128 random combinations of the sums.
-    Each combination exposes a bad sum with a probability of 1/2.
+    If any point is outside the subgroup, then at least one sum is outside it too. Second, it tests 128 random
+    combinations of the sums. Each combination exposes a bad sum with a probability of 1/2.
     """
     with _instance() as module:
         if module is None or not _cancel(module, left, right, coins):

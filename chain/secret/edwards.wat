@@ -1,8 +1,8 @@
 ;; Adds up many points of Edwards25519. `edwards.py` expands the formulas in square brackets and declares their locals.
 ;;
-;; Points have two representations. A running sum uses the extended coordinates x, y, z, t (Hisil and others 2008).
+;; Points have two representations. A running sum uses the extended coordinates x, y, z, t (Hisil et al. 2008).
 ;; A point that is about to be added uses the "ready" form: plus = y + x, minus = y - x, product = 2d t, double = 2z.
-;; Decoded points have z = 1. They store -1 in the first word of `double`, so that $add can skip one multiplication.
+;; Decoded points have z = 1. They are marked by -1 in the first word of `double`, and $add then skips a multiplication.
 ;; All parameters are memory addresses or counts. A count must not be 0.
 (module
 (memory (export "memory") PAGES)
@@ -39,7 +39,7 @@
 (func $is_identity (param $p i32) (result i32) LOCALS
   [a = p.y - p.z] (i32.and [p.x is 0] [a is 0]))
 
-;; Decode 32 bytes into a ready point (RFC 8032, 5.1.3). Returns 0 if the bytes do not encode a point of the curve.
+;; Decode 32 bytes into a point (RFC 8032, 5.1.3) in the "ready" form that $add takes. Returns 0 if not on the curve.
 ;; If x is 0, only the canonical encoding of the identity is accepted. All other non-canonical encodings belong to points
 ;; outside the prime-order subgroup, so the subgroup check refuses them later.
 ;; With x² = u / v, the root x is u v³ (u v⁷)^((p - 5) / 8), multiplied by the square root of -1 if necessary.
@@ -79,7 +79,7 @@
 
 ;; For each bit position, add up the points whose scalar has that bit set. Each scalar has `size` bytes.
 ;; This is the bucket method: one byte of the scalar selects a bucket, and the point is added to that bucket. The buckets
-;; are then combined into eight sums, one per bit. Both the points and the sums are in the ready form.
+;; are then combined into eight sums, one per bit. Both the points and the sums are in the "ready" form (see the top).
 (func (export "sum_by_bits") (param $points i32) (param $scalars i32) (param $count i32) (param $size i32) (param $to i32)
   (local $byte i32) (local $i i32) (local $p i32) (local $scalar i32) (local $bit i32) (local $value i32)
   (loop $next_byte
@@ -125,7 +125,7 @@
       (then (call $add (local.get $to) (i32.add (local.get $points) (i32.mul (local.get $count) (local.get $step))))))
     (br_if $next (local.get $count))))
 
-;; Add up each column of a table of points. The table is stored row by row, and has `count` points in the ready form.
+;; Add up each column of a table of points. The table is stored row by row, and has `count` points in the "ready" form.
 ;; The column sums fill the memory from `to` up to `end`.
 (func (export "add_up") (param $p i32) (param $count i32) (param $to i32) (param $end i32) (local $sum i32)
   (local.set $sum (local.get $end))
@@ -139,7 +139,8 @@
       (then (local.set $sum (local.get $to))))
     (br_if $next (local.tee $count (i32.sub (local.get $count) (i32.const 1))))))
 
-;; Whether two results of sum_by_bits add up to the identity. The sum for bit i has the weight 2^i.
+;; `left` and `right` are results of sum_by_bits. Multiply each sum for bit i by 2^i, and add up all the products.
+;; Returns whether the total is the identity.
 (func (export "cancel") (param $left i32) (param $left_bits i32) (param $right i32) (param $right_bits i32) (result i32)
   (call $weigh (local.get $left) (global.get $point) (i32.const 32) (local.get $left_bits) (global.get $total))
   (call $weigh (local.get $right) (global.get $point) (i32.const 32) (local.get $right_bits) (global.get $other))

@@ -1,7 +1,7 @@
-"""The prime-order group of Ed25519, computed by libsodium, with the texts, hashes and proofs of Belenios.
+"""The prime-order group of Ed25519, computed by libsodium, with Belenios' text encodings, hashes and proofs.
 
-A point is the 32 bytes of RFC 8032, a scalar an integer modulo `ORDER`. The formats are those of Belenios' cryptography
-version 1, group "Ed25519" (Belenios specification, "Group parameters" and "Proofs").
+A point is encoded in 32 bytes (RFC 8032). A scalar is an integer modulo `ORDER`. The formats follow Belenios'
+cryptography version 1, group "Ed25519" (Belenios specification, "Group parameters" and "Proofs").
 """
 
 import base64
@@ -111,10 +111,10 @@ def _read_scalar(text: object) -> int:
 
 
 def prove_knowledge(prefix: str, secret: int, draw: Draw, bases: Sequence[bytes] = (GENERATOR,)) -> Proof:
-    """Prove knowledge of `secret`. For each of `bases`, `secret` times the base must be a public point.
+    """Prove knowledge of `secret`, the scalar that turns each of `bases` into a public point (`secret` × base).
 
-    `prefix` is the beginning of the hashed text. It must contain these points, and everything else that the proof shall
-    commit to.
+    `prefix` starts the text that is hashed to get the challenge. It must contain the public points, and everything else
+    that the proof should commit to.
     """
     nonce = draw()
     challenge = hash_to_scalar(prefix + ",".join(point_text(multiply(nonce, base)) for base in bases))

@@ -91,9 +91,9 @@ def _row_scalars(row: tuple[Proof, ...]) -> list[int]:
 
 
 def unpack_ballot(election: BallotForm, packed: bytes) -> EncryptedBallot:
-    """Unpack a ballot. This takes hashing, but no arithmetic with points. Raises InvalidBallot for malformed bytes.
+    """Unpack a ballot. This needs hashing, but no curve arithmetic. Raises InvalidBallot for malformed bytes.
 
-    The result must be checked like any other ballot: its challenges come from commitments that may be false.
+    The caller must still check the ballot's proofs: their challenges are derived from commitments that may be false.
     """
     shape, scalars = shape_of(election), unpack_scalars(election, packed)
     proofs = map(Proof, scalars[::2], scalars[1::2])
@@ -103,7 +103,7 @@ def unpack_ballot(election: BallotForm, packed: bytes) -> EncryptedBallot:
 
 
 def unpack_scalars(election: BallotForm, packed: bytes) -> list[int]:
-    """The challenge and the response of each branch, and then of the signature. Raises InvalidBallot."""
+    """Return the challenge and response of each proof branch, followed by the signature's. Raises InvalidBallot."""
     _check_length(election, packed)
     shape = shape_of(election)
     points_end = 32 * shape.points
@@ -146,7 +146,7 @@ def packed_in(election: BallotForm, text: str) -> bytes | None:
     try:
         packed = base64.b64decode(text.strip(), validate=True)
     except (binascii.Error, ValueError):
-        raise InvalidBallot("this is neither a ballot in Belenios' JSON nor a packed one in Base64") from None
+        raise InvalidBallot("expected a ballot in Belenios' JSON, or a packed ballot in Base64") from None
     _check_length(election, packed)
     return packed
 

@@ -79,7 +79,7 @@ def reraise_as(refusal: type[PeerError], what: str) -> Iterator[None]:
 
 
 def read_trustees(text: str) -> tuple[TrusteeGroup, ...]:
-    """Parse the document of trustees that an election publishes, and check every proof. Raises InvalidTrustees.
+    """Parse an election's published list of trustees, and check every proof. Raises InvalidTrustees.
 
     The trustees of all groups are numbered consecutively, from 1.
     """
@@ -196,7 +196,7 @@ def check_signed(signer: bytes, message: str, signature: Any, name: str) -> None
 
 def _check_key(key: bytes, proof: Any, name: str) -> None:
     if not is_valid_point(key) or not holds(f"pok|Ed25519|{point_text(key)}|", read_proof(proof), [key]):
-        raise InvalidTrustees(f"{name} has no valid proof of knowing its secret")
+        raise InvalidTrustees(f"{name} has no valid proof of knowledge of its secret key")
 
 
 # --- decryption --------------------------------------------------------------------------------------------------
@@ -309,7 +309,7 @@ def check_counts(
 
 
 def _lagrange(number: int, numbers: Sequence[int]) -> int:
-    """The Lagrange coefficient of a trustee's share when the trustees `numbers` combine theirs (Shamir 1979)."""
+    """The Lagrange coefficient of trustee `number` when the trustees in `numbers` combine shares (Shamir 1979)."""
     above = below = 1
     for other in numbers:
         if other != number:

@@ -135,6 +135,7 @@ def show(console: Console, median: dict[str, Any]) -> None:
         f"including the validator's start ({median['per_second_since_answering']:,.0f} a second without the start)"
     )
     console.print(
-        f"  CPU: {median['us_a_record']:.1f} µs a record for the wiped validator, {median['server_us_a_record']:.1f} "
-        f"µs for all other processes; memory of the wiped one: up to {median['resident_peak_bytes'] / 1e6:.0f} MB"
+        f"  CPU per record: {median['us_a_record']:.1f} µs for the wiped validator, "
+        f"{median['server_us_a_record']:.1f} µs for all other processes; "
+        f"peak memory of the wiped validator: {median['resident_peak_bytes'] / 1e6:.0f} MB"
     )

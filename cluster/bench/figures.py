@@ -71,9 +71,10 @@ def around_death(series: Series, begins_s: float, killed_s: float, ends_s: float
 
 
 def medians(runs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """Merge the documents of `runs` into one: each number is the median, and any other value is from the first run.
+    """Merge the results of several runs into one dict, taking the median of each number.
 
-    Lists of documents, such as the chunks of a large election, are merged element by element if they are equally long.
+    Lists of dicts, such as the chunks of a large election, are merged element by element if they are equally long.
+    A flag must be true in all runs, except `generator_was_limit` (in any run). Other values come from the first run.
     """
     merged: dict[str, Any] = {}
     for name, value in runs[0].items():

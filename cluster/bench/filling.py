@@ -22,7 +22,7 @@ from node.rpc.dev_accounts import MNEMONIC, derive
 
 REGISTRARS = 12
 BALLOTS_A_TRANSACTION = 500
-BALLOT_BYTES = 150  # the size of a packed record, which is a head and the sealed content
+BALLOT_BYTES = 150  # the size of a packed ballot, including its fixed-size header
 CAST_GAS = 12_000_000
 CREATE_GAS = 5_000_000
 IN_FLIGHT_MAX = 30_000  # limit on ballots that have been sent but are not final yet (about 5 MB)
@@ -42,7 +42,7 @@ class Filler:
     nonces: list[int] = field(default_factory=lambda: [0] * REGISTRARS)
 
     def ballots(self, first: int, count: int) -> Iterator[bytes]:
-        """The packed records of `count` ballots, numbered from `first`; their content is random, like a ciphertext."""
+        """Yield `count` packed ballots, numbered from `first`. Their content looks random, like a ciphertext."""
         content = self.ballot_bytes - ballots.RECORD_HEAD_BYTES
         for number in range(first, first + count):
             noise = hashlib.shake_256(b"ballot %d" % number).digest(64 + content)

@@ -18,9 +18,9 @@ Read = Callable[[Caller], Awaitable[tuple[int, int]]]  # returns a validator's h
 
 
 def log_reader(log: int | str) -> Read:
-    """Counts the leaves of a log as records. `log` is an election's id or "anchors".
+    """Return a function that reads a node's height and the size of a log. Each leaf counts as one record.
 
-    Each node's log is read once per block.
+    `log` is an election's id or "anchors". Each node's log is read once per block.
     """
     name = log if isinstance(log, str) else hex(log)
     known: dict[str, tuple[int, int]] = {}  # height and size of the log, by the node's URL
@@ -36,7 +36,10 @@ def log_reader(log: int | str) -> Read:
 
 
 def transactions_reader(first_height: int) -> Read:
-    """Counts the transactions from block `first_height` on as records. Each block is read once for all nodes."""
+    """Return a function that reads a node's height and its number of transactions since block `first_height`.
+
+    Each transaction counts as one record. Each block is fetched only once, even with several nodes.
+    """
     totals = {first_height - 1: 0}  # the number of transactions up to each height
 
     async def read(caller: Caller) -> tuple[int, int]:

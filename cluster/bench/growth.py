@@ -151,9 +151,9 @@ def show(console: Console, median: dict[str, Any]) -> None:
         )
     console.print(table)
     console.print(
-        f"  each of the last {median['chunk']:,.0f} ballots took [bold]{median['ratio']:.2f}[/bold] times the CPU time "
-        f"of each of the first ({median['last_us']:.1f} µs, {median['first_us']:.1f} µs); "
-        f"{median['ratio_at_equal_speed']:.2f} times, corrected for changes in the cores' speed"
+        f"  CPU time per ballot: {median['first_us']:.1f} µs for the first {median['chunk']:,.0f} ballots, "
+        f"{median['last_us']:.1f} µs for the last; ratio [bold]{median['ratio']:.2f}[/bold] "
+        f"({median['ratio_at_equal_speed']:.2f} when corrected for changes in the cores' speed)"
     )
     console.print(f"  disk: {max(median['bytes_a_record'].values()):.0f} bytes for each ballot on each validator")
     console.print(

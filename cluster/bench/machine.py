@@ -63,7 +63,7 @@ def machine_busy_s() -> float:
 
 
 def folder_bytes(folder: Path) -> int:
-    """The total size of all files below a folder, without files that are deleted while this runs."""
+    """The total size of all files below a folder. Files that are deleted during the scan are skipped."""
     total = 0
     for root, _, names in os.walk(folder):
         for name in names:

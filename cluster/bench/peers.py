@@ -182,7 +182,7 @@ def text_of(found: Comparison, count: int, where: str) -> str:
         f"{count:,} transfers, {CLIENTS} connections. Each cell shows the median, and in brackets the least and the "
         "greatest value. Ratios compare the two nodes within one run. The column CPU µs shows the CPU time per "
         "transfer, first in single calls and then in batches. It excludes the load generator. "
-        "Only runs in which every transfer took effect count.",
+        "A run counts only if every transfer took effect.",
         f"SHA-256 of the bytes of all requests: {digests}.",
         where,
         "\n".join(f"- {problem}." for problem in found.problems()),
@@ -191,7 +191,7 @@ def text_of(found: Comparison, count: int, where: str) -> str:
 
 
 def document(found: Comparison) -> Figures:
-    """The medians as a document for programs: transactions a second of both nodes and their ratio, by mode."""
+    """Build the JSON output. For each mode, it has both nodes' median transactions per second, and their ratio."""
     measured = [mode for mode in MODES if found.ratios(mode)]
     return {
         "per_second": {

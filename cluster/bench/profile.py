@@ -1,8 +1,8 @@
-"""`make profile`: shows how the CPU time of a record divides among processes and parts of the code ("rooms").
+"""`make profile`: shows how the CPU time of a record divides among processes and parts of the code.
 
-Each process runs under `sampled.py`. A sampled stack is charged to the innermost frame that belongs to a room. For
-example, when the trie reads LevelDB, the time is charged to the store. The rows of a column add up to the process's CPU
-time in /proc.
+Each process runs under `sampled.py`. A sample is charged to the innermost frame that matches an entry of PARTS. For
+example, when the trie reads LevelDB, the time is charged to the store. Each column adds up to the CPU time that /proc
+reports for the process.
 """
 
 import argparse
@@ -30,13 +30,13 @@ SAMPLES = "samples.json"
 LOOP_RUNS, LOOP_THREAD = "asyncio/runners.py:", "thread uvloop"
 WRITTEN_WITHIN_S = 10.0
 COUNT_MIN = 2_000
-NATIVE_ROOM, LOOP_ROOM, OTHER_ROOM = "not sampled (LevelDB's compactions, rounding)", "event loop", "other"
-GENERATOR_ROOM, START_ROOM = "the load generator", "start of the process, import of modules"
+NATIVE_PART, LOOP_PART, OTHER_PART = "not sampled (LevelDB's compactions, rounding)", "event loop", "other"
+GENERATOR_PART, START_PART = "the load generator", "start of the process, import of modules"
 IMPORTS = "<frozen importlib"
 
-# Each room lists substrings ("marks") to look for in a frame's "file:function". The first room that matches gets the
-# frame. Unmatched frames (the standard library, keccak, dataclasses) are charged to their caller's room.
-ROOMS: tuple[tuple[str, tuple[str, ...]], ...] = (
+# Each part of the code lists substrings to look for in a frame's "file:function". A frame belongs to the first part
+# that matches. Unmatched frames (the standard library, keccak, dataclasses) are charged to their caller's part.
+PARTS: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("signatures", ("/coincurve/", "chain/signing.py", "thread recover")),
     ("trie and log", ("merkle/patricia", "merkle/trienode", "merkle/log.py", "chain/contracts/flatlog.py")),
     (
@@ -64,20 +64,20 @@ ROOMS: tuple[tuple[str, tuple[str, ...]], ...] = (
 )  # fmt: skip
 
 
-def room_of(stack: Sequence[str]) -> str:
-    """The part of the code (room) to charge for a sample. `stack` lists the innermost frame first.
+def part_of(stack: Sequence[str]) -> str:
+    """The part of the code to charge for a sample. `stack` lists the innermost frame first.
 
     Time outside our own tasks and callbacks is charged to the event loop.
     """
     if any(frame == START or IMPORTS in frame for frame in stack):
-        return START_ROOM
+        return START_PART
     for frame in stack:
         if LOOP_RUNS in frame:
-            return LOOP_ROOM
-        for room, marks in ROOMS:
+            return LOOP_PART
+        for part, marks in PARTS:
             if any(mark in frame for mark in marks):
-                return room
-    return LOOP_ROOM if stack and LOOP_THREAD in stack[0] else OTHER_ROOM
+                return part
+    return LOOP_PART if stack and LOOP_THREAD in stack[0] else OTHER_PART
 
 
 class NotSampled(ClusterError):
@@ -102,16 +102,16 @@ class SampledTable(ProcessTable):
         return self.folder(process) / SAMPLES
 
 
-def rooms_us(rows: Sequence[tuple[float, Sequence[str]]], cpu_us: float) -> dict[str, float]:
-    """Divide `cpu_us` among the parts of the code (rooms). Time that no sample covers is charged to NATIVE_ROOM."""
+def parts_us(rows: Sequence[tuple[float, Sequence[str]]], cpu_us: float) -> dict[str, float]:
+    """Divide `cpu_us` among the parts of the code. Time that no sample covers is charged to NATIVE_PART."""
     spent: dict[str, float] = {}
     for us, stack in rows:
-        room = room_of(stack)
-        spent[room] = spent.get(room, 0.0) + us
+        part = part_of(stack)
+        spent[part] = spent.get(part, 0.0) + us
     sampled = sum(spent.values())
     if sampled > cpu_us:  # /proc counts in hundredths of a second, so it may report less than the samples
-        return {room: us * cpu_us / sampled for room, us in spent.items()}
-    return {**spent, NATIVE_ROOM: cpu_us - sampled}
+        return {part: us * cpu_us / sampled for part, us in spent.items()}
+    return {**spent, NATIVE_PART: cpu_us - sampled}
 
 
 async def _read_samples(paths: Mapping[str, Path]) -> dict[str, list[tuple[float, list[str]]]]:
@@ -149,8 +149,8 @@ async def profile(kind: str, mode: str, count: int, clients: int) -> tuple[Run, 
     final = run.figures["final"]
     spent: dict[str, dict[str, float]] = {}
     for name, rows in samples.items():
-        whole = rooms_us(rows, run.figures["processes"][name]["cpu_s"] * 1e6)
-        spent[name] = {room: us / final for room, us in whole.items()}
+        whole = parts_us(rows, run.figures["processes"][name]["cpu_s"] * 1e6)
+        spent[name] = {part: us / final for part, us in whole.items()}
     return run, spent
 
 
@@ -163,8 +163,8 @@ async def profile_catch_up(kind: str, count: int) -> tuple[str, list[str]]:
         victim = network.named(list(bed.rpc_urls)[-1])
         table.signal(victim.name, signal.SIGUSR2)
         (rows,) = (await _read_samples({victim.name: table.samples(victim)})).values()
-    spent = rooms_us(rows, figures["us_a_record"] * figures["records"])
-    return table_of_catch_up(figures, {room: us / figures["records"] for room, us in spent.items()}), problems
+    spent = parts_us(rows, figures["us_a_record"] * figures["records"])
+    return table_of_catch_up(figures, {part: us / figures["records"] for part, us in spent.items()}), problems
 
 
 async def _workload(bed: Testbed, kind: str, mode: str, count: int, clients: int) -> Workload:
@@ -182,19 +182,19 @@ def columns_of(run: Run, spent: Mapping[str, Mapping[str, float]]) -> dict[str, 
     The column `a validator` is the mean of all validators. The column `all` is the sum of all processes.
     """
     validators = [name for name in spent if name.startswith("validator")]
-    rooms = _rooms(spent)
+    parts = _parts(spent)
     mean = {
-        room: sum(spent[name].get(room, 0.0) for name in validators) / len(validators)
-        for room in rooms
-        if any(room in spent[name] for name in validators)
+        part: sum(spent[name].get(part, 0.0) for name in validators) / len(validators)
+        for part in parts
+        if any(part in spent[name] for name in validators)
     }
-    whole = {room: sum(of.get(room, 0.0) for of in spent.values()) for room in rooms}
+    whole = {part: sum(of.get(part, 0.0) for of in spent.values()) for part in parts}
     generator = run.figures["processes"]["generator"]["us_a_record"]
     return {
         "a validator": mean,
         "gateway": dict(spent.get("gateway", {})),
         "bootnode": dict(spent.get("bootnode", {})),
-        f"all: {len(validators)} validators, gateway, bootnode, generator": {**whole, GENERATOR_ROOM: generator},
+        f"all: {len(validators)} validators, gateway, bootnode, generator": {**whole, GENERATOR_PART: generator},
     }
 
 
@@ -207,10 +207,10 @@ def table_of(run: Run, spent: Mapping[str, Mapping[str, float]]) -> str:
         f"{figures['records_a_request']:.0f} to a request, {figures['clients']:.0f} connections",
         "",
     ]
-    lines += _rows([*_rooms(spent), GENERATOR_ROOM], columns)
+    lines += _rows([*_parts(spent), GENERATOR_PART], columns)
     lines += [
         "",
-        f"/proc says {figures['cpu_us_a_record']:.1f} µs a record for all processes together, which kept "
+        f"According to /proc, all processes together used {figures['cpu_us_a_record']:.1f} µs per record and kept "
         f"{figures['machine']['busy_cores']:.2f} of {figures['machine']['cores']} cores busy; other programs used "
         f"{figures['machine']['others_cores']:.2f} cores. With the sampler, {figures['per_second']:,.0f} records "
         "a second became final.",
@@ -218,34 +218,34 @@ def table_of(run: Run, spent: Mapping[str, Mapping[str, float]]) -> str:
     return "\n".join(lines)
 
 
-def _rows(rooms: Sequence[str], columns: Mapping[str, Mapping[str, float]]) -> list[str]:
+def _rows(parts: Sequence[str], columns: Mapping[str, Mapping[str, float]]) -> list[str]:
     """The lines of a table of microseconds. The last line holds the totals."""
     lines = [tables.row(["µs a record", *columns]), "|---|" + "---:|" * len(columns)]
-    for room in rooms:
-        cells = [f"{of[room]:.1f}" if room in of else "" for of in columns.values()]
-        lines.append(tables.row([room, *cells]))
+    for part in parts:
+        cells = [f"{of[part]:.1f}" if part in of else "" for of in columns.values()]
+        lines.append(tables.row([part, *cells]))
     return [*lines, tables.row(["**sum**", *(f"**{sum(of.values()):.1f}**" for of in columns.values())])]
 
 
 def table_of_catch_up(figures: Mapping[str, Any], spent: Mapping[str, float]) -> str:
     """Render a Markdown table of a validator's CPU time during start-up and catch-up."""
-    rooms, records = _rooms({"": spent}), figures["records"]
+    parts, records = _parts({"": spent}), figures["records"]
     lines = [
         f"### {figures['kind']}, {figures['mode']}: {records:,.0f} records in {figures['blocks']:,.0f} blocks",
         "",
-        *_rows(rooms, {"the validator that catches up": spent}),
+        *_rows(parts, {"the validator that catches up": spent}),
         "",
-        f"The validator used {figures['us_a_record'] * records / 1e6:.1f} s of CPU time in {figures['seconds']:.1f} s, "
-        f"and all other processes {figures['server_us_a_record']:.1f} µs for each record. With the sampler, "
+        f"The validator used {figures['us_a_record'] * records / 1e6:.1f} s of CPU time in {figures['seconds']:.1f} s. "
+        f"All other processes together used {figures['server_us_a_record']:.1f} µs per record. With the sampler, "
         f"{figures['per_second']:,.0f} records a second were copied.",
     ]
     return "\n".join(lines)
 
 
-def _rooms(spent: Mapping[str, Mapping[str, float]]) -> list[str]:
-    """All parts of the code (rooms) that occur in `spent`, in the order in which tables show them."""
-    named = [room for room, _ in ROOMS] + [LOOP_ROOM, START_ROOM, OTHER_ROOM, NATIVE_ROOM]
-    return [room for room in named if any(room in rooms for rooms in spent.values())]
+def _parts(spent: Mapping[str, Mapping[str, float]]) -> list[str]:
+    """All parts of the code that occur in `spent`, in the order in which tables show them."""
+    named = [part for part, _ in PARTS] + [LOOP_PART, START_PART, OTHER_PART, NATIVE_PART]
+    return [part for part in named if any(part in parts for parts in spent.values())]
 
 
 WORKLOADS: dict[str, tuple[str, str, int, int]] = {  # kind, mode, records, connections
@@ -260,7 +260,7 @@ WORKLOADS: dict[str, tuple[str, str, int, int]] = {  # kind, mode, records, conn
 
 
 def sections(text: str) -> dict[str, str]:
-    """The sections of a text, by workload. A heading names its workload before the first colon."""
+    """Split the report into one section per workload. Each key is the section's heading up to the first colon."""
     parts = [f"### {part}".strip() for part in f"\n{text}".split("\n### ")[1:]]
     return {part.removeprefix("### ").partition(":")[0]: part for part in parts}
 

@@ -136,7 +136,7 @@ def _show_limits(console: Console, median: dict[str, Any]) -> None:
     if machine["others_cores"] is not None and machine["others_cores"] > OTHERS_CORES:
         console.print(
             f"  [yellow]! other programs used {machine['others_cores']:.2f} of {machine['cores']:.0f} cores: "
-            "the figures are too low[/yellow]"
+            "this slowed the benchmark[/yellow]"
         )
 
 

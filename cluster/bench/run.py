@@ -148,7 +148,7 @@ async def until_answered(generator: Generator, follower: FinalityWatcher) -> Non
         now = (generator.left, follower.records)
         if now == seen:
             waiting.cancel()
-            raise ClusterError(f"no progress any more: {now[0]} requests are unanswered, {now[1]} records are final")
+            raise ClusterError(f"the run has stalled: {now[0]} requests are unanswered, {now[1]} records are final")
         seen = now
 
 
@@ -280,7 +280,7 @@ def _costs(follower: FinalityWatcher, clock: _Clock, final: int) -> dict[str, An
 
 
 async def _measure_disk_growth(bed: Testbed, clock: _Clock, final: int) -> dict[str, float]:
-    """The growth of each folder in bytes per record, measured once the sizes are stable."""
+    """Wait until the folder sizes are stable, and return how much each folder grew, in bytes per record."""
     folders = {name: folder for name, folder in bed.folders().items() if name != clock.victim}
     deadline = time.perf_counter() + DISK_SETTLES_S
     sizes: dict[str, int] = {}

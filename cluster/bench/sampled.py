@@ -21,10 +21,10 @@ from collections import Counter
 from pathlib import Path
 from types import FrameType
 
-INTERVAL_S = 0.004  # the tick of most kernels; a shorter interval has no effect
+INTERVAL_S = 0.004  # most kernels' timers tick every 4 ms, so a shorter interval would have no effect
 FROM_START = "--from-start"
 START = "<start>"  # the CPU time that the process used before the sampler began
-NATIVE = "<native>"  # an extra innermost frame for C code that is about to call a Python function
+NATIVE = "<native>"  # a pseudo-frame that stands for C code that is about to call a Python function
 
 
 class StackSampler:

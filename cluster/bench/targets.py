@@ -29,7 +29,7 @@ HEADINGS = ("work", "target", "median", "least – most", "met", "cores at", "at
 RUNS = 5
 RUN_WITHIN_S, STOP_WITHIN_S = 600.0, 30.0
 SHARE_MIN = 0.005  # the least --share: with fewer records, some benchmarks have nothing to measure
-OTHERS_CORES = 0.15  # if other programs used more cores than this, the figures are too low
+OTHERS_CORES = 0.15  # if other programs used more cores than this, a remark warns that they slowed the benchmark
 SAID_CHARACTERS = 300
 MEGABYTE = 1e6
 
@@ -346,7 +346,7 @@ def remarks_of(row: Row, found: Found) -> Iterator[str]:
         yield f"{row.name}: the load generator was the bottleneck in {limited} of {len(found.figures)} runs."
     others = [one["machine"]["others_cores"] or 0.0 for one in found.figures if "machine" in one]
     if others and statistics.median(others) > OTHERS_CORES:
-        yield f"{row.name}: other programs used {statistics.median(others):.2f} cores meanwhile: figures are too low."
+        yield f"{row.name}: other programs used {statistics.median(others):.2f} cores, which slowed the runs."
 
 
 def earlier_lines(path: Path) -> dict[str, str]:
@@ -429,7 +429,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.runs < 1 or not SHARE_MIN <= options.share <= 1:
         parser.error(f"--runs must be at least 1, and --share from {SHARE_MIN:g} to 1")
     OUT.mkdir(parents=True, exist_ok=True)
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # otherwise, a background job and its runs ignore SIGINT
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # background jobs start with SIGINT ignored; undo that
     every = ROWS if options.share == 1 else tuple(scaled(row, options.share) for row in ROWS)
     rows = [row for row in every if not options.only or row.name in options.only]
     where, before = tables.machine_line(), earlier_lines(REPORT) if options.write else {}

@@ -157,7 +157,7 @@ async def fresh(
 
 
 async def given(gateway_url: str, rpc_urls: Sequence[str]) -> Testbed:
-    """The testbed for a network that runs already. Raises ClusterError when a validator does not answer."""
+    """The testbed for a network that is already running. Raises ClusterError when a validator does not answer."""
     bed = Testbed(gateway_url, names_of(rpc_urls))
     for name in bed.rpc_urls:
         caller = bed.caller(name)

@@ -26,7 +26,7 @@ READ_AT_ONCE = 8
 
 @dataclass(frozen=True, slots=True)
 class Transfers:
-    """Signed transfers in requests, and the hashes of each request's transactions."""
+    """Signed transfers grouped into requests, with the transaction hashes of each request."""
 
     requests: Requests
     hashes: list[list[bytes]]
@@ -34,7 +34,10 @@ class Transfers:
 
 
 def sign(chain_id: int, nonces: list[int], count: int, batch: int) -> Transfers:
-    """Sign `count` transfers in requests of `batch`. Request i is from sender i % len(nonces); `nonces` is updated."""
+    """Sign `count` transfers, and group them into requests of `batch` transfers.
+
+    The senders take turns, one request each. `nonces` holds each sender's next nonce, and is updated in place.
+    """
     keys = derive(MNEMONIC, len(nonces))
     bodies, hashes, raws = [], [], []
     for number in range(count // batch):

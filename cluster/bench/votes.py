@@ -84,7 +84,7 @@ def judge_batch(status: int, body: bytes) -> int:
 
 
 def _check(bed: Testbed, election: int, expected: Counter[int]) -> Check:
-    """Check that all validators and the gateway count the votes cast, and that all logs have the same root."""
+    """Check that the validators and the gateway report the expected tally, and that all logs have the same root."""
 
     async def check() -> list[str]:
         wanted = [expected[option] for option in range(len(OPTIONS))]
@@ -105,7 +105,7 @@ def _check(bed: Testbed, election: int, expected: Counter[int]) -> Check:
             if counts != wanted:
                 problems.append(f"{name} counts {counts}, but {wanted} were cast")
         if len(roots) != 1:
-            problems.append(f"the election's log has {len(roots)} different roots")
+            problems.append(f"the validators report {len(roots)} different roots for the election's log")
         async with httpx.AsyncClient(timeout=CREATE_TIMEOUT_S, trust_env=False) as client:
             told = (await client.get(f"{bed.gateway_url}/api/votes/results?election_id={election}")).json()
         counts = [int(option["count"]) for option in told.get("results", [])]

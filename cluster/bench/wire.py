@@ -1,4 +1,4 @@
-"""A minimal HTTP/1.1 client for the load generator: it sends prepared requests, and parses only part of the answers."""
+"""A minimal HTTP/1.1 client for the load generator: it sends prebuilt requests and parses few headers."""
 
 import asyncio
 from collections.abc import Callable
@@ -42,7 +42,7 @@ class HttpTarget(NamedTuple):
 
 
 class HttpConnection(asyncio.Protocol):
-    """A persistent connection with at most one open request, whose number is `request`."""
+    """A persistent connection with at most one request in flight. `request` holds that request's number."""
 
     __slots__ = ("_body_at", "_buffer", "_end_at", "_on_answer", "_on_lost", "_status", "_transport", "lane", "request")
 

@@ -146,13 +146,14 @@ class Chaos:
             if confirmed and waiting == 0 and not behind:
                 result.settled_s = load.now_s() - began_s
                 return
-            lacking = f"new ballot final: {confirmed}; waiting records: {waiting}; below height {needed}: {behind}"
+            lacking = f"test ballot confirmed: {confirmed}; pending records: {waiting}; "
+            lacking += f"validators below height {needed}: {behind}"
             await asyncio.sleep(0.2)
         result.violations.append(Violation(RECOVERS, f"after {SETTLE_S:.0f} s: {lacking}"))
 
     async def _read_disks(self, election: int, result: RunResult) -> None:
         for validator in self.network.of_kind("validator"):
-            self.tell(f"reading the disk of the killed {validator.name} …")
+            self.tell(f"reading the database of {validator.name} after killing it …")
             folder = self.table.folder(validator) / "chain"
             disk = await asyncio.to_thread(read_disk, validator.name, folder, self.genesis, election)
             result.disks.append(disk)

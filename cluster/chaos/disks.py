@@ -119,9 +119,9 @@ def _collect_ballots(reading: _Reading, block: Block, receipts: tuple[Transactio
 
 
 def _check_log(reading: _Reading, head: Header) -> tuple[int, ...]:
-    """Compare the election's flat log with the ballots of the blocks; returns the contract's tally."""
+    """Compare the election's log with the ballots found in the blocks. Return the contract's tally."""
     ids = RecordIndex(reading.store.database)
-    for _ in ids.fill():  # fills the index first, which finds damage and makes lookups fast
+    for _ in ids.fill():  # load the whole index first: this detects corruption and speeds up lookups
         pass
     state = State(ids, head.state_root)
     election = read_election(state, reading.election)

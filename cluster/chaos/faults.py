@@ -27,7 +27,7 @@ KINDS: Mapping[str, FaultKind] = MappingProxyType(
     {
         "kill": FaultKind("kill", "validator", False, (0.0, 8.0), 4, "SIGKILL of a validator"),
         "pause": FaultKind(
-            "pause", "validator", False, (0.3, 9.0), 3, "SIGSTOP of a validator, which may outlast its peers' timeouts"
+            "pause", "validator", False, (0.3, 9.0), 3, "SIGSTOP of a validator, sometimes until its peers time out"
         ),
         "restart": FaultKind("stop", "validator", False, (0.0, 2.0), 1, "SIGTERM of a validator"),
         "blackout": FaultKind("kill", "validator", True, (0.0, 3.0), 1, "SIGKILL of all validators at once"),
@@ -55,18 +55,18 @@ class Fault:
 
 
 def parse_kinds(text: str) -> tuple[str, ...]:
-    """Parse a list of kinds such as `kill,pause`. Raises ClusterError that lists the valid kinds."""
+    """Parse a list of fault kinds such as `kill,pause`. Raises ClusterError for an unknown kind."""
     kinds = tuple(dict.fromkeys(part.strip() for part in text.split(",") if part.strip()))
     unknown = [kind for kind in kinds if kind not in KINDS]
     if unknown or not kinds:
-        raise ClusterError(f"--faults {text}: expected some of {', '.join(KINDS)}, with commas between them")
+        raise ClusterError(f"--faults {text}: expected a comma-separated list of {', '.join(KINDS)}")
     return kinds
 
 
 def draw_plan(seed: int, duration_s: float, kinds: Sequence[str], network: Network, *, every_s: float) -> list[Fault]:
     """Plan random faults for `duration_s` seconds, on average `every_s` apart. Faults of one process never overlap.
 
-    Several validators may be down at once: without a quorum, the network must wait, but lose nothing.
+    Several validators may be down at once. The network may then stall without a quorum, but it must lose nothing.
     """
     dice = random.Random(f"faults {seed}")  # nosec B311 # the plan must be reproducible, not secret
     weights = [KINDS[kind].weight for kind in kinds]

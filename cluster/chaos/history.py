@@ -110,7 +110,7 @@ def check(
     """All violations of all rules; the list is empty if there are none."""
     rules: list[tuple[str, Callable[[], Iterable[str]]]] = [
         ("each disk can be read and is consistent", lambda: _check_readable(disks)),
-        ("validators hold one chain", lambda: _check_same_chain(disks)),
+        ("all validators have the same chain", lambda: _check_same_chain(disks)),
         ("each voter and each record counts once", lambda: _check_unique(disks)),
         ("the tally matches the ballots in the log", lambda: _check_tally(disks)),
         ("every ballot on a disk was sent by a client", lambda: _check_sent(requests, disks)),
@@ -118,8 +118,8 @@ def check(
         ("an acknowledged anchor is on each disk exactly once", lambda: _check_anchors(anchors, disks)),
         ("a refused ballot is on no disk", lambda: _check_refused(requests, disks)),
         ("a receipt names the record's place on the chain", lambda: _check_receipts(requests, disks)),
-        ("an acknowledged ballot is never denied", lambda: _check_never_denied(requests)),
-        ("a ballot confirmed before another was sent is not in a later block", lambda: _check_order(requests, disks)),
+        ("no answer contradicts an earlier acknowledgement", lambda: _check_never_denied(requests)),
+        ("a new ballot never lands in an earlier block than a confirmed one", lambda: _check_order(requests, disks)),
         ("tallies never fall", lambda: _check_tallies_grow(tallies)),
         ("a reported tally matches the ballots up to its block", lambda: _check_reported_tallies(tallies, disks)),
     ]
@@ -149,7 +149,7 @@ def _check_same_chain(disks: Sequence[DiskContents]) -> Found:
         first = disks[0]
         for height, (one, other) in enumerate(zip(first.hashes, disk.hashes, strict=False)):
             if one != other:
-                yield f"height {height}: {first.name} has block {_short(one)}, {disk.name} {_short(other)}"
+                yield f"height {height}: {first.name} has block {_short(one)}, but {disk.name} has {_short(other)}"
                 break  # all later blocks differ, too
 
 
@@ -174,7 +174,7 @@ def _check_tally(disks: Sequence[DiskContents]) -> Found:
     for disk in disks:
         counts = _counts(disk.ballots, len(disk.counts))
         if counts != disk.counts:
-            yield f"{disk.name}: the contract's tally is {disk.counts}, the log's ballots give {counts}"
+            yield f"{disk.name}: the contract's tally is {disk.counts}, but the ballots in the log add up to {counts}"
 
 
 def _check_sent(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
@@ -182,7 +182,7 @@ def _check_sent(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]
     for disk in disks:
         for ballot in disk.ballots:
             if (ballot.nullifier, ballot.record_id, ballot.content) not in sent:
-                yield f"{disk.name}: record {_short(ballot.record_id)} with content {ballot.content.hex()}"
+                yield f"{disk.name}: nobody sent record {_short(ballot.record_id)} with content {ballot.content.hex()}"
 
 
 def _check_acknowledged(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
@@ -199,8 +199,8 @@ def _check_acknowledged(requests: Sequence[BallotRequest], disks: Sequence[DiskC
             if records[record_id] == 1 or (request.outcome == "pending" and request.nullifier in voters):
                 continue
             yield (
-                f"{disk.name}: record {_short(record_id)}, answered {request.outcome} at {request.ended_s:.3f} s, "
-                f"is on the disk {records[record_id]} times"
+                f"{disk.name}: record {_short(record_id)} got the answer `{request.outcome}` at "
+                f"{request.ended_s:.3f} s, but is stored {records[record_id]} times instead of once"
             )
 
 
@@ -210,8 +210,8 @@ def _check_anchors(requests: Sequence[AnchorRequest], disks: Sequence[DiskConten
         for request in requests:
             if request.outcome in ACKNOWLEDGED and counts[request.anchor] != 1:
                 yield (
-                    f"{disk.name}: batch {_short(request.anchor.batch_id)}, answered {request.outcome} at "
-                    f"{request.ended_s:.3f} s, is on the disk {counts[request.anchor]} times"
+                    f"{disk.name}: batch {_short(request.anchor.batch_id)} got the answer `{request.outcome}` at "
+                    f"{request.ended_s:.3f} s, but is stored {counts[request.anchor]} times instead of once"
                 )
 
 
@@ -221,8 +221,8 @@ def _check_refused(requests: Sequence[BallotRequest], disks: Sequence[DiskConten
         for ballot in disk.ballots:
             if (request := refused.get(ballot.record_id)) is not None:
                 yield (
-                    f"{disk.name}: record {_short(ballot.record_id)}, refused at {request.ended_s:.3f} s "
-                    f"({request.detail}), is in block {ballot.block_number}"
+                    f"{disk.name}: record {_short(ballot.record_id)} was refused at {request.ended_s:.3f} s "
+                    f"({request.detail}), but is in block {ballot.block_number}"
                 )
 
 
@@ -267,8 +267,8 @@ def _check_never_denied(requests: Sequence[BallotRequest]) -> Found:
         known_s = {"absent": acknowledged, "refused": final}.get(request.outcome, {}).get(request.record_id)
         if known_s is not None and known_s < request.started_s:
             yield (
-                f"record {_short(request.record_id)} was acknowledged at {known_s:.3f} s, but {request.outcome} "
-                f"in the answer to a request sent at {request.started_s:.3f} s ({request.detail})"
+                f"record {_short(request.record_id)} was acknowledged at {known_s:.3f} s, but a request sent at "
+                f"{request.started_s:.3f} s got the answer `{request.outcome}` ({request.detail})"
             )
 
 
@@ -294,8 +294,8 @@ def _check_order(requests: Sequence[BallotRequest], disks: Sequence[DiskContents
             block = blocks.get(record_id)
             if block is not None and block < highest:
                 yield (
-                    f"{disk.name}: record {_short(record_id)}, first sent at {started_s:.3f} s, is in block {block}, "
-                    f"although {_short(holder)} in block {highest} was confirmed before"
+                    f"{disk.name}: record {_short(record_id)} is in block {block}, but when it was first sent (at "
+                    f"{started_s:.3f} s), record {_short(holder)} was already confirmed in the later block {highest}"
                 )
 
 
@@ -312,7 +312,7 @@ def _check_tallies_grow(tallies: Sequence[TallyRead]) -> Found:
             position += 1
         shrunk = len(tally.counts) < len(most)
         if shrunk or any(now < before for now, before in zip(tally.counts, most, strict=False)):
-            yield f"{tally.counts} was reported at {tally.started_s:.3f} s, but {tuple(most)} before"
+            yield f"at {tally.started_s:.3f} s, the tally fell from {tuple(most)} to {tally.counts}"
         if tally.block_number < height:
             yield f"at {tally.started_s:.3f} s, the tally went back from block {height} to block {tally.block_number}"
 
@@ -328,7 +328,7 @@ def _check_reported_tallies(tallies: Sequence[TallyRead], disks: Sequence[DiskCo
         for tally in sorted(tallies, key=lambda tally: tally.block_number):
             if tally.block_number >= len(disk.hashes):
                 if tally.block_number >= longest:
-                    yield f"{disk.name} has no block {tally.block_number}, whose tally was reported"
+                    yield f"a tally was reported for block {tally.block_number}, but {disk.name} has no such block"
                 continue
             while height < tally.block_number:
                 height += 1
@@ -336,4 +336,4 @@ def _check_reported_tallies(tallies: Sequence[TallyRead], disks: Sequence[DiskCo
             if disk.hashes[tally.block_number] != tally.block_hash:
                 yield f"{disk.name}: the hash of block {tally.block_number} differs from the hash reported with a tally"
             elif tuple(counts) != tally.counts:
-                yield f"{disk.name}: block {height} counts {tuple(counts)}, but {tally.counts} was reported"
+                yield f"{disk.name}: the tally at block {height} is {tuple(counts)}, but {tally.counts} was reported"

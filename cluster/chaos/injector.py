@@ -18,7 +18,7 @@ STOP_GRACE_S = 15.0
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """A fault that was carried out, with its actual start and end on the plan's clock."""
+    """A fault that was carried out, with its actual start and end times."""
 
     fault: Fault
     began_s: float
@@ -26,7 +26,7 @@ class Done:
 
 
 class Injector:
-    """Carries out one plan. `now_s` is the plan's clock; `tell` is called with a line for each fault."""
+    """Injects the faults of one plan. `now_s` returns the elapsed time. `tell` prints a line about each fault."""
 
     def __init__(
         self, network: Network, table: ProcessTable, now_s: Callable[[], float], tell: Callable[[str], None]

@@ -19,7 +19,7 @@ from gateway.elections.nullifier import ElectionKey
 
 OPTIONS = ("red", "green", "blue")
 TIMEOUT_S = 12.0
-WAITS_S = (0, 0, 2, 8)  # the waits that clients request with `Prefer: wait`
+WAITS_S = (0, 0, 2, 8)  # each request picks one of these values for its `Prefer: wait` header
 ATTEMPTS_MAX = 12
 BACKOFF_S = 0.25
 ANCHORS_SHARE = 0.2  # the share of anchors among the new records
@@ -41,7 +41,7 @@ class SentBallot:
 
 @dataclass(slots=True)
 class Load:
-    """`clients` simulated clients that together send `rate` new records a second. Times count from `began`."""
+    """Simulates clients that send a total of `rate` new records per second. Times are seconds since `began`."""
 
     gateway_url: str
     key: ElectionKey
@@ -119,7 +119,7 @@ class Load:
             await pause
 
     async def _submit_with_retries(self, vote: SentBallot, dice: random.Random) -> None:
-        """Retry a ballot until it is answered. A fifth of the ballots get no retry, so some outcomes stay unknown."""
+        """Submit a ballot, and retry until it is answered. 20% of ballots get no retry, to leave outcomes unknown."""
         gives_up = dice.random() < 0.2
         for _ in range(ATTEMPTS_MAX):
             if await self.submit(vote, dice.choice(self.waits_s)) != "unknown" or gives_up or self.stopping:

@@ -1,4 +1,4 @@
-"""Reports a run of `psephos chaos`: verdict, figures, the history as JSON lines, and a picture."""
+"""Reports a run of `psephos chaos`: the verdict, statistics, the history as JSON lines, and a chart."""
 
 import json
 import statistics
@@ -53,7 +53,7 @@ class RunResult:
 
 
 def make(result: RunResult, network: Network) -> dict[str, Any]:
-    """The figures, ready for JSON."""
+    """Compute the statistics of a run, as the content of report.json."""
     load = result.load
     submitted = [request for request in load.requests if request.kind == "submit"]
     waits_ms = sorted(1000 * (r.ended_s - r.started_s) for r in submitted if r.outcome == "ok")
@@ -98,7 +98,7 @@ def _longest_wait(result: RunResult) -> tuple[float, float]:
 
 
 def _usage(result: RunResult, network: Network) -> dict[str, dict[str, Any]]:
-    """The memory and open descriptors of each process at two times: before its first restart, and at the end."""
+    """Return each process's memory use and open descriptors, both before its first restart and at the run's end."""
     by_name: dict[str, dict[int, Any]] = defaultdict(dict)
     for usage in result.usages:
         by_name[usage.name][usage.pid] = usage
@@ -136,7 +136,7 @@ def _plain(request: BallotRequest) -> dict[str, Any]:
 
 
 def picture(result: RunResult, network: Network) -> bytes:
-    """Height of each validator and confirmed ballots over time, with the faults marked."""
+    """Draw a chart of each validator's height and the number of confirmed ballots over time. Faults are marked."""
     heights: dict[str, list[tuple[float, float]]] = defaultdict(list)
     for sample in result.heights:
         heights[sample.name].append((sample.at_s, sample.height))
@@ -165,7 +165,7 @@ def picture(result: RunResult, network: Network) -> bytes:
 
 
 def show(console: Console, report: dict[str, Any], folder: Path) -> None:
-    """Print verdict and figures."""
+    """Print the statistics and the verdict of a run."""
 
     def row(name: str, text: str) -> None:
         console.print(f"  {name:<12} {text}", soft_wrap=True, markup=False)
@@ -182,7 +182,7 @@ def show(console: Console, report: dict[str, Any], folder: Path) -> None:
         f"{report['requests']}: {counted(report['outcomes'])}; {report['anchors']} anchors; the tally was read "
         f"{report['tallies_read']} times",
     )
-    row("confirmed", f"in {times['p50']} ms (median), {times['p99']} ms (99 %), {times['max']} ms (longest)")
+    row("confirmed", f"in {times['p50']} ms (median), {times['p99']} ms (99th percentile), {times['max']} ms (longest)")
     row(
         "on disk",
         "; ".join(f"{name}: {n} ballots, height {report['heights'][name]}" for name, n in report["ballots"].items()),

@@ -22,9 +22,9 @@ LOOK_UP_S = 0.03  # timeout of the chain lookup: a new anchor must be acknowledg
 MESSAGE = "Anchor request received. Processing in background."
 
 BATCH_PATH = in_path("batch_id", UUID_PATTERN, answers.BATCH, "the batch")
-_ANCHOR_PATH = in_path("anchor_id", UUID_PATTERN, answers.BATCH, "the anchor, or its batch")
-_STATUS = Parameter("status", {"type": "string", "enum": list(STATUSES)}, "completed", "only anchors in this status")
-_LIMIT = number("limit", (1, 100), 20, "the most anchors to return")
+_ANCHOR_PATH = in_path("anchor_id", UUID_PATTERN, answers.BATCH, "the anchor id or the batch id")
+_STATUS = Parameter("status", {"type": "string", "enum": list(STATUSES)}, "completed", "filter anchors by status")
+_LIMIT = number("limit", (1, 100), 20, "maximum number of anchors to return")
 _CURSORS = r"^(c\.[0-9]{1,15}|w\.[0-9]{1,15}\.[0-9a-f]{64})$"
 _CURSOR = in_query("cursor", _CURSORS, "c.42", "`next_cursor` of the previous page")
 _RECEIVED = {
@@ -74,7 +74,7 @@ async def _find_on_chain(gateway: Gateway, anchor: Anchor) -> ChainRecord | None
     """
     try:
         is_reported = await gateway.anchorage.is_reported(anchor.batch_id, LOOK_UP_S)
-        # If the anchor is on the chain already, the caller must wait until its record is read and proven.
+        # If a validator reports the anchor, fetch and verify its record. LOOK_UP_S does not limit this step.
         standing = await gateway.chain.anchor(anchor.batch_id) if is_reported else None
     except NoValidator:
         return None  # skipping the lookup is safe: the chain refuses a second anchor for the same batch
@@ -161,7 +161,7 @@ async def listing(request: web.Request) -> web.Response:
 
 @operation("GET /v1/anchors/stats", "read", "anchors", answers.AnchorStats)
 async def stats(request: web.Request) -> web.Response:
-    """Counts per status, times until anchors are final, and throughput."""
+    """Get anchor statistics: the count for each status, the time to finality, and the throughput."""
     found = await request.app[GATEWAY].anchorage.stats()
     waiting = found.pending + found.processing + found.failed
     return answer(

@@ -25,7 +25,7 @@ OptionalHeight = Annotated[int | None, Field(examples=[1207])]
 Index = Annotated[int | None, Field(description="the record's position in the log, from 0", examples=[41])]
 ElectionIdOut = Annotated[
     int | str,
-    Field(description="a number; ids above 2^53 - 1 are strings: a UUID if valid as one, else digits", examples=[1]),
+    Field(description="a number, or a string if above 2^53 - 1 (a UUID if possible, otherwise digits)", examples=[1]),
 ]
 Level = Annotated[int, Field(ge=1, le=5, description="level of degradation; 1: all validators work", examples=[1])]
 Warning_ = Annotated[str, Field(examples=["no quorum of validators: records wait in the journal"])]
@@ -37,7 +37,7 @@ OptionalTime = Annotated[str | None, Field(description="ISO 8601, UTC", examples
 
 
 class Answer(BaseModel):
-    """An answer. Later versions may add members, but remove none."""
+    """A JSON answer. Later versions may add fields, but will not remove any."""
 
     model_config = ConfigDict(extra="allow")
 
@@ -54,7 +54,7 @@ class ElectionAnswer(Answer):
     delivery_grace_s: int = Field(examples=[3600])
     state: Literal["scheduled", "open", "delivering", "closed", "cancelled"] = Field(examples=["open"])
     creator: str = Field(examples=[ADDRESS])
-    registrars: list[str] = Field(description="accounts that may cast ballots; empty: every gateway", examples=[[]])
+    registrars: list[str] = Field(description="accounts that may cast ballots; if empty, any gateway", examples=[[]])
     voter_key: Literal["shared", "random", "none", "elsewhere"] = Field(
         description="the key for voters' nullifiers. `shared`: all gateways have it. `random`: only this gateway "
         "has it. `none`: the election has no key. `elsewhere`: this gateway lacks it, and cannot cast ballots",
@@ -80,7 +80,7 @@ class SecretElection(ElectionAnswer):
     ballots_min: int | None = Field(None, examples=[5])
     credentials: Literal["derived", "codes"] | None = Field(None, examples=["derived"])
     credential_count: int | None = Field(
-        None, description="elections with codes: how many public credentials are listed", examples=[None]
+        None, description="number of public credentials listed, if the election uses codes", examples=[None]
     )
     credentials_final: bool | None = Field(
         None, description="whether the list of credentials is complete, so that voting can begin", examples=[None]
@@ -91,13 +91,15 @@ class SecretElection(ElectionAnswer):
         "the previous hash followed by the next 1,000 credentials",
         examples=[None],
     )
-    takes_ballots: bool | None = Field(None, description="whether the key and any codes are ready", examples=[True])
+    takes_ballots: bool | None = Field(
+        None, description="whether the trustees' key and the voters' codes (if used) are ready", examples=[True]
+    )
     counted: bool | None = Field(None, examples=[False])
     trustees: int | None = Field(None, examples=[3])
     trustees_needed: int | None = Field(None, description="how many trustees must decrypt the sum", examples=[2])
     trustees_done: int | None = Field(
         None,
-        description="how many trustees have done their part: in making the key, or later in decrypting the sum",
+        description="how many trustees have finished the current step (key generation, or later decryption)",
         examples=[0],
     )
     encryption: str | None = Field(None, examples=[None])
@@ -110,12 +112,12 @@ class Credential(Answer):
     credential: str = Field(examples=["7KQ4R-2MXWPA-9TCHD-3VNEJF"])
     uuid: str = Field(examples=["6TKwCyVim829VhXXzgavSB1oPggyzCAqrSiwWaP17VXs"])
     election: str = Field(
-        description="the definition in Belenios' format, byte for byte: its hash is in every proof", examples=["{}"]
+        description="the definition in Belenios' format; keep its exact bytes, as proofs hash them", examples=["{}"]
     )
 
 
 class Codes(Answer):
-    """Voters' codes. They are not shown again."""
+    """Newly issued codes for voters. Save them, because the gateway does not store them."""
 
     election_id: ElectionIdOut
     codes: list[str] = Field(examples=[["AAAA-ADQT-23OL-HV36"]])
@@ -160,7 +162,7 @@ class VoteAnswer(BallotPlace):
     transaction_id: str = Field(examples=["7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"])
     election_id: ElectionIdOut
     validator: str | None = Field(description="the first validator that accepted the ballot", examples=["validator-1"])
-    repeated: bool | None = Field(None, description="whether the voter's earlier ballot counts", examples=[None])
+    repeated: bool | None = Field(None, description="true if an earlier ballot counts instead", examples=[None])
     level: Level
     warning: Warning_ | None = None
 
@@ -176,8 +178,8 @@ class CodedVoteAnswer(VoteAnswer):
 class VoteOutcome(BallotPlace):
     """The outcome of one vote of a batch.
 
-    `repeated`: the batch has an earlier vote of the same voter. That vote counts; `standing` says where it is.
-    `not_taken`: the vote was not kept; send it again.
+    The status `repeated` means that the same voter has an earlier vote in the batch. The earlier vote counts, and
+    `standing` gives its location. The status `not_taken` means that the vote was not stored and should be sent again.
     """
 
     index: int = Field(description="the vote's position in the request, from 0", examples=[0])
@@ -218,12 +220,12 @@ class VoteStatus(BallotPlace):
     election_id: ElectionIdOut
     reason: str | None = None
     source: Source = Field(examples=["poa"])
-    confirmations: int = Field(0, description="number of final blocks, from the ballot's own block on", examples=[3])
-    ballots: int | None = Field(None, description="number of ballots in the transaction, if it was queried by hash")
+    confirmations: int = Field(0, description="count of final blocks at or above the ballot's block", examples=[3])
+    ballots: int | None = Field(None, description="number of ballots in the transaction (only for lookups by hash)")
 
 
 class OptionTally(Answer):
-    """One option's count. The percentage refers to all open ballots (in a secret election: all counted ballots)."""
+    """One option's count. The percentage is its share of the open ballots, or of all ballots in a secret election."""
 
     option: int = Field(examples=[0])
     name: str = Field(examples=["Ada"])
@@ -232,7 +234,7 @@ class OptionTally(Answer):
 
 
 class Results(Answer):
-    """A tally, proven at a block. Ballots that still wait are counted only in `pending`."""
+    """The proven tally as of one block. Ballots that are not final yet are counted only in `pending`."""
 
     election_id: ElectionIdOut
     title: str = Field(examples=["Board 2026"])
@@ -248,7 +250,7 @@ class Results(Answer):
     block_number: Height
     block_hash: BlockHash
     source: Source = Field(examples=["poa"])
-    stale: bool = Field(description="whether this is an older tally, because no validator answers", examples=[False])
+    stale: bool = Field(description="true if no validator answered and a cached tally is shown", examples=[False])
     verified: bool = Field(description="whether this gateway has checked the proofs", examples=[True])
     counted: bool | None = Field(
         None, description="secret elections: whether the trustees have decrypted the result", examples=[True]
@@ -286,7 +288,7 @@ class ChainCheck(Answer):
     sealed_count: int = Field(examples=[0])
     block_hash: OptionalBlockHash
     validators: list[str] = Field(description="validators that sent blocks", examples=[["validator-1", "validator-2"]])
-    distrusted: dict[str, str] = Field(description="faults found in the served data, by validator", examples=[{}])
+    distrusted: dict[str, str] = Field(description="maps each validator that sent bad data to the error", examples=[{}])
     source: Source = Field(examples=["poa"])
     started_at: Time
 
@@ -331,7 +333,7 @@ class ValidatorsRefreshed(Answer):
 
 
 class AnchorReceived(Answer):
-    """Confirms that an anchor is kept."""
+    """Confirms that an anchor is stored."""
 
     anchor_id: Uuid
     batch_id: BatchId
@@ -342,7 +344,7 @@ class AnchorReceived(Answer):
 
 
 class AnchorAnswer(Answer):
-    """An anchor's details. Once this gateway has forgotten the anchor, every time field shows its block's time."""
+    """An anchor's details. If it is no longer in this gateway's memory, all timestamps are those of its block."""
 
     anchor_id: Uuid
     id: Uuid
@@ -356,7 +358,7 @@ class AnchorAnswer(Answer):
     gas_price_gwei: float | None = Field(examples=[0.0])
     network: str = Field(examples=["psephos-7770"])
     error: str | None = Field(examples=[None])
-    retry_count: int | None = Field(description="null once this gateway has forgotten the anchor", examples=[0])
+    retry_count: int | None = Field(description="null if the anchor is not in this gateway's memory", examples=[0])
     created_at: OptionalTime
     updated_at: OptionalTime
     anchored_at: OptionalTime
@@ -380,7 +382,7 @@ class AnchorPage(Answer):
 
 
 class AnchorTimes(Answer):
-    """Seconds from the request to the final block, for the last anchors that went through this gateway."""
+    """Time from submission to finality, in seconds, for the anchors most recently submitted to this gateway."""
 
     measured: int = Field(examples=[250])
     median: float | None = Field(examples=[0.21])
@@ -397,7 +399,7 @@ class AnchorStats(Answer):
     total: int | None = Field(examples=[251])
     seconds_to_final: AnchorTimes
     completed_per_minute: float = Field(examples=[12.5])
-    stale: bool = Field(description="whether `completed` is old, because no validator answers", examples=[False])
+    stale: bool = Field(description="true if no validator answered, so `completed` may be outdated", examples=[False])
     timestamp: Time
 
 
@@ -448,7 +450,7 @@ class HealthAnswer(Answer):
 
 
 class ReadyAnswer(Answer):
-    """Whether the gateway takes records, and its level of degradation."""
+    """Whether the gateway accepts records, and its level of degradation."""
 
     ready: bool = Field(examples=[True])
     level: Level
@@ -456,11 +458,11 @@ class ReadyAnswer(Answer):
     validators: int = Field(description="number of validators that take part in deciding blocks", examples=[3])
     height: Height
     block_hash: BlockHash
-    journal_depth: int = Field(description="records that are not final yet", examples=[0])
+    journal_depth: int = Field(description="number of records that are not final yet", examples=[0])
 
 
 class ProblemDocument(Answer):
-    """RFC 9457: what went wrong. `code` is stable; `request_id` is in the gateway's log and in X-Request-Id."""
+    """An error (RFC 9457). `code` is stable. `request_id` also appears in the gateway's log and in X-Request-Id."""
 
     type: str = Field(examples=["urn:psephos:problem:not-valid"])
     title: str = Field(examples=["Request not valid"])

@@ -7,18 +7,21 @@ from pydantic import Field
 from gateway.api.answers import ADDRESS, Answer, BlockHash, Hash, Height, Level
 
 Address = Annotated[str, Field(pattern="^0x[0-9a-f]{40}$", examples=[ADDRESS])]
-Seconds = Annotated[int, Field(description="since 1970", examples=[1_796_000_000])]
+Seconds = Annotated[int, Field(description="seconds since 1970", examples=[1_796_000_000])]
 
 
 class NetworkValidator(Answer):
     """One validator as this gateway sees it."""
 
-    name: str | None = Field(description="null if this gateway does not use the validator", examples=["validator-1"])
+    name: str | None = Field(description="null if not in this gateway's configuration", examples=["validator-1"])
     address: str | None = Field(description="null until the validator has answered once", examples=[ADDRESS])
-    decides: bool = Field(description="whether the validator may decide the next block", examples=[True])
+    decides: bool = Field(description="whether the validator may vote on the next block", examples=[True])
     status: Literal["healthy", "degraded", "unreachable", "unknown"] = Field(examples=["healthy"])
-    why: str | None = Field(description="the reason, if a reachable validator cannot decide blocks", examples=[None])
-    silent_since: int | None = Field(description="seconds since 1970; null if the validator answers", examples=[None])
+    why: str | None = Field(description="why a reachable validator is not taking part in consensus", examples=[None])
+    silent_since: int | None = Field(
+        description="Unix time of the validator's last answer; null if it is reachable or has never answered",
+        examples=[None],
+    )
 
 
 class NetworkAnswer(Answer):
@@ -30,9 +33,9 @@ class NetworkAnswer(Answer):
     meaning: str = Field(examples=["all validators"])
     height: Height
     time: Seconds
-    waiting: int = Field(description="records that this gateway keeps and that are not final yet", examples=[0])
-    quorum: int = Field(description="validators that must agree on a block", examples=[2])
-    deciding: int = Field(description="validators that may decide the next block", examples=[3])
+    waiting: int = Field(description="number of records in this gateway that are not final yet", examples=[0])
+    quorum: int = Field(description="number of validators that must agree on a block", examples=[2])
+    deciding: int = Field(description="number of validators that may vote on the next block", examples=[3])
     pages_url: str | None = Field(
         None, description="public address of the web pages, if the gateway's configuration has it", examples=[None]
     )
@@ -46,8 +49,8 @@ class BlockSeals(Answer):
     hash: BlockHash
     time: Seconds
     empty: bool = Field(description="whether the block has no transactions", examples=[False])
-    round: int = Field(description="above 0 if a validator missed its turn", examples=[0])
-    turn: Address = Field(description="the validator whose turn it was in round 0")
+    round: int = Field(description="the consensus round; above 0 if a proposer missed its turn", examples=[0])
+    turn: Address = Field(description="the validator that was scheduled to propose in round 0")
     proposer: Address = Field(description="the validator that proposed the block")
     sealed: list[Address] = Field(
         description="validators whose seals are in the certificate; a quorum is enough", examples=[[ADDRESS]]
@@ -94,7 +97,7 @@ class BlockTransaction(Answer):
 
 
 class ShownBlock(BlockSeals):
-    """A final block with its header (RLP) and its certificate's seals, which readers can check."""
+    """A final block. It includes the RLP header and the certificate's seals, so that clients can verify it."""
 
     parent_hash: BlockHash
     state_root: BlockHash
@@ -112,7 +115,7 @@ class ShownBlock(BlockSeals):
 class ShownTransaction(BlockTransaction):
     """A transaction, its bytes and its block."""
 
-    raw: str | None = Field(description="null if the transaction is large", examples=["0x02f8"])
+    raw: str | None = Field(description="the transaction in hex; null if it exceeds 64 KiB", examples=["0x02f8"])
     block: BlockSeals
 
 
@@ -125,13 +128,13 @@ class Hit(Answer):
 
 
 class SearchResult(Answer):
-    """Everything that was found; an empty list if nothing was."""
+    """The results of a search. The list is empty if nothing matches."""
 
     found: list[Hit]
 
 
 class LiveMessage(Answer):
-    """The changes of the network since the previous message."""
+    """A WebSocket message with the changes in the network since the previous message."""
 
     network: NetworkAnswer | None = None
     blocks: list[BlockSeals] | None = None

@@ -26,16 +26,16 @@ from light.records import CallRecord
 
 CODES_AT_ONCE = 10_000
 _CAST = {
-    200: Reply(answers.CodedVoteAnswer, "The ballot is in a final block that was checked."),
+    200: Reply(answers.CodedVoteAnswer, "The ballot is in a final block, which the gateway has verified."),
     202: Reply(answers.CodedVoteAnswer, "The ballot is stored but not final. Resend it to get its outcome.", PENDING),
 }
-AGAIN_S = 3_600
+AGAIN_S = 3_600  # for this long, a retried request gets the same codes again
 # An attempt to issue codes fails if another gateway has just issued the same codes, so it is retried.
 TRIES = 5
 
 
 class CodesBody(Body):
-    """How many codes are wanted."""
+    """A request to issue codes for voters."""
 
     count: Annotated[
         int,
@@ -47,19 +47,19 @@ class CodesBody(Body):
         Field(
             ge=0,
             le=CODES_MAX,
-            description="how many codes the election has (`codes_issued`). If you send this number, a repeated call "
-            "returns the same codes for an hour; otherwise, each call issues new ones",
+            description="the number of codes issued so far (`codes_issued`). With this field, a retry within an hour "
+            "returns the same codes. Without it, each call issues new codes",
         ),
         BeforeValidator(whole_number),
     ] = None
 
 
 class BallotBody(Body):
-    """A ballot cast with a voter's code. A secret election takes only `encrypted_vote`, which is made with the code."""
+    """A ballot cast with a voter's code. For a secret election, send only `encrypted_vote`, built with the code."""
 
     model_config = ConfigDict(json_schema_extra=one_of("choice", "encrypted_vote"))
 
-    code: Annotated[str | None, Field(max_length=64, description="the voter's code, as issued or typed")] = None
+    code: Annotated[str | None, Field(max_length=64, description="voter's code; case and hyphens are ignored")] = None
     choice: Annotated[WholeNumber | str | None, Field(description="the option's number, from 0, or its name")] = None
     encrypted_vote: EncryptedVote = None
     receipt: Annotated[bool, Field(description="return the receipt, too, if the ballot is final")] = False
@@ -85,13 +85,13 @@ class BallotBody(Body):
 async def issue(request: web.Request) -> web.Response:
     """Issue codes for voters. Each code allows one ballot. Once an election has codes, it accepts no `voter_id`.
 
-    Save the codes, because the gateway does not store them. Only a prompt retry with the same `first` returns them
-    again. An election's first codes must be issued before its first ballot.
+    Save the codes, because the gateway does not store them. They are returned again only if you retry within an hour
+    with the same `first`. An election cannot start using codes after a ballot has been cast.
     """
     gateway = request.app[GATEWAY]
     id_ = election_id_of(request.match_info["election_id"])
     body = await read_body(request, CodesBody)
-    async with gateway.elections.issuing:  # two requests at once would get the same codes
+    async with gateway.elections.issuing:  # without this lock, concurrent requests would get the same codes
         for _ in range(TRIES):
             election = await gateway.elections.get(id_, fresh=True)
             if election is None:
@@ -105,7 +105,8 @@ async def issue(request: web.Request) -> web.Response:
             known = None if body.first is None else _issued_lately(gateway, call)
             item = known or await gateway.call(call)
             await item.wait(wait_s(request, gateway))
-            if body.first is not None or not (item.reason or "").startswith("CodesTaken"):  # else try the next codes
+            # If these codes were already issued and the caller did not set `first`, retry with the next codes.
+            if body.first is not None or not (item.reason or "").startswith("CodesTaken"):
                 break
     if item.reason is not None:
         raise refusal(item.reason)
@@ -141,7 +142,7 @@ def _issued_lately(gateway: Gateway, call: CallRecord) -> Item | None:
     waits=True,
 )
 async def ballot(request: web.Request) -> web.Response:
-    """Cast a ballot with a voter's code, which allows one ballot. A repeated request returns that ballot's outcome."""
+    """Cast a ballot with a voter's code. Each code allows one ballot. A retry returns that ballot's outcome."""
     id_ = election_id_of(request.match_info["election_id"])
     body = await read_body(request, BallotBody)
     with contextlib.suppress(NoValidator):  # if no validator answers, the ballot waits in the journal

@@ -109,7 +109,7 @@ def wait_s(request: web.Request, gateway: Gateway) -> float:
 
 
 def waiting_s(headers: CIMultiDictProxy[str], gateway: Gateway) -> float:
-    """The same as `wait_s`, from a request's headers."""
+    """Like `wait_s`, but takes the request's headers instead of the request."""
     preferences = headers.getall("Prefer", None)
     wanted_s = _preferred_s(",".join(preferences)) if preferences else None
     if wanted_s is None:
@@ -124,7 +124,7 @@ def _preferred_s(preferences: str) -> float | None:
 
 
 def number_of(request: web.Request, parameter: Parameter, default: Default) -> int | Default:
-    """A whole number in the query, or `default` if it is optional and missing. Raises Problem 400 or 422."""
+    """Read an integer query parameter; `default` if it is optional and missing. Raises Problem 400 or 422."""
     text, least, most = request.query.get(parameter.name), parameter.schema["minimum"], parameter.schema["maximum"]
     if text is None:
         if parameter.required:
@@ -161,7 +161,7 @@ def _admit(request: web.Request) -> None:
 
 
 def _refuse_unknown(request: web.Request, operation: Operation) -> None:
-    """Raise Problem 422 for an unknown or repeated query parameter. To ignore it would mislead the sender."""
+    """Raise Problem 422 for an unknown or repeated query parameter. Ignoring it would mislead the sender."""
     names = [one.name for one in operation.parameters if one.where == "query"]
     for name in dict.fromkeys(request.query):
         if name not in names:
@@ -176,7 +176,7 @@ async def problems(
 ) -> web.StreamResponse:
     """Turn every failure into a problem document with a request id; no stack trace leaves the process.
 
-    `began_s` (from time.perf_counter) and `request_id` are set if the gateway's fast path began to handle the request.
+    `began_s` (from time.perf_counter) and `request_id` are set if the fast lane has handed the request over.
     """
     connection = request.app[GUARD].begin(request)
     began_s = time.perf_counter() if began_s is None else began_s
@@ -204,7 +204,7 @@ async def _refuse_needless_body(request: web.Request) -> None:
 
 async def _run_handler(request: web.Request, handler: Handler, request_id: str) -> web.StreamResponse:
     request_id = request_id or read_request_id(request.headers.get(REQUEST_ID_HEADER)) or new_request_id()
-    REQUEST_ID.set(request_id)  # for log lines from here on, and for calls to validators
+    REQUEST_ID.set(request_id)  # later log lines and calls to validators carry this id
     try:
         _admit(request)
         if request.method == hdrs.METH_POST and request.body_exists:

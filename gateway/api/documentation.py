@@ -25,7 +25,7 @@ _REFERENCE = "#/components/schemas/{model}"
 _TAGS = {
     "votes": "Ballots: cast one or many, get their status and the tally, and check the whole chain.",
     "elections": "Elections: create, list, show, close or cancel them.",
-    "anchors": "Merkle roots of product batches, and checks of them.",
+    "anchors": "Anchors: submit and verify the Merkle roots of product batches.",
     "publications": "Proofs that hashes of this network's blocks are in a public chain.",
     "logs": "The RFC 6962 logs of ballots and anchors, and receipts that anyone can check offline.",
     "network": "The public view of the chain: its state, and its blocks, each proven before it is shown.",
@@ -60,7 +60,7 @@ _CODES = {
     403: ("scope-missing", "This API key lacks the scope 'vote'."),
     404: ("unknown-election", "There is no election 7."),
     408: ("slow-body", "The body did not arrive within 8 s."),
-    409: ("already-cast", "This voter has cast another ballot in this election; the first one stands."),
+    409: ("already-cast", "This voter has already cast a different ballot in this election; only the first counts."),
     413: ("request-entity-too-large", "Request Entity Too Large: POST /api/votes/submit."),
     415: ("not-json-type", "The Content-Type is 'text/plain'; expected application/json."),
     422: ("not-valid", "The body is not valid: election_id: Field required."),
@@ -270,5 +270,5 @@ def _text(value: str) -> str:
 
 
 def _marked(value: str) -> str:
-    """HTML of a text, with `…` as code."""
+    """Escape a text for HTML, and turn spans in backticks into <code> elements."""
     return re.sub(r"`([^`]+)`", r"<code>\1</code>", _text(value))

@@ -27,16 +27,16 @@ _KIND_NAMES = {number: name for name, number in KINDS.items()}
 _CURSOR = re.compile(r"\d{1,10}", re.ASCII)
 
 ELECTION_PARAMETER = in_path("election_id", ELECTION_ID_PATTERN, "1", "the election")
-_LIMIT = number("limit", (1, 100), 20, "the most elections to return")
+_LIMIT = number("limit", (1, 100), 20, "maximum number of elections to return")
 _CURSOR_PARAMETER = in_query("cursor", r"^[0-9]{1,10}$", "0", "`next_cursor` of the previous page")
 _WAITS = Reply(
     answers.ElectionChanged,
-    "The change is durable and waits to become final.",
+    "The change is stored durably, but is not final yet.",
     {"status": "pending", "transaction_hash": None, "block_number": None, "block_hash": None, "state": None},
 )
 _CREATED = {
     200: Reply(answers.ElectionChanged, "The same election exists already."),
-    201: Reply(answers.ElectionChanged, "The election is final."),
+    201: Reply(answers.ElectionChanged, "The election was created in a final block."),
     202: _WAITS,
 }
 _ENDED = {200: Reply(answers.ElectionChanged, "The change is final. An earlier call may have made it."), 202: _WAITS}
@@ -107,7 +107,7 @@ def changed(gateway: Gateway, id_: int, item: Item, election: ElectionDefinition
     waits=True,
 )
 async def create(request: web.Request) -> web.Response:
-    """Create an election: 201 once it is final, 202 while it waits, 200 if the same one exists already."""
+    """Create an election: 201 once it is final, 202 while it is pending, 200 if the same one exists already."""
     gateway = request.app[GATEWAY]
     body = await read_body(request, ElectionBody)
     elections, id_ = gateway.elections, body.election_id
@@ -158,7 +158,7 @@ def _matches_request(election: ElectionDefinition, body: ElectionBody) -> bool:
 
 
 def _has_rules(secret: Secrecy, body: ElectionBody) -> bool:
-    """Whether a secret election has the ballot rules that the request gives; `ballots_min` may be left out."""
+    """Whether a secret election's ballot rules match the request. `ballots_min` is compared only if it is given."""
     wanted = (body.min, body.max, body.blank, body.credentials == "codes")
     found = (secret.min, secret.max, secret.blank, secret.has_codes)
     return found == wanted and body.ballots_min in (None, secret.ballots_min)
@@ -211,7 +211,7 @@ async def _require_election(gateway: Gateway, id_: int) -> ElectionDefinition:
     waits=True,
 )
 async def close(request: web.Request) -> web.Response:
-    """Close an election now. Ballots received before that are still delivered for `delivery_grace_s` seconds."""
+    """Close an election now. Ballots that were already received have `delivery_grace_s` seconds to reach the chain."""
     return await _end(request, "close", (ElectionState.DELIVERING, ElectionState.CLOSED))
 
 

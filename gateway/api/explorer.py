@@ -30,16 +30,16 @@ CONTENTS_MAX = 100
 HEIGHT_MAX = 999_999_999
 KEPT = 2_000  # blocks in the cache: final blocks never change
 AT_ONCE = 4
-# Lookups are rate-limited: a block costs this gateway about a millisecond, and a search loads the validators. Each
-# caller has a budget that refills by PRICE_PER_S each second.
+# Lookups are rate-limited, because each block takes this gateway about a millisecond and searches put load on the
+# validators. Each caller has a token bucket that gains PRICE_PER_S tokens per second.
 PRICE_PER_S = 100.0
 PRICE_BURST = 2_000
 TRANSACTION_PRICE = 5
 SEARCH_PRICE = 20
 
 _BEFORE = number("before", (1, HEIGHT_MAX), 1208, "only blocks below this height: `next_before` of the previous page")
-_LIMIT = number("limit", (1, 60), 25, "the most blocks to return")
-_BLOCK_EXPECTED = "a block by its height, in digits or 0x hex, or by its hash"
+_LIMIT = number("limit", (1, 60), 25, "maximum number of blocks to return")
+_BLOCK_EXPECTED = "a block's height (decimal or 0x hex) or its hash"
 _BLOCK = in_path("block", f"^([0-9]{{1,9}}|0[xX][0-9a-fA-F]{{1,8}}|{HASH_PATTERN[1:-1]})$", "1207", _BLOCK_EXPECTED)
 _FIRST = number("first", (0, HEIGHT_MAX), 0, "index of the first transaction to show")
 _HASH = in_path("hash", HASH_PATTERN, HASH, "the transaction's hash")
@@ -129,7 +129,7 @@ async def _block(request: web.Request, name: str) -> FinalBlock:
 
 @operation("GET /api/transactions/{hash}", "read", "network", answers.ShownTransaction, _HASH, problems=(404, 503))
 async def transaction(request: web.Request) -> web.Response:
-    """One transaction of a final block: what it did, in words and by its events, and its bytes."""
+    """Get a transaction of a final block, with a summary of its effect, its events and its raw bytes."""
     gateway, desk = request.app[GATEWAY], request.app[DESK]
     hash_ = hash_of(request.match_info["hash"], "hash")
     desk.charge(request, TRANSACTION_PRICE)
@@ -150,7 +150,7 @@ async def transaction(request: web.Request) -> web.Response:
 async def find(request: web.Request) -> web.Response:
     """Search by id for a block, transaction, batch, election or ballot.
 
-    Ballots are searched in the newest 100 elections, by record id or by the caller's own transaction id.
+    The search for ballots covers the newest 100 elections. It accepts a record id or the caller's own transaction id.
     """
     text = request.query.get("q", "").strip()
     if not 1 <= len(text) <= 256:

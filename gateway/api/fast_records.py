@@ -1,7 +1,7 @@
 """The fast lane for votes and anchors. It gives the same answers as `votes.submit` and `anchors.submit`.
 
-The fast lane leaves some requests to `submit`: those of web pages, votes whose ballot is refused or already known, and
-anchors with a callback.
+These requests fall back to the regular `submit` handlers: requests from web pages, votes whose ballot is refused or
+already known, and anchors with a callback.
 """
 
 import logging
@@ -50,9 +50,9 @@ class FastRecords:
         self._hosts, self._calls = app[HOSTS], app[CALLS]
 
     def admits(self, headers: CIMultiDictProxy[str], need: Need = "vote") -> bool:
-        """Whether the headers of a request allow the fast lane."""
+        """Whether a request with these headers may use the fast lane."""
         keeper = self.gateway.gatekeeper
-        # With rate limits, a request that falls back to `submit` would be counted twice.
+        # Rate limits disable the fast lane, because a request that falls back to `submit` would be counted twice.
         if keeper.has_rate_limits:
             return False
         if keeper.asks_for_keys:
@@ -116,7 +116,7 @@ class PendingAnchor(PendingRecord):
         try:
             raise self.refusal
         finally:
-            del self.refusal  # breaks the reference cycle: its traceback holds this object
+            del self.refusal  # breaks a reference cycle: the exception's traceback refers to `self`
 
 
 class PendingVote(PendingRecord):
@@ -136,31 +136,31 @@ class PendingVote(PendingRecord):
         self.due: set[Any] = set()
 
     def on_record_final(self) -> None:
-        """Answer, since the ballot's outcome is known."""
+        """Answer the request, now that the ballot's outcome is known."""
         self.due.discard(self)
         self._end()
 
     def on_timeout(self) -> None:
-        """Answer, since the caller's waiting time is over."""
-        self.due = set()  # breaks the reference cycle: the set holds this object
+        """Answer the request, because the caller's wait has timed out."""
+        self.due = set()  # breaks a reference cycle: the old set contains `self`
         self.found[0].waiters.remove(self)
         self._end()
 
     def _end(self) -> None:
         try:
             self.handler.end(self)
-        except Exception:  # do not raise it: the caller of this method has other waiters to notify
+        except Exception:  # do not re-raise, because the code that called this method must notify other waiters
             log.exception("a request failed")
             self.handler.force_close()
 
     async def rest(self, _: web.Request) -> web.StreamResponse:
-        """Wait until the ballot is durable, or say why it is refused."""
+        """Answer the request once the ballot is durable. Raises Problem if the ballot is refused."""
         item, vote, transaction_id = self.found
         return answer(*await answer_for(self.handler.records.gateway, item, vote.election_id, transaction_id))
 
 
 class FastRecordHandler(RequestHandler, FastHandler):
-    """aiohttp's handler of one connection, with a fast lane for votes and anchors of the usual form."""
+    """Extends aiohttp's connection handler with a fast lane for typical vote and anchor requests."""
 
     __slots__ = ("records",)
 
@@ -196,7 +196,7 @@ class FastRecordHandler(RequestHandler, FastHandler):
         except Exception as refusal:
             pending.refusal = refusal
             self.hand_over(pending)
-        except BaseException:  # the task was cancelled, and nothing else would answer the request
+        except BaseException:  # the task was cancelled: close the connection, or the client would wait forever
             self.force_close()
             raise
 
@@ -223,5 +223,5 @@ def problems_or_rest(request: web.Request, handler: Handler) -> Awaitable[web.St
     if not isinstance(connection, FastRecordHandler) or not isinstance(record := connection.handed_over, PendingRecord):
         return problems(request, handler)
     connection.handed_over = None
-    connection.guard.end(record.connection)  # until now, the connection counted as busy, so the guard kept it open
+    connection.guard.end(record.connection)  # the fast lane had marked the connection as busy to keep it open
     return problems(request, record.rest, record.began_s, record.request_id)

@@ -10,8 +10,8 @@ from gateway.service import LEVELS
 _LEVEL = number("max_level", (1, 4), 4, "the highest level of degradation that counts as ready")
 _NOT_READY = {"ready": False, "level": 5, "meaning": LEVELS[5], "journal_depth": 12}
 _REPLIES = {
-    200: Reply(answers.ReadyAnswer, "The gateway takes records."),
-    503: Reply(answers.ReadyAnswer, "The gateway takes no records, or its level is above `max_level`.", _NOT_READY),
+    200: Reply(answers.ReadyAnswer, "The gateway accepts records."),
+    503: Reply(answers.ReadyAnswer, "The gateway is stopping, or its level is above `max_level`.", _NOT_READY),
 }
 
 
@@ -24,9 +24,10 @@ async def health(request: web.Request) -> web.Response:
 
 @operation("GET /ready", "open", "operation", _REPLIES, _LEVEL)
 async def ready(request: web.Request) -> web.Response:
-    """Answer 200 up to degradation level `max_level` (default: 4), else 503. Accepting records needs no quorum.
+    """Answer 200 if the degradation level is at most `max_level` (default: 4), and 503 otherwise.
 
-    Once the process has been told to stop, the answer is 503, although it still serves requests for `drain_s` seconds.
+    By default, the gateway is ready even without a quorum, because it can still accept records. After a stop signal,
+    the answer is 503, although the gateway keeps serving requests for `drain_s` seconds.
     """
     gateway = request.app[GATEWAY]
     level = gateway.level()

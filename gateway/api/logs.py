@@ -36,7 +36,7 @@ _SIZE = number("size", _BOUNDS, 0, "the log's size")
 _OLD_SIZE = number("from", _BOUNDS, 0, "the old size", required=True)
 _NEW_SIZE = number("to", _BOUNDS, 0, "the new size")
 _FIRST = number("from", _BOUNDS, 0, "the first leaf's position in the log, from 0", required=True)
-_COUNT = number("count", _BOUNDS, 0, "the most leaves to return")
+_COUNT = number("count", _BOUNDS, 0, "maximum number of leaves to return")
 _TRANSACTION = Parameter(
     "transaction_id", {"type": "string", "minLength": 1, "maxLength": 256}, "tx-1", "the caller's own id of the ballot"
 )
@@ -143,7 +143,7 @@ async def leaves(request: web.Request) -> web.Response:
 )
 @_translate_errors
 async def ballot_receipt(request: web.Request) -> web.Response:
-    """The receipt of a ballot. It shows an open ballot only to a caller who names its choice: see docs/adr/0003."""
+    """Get a ballot's receipt. It includes an open ballot only if the caller gives its `choice` (docs/adr/0003)."""
     gateway = request.app[GATEWAY]
     election = election_id_of(request.query.get("election_id"))
     checkpoint = _checkpoint(request)
@@ -206,7 +206,7 @@ async def _by_place(
         raise Problem(400, "missing-parameter", detail)
     standing = await request.app[LOGS].ballot_at(election, transaction_hash, index)
     if standing is None:
-        raise Problem(404, "unknown-ballot", "No final transaction with this hash cast this ballot.")
+        raise Problem(404, "unknown-ballot", "No final ballot has this transaction_hash and this ballot_index.")
     return standing
 
 
@@ -238,16 +238,16 @@ def _election(request: web.Request) -> int | None:
 
 
 def _checkpoint(request: web.Request) -> bytes | None:
-    """The checkpoint that the caller wants: a block's hash, PUBLISHED, or None. Raises Problem 422."""
+    """Parse the query parameter `checkpoint` into a block hash, PUBLISHED, or None. Raises Problem 422."""
     return PUBLISHED if request.query.get("checkpoint") == "published" else hash_in(request, "checkpoint")
 
 
 async def _receipt(request: web.Request, standing: ChainRecord, checkpoint: bytes | None) -> Receipt:
-    """The receipt of a record. With a checkpoint, it can be verified from that block. Raises Problem 404."""
+    """Build a record's receipt, verifiable from the `checkpoint` block if one is given. Raises Problem 404."""
     if checkpoint == PUBLISHED:
         published = request.app[GATEWAY].publications.covering(standing.place.block_number)
         if published is None:
-            raise Problem(404, "not-published", "No block with this record is published on a public chain yet.")
+            raise Problem(404, "not-published", "No block that covers this record is published on a public chain yet.")
         checkpoint = published.named.block_hash
     return await request.app[LOGS].receipt(standing, checkpoint=checkpoint)
 

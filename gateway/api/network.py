@@ -15,7 +15,7 @@ from gateway.problems import Problem
 LIVE: web.AppKey[Live] = web.AppKey("live", Live)
 SOCKETS: web.AppKey[set[web.WebSocketResponse]] = web.AppKey("sockets", set)
 
-HEARTBEAT_S = 30.0  # how soon the gateway notices a viewer who vanished without closing the connection
+HEARTBEAT_S = 30.0  # interval of WebSocket pings, which detect viewers that left without closing the connection
 CLOSING_S = 2.0
 SENT_BYTES_MAX = 1_024  # size limit for messages from a viewer; the gateway ignores their content
 _UPGRADED = Reply(answers.LiveMessage, "The connection is now a WebSocket. Each message follows this schema.")
@@ -30,17 +30,20 @@ async def network(request: web.Request) -> web.Response:
 
 @operation("GET /api/live", "read", "network", {101: _UPGRADED}, problems=(426, 503))
 async def live(request: web.Request) -> web.StreamResponse:
-    """Changes of the network, by WebSocket. Each message has `network` (as in /api/network), `blocks` (newest last), or
-    both; the first has all recent blocks. At most two messages are sent a second. Viewers' messages are ignored."""
+    """Stream the network's changes over a WebSocket.
+
+    Each message has `network` (as in /api/network), `blocks` (newest last), or both. The first message has all recent
+    blocks. The gateway sends at most two messages per second, and ignores messages from the viewer.
+    """
     socket = web.WebSocketResponse(
         heartbeat=HEARTBEAT_S, timeout=CLOSING_S, compress=False, max_msg_size=SENT_BYTES_MAX
     )
     if not socket.can_prepare(request):
         raise Problem(426, "websocket-only", "Connect to this address by WebSocket (RFC 6455).")
-    refuse_foreign(request, "may not follow this gateway", request.app[GATEWAY].config.pages.url)
+    refuse_foreign(request, "may not subscribe to this gateway's live updates", request.app[GATEWAY].config.pages.url)
     places, client = request.app[LIVE].places, request.remote or ""
     if not places.take(client):
-        raise Problem(503, "too-many-viewers", "Too many pages follow the network; load this one again later.")
+        raise Problem(503, "too-many-viewers", "Too many viewers are receiving live updates. Reload this page later.")
     try:
         request.app[GUARD].upgraded(request)
         await socket.prepare(request)
@@ -86,7 +89,7 @@ async def _end(app: web.Application) -> None:
 
 
 def setup(app: web.Application) -> None:
-    """Begin to follow the network for its viewers."""
+    """Set up the live updates that viewers receive over WebSocket."""
     app[LIVE] = Live(app[GATEWAY])
     app[SOCKETS] = set()
     app.on_shutdown.append(_end)

@@ -1,4 +1,4 @@
-"""Puts a page, its style and its scripts into one file that works offline, opened from a disk."""
+"""Bundles a page with its style and scripts into one HTML file that can be opened from disk and works offline."""
 
 import base64
 import hashlib
@@ -28,7 +28,7 @@ def one_script(name: str, sources: Mapping[str, str]) -> str:
 
 
 def one_file(title: str, content: str, style: str, script: str, facts: Mapping[str, str]) -> tuple[str, str]:
-    """The page, and its Content-Security-Policy, which allows only the page's own style and script."""
+    """Return the page's HTML and its Content-Security-Policy. The policy allows only the inline style and script."""
     policy = (
         f"default-src 'none'; script-src {_digest(script)}; style-src {_digest(style)}; img-src data:; "
         "base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'; trusted-types 'none'"

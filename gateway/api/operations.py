@@ -19,7 +19,7 @@ _ATTRIBUTE = "__operation__"
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """One parameter of path, query or header: its JSON Schema, an example, and a description."""
+    """A path, query or header parameter, with its JSON Schema, an example and a description."""
 
     name: str
     schema: Mapping[str, Any]
@@ -30,17 +30,17 @@ class Parameter:
 
 
 def in_path(name: str, pattern: str, example: str, text: str) -> Parameter:
-    """A parameter in the path, whose value is a text."""
+    """Declare a string parameter in the path."""
     return Parameter(name, {"type": "string", "pattern": pattern}, example, text, required=True, where="path")
 
 
 def in_query(name: str, pattern: str, example: str, text: str, *, required: bool = False) -> Parameter:
-    """A parameter in the query, whose value is a text."""
+    """Declare a string parameter in the query."""
     return Parameter(name, {"type": "string", "pattern": pattern}, example, text, required)
 
 
 def number(name: str, bounds: tuple[int, int], example: int, text: str, *, required: bool = False) -> Parameter:
-    """A parameter in the query, whose value is a whole number. `common.number_of` reads it."""
+    """Declare an integer parameter in the query. `common.number_of` reads it."""
     least, most = bounds
     return Parameter(name, {"type": "integer", "minimum": least, "maximum": most}, example, text, required)
 
@@ -65,7 +65,7 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """A call of the API. `replies`: its answers, by status. `problems`: its error statuses besides the common ones."""
+    """An API call. `replies` maps statuses to answers. `problems` lists the error statuses specific to this call."""
 
     method: str
     path: str

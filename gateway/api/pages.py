@@ -1,9 +1,11 @@
-"""Blocks cross-site requests (CSRF) and DNS rebinding: foreign web pages can neither post here nor read.
+"""Blocks cross-site requests (CSRF) and DNS rebinding, so that other websites cannot use the gateway.
 
 A gateway without API keys trusts every caller that reaches it, and any open web page can make a browser send requests
-to it. So the gateway checks the Host and Origin headers. With API keys, this is needless: a browser adds cookies to
-requests by itself, but no API key. Bodies must be JSON in any case: an HTML form cannot send that type, and a script of
-another origin would need permission (CORS), which the gateway never gives.
+to it. Such a gateway therefore checks the Host and Origin headers. A gateway with API keys skips this check, because
+browsers never add an API key automatically, as they do with cookies.
+
+Every gateway accepts only JSON bodies. An HTML form cannot send that content type, and a script from another origin
+would need CORS permission, which the gateway never gives.
 """
 
 from aiohttp import hdrs, web
@@ -37,7 +39,7 @@ def refuse_pages(request: web.Request) -> None:
 
 def refuse_foreign(request: web.Request, why: str, url: str = "") -> None:
     """Raise Problem 403 for a cross-origin request. `url` is the gateway's public origin, which is always allowed."""
-    # Browsers send Sec-Fetch-Site only over HTTPS or to localhost, but Origin with each POST and WebSocket.
+    # Browsers send Sec-Fetch-Site only over HTTPS or to localhost. They send Origin with every POST and WebSocket.
     site, origin = request.headers.get(_FETCH_SITE), request.headers.get(hdrs.ORIGIN)
     if (site is None and origin is None) or (origin is not None and origin == url):
         return
@@ -52,7 +54,7 @@ def is_from_web_page(headers: CIMultiDictProxy[str]) -> bool:
 
 
 def _is_own(site: str | None, origin: str | None, host: str | None) -> bool:
-    """Whether a request is same-origin. Sec-Fetch-Site has priority, since a proxy may have changed the Host."""
+    """Whether a request is same-origin. Prefers Sec-Fetch-Site, because a proxy may rewrite the Host header."""
     if site is not None:
         return site in _OWN
     return origin is not None and origin.partition("://")[2].lower() == (host or "").lower()

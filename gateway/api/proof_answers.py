@@ -1,4 +1,4 @@
-"""JSON Schemas and examples of answers with proofs, which have no pydantic models."""
+"""JSON Schemas and examples for the answers that contain proofs. These answers have no pydantic models."""
 
 from gateway.api.answers import HASH
 from gateway.api.operations import Reply
@@ -41,7 +41,7 @@ CONSISTENCY = Reply(
 )
 LEAVES = Reply(
     _schema(log=_TEXT, size=_NUMBER, leaves={"type": "array", "items": {"type": "object"}}),
-    "Leaves: fewer than requested if the log has no more, or if they are large.",
+    "The leaves. There may be fewer than requested if the log ends or the leaves are large.",
     example={"log": "anchors", "size": 1, "leaves": [{"index": 0, "block_number": 7, "leaf": "0x01"}]},
 )
 _BUILT = _schema(

@@ -1,4 +1,4 @@
-"""Routes of publications: `psephos publish` sends them, and mirrors and checkers read them."""
+"""Routes for publications. `psephos publish` submits publications, and mirrors and verifiers read them."""
 
 from typing import Annotated, Literal
 
@@ -38,11 +38,11 @@ class PublicationBody(BaseModel):
         Field(
             min_length=1,
             max_length=PROOF_NODES_MAX,
-            description="the nodes on the way from the block's transactions root to the transaction",
+            description="the trie nodes on the path from the block's transactions root to the transaction",
             examples=[["0xf8"]],
         ),
     ]
-    gas_used: Annotated[Count, Field(description="according to the public chain's nodes", examples=[24_160])]
+    gas_used: Annotated[Count, Field(description="as reported by the public chain's nodes", examples=[24_160])]
 
 
 class PublicationPage(BaseModel):
@@ -52,12 +52,12 @@ class PublicationPage(BaseModel):
     latest_height: Annotated[int | None, Field(examples=[1000])]
 
 
-_NETWORK = number("network", (0, JSON_SAFE_MAX), 137, "only publications in this public chain")
+_NETWORK = number("network", (0, JSON_SAFE_MAX), 137, "list only publications on the public chain with this id")
 _AFTER = number("after", (0, JSON_SAFE_MAX), 1000, "only publications of blocks above this height")
 _STATUS = {"type": "object", "properties": {"status": {"enum": ["kept", "known"]}}, "required": ["status"]}
 _KEPT = {
-    200: Reply(_STATUS, "The publication was known.", example={"status": "known"}),
-    201: Reply(_STATUS, "The publication is checked and durable.", example={"status": "kept"}),
+    200: Reply(_STATUS, "The gateway already had this publication.", example={"status": "known"}),
+    201: Reply(_STATUS, "The publication was verified and stored durably.", example={"status": "kept"}),
 }
 
 
@@ -80,7 +80,7 @@ async def submit(request: web.Request) -> web.Response:
     try:
         is_new = await gateway.publications.add(publication, gateway.chain)
     except OSError as error:
-        raise Problem(503, "not-durable", f"The publication was not taken: {error.strerror}.") from None
+        raise Problem(503, "not-durable", f"The publication could not be stored: {error.strerror}.") from None
     if is_new:
         gateway.anchorage.on_published()
     return answer({"status": "kept" if is_new else "known"}, 201 if is_new else 200)
@@ -88,7 +88,7 @@ async def submit(request: web.Request) -> web.Response:
 
 @operation("GET /api/publications", "read", "publications", PublicationPage, _NETWORK, _AFTER)
 async def listing(request: web.Request) -> web.Response:
-    """The publications, oldest first, at most 100: for the next ones, ask again with `after`."""
+    """List up to 100 publications, oldest first. Use `after` to get the next page."""
     network = number_of(request, _NETWORK, 0) or None
     after = number_of(request, _AFTER, 0)
     publications = request.app[GATEWAY].publications

@@ -46,14 +46,15 @@ from merkle import trees
 VOTES_MAX = 1_000
 ID_BYTES_MAX = 256
 ANCHOR_ALGORITHMS = (*trees.ALGORITHMS, UNSPECIFIED)
-AHEAD_MAX_S = 3653 * 24 * 3600  # ten years; a later time was probably meant in milliseconds
+AHEAD_MAX_S = 3653 * 24 * 3600  # ten years; a timestamp further in the future is probably in milliseconds
 _ZEROS = bytes(16)
 
-CONTENT_BYTES_MAX = rules(NEWEST).sealed_bytes_max  # the rules in force may allow less: `casting` checks that
+# The limit of the newest rules. The chain's current rules may set a lower limit, which `gateway.casting` enforces.
+CONTENT_BYTES_MAX = rules(NEWEST).sealed_bytes_max
 
 
 class Body(BaseModel):
-    """A JSON object. Unknown fields are refused, not ignored, since their sender expects them to have an effect."""
+    """A JSON object. Unknown fields are refused, because ignoring them would mislead the sender."""
 
     model_config = ConfigDict(extra="forbid", strict=True)
 
@@ -77,7 +78,7 @@ def _has(name: str) -> dict[str, Any]:
 
 
 def _fits(bytes_max: int) -> AfterValidator:
-    """Limit the bytes of a text in UTF-8: the `maxLength` of a schema counts characters."""
+    """Limit a string's size in UTF-8 bytes. A schema's `maxLength` cannot do this, because it counts characters."""
 
     def check(text: str) -> str:
         if not text.isascii() and (size := len(text.encode(errors="replace"))) > bytes_max:
@@ -98,7 +99,7 @@ def _reads(parse: Callable[[str], object]) -> AfterValidator:
 
 
 def _name_of(names: Iterable[str]) -> AfterValidator:
-    """Accept only a text that is one of these names."""
+    """Return a validator that accepts only the strings in `names`."""
 
     def parse(name: str) -> None:
         if name not in names:
@@ -108,7 +109,7 @@ def _name_of(names: Iterable[str]) -> AfterValidator:
 
 
 def _digits(value: Any) -> Any:
-    """The decimal digits of a number that was sent instead of a string."""
+    """Convert a whole number to its decimal string. Strings are returned unchanged."""
     if isinstance(value, str):
         return value
     number = whole_number(value)
@@ -132,7 +133,7 @@ def _json_text(value: Any) -> Any:
 def _check_number(digits: str) -> None:
     """Refuse a number that a JSON parser may have rounded: a ballot with a changed number cannot be decrypted."""
     if not digits.removeprefix("-").isdecimal() or abs(int(digits)) > JSON_SAFE_MAX:
-        raise ValueError("numbers in an object must be whole, up to 2^53 - 1; else send the ballot as a string")
+        raise ValueError("numbers in an object must be whole and at most 2^53 - 1; send this ballot as a string")
 
 
 def _parse_timestamp(value: Any) -> Any:
@@ -144,12 +145,12 @@ def _parse_timestamp(value: Any) -> Any:
 
 
 def parse_batch_id(text: str) -> bytes:
-    """The batch id that a UUID's text stands for: the 16 bytes of the UUID and 16 zeros. Raises ValueError."""
+    """Parse a UUID into a batch id: the UUID's 16 bytes, followed by 16 zero bytes. Raises ValueError."""
     return parse_uuid(text) + _ZEROS
 
 
 def show_batch_id(batch_id: bytes) -> str:
-    """The UUID that stands for a batch id, as text."""
+    """Format a batch id as a UUID string."""
     return uuid_text(batch_id[:16].hex())
 
 
@@ -279,18 +280,18 @@ class ElectionBody(Body):
     ]
     kinds: Annotated[
         Literal["open", "sealed", "both", "secret"],
-        Field(description="`secret`: trustees decrypt only the sum of the ballots; needs `closes_at`"),
+        Field(description="kinds of ballots allowed. `secret` needs `closes_at`; trustees decrypt only the total"),
     ] = "both"
     min: Annotated[int, Field(ge=0, le=64), BeforeValidator(whole_number)] = 1
     max: Annotated[
         int,
-        Field(ge=1, le=64, description="in a secret election, the most options that a voter may choose"),
+        Field(ge=1, le=64, description="maximum number of options that a voter may choose in a secret election"),
         BeforeValidator(whole_number),
     ] = 1
     blank: Annotated[bool, Field(description="in a secret election, whether a voter may choose no option")] = False
     ballots_min: Annotated[
         int | None,
-        Field(ge=1, le=(1 << 32) - 1, description="a secret election is counted only with at least this many ballots"),
+        Field(ge=1, le=(1 << 32) - 1, description="minimum number of ballots needed to count a secret election"),
         BeforeValidator(whole_number),
     ] = None
     credentials: Annotated[
@@ -328,17 +329,17 @@ class ElectionBody(Body):
         if self.closes_at and self.closes_at <= (self.opens_at or 0):
             raise ValueError(f"'closes_at' ({self.closes_at}) is not after 'opens_at' ({self.opens_at})")
         if len({spelled_alike(option).strip() for option in self.options}) != len(self.options):
-            raise ValueError("'options' has a name twice, or two that look alike")
+            raise ValueError("'options' has a duplicate name, or two that look alike")
         if self.kinds == "secret":
             if not self.closes_at:
-                raise ValueError("a secret election needs 'closes_at': its trustees keep their secrets until then")
+                raise ValueError("a secret election needs 'closes_at': its trustees decrypt nothing before that time")
         elif self.model_fields_set & _SECRET_FIELDS:
             raise ValueError(f"{', '.join(sorted(_SECRET_FIELDS))} are only for secret elections")
         return self
 
 
 class AnchorBody(Body):
-    """A batch's Merkle root, which is to be written to the chain."""
+    """A request to anchor a batch's Merkle root on the chain."""
 
     batch_id: BatchId
     merkle_root: Hash
@@ -427,7 +428,7 @@ def read_plain_vote(document: object) -> VoteRequest | None:
             return None
     elif choice is not None or type(sealed) is not str or not 0 < len(sealed) <= _SURELY_FITS:
         return None
-    # The document has the three or four fields that were read above. If it has more, all names must be checked.
+    # If the document has more than the three or four fields read above, check that every field name is known.
     if len(document) != 3 + (transaction is not None) and not _PLAIN_NAMES.issuperset(document):
         return None
     return VoteRequest(voter, election, choice, sealed, transaction)

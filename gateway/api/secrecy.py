@@ -36,7 +36,7 @@ _CREDENTIALS = {"credentials": ["66666666666666666666666666666666666666666666666
 
 
 class CredentialBody(Body):
-    """The voter whose credential is asked for."""
+    """A request for a voter's credential."""
 
     voter_id: Annotated[TextId, Field(description="1 to 256 bytes in UTF-8")]
 
@@ -46,7 +46,7 @@ class CredentialsBody(Body):
 
     credentials: Annotated[
         list[Annotated[str, Field(pattern="^[0-9a-f]{64}$")]],
-        Field(min_length=1, max_length=CREDENTIALS_AT_ONCE, description="only the public halves, in Belenios' form"),
+        Field(min_length=1, max_length=CREDENTIALS_AT_ONCE, description="public keys only, in Belenios' format"),
     ]
     final: Annotated[bool, Field(description="whether the list is complete, so that the election can open")] = False
 
@@ -62,7 +62,7 @@ class CredentialsBody(Body):
     example={"voter_id": "voter-17"},
 )
 async def credential(request: web.Request) -> web.Response:
-    """The code that a voter's device needs to encrypt a ballot. It is given only while the election takes ballots."""
+    """Get the code that a voter's device needs to encrypt a ballot. Available only while the election is open."""
     gateway = request.app[GATEWAY]
     election, secret = await _secret(gateway, request)
     body = await read_body(request, CredentialBody)
@@ -89,7 +89,10 @@ async def credential(request: web.Request) -> web.Response:
     waits=True,
 )
 async def credentials(request: web.Request) -> web.Response:
-    """Add the public credentials of an election's voters. Without a code, not even a gateway can cast a ballot."""
+    """Add the public credentials of an election's voters.
+
+    Casting a ballot requires the private code that matches a credential, so even a gateway cannot forge a ballot.
+    """
     gateway = request.app[GATEWAY]
     election, secret = await _secret(gateway, request)
     body = await read_body(request, CredentialsBody)
@@ -113,7 +116,7 @@ async def credentials(request: web.Request) -> web.Response:
 
 
 async def _are_listed(gateway: Gateway, election: ElectionDefinition, points: bytes, is_last: bool) -> bool:
-    """Whether the chain already has these credentials, so that a repeated request succeeds."""
+    """Whether the chain already has these credentials. If so, the request is a retry and should succeed."""
     if election.secret is None or (is_last and not election.secret.is_listed):
         return False
     listed = b"".join(await gateway.chain.credentials(election.id))

@@ -41,7 +41,7 @@ from serving.shares import CLIENT
 LEAVES_MAX = 10_000
 # The maximum number of JSON values in a body. Parsing takes about 2 µs per value, and delays other requests.
 VALUES_MAX = 200_000
-AT_ONCE_BYTES = 16 << 10  # a larger body is parsed in a thread, not on the event loop
+INLINE_BYTES_MAX = 16 << 10  # a larger body is parsed in a thread, not on the event loop
 PROOFS_MAX = 1_000  # larger batches get only their root; `psephos merkle build` writes their proofs
 OLDER_LEAVES = "the root matches only with the leaf format of version 0.1.0, which wrote some numbers differently"
 BARE_HASH = "the given hash could belong to an interior node instead of a leaf: give the leaf, or 'tree_size'"
@@ -54,7 +54,7 @@ _LONE = {"product_id": "product-1", "index": 0, "tree_size": 1, "proof": [], "ro
 
 
 class BuildBody(Body):
-    """The leaves of a batch, in order: strings, or JSON values whose canonical JSON (RFC 8785) is the leaf."""
+    """The leaves of a batch, in order. A value that is not a string is hashed as canonical JSON (RFC 8785)."""
 
     model_config = ConfigDict(json_schema_extra=one_of("leaves", "leaf_hashes"))
 
@@ -76,7 +76,7 @@ class BuildBody(Body):
 
 
 class StepBody(Body):
-    """One step of a proof: the sibling's hash, and the side on which the sibling stands."""
+    """One step of a proof: the sibling's hash, and whether the sibling is on the left or the right."""
 
     hash: Hash
     position: Literal["left", "right"]
@@ -92,15 +92,15 @@ class ProofBody(Body):
     )
     version: FirstVersion | None = None
     leaf: Any = None
-    product_id: Annotated[str | None, Field(description="the leaf, if the leaf is a product id")] = None
+    product_id: Annotated[str | None, Field(description="a product id to use as the leaf")] = None
     leaf_hash: Hash | None = None
     index: Count | None = None
-    tree_size: Annotated[Size | None, Field(description="number of leaves; by default that of the anchor")] = None
+    tree_size: Annotated[Size | None, Field(description="number of leaves; defaults to the anchor's count")] = None
     proof: Annotated[list[StepBody] | list[Hash], Field(max_length=trees.STEPS_MAX)]
     root: Hash | None = None
     batch_id: BatchId | None = None
     anchor_receipt: dict[str, Any] | None = None
-    algorithm: Annotated[AlgorithmName | None, Field(description="by default the anchor's")] = None
+    algorithm: Annotated[AlgorithmName | None, Field(description="defaults to the anchor's algorithm")] = None
 
     @model_validator(mode="after")
     def _checks(self) -> "ProofBody":
@@ -132,7 +132,7 @@ def _loads(raw: bytes) -> object:
 
 
 async def _run_in_thread(request: web.Request, work: Callable[[], Result]) -> Result:
-    """Run slow work in a thread, and return its result. All such work shares a budget of a fraction of a CPU core."""
+    """Run slow work in a thread, and return its result. In total, such work may use only part of one CPU core."""
     CLIENT.set(request.remote or "")
     return await request.app[GATEWAY].long_work.run(work)
 
@@ -195,7 +195,7 @@ async def verify_proof(request: web.Request) -> web.Response:
     """Check whether a leaf is in a tree. The status is 200 either way: see `valid` and `reason`."""
     raw = await read_raw(request)
     read = partial(parse_json, raw, ProofBody.model_validate, _loads)
-    body = read() if len(raw) <= AT_ONCE_BYTES else await _run_in_thread(request, read)
+    body = read() if len(raw) <= INLINE_BYTES_MAX else await _run_in_thread(request, read)
     shown: dict[str, Any] = {"valid": False, "reason": None}
     shown |= _algorithm_fields(trees.algorithm(body.algorithm or trees.RFC6962))
     shown |= {"leaf_hash": None, "computed_root": None, "checked": []}
@@ -260,7 +260,7 @@ async def _anchors(body: ProofBody, gateway: Gateway) -> list[_Anchored]:
 
 
 def _leaf_hashes(body: ProofBody, how: trees.Algorithm) -> list[bytes]:
-    """The hashes that fit the given `leaf`, `product_id` and `leaf_hash`. Raises InvalidProof if there are none."""
+    """Return the leaf hashes consistent with `leaf`, `product_id` and `leaf_hash`. Raises InvalidProof if none is."""
     given = [] if body.leaf_hash is None else [[parse_hash(body.leaf_hash)]]
     try:
         given += [
@@ -272,7 +272,7 @@ def _leaf_hashes(body: ProofBody, how: trees.Algorithm) -> list[bytes]:
         raise _no_leaf(error) from None
     found = [one for one in given[-1] if all(one in others for others in given)]
     if not found:
-        raise InvalidProof("the leaf does not have the leaf hash that is given")
+        raise InvalidProof("the leaf does not match the given leaf hash")
     return found
 
 

@@ -12,7 +12,7 @@ log = logging.getLogger(__name__)
 
 
 class RequestHandler(web.RequestHandler):
-    """aiohttp's handler of one connection, with its own answer to requests that cannot be read."""
+    """Extends aiohttp's connection handler to answer unreadable requests with a problem document."""
 
     __slots__ = ()
 

@@ -42,7 +42,7 @@ _RUNNING: dict[str, Any] = {
 }
 _CHECKED = {
     200: Reply(answers.ChainCheck, "The check's result."),
-    202: Reply(answers.ChainCheck, "The check goes on: see `progress_url`.", _RUNNING),
+    202: Reply(answers.ChainCheck, "The check is still running: see `progress_url`.", _RUNNING),
 }
 _PROGRESS = Reply(answers.ChainCheck, "The progress of the check, or its result.", _RUNNING)
 
@@ -58,8 +58,9 @@ _PROGRESS = Reply(answers.ChainCheck, "The progress of the check, or its result.
     waits=True,
 )
 async def verify_chain(request: web.Request) -> web.Response:
-    """Check an election's chain from block 0 on: links, certificates and roots. A recount must give the proven tally.
+    """Verify the whole chain and recount an election.
 
+    This checks the parent links, certificates and roots of all blocks, and compares the recount with the proven tally.
     If the check is still running when the wait times out, the answer is 202 with a progress URL.
     """
     gateway = request.app[GATEWAY]
@@ -107,14 +108,14 @@ def _audit(audit: Audit) -> dict[str, Any]:
     problems=(404, 503),
 )
 async def verify_anchor(request: web.Request) -> web.Response:
-    """Verify an anchor again. Checks that the chain has the submitted root, and verifies certificate and proof."""
+    """Verify an anchor: its Merkle root on the chain, its block's certificate, and its inclusion proof."""
     gateway = request.app[GATEWAY]
     batch_id = gateway.anchorage.batch_id(batch_in(request, "batch_id"))
     item = gateway.book.anchor(batch_id)
     recorded = item.record if item is not None and isinstance(item.record, Anchor) else None
     wanted = hash_in(request, "merkle_root")
     waits = item is not None and item.durable and item.pending
-    # If the chain refused this anchor, the batch already has a different anchor. Read that one to compare the roots.
+    # Look up refused anchors, too: the chain then has a different anchor for the batch, and the roots can be compared.
     standing = None if waits else await gateway.chain.anchor(batch_id, sure=True)
     if standing is None or not isinstance(standing.record, Anchor):
         if item is not None and item.durable and recorded is not None:
@@ -122,7 +123,7 @@ async def verify_anchor(request: web.Request) -> web.Response:
             return answer(shown | _verdict(None, f"The anchor is {shown['status']}: it is in no final block."))
         raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
     logs = Logs(gateway.pool, gateway.follower, gateway.chain, gateway.domain)
-    receipt = await logs.receipt(standing)  # raises if any part of it is not valid
+    receipt = await logs.receipt(standing)  # raises if any part of the receipt is invalid
     root = standing.record.merkle_root
     compared = [other for other in (None if recorded is None else recorded.merkle_root, wanted) if other is not None]
     fits = all(other == root for other in compared) if compared else None
@@ -155,7 +156,7 @@ def _verdict(root_fits: bool | None, reason: str | None) -> dict[str, Any]:
     problems=(503,),
 )
 async def verify_transaction(request: web.Request) -> web.Response:
-    """Whether a transaction is final, in which block, and who sealed it. An unknown transaction is not valid."""
+    """Whether a transaction is final, in which block, and who sealed it. If it is unknown, `valid` is false."""
     gateway = request.app[GATEWAY]
     transaction_hash = hash_of(request.match_info["tx_id"], "tx_id")
     located = await gateway.chain.located(transaction_hash)

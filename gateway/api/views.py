@@ -21,8 +21,8 @@ def format_time(seconds: float) -> str:
 
 
 UNKNOWN = (
-    "No ballot of this election has this id. If the voter had already sent an equal ballot under another id, only "
-    "that id is on record: send the ballot again to get that record."
+    "No ballot of this election has this id. If the voter sent the same ballot earlier under another id, only the "
+    "earlier id was recorded. To get that record, send the ballot again."
 )
 _NOWHERE = dict.fromkeys(("transaction_hash", "block_number", "block_hash", "ballot_index"))
 _SEALED_ONLY = 2
@@ -54,7 +54,7 @@ def vote_view(item: Item, election: int, transaction_id: str) -> dict[str, Any]:
 
 
 def confirmations(core: Core, height: int) -> int:
-    """The number of final blocks from this height on."""
+    """The number of final blocks at or above this height."""
     return max(core.follower.head.header.number - height + 1, 1)
 
 
@@ -72,7 +72,8 @@ def item_status(core: Core, item: Item, shown: dict[str, Any]) -> dict[str, Any]
 def _record_ids(core: Core, election: int, transaction_id: str) -> list[bytes]:
     """The record ids to look up for a caller's id, which may be a transaction id or a record id.
 
-    The first is derived from `transaction_id`. If `transaction_id` parses as a hash, that hash is the second.
+    The list always has the record id derived from `transaction_id`. If `transaction_id` is itself a hash, it may
+    already be a record id, so it is added as a second entry.
     """
     own = core.elections.key(election).record_id(transaction_id)
     try:
@@ -82,7 +83,7 @@ def _record_ids(core: Core, election: int, transaction_id: str) -> list[bytes]:
 
 
 def local_status(core: Core, election: int, transaction_id: str, shown: dict[str, Any]) -> dict[str, Any] | None:
-    """The outcome of a ballot that went through this gateway; None if it is not remembered. Raises InvalidId."""
+    """Look up a ballot's status in this gateway's memory. Returns None if it is not there. Raises InvalidId."""
     for record_id in _record_ids(core, election, transaction_id):
         item = core.book.by_alias(record_id)
         if item is not None and item.durable and isinstance(item.record, Ballot) and item.record.election == election:
@@ -132,7 +133,7 @@ def results_view(result: TallyResult, waiting: int, now_s: float) -> dict[str, A
         "sealed": election.kinds == _SEALED_ONLY,
         "total": opened + tally.sealed_count,
         "pending": waiting,
-        # The state at the block's time, not at the present: later blocks may still have ballots.
+        # Use the election's state at the time of the tally's block, because later blocks may add ballots.
         "preliminary": election.state_at(tally.timestamp) not in (ElectionState.CLOSED, ElectionState.CANCELLED),
         "as_of_block": tally.block_number,
         "block_number": tally.block_number,
@@ -148,7 +149,7 @@ def results_view(result: TallyResult, waiting: int, now_s: float) -> dict[str, A
 
 
 def _secret_counts(election: ElectionDefinition, secret: Secrecy, ballots: int, *, is_over: bool) -> dict[str, Any]:
-    """The counts of a secret election, unknown until the trustees have decrypted the sum of its ballots."""
+    """Format a secret election's counts. They are null until the trustees have decrypted the sum of the ballots."""
     counts = secret.counts or ()
     blank = counts[0] if len(counts) > len(election.options) else None
     by_option = counts[-len(election.options) :] if counts else (None,) * len(election.options)

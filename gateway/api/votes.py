@@ -42,7 +42,7 @@ PENDING = {
     "warning": "no quorum of validators: records wait in the journal",
 }
 _CAST = {
-    200: Reply(answers.VoteAnswer, "The ballot is in a final block that was checked."),
+    200: Reply(answers.VoteAnswer, "The ballot is in a final block, which the gateway has verified."),
     202: Reply(answers.VoteAnswer, "The ballot is durable and not final yet: ask again.", PENDING),
 }
 _OUTCOMES = Reply(
@@ -87,7 +87,7 @@ async def answer_for(
 ) -> tuple[dict[str, Any], int]:
     """Wait until a ballot is durable. Returns the answer about it and the HTTP status. Raises Problem.
 
-    `repeats`: the voter has already cast a secret ballot. The earlier ballot counts, even if the choices differ.
+    Set `repeats` if the voter has already cast a secret ballot. The earlier ballot counts, even if the choices differ.
     """
     await gateway.durable(item)
     if item.reason is not None:
@@ -138,7 +138,7 @@ async def batch(request: web.Request) -> web.Response:
 
 
 def _invalid_outcome(problem: Problem) -> dict[str, Any]:
-    """The outcome of an invalid vote in a batch. The caller adds `index`."""
+    """The outcome of an invalid vote in a batch, without the field `index`, which `batch` adds."""
     shown = {"transaction_id": None, "election_id": None, "status": "rejected"}
     return shown | {"code": problem.code, "reason": problem.detail, **problem.extra}
 
@@ -171,7 +171,7 @@ async def _add_refusal(gateway: Gateway, casting: Casting, result: dict[str, Any
     if casting.item is not None:
         problem = await refused(gateway, casting.item, result)
     if problem is None:
-        raise RuntimeError("a vote that has neither an item nor a problem")
+        raise RuntimeError("a refused vote must have `item` or `problem` set")
     status = "not_taken" if problem.status in (429, 503) else "rejected"
     extra = {name: problem.extra[name] for name in ("standing", "warning") if name in problem.extra}
     result |= {"status": status, "code": problem.code, "reason": problem.detail} | extra
@@ -216,7 +216,7 @@ def _hash_or_none(text: str) -> bytes | None:
 async def _status_by_hash(
     gateway: Gateway, election: int, transaction_hash: bytes, shown: dict[str, Any]
 ) -> dict[str, Any] | None:
-    """The status of a chain transaction with ballots of this election; None if a quorum knows no such transaction."""
+    """Get a chain transaction's status. Returns None if it is unknown, or has no ballots of this election."""
     located = await gateway.chain.located(transaction_hash)
     if located is None:
         return None
@@ -246,7 +246,7 @@ async def _status_by_hash(
 
 @operation("GET /api/votes/results", "read", "votes", answers.Results, ELECTION_QUERY, problems=(404, 503))
 async def results(request: web.Request) -> web.Response:
-    """Counts, percentages and total, proven at the verified head. Ballots that still wait are counted separately."""
+    """Get an election's tally, proven at the latest verified block. Pending ballots are counted separately."""
     gateway = request.app[GATEWAY]
     id_ = election_id_of(request.query.get("election_id"))
     result = await gateway.elections.result(id_)

@@ -35,7 +35,7 @@ class ConfirmationStatus(_Record):
 
 
 class OptionCount(TypedDict):
-    """One option's count, and its percentage of the open ballots."""
+    """The number of votes for one option. `percentage` is relative to all open (unencrypted) ballots."""
 
     option: int
     name: str

@@ -20,8 +20,9 @@ _NAME = re.compile(r"(\d{1,78})\.key", re.ASCII)
 class ElectionKeys:
     """Finds an election's key by the key's check value, which is on the chain.
 
-    A random key is durable before its check value is published. A gateway that loses the key's file can neither cast in
-    that election nor tell a retry from a second vote. Once a key is erased, nobody can link ballots to voters.
+    A random key is saved to disk before its check value is published. If the file is lost, the gateway cannot cast
+    ballots in that election, or distinguish a retry from a second vote. Once a key is erased, nobody can link ballots
+    to voters.
     """
 
     def __init__(self, master_secret: bytes, domain: Domain, folder: Path | None) -> None:

@@ -37,9 +37,9 @@ def _prefixed(*parts: bytes) -> bytes:
 
 
 def election_key(master_secret: bytes, domain: Domain, election: int) -> bytes:
-    """The 32-byte key of one election of one network, derived from the secret that its gateways share.
+    """Derive an election's 32-byte key from the master secret, which the network's gateways share.
 
-    The key depends on the network, so that a secret used on two networks does not link a voter's ballots.
+    The key also depends on the network, so a voter's ballots stay unlinkable even if two networks use the same secret.
     """
     if len(master_secret) != MASTER_SECRET_BYTES:
         raise ValueError(f"a master secret has {MASTER_SECRET_BYTES} bytes, not {len(master_secret)}")
@@ -49,7 +49,7 @@ def election_key(master_secret: bytes, domain: Domain, election: int) -> bytes:
 
 
 def _start_mac(key: bytes, *parts: bytes) -> HMAC:
-    """Begin an HMAC-SHA-256 with all parts but the last."""
+    """Start an HMAC-SHA-256 over the first parts of a message. `_finish_mac` adds the last part."""
     mac = HMAC(key, SHA256())
     mac.update(_prefixed(*parts))
     return mac
@@ -83,16 +83,16 @@ class ElectionKey:
 
     def nullifier(self, voter_id: str) -> bytes:
         """The voter's pseudonym on the chain, 32 bytes. Raises InvalidId."""
-        # Normalise the id, so that é as one code point or as two identifies the same voter.
+        # Normalise the id, so that different Unicode forms of a letter such as "é" give the same nullifier.
         return _finish_mac(self._nullifier, id_bytes(unicodedata.normalize("NFC", voter_id), "voter_id"))
 
     def voter_code(self, voter_id: str) -> str:
-        """The code from which the voter's credential in a secret election derives. Raises InvalidId."""
+        """Derive the voter's code for a secret election. The code determines the credential. Raises InvalidId."""
         digest = _finish_mac(self._code, id_bytes(unicodedata.normalize("NFC", voter_id), "voter_id"))
         return write_code(int.from_bytes(digest, "big") % CODES)
 
     def issued_code(self, number: int) -> str:
-        """Derive a voter's code (XXXX-XXXX-XXXX-XXXX) from its serial number, from 0. Not for secret elections."""
+        """Derive a voter code (XXXX-XXXX-XXXX-XXXX) from its zero-based serial number. Not for secret elections."""
         data = number.to_bytes(_NUMBER_BYTES, "big")
         text = base64.b32encode((data + _finish_mac(self._issued, data))[:_CODE_BYTES]).decode()
         return "-".join(text[at : at + 4] for at in range(0, len(text), 4))
@@ -100,7 +100,7 @@ class ElectionKey:
     def holder_nullifier(self, code: str) -> bytes | None:
         """The nullifier of the voter who has an issued code; None if the code is invalid for this election.
 
-        Case, spaces and hyphens do not matter. 0, 1 and 8, which no code has, are read as O, I and B.
+        Case, spaces and hyphens do not matter. The digits 0, 1 and 8 never occur in codes, and are read as O, I and B.
         """
         symbols = "".join(code.upper().translate(_MISREAD).split())
         try:
@@ -125,7 +125,7 @@ class ElectionKey:
 
 
 def id_bytes(text: str, name: str) -> bytes:
-    """UTF-8 of an id of 1 to 256 bytes. Raises InvalidId naming `name`; the id itself is never in the message."""
+    """Encode an id as 1 to 256 bytes of UTF-8, or raise InvalidId. The error shows `name`, but never the id."""
     try:
         data = text.encode()
     except UnicodeEncodeError:

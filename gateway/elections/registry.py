@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 ELECTIONS_KEPT = 10_000
 FRESH_S = 2.0  # a definition older than this is refreshed in the background
-STALE_S = 5.0  # a definition older than this is used only if the refresh takes longer than READ_S
+STALE_S = 5.0  # if a definition is older than this, callers wait up to READ_S for a refresh before using it
 READ_S = 0.5
 ERASED_AT_ONCE = 16
 # A random key whose election was never created is erased this long after it was last requested.
@@ -73,7 +73,7 @@ class Elections:
         config: ElectionsConfig,
         ballots_min: int,
     ) -> None:
-        """`ballots_min`: the default for the minimum number of ballots that a secret election needs to be counted."""
+        """By default, a secret election is counted only if it has at least `ballots_min` ballots."""
         self._chain, self._state, self._book = chain, state, book
         self.keys = keys
         self.voters = Voters(chain)
@@ -91,17 +91,17 @@ class Elections:
         self._making: dict[int, asyncio.Task[bool]] = {}
 
     def key(self, id_: int) -> ElectionKey:
-        """The key that the election was made with, if this gateway has it; else the derived key."""
+        """Return the election's key. Falls back to the derived key if this gateway has no matching random key."""
         known = self._state.elections.get(id_)
         return self.keys.fitting(id_, None if known is None else known.key_check)
 
     @property
     def rules(self) -> Rules:
-        """The rules in force. If this program is too old to know them, the newest ones that it knows."""
+        """Return the network's current rules, or the newest supported rules if this program is out of date."""
         return rules(min(self._state.rules, NEWEST))
 
     def cached(self, id_: int) -> ElectionDefinition | None:
-        """The cached definition, or None if it is older than STALE_S. After FRESH_S, this also starts a refresh."""
+        """Return the cached definition, or None if it is older than STALE_S. Refreshes it if older than FRESH_S."""
         age_s = asyncio.get_running_loop().time() - self._read_at.get(id_, -math.inf)
         if age_s > STALE_S:
             return None
@@ -120,9 +120,9 @@ class Elections:
     async def get(self, id_: int, *, fresh: bool = False) -> ElectionDefinition | None:
         """An election's definition, or None if the election does not exist.
 
-        Accepting a ballot confirms that the election is open, so the definition must be recent. A cached definition
-        older than STALE_S is returned only during an outage. Raises NoValidator if the election is not cached and no
-        validator answers.
+        The definition must be recent, because the gateway uses it to decide whether the election still accepts ballots.
+        A cached definition older than STALE_S is returned only during an outage. Raises NoValidator if the election is
+        not cached and no validator answers.
         """
         if not fresh and (known := self.cached(id_)) is not None:
             return known
@@ -138,7 +138,7 @@ class Elections:
             return known
 
     async def page(self, first: int, limit: int) -> tuple[int, list[ElectionDefinition]]:
-        """The number of all elections, and up to `limit` of them from index `first` on. Raises NoValidator."""
+        """Return the total number of elections, and up to `limit` elections starting at `first`. Raises NoValidator."""
         return await self._chain.election_page(first, limit, self._state.elections)
 
     async def _read(self, id_: int) -> ElectionDefinition | None:
@@ -191,10 +191,10 @@ class Elections:
         if key is not None and key.check != election.key_check and not self._book.pending_ballots(election.id):
             with contextlib.suppress(OSError):  # the next check tries again
                 await self.keys.erase(election.id)
-                log.info("the random key of election %d is erased: the election has another key", election.id)
+                log.info("erased the random key of election %d: the election uses a different key", election.id)
 
     def key_fits(self, election: ElectionDefinition) -> bool:
-        """Whether this gateway has the key that the election was made with. Without a check value, any key fits."""
+        """Whether this gateway's key matches the election's check value. A zero value matches the derived key."""
         random = self.keys.random(election.id)
         if random is not None and random.check != election.key_check:
             return False  # `_erase_useless` erases this key once the election has no pending ballots
@@ -320,10 +320,10 @@ class Elections:
                 if is_over or (election is None and self._is_unused(id_, key)):
                     await self.keys.erase(id_)
                     self._asked_at.pop(id_, None)
-                    log.info("the random key of election %d is erased", id_)
+                    log.info("erased the random key of election %d", id_)
 
     def _is_unused(self, id_: int, key: ElectionKey) -> bool:
-        """Whether a random key is abandoned, for example because the request to create its election was refused."""
+        """Whether a random key is abandoned: it was not requested for UNUSED_S, and no pending call refers to it."""
         now_s = time.monotonic()
         if now_s - self._asked_at.setdefault(id_, now_s) < UNUSED_S:
             return False

@@ -55,7 +55,7 @@ class PackedChecks:
             problems: dict[int, Exception]
             try:
                 problems = await compute(_find_problems, encryption, [packed for packed, _ in batch])
-            except Exception as error:  # each caller of this batch gets the error, and the next batch is checked
+            except Exception as error:  # pass the error to every caller in this batch, then go on to the next batch
                 problems = dict.fromkeys(range(len(batch)), error)
             for place, (_, verdict) in enumerate(batch):
                 if verdict.done():
@@ -78,8 +78,8 @@ async def secret_ballot(
 ) -> tuple[Ballot, str]:
     """Return a vote's packed ballot and transaction id. The callback `admit` may raise an error to refuse the voter.
 
-    Equal choices encrypt differently. So a repeated vote is recognised only by the caller's own transaction id, or by
-    the same `encrypted_vote`. Raises Problem.
+    Encryption is randomised, so the same choices give a different ballot each time. A retry is therefore recognised
+    only if it has the same transaction id or the same `encrypted_vote`. Raises Problem.
     """
     if not secret.is_open:
         raise Problem(409, "election-not-open", _why_closed(secret), state="scheduled")
@@ -89,7 +89,7 @@ async def secret_ballot(
         code, record_id = _code(key, secret, vote), key.record_id(transaction_id)
     except InvalidId as error:
         raise Problem(422, "not-valid", f"{error}.") from None
-    # The right to vote is checked before the proofs, which take the most time.
+    # Check the voter's eligibility first, because checking the proofs is the slowest step.
     if vote.encrypted_vote is None:
         credential = derive_credential(encryption.uuid, code)
         nullifier = multiply_base(credential)
@@ -122,7 +122,7 @@ def _why_closed(secret: Secrecy) -> str:
 
 
 def _code(key: ElectionKey, secret: Secrecy, vote: VoteRequest) -> str:
-    """The code from which the voter's credential derives; empty if only the voters know their codes."""
+    """Return the code that determines the voter's credential, or "" if only the voters know their codes."""
     if not secret.has_codes:
         if vote.voter_id is None:
             raise Problem(422, "not-valid", "voter_id: Field required.")
@@ -138,8 +138,8 @@ async def _check_listed(voters: Voters, election: ElectionDefinition, secret: Se
         if not secret.has_codes or await voters.may_vote(election.id, credential):
             return
     except NoValidator:
-        return  # accept the ballot rather than lose it; the chain checks the credential later
-    detail = "'encrypted_vote' is made with a code that this election does not have: look for a mistyped letter."
+        return  # the list is unavailable, so accept the ballot; the chain checks the credential later
+    detail = "The code used for 'encrypted_vote' is not valid for this election: look for a mistyped letter."
     raise Problem(422, "unlisted-code", detail)
 
 
@@ -181,7 +181,7 @@ def _belongs_to_voter(encryption: Encryption, credential: bytes, code: str) -> b
 
 
 def _wrong_credential() -> Problem:
-    detail = "The credential in 'encrypted_vote' is not this voter's: ask POST /api/elections/{id}/credential."
+    detail = "The credential in 'encrypted_vote' is not this voter's: get it from POST /api/elections/{id}/credential."
     return Problem(422, "wrong-credential", detail)
 
 

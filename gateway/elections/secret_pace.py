@@ -1,19 +1,20 @@
-"""Limits the secret ballots in flight, so that later transactions hardly wait behind them.
+"""Limits the number of secret ballots in flight, so that they do not hold up later transactions for long.
 
-Every validator needs some milliseconds to check each ballot, and a gateway's transactions become final in the order
-in which it sends them. The time that recent transactions took shows how fast validators are.
+A validator needs a few milliseconds to check each ballot, and a gateway's transactions become final in the order in
+which it sends them. The limit adapts to how long recent transactions took to become final.
 """
 
 from chain.contracts.elections import KIND_SECRET
 from gateway.sender import Parcel
 from light.records import Ballot, Record
 
-FLYING_MAX = 2  # transactions in flight: validators check one while they agree on the one before it
-# The target time for a transaction of secret ballots to become final. An open vote queues behind at most two of them.
+# The limit on secret-ballot transactions in flight. Validators can check the second while finalising the first.
+FLYING_MAX = 2
+# The target time for such a transaction to become final. An open vote waits for at most FLYING_MAX such transactions.
 FINAL_S = 0.7
-FIRST = 32
-LEAST = 8  # never send fewer ballots at a time: if even 8 take long, the cause lies elsewhere
-MOST = 160  # never send more ballots at a time: larger batches are hardly cheaper per ballot
+FIRST = 32  # the initial limit on ballots per transaction
+LEAST = 8  # the lowest limit: if even 8 ballots are slow, the batch size is not the cause
+MOST = 160  # the highest limit: larger batches save almost no time per ballot
 
 
 class SecretPace:
@@ -38,7 +39,7 @@ class SecretPace:
         if sent_s is None:
             return
         if now_s - sent_s > FINAL_S:
-            # Ignore a transaction above the current limit: the limit has already been lowered since it was sent.
+            # Too slow, so halve the limit. If the transaction exceeds the limit, the limit was already lowered.
             if len(parcel.items) <= self.ballots_max:
                 self.ballots_max = max(self.ballots_max // 2, LEAST)
         elif now_s - sent_s < 0.7 * FINAL_S and len(parcel.items) >= self.ballots_max:

@@ -1,4 +1,4 @@
-"""An organiser's translations of the texts that voters read: names, limits, and their form on the chain."""
+"""Validates an organiser's translations of the texts that voters see, and encodes them for the chain."""
 
 import json
 import re
@@ -13,12 +13,12 @@ ENGLISH: Mapping[str, str] = json.loads(
     (resources.files("gateway") / "web" / "texts.js").read_text(encoding="utf-8").partition("ENGLISH = ")[2]
 )
 TEXT_CHARS_MAX = 300
-_LANGUAGE = "[a-z]{2,3}(-[A-Z][a-z]{3})?(-([A-Z]{2}|[0-9]{3}))?"  # the tags of BCP 47 that people use
+_LANGUAGE = "[a-z]{2,3}(-[A-Z][a-z]{3})?(-([A-Z]{2}|[0-9]{3}))?"  # the common forms of BCP 47 language tags
 
 TEXTS_SCHEMA: dict[str, Any] = {
     "type": "object",
-    "description": "translations of the texts on voters' pages and slips; missing texts stay English. "
-    f"Plain text, together at most {TEXTS_BYTES_MAX:,} bytes as JSON; {{…}} is where the page inserts a value",
+    "description": "translations of the texts on voters' pages and slips; English is used for missing texts. "
+    f"Plain text only, at most {TEXTS_BYTES_MAX:,} bytes of JSON in total. {{…}} is a placeholder that the page fills",
     "properties": {
         name: {"type": "string", "minLength": 1, "maxLength": TEXT_CHARS_MAX, "description": english}
         for name, english in ENGLISH.items()
@@ -48,7 +48,7 @@ def write_texts(texts: Mapping[str, str]) -> str:
 
 
 def read_texts(written: str) -> dict[str, str]:
-    """The texts of an election; none if the chain's entry is not valid."""
+    """Parse an election's texts as stored on the chain. Returns an empty dict if they are invalid."""
     try:
         found = json.loads(written or "{}")
         known = {name: found[name] for name in ENGLISH if isinstance(found.get(name), str)}  # ignores unknown names

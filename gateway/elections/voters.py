@@ -1,4 +1,4 @@
-"""Voters of elections with codes: the lists of credentials are read from the chain with proofs, and cached."""
+"""Reads and caches the credential lists of elections that use voter codes. The lists are verified with proofs."""
 
 import asyncio
 from bisect import bisect_left
@@ -6,7 +6,7 @@ from collections import OrderedDict
 
 from light.reads import ChainReader
 
-BYTES_MAX = 64 << 20  # size of all cached lists together; the newest list is kept even if it is larger
+BYTES_MAX = 64 << 20  # limit on the total size of cached lists; the newest list is always kept
 _SIZE = 32
 
 
@@ -21,7 +21,7 @@ class Voters:
     async def may_vote(self, election: int, credential: bytes) -> bool:
         """Whether a public credential is in the complete list of an election. Raises NoValidator."""
         if election not in self._lists:
-            async with self._reading:  # one read serves all voters who come when an election opens
+            async with self._reading:  # read the list only once, even if many voters arrive at the same time
                 if election not in self._lists:
                     points = await self._chain.credentials(election)
                     self._keep(election, b"".join(point[::-1] for point in points))

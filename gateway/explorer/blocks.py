@@ -1,4 +1,4 @@
-"""Describes checked blocks in words: ballots by election, anchors by batch, and the validators' decisions."""
+"""Describes the contents of verified blocks in plain English: ballots, anchors, and the validators' decisions."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -82,7 +82,7 @@ def batch_text(batch_id: bytes) -> str:
 
 
 async def summarise_block(core: Core, block: FinalBlock) -> dict[str, Any]:
-    """Summarise a block for the block list. Transactions with the same description are merged, with a count."""
+    """Summarise a block for the block list. Identical descriptions are listed once, with their count."""
     titles = Titles(core)
     ballots: Counter[int] = Counter()
     others: Counter[str] = Counter()
@@ -115,7 +115,7 @@ def header_view(block: FinalBlock) -> dict[str, Any]:
 
 
 async def transaction_view(core: Core, block: FinalBlock, index: int, titles: Titles | None = None) -> dict[str, Any]:
-    """A transaction of a checked block: its effect in words, and its events."""
+    """Return a transaction's details, including a description and its events. The block must be verified."""
     receipt, gas_used = receipt_at(block, index)
     transaction = decode_transaction(block.transactions[index])
     contract = CONTRACTS.get(transaction.to)

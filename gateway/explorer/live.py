@@ -1,4 +1,4 @@
-"""Updates for open pages: the last final blocks and the network's state, encoded once for all viewers."""
+"""Streams the latest final blocks and the network's state to browsers. Encodes each update once for all viewers."""
 
 import asyncio
 from collections import deque

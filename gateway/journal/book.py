@@ -17,7 +17,7 @@ FOREVER_S = 1e9
 # An election exceeds its quota once its pending ballots take more than GROUP_SHARE times the capacity that is still
 # free. So a single election can fill about 4/5 of the total capacity, and the rest remains for other elections.
 GROUP_SHARE = 4
-CALLER_SHARE = 9  # like GROUP_SHARE, but for one caller's pending records
+CALLER_SHARE = 9  # the same kind of quota for callers: a single caller can fill about 9/10 of the capacity
 _OLD_REASON = re.compile(r"([A-Z][A-Za-z]+)\((.+)\)")
 TICK_S = 0.02  # timer resolution: a timeout may fire up to this much too late
 
@@ -93,7 +93,7 @@ class Item:
         self.others: tuple[bytes, ...] = ()  # the ballot's previous record ids: see `Book.adopt_recorded`
         self.received_at_ms = received_at_ms
         self.sequence = -1
-        self.commit: Commit | None = None  # None: found in the journal at start, so durable already
+        self.commit: Commit | None = None  # None if the item was replayed from the journal, so is already durable
         self.place: Place | None = None
         self.outcome: Outcome | None = None
         self.index = 0
@@ -126,7 +126,7 @@ class Item:
 
 
 class _OutcomeWaiter:
-    """Counts the records that one caller still waits for. A single future stands for all of them."""
+    """Counts the records that one caller still waits for. Resolves `future` when none are left, or on timeout."""
 
     __slots__ = ("future", "left")
 
@@ -201,7 +201,7 @@ async def wait_for_outcomes(items: Sequence[Item], timeout_s: float) -> None:
         await ends.future
     finally:
         due.discard(ends)
-        if ends.left > 0:  # timed out or cancelled, so the pending records still list this wait
+        if ends.left > 0:  # timed out or cancelled: remove this waiter from the records that are still pending
             for item in waiting:
                 if ends in item.waiters:
                     item.waiters.remove(ends)
@@ -217,7 +217,7 @@ def _in_words(reason: str) -> str:
 
 
 def item_of(replayed: Replayed) -> Item:
-    """The item of a record found in the journal."""
+    """Build an Item from a record that was replayed from the journal."""
     item = Item(replayed.accepted.record, replayed.accepted.received_at_ms)
     item.sequence, item.others = replayed.accepted.sequence, replayed.others
     item.place, item.index = replayed.place, replayed.index
@@ -229,18 +229,18 @@ def item_of(replayed: Replayed) -> Item:
 class Book:
     """All pending items, and the latest `recent_max` items that are final or refused.
 
-    For quotas, each pending item is charged its size in bytes, but at least `room_min`. This charge is called room.
+    For quotas, each pending item is charged its size in bytes, but at least `charge_min`.
     """
 
-    def __init__(self, recent_max: int = RECENT_MAX, room_min: int = 0) -> None:
-        self._room_min = room_min
-        self._room: dict[object, int] = {}  # room taken by each election, kind of record and caller
-        self.room = 0  # the total bytes that pending items are charged for quotas
+    def __init__(self, recent_max: int = RECENT_MAX, charge_min: int = 0) -> None:
+        self._charge_min = charge_min
+        self._charged: dict[object, int] = {}  # bytes charged to each election, kind of record and caller
+        self.room = 0  # the total bytes charged for all pending items
         self._items: dict[RecordKey, Item] = {}
         self._by_record_id: dict[bytes, Item] = {}
         self._anchors: dict[bytes, Item] = {}  # anchors that are not on the chain, by batch id
-        self._aliases: OrderedDict[bytes, Item] = OrderedDict()  # other record ids of equal ballots
-        self._done: deque[Item] = deque()  # oldest first; some may no longer be in `_items`
+        self._aliases: OrderedDict[bytes, Item] = OrderedDict()  # ballots by their additional record ids: see `alias`
+        self._done: deque[Item] = deque()  # final or refused items, oldest first; some may have left `_items`
         self._recent_max = recent_max
         self._pending_ballots: dict[object, int] = {}  # by election
         self.pending_bytes = 0
@@ -281,23 +281,23 @@ class Book:
                 self._forget_anchor(item)
         self._remember(items)
 
-    def exceeds_quota(self, item: Item, room_max: int) -> bool:
-        """Whether the item's caller or election is over its quota. `room_max` is the total capacity in bytes."""
-        free = room_max - self.room
-        if item.caller and self._room.get(item.caller, 0) > CALLER_SHARE * free:
+    def exceeds_quota(self, item: Item, capacity: int) -> bool:
+        """Whether the item's caller or election is over its quota. `capacity` is the total capacity in bytes."""
+        free = capacity - self.room
+        if item.caller and self._charged.get(item.caller, 0) > CALLER_SHARE * free:
             return True
-        return self._room.get(_group(item.record), 0) > GROUP_SHARE * free
+        return self._charged.get(_group(item.record), 0) > GROUP_SHARE * free
 
     def _count(self, item: Item, by: int) -> None:
         record = item.record
         weight = _weight(record)
         self.pending_count += by
         self.pending_bytes += by * weight
-        room = by * (weight if weight > self._room_min else self._room_min)
-        self.room += room
-        _add(self._room, _group(record), room)
+        charge = by * (weight if weight > self._charge_min else self._charge_min)
+        self.room += charge
+        _add(self._charged, _group(record), charge)
         if item.caller:
-            _add(self._room, item.caller, room)
+            _add(self._charged, item.caller, charge)
         if isinstance(record, Ballot):
             _add(self._pending_ballots, record.election, by)
 
@@ -336,7 +336,7 @@ class Book:
     def alias(self, record_id: bytes, item: Item) -> None:
         """Register a second record id for a ballot that its voter has sent again with a different transaction id.
 
-        The chain takes only one of the two ballots, so a request with either record id must find the ballot it took.
+        The chain records only one of the two copies. A lookup by either record id must find that copy.
         """
         if record_id not in self._by_record_id:
             self._aliases[record_id] = item
@@ -400,7 +400,7 @@ def _group(record: Record) -> object:
 
 
 def _weight(record: Record) -> int:
-    """The approximate memory of a waiting record, in bytes."""
+    """Estimate how many bytes of memory a pending record uses."""
     if isinstance(record, Ballot):
         return 600 + len(record.content)
     return 700 if isinstance(record, Anchor) else 600 + len(record.data)

@@ -50,7 +50,7 @@ class FileLock:
     """Keeps a second process from using a file. The operating system releases the lock even after a crash."""
 
     def __init__(self, path: Path, what: str) -> None:
-        """`path` is created if it is missing. `what` is the file's name in the error message, for example "a key".
+        """Lock `path`, and create it if it is missing. `what` describes it in the error message, such as "a key".
 
         Raises InUse, OSError.
         """

@@ -56,7 +56,7 @@ class Durability:
         self._unsettled: dict[Item, None] = {}  # durable items that are neither on the chain nor refused, in order
         self._retry_at = 0.0
         self._stopping = False
-        self._is_told = False  # whether the failure of both folders has been logged
+        self._failure_logged = False  # whether the failure of both folders has been logged
         self.storage = Storage.JOURNAL
         self.last_error: str | None = None
         self.accepted_count = 0  # records synced since this process started
@@ -143,7 +143,8 @@ class Durability:
 
     async def _commit(self, group: _Group, loop: asyncio.AbstractEventLoop) -> None:
         if self.storage is not Storage.NONE and not await self._try(self._write, group, loop=loop):
-            # A failed sync leaves unknown bytes, so write all pending records again, if possible to the other folder.
+            # After a failed sync, the file's contents are unknown, so rewrite all pending records. Try the spool
+            # first if the journal failed, and vice versa.
             failed, self.storage = self.storage, Storage.NONE
             log.error("the %s failed (%s); saving the pending records to another file", failed.value, self.last_error)
             self._retry_at = loop.time() + RETRY_INTERVAL_S
@@ -151,8 +152,8 @@ class Durability:
             if self.storage is not Storage.NONE and not await self._try(self._write, group, loop=loop):
                 self.storage = Storage.NONE
         if self.storage is Storage.NONE:
-            if not self._is_told:  # log this only once: the log may be on the full disk
-                self._is_told = True
+            if not self._failure_logged:  # log this only once: the log may be on the full disk
+                self._failure_logged = True
                 log.error("no disk can be written (%s); refusing new records", self.last_error)
             group.commit.finish(f"neither the journal nor the spool can be written: {self.last_error}")
             for item in group.accepted:
@@ -182,7 +183,7 @@ class Durability:
         else:
             return
         self.storage = Storage.JOURNAL if journal is self._journal else Storage.SPOOL
-        self._is_told = False
+        self._failure_logged = False
         log.warning("new records are now written to the %s (before: %s)", self.storage.value, before.value)
         if self.storage is Storage.JOURNAL:
             await self._try(self._spool.clear, loop=loop)
@@ -203,17 +204,18 @@ class Durability:
         first = journal.next_sequence
         for chunk in _chunks(list(self._unsettled)):
             _write_accepted(journal, *chunk)
-        journal.forget_unsettled(before=first)  # only after writing: old segments may have held a record's only copy
+        # Release the old segments last: until the rewrite is complete, they may hold the only copy of a record.
+        journal.forget_unsettled(before=first)
 
     def _write(self, group: _Group) -> None:
         journal = self._active()
-        # The chain may have a ballot under a different record id. Write such ballots again, so that the new id survives
-        # a restart.
+        # A ballot's record id changes if the chain already has the same ballot under another id. Write these ballots
+        # again, so that the new id survives a restart.
         renamed = [item for _, items in group.settled for item in items if item.others]
         for items, entries in _chunks(renamed):
             _write_accepted(journal, items, entries, (), [item.sequence for item in items])
         last: tuple[Sequence[Item], Sequence[bytes]] = ((), ())
-        for chunk in _chunks(group.accepted):  # one at a time: a whole encoded group would double the memory
+        for chunk in _chunks(group.accepted):  # encoding the whole group at once would double its memory use
             if last[0]:
                 _write_accepted(journal, *last)
             last = chunk

@@ -64,9 +64,9 @@ class EntryType(IntEnum):
 class Start:
     """The first frame of a segment. Accepted entries are numbered from `first_sequence` on.
 
-    `salt` (32 random bits) is the initial value of the other frames' CRC-32. Without it, a voter could send a
-    sealed ballot that contains the bytes of a valid frame. If a crash tore the write of this ballot, the next start
-    would find that frame after the torn bytes, and take them for damage in the middle.
+    `salt` (32 random bits) is the initial CRC-32 value for the segment's other frames. It keeps a voter from embedding
+    a valid frame in a sealed ballot. If a crash interrupted the write of such a ballot, replay would find a valid frame
+    after invalid bytes, and would wrongly report the segment as corrupt.
     """
 
     domain: Domain
@@ -167,12 +167,12 @@ class Scan:
 def scan(data: bytes, name: str) -> Scan | None:
     """Split a segment into frames, and verify their hash chain. Returns None if the START frame is incomplete.
 
-    Invalid bytes at the end are ignored, since a crash during the last write leaves them. If a valid frame follows
-    them, the segment is damaged in the middle: raises JournalCorrupt.
+    Invalid bytes at the end are ignored, because a crash can interrupt the last write. Raises JournalCorrupt if a valid
+    frame follows invalid bytes, which means that the segment is damaged in the middle.
     """
     first = _frame_at(data, 0, 0)
     if first is None:
-        if len(data) > START_FRAME_BYTES:  # nothing is written after a START until it is synced
+        if len(data) > START_FRAME_BYTES:  # more data follows, so the START frame had been synced: this is damage
             raise JournalCorrupt(f"journal segment {name} is damaged: its START frame is invalid; restore the file")
         return None
     start = next(decode_body(first[0], 0, name), None)
@@ -212,7 +212,7 @@ def _frame_at(data: bytes, offset: int, salt: int) -> tuple[bytes, bytes] | None
 
 
 def decode_body(body: bytes, sequence: int, name: str) -> Iterator[Entry]:
-    """The entries of one frame; accepted ones are numbered from `sequence` on. Raises JournalCorrupt when malformed."""
+    """Yield a frame's entries. `sequence` is the number of its first Accepted entry. Raises JournalCorrupt."""
     offset = 0
     try:
         while offset < len(body):

@@ -86,7 +86,7 @@ class Journal:
         segments_kept: int = SEGMENTS_KEPT,
         salt: Callable[[], int] = lambda: secrets.randbits(32),
     ) -> None:
-        """Reads the folder and writes nothing. Raises JournalCorrupt, or OSError when it cannot be read."""
+        """Replay the segments in `folder` without changing them. Raises JournalCorrupt, OSError."""
         self.folder = folder
         self._domain = domain
         self._disk = disk
@@ -120,7 +120,7 @@ class Journal:
         `accepted`: how many of the entries are new records, which get the next sequence numbers.
         `settled`: the sequence numbers of records that are now on the chain or refused.
 
-        Raises OSError if the group is not durable. The file is then abandoned: a failed sync leaves unknown bytes.
+        Raises OSError if the group is not durable. The file's contents are then unknown, so it is abandoned.
         The next write begins a new file, which follows the last synced group.
         """
         if self._descriptor is not None and self._written >= self._segment_bytes:
@@ -169,7 +169,7 @@ class Journal:
             self._disk.close(descriptor)
 
     def _delete_settled(self) -> None:
-        """Delete the oldest segments while there are too many and no record in them is pending."""
+        """Delete surplus segments, oldest first. Stop at the first segment that has a pending record."""
         while len(self._unsettled) > self._segments_kept + 1:
             oldest = next(iter(self._unsettled))
             if self._unsettled[oldest]:
@@ -230,7 +230,7 @@ def replay_folder(folder: Path, domain: Domain, disk: Disk) -> Replay:
         name, start = segment_name(number), found.start
         if start.domain != domain:
             raise JournalCorrupt(
-                f"journal segment {folder / name} is of another network: chain {start.domain.chain_id}"
+                f"journal segment {folder / name} belongs to another network: chain {start.domain.chain_id}"
             )
         if start.segment != number:
             raise JournalCorrupt(f"journal segment {folder / name} says that it is number {start.segment}")
@@ -240,7 +240,7 @@ def replay_folder(folder: Path, domain: Domain, disk: Disk) -> Replay:
 
 
 def other_ids(before: Replayed, record: Record) -> tuple[bytes, ...]:
-    """A ballot's previous record ids after `record` replaces `before`. Empty unless `before` is pending."""
+    """Return the old record ids to keep when `record` replaces `before`. Only a pending ballot's ids are kept."""
     if not before.pending:
         return ()
     own = before.accepted.record
@@ -261,7 +261,7 @@ def _replay_segment(
     if follower is not None:
         links = [start.link, *(link for _, link in frames)]
         if follower not in links:
-            raise JournalCorrupt(f"the journal segment after {name} follows a frame that {name} does not hold")
+            raise JournalCorrupt(f"the journal segment after {name} follows a frame that is missing from {name}")
         frames = frames[: links.index(follower)]
     replay.next_sequence = start.first_sequence
     replay.link = start.link
@@ -269,7 +269,7 @@ def _replay_segment(
         for entry in decode_body(body, replay.next_sequence, name):
             if isinstance(entry, Accepted):
                 replayed = Replayed(entry, start.segment)
-                # The last entry counts: a record is rewritten after a failed sync, or if the chain has an equal ballot.
+                # A record is written again after a failed sync, or when its record id changes. The last entry wins.
                 before = replay.records.pop(record_key(entry.record), None)
                 if before is not None:
                     replayed.others = other_ids(before, entry.record)

@@ -1,4 +1,4 @@
-// The page of all batches of products, with their anchors' status: waiting and failed anchors first.
+// The page that lists all product batches with the status of their anchors. Waiting and failed anchors come first.
 
 import { ask } from './api.js'
 import { byId, count, h, link, moment, onPress, say, show } from './dom.js'

@@ -16,7 +16,8 @@ const AGAIN_MS = 2000
 
 /** The gateway refused a request, or did not answer. `code` and `status` are those of the problem document. */
 export class Refusal extends Error {
-  /** @param {string} message @param {number} status 0: nobody answered @param {string} code @param {any} problem */
+  /** @param {string} message @param {number} status the HTTP status, or 0 if there was no response
+   * @param {string} code @param {any} problem */
   constructor(message, status, code, problem) {
     super(message)
     this.status = status

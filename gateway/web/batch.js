@@ -1,4 +1,4 @@
-// A batch of products in the browser: its tree, the proof of each product, and the link that a label carries.
+// Builds a product batch's Merkle tree in the browser, along with each product's proof and the link for its label.
 
 import { bytesOf, joined, same, textBytes } from './bytes.js'
 import { leafHash, node } from './tree.js'

@@ -101,7 +101,7 @@ export function moment(seconds) {
 export const short = (text, length = 8) =>
   h('code', { title: text }, text.length > 2 * length + 3 ? `${text.slice(0, length + 2)}…${text.slice(-length)}` : text)
 
-/** A text to be typed or sent elsewhere, with a button that copies it. @param {string} text */
+/** An element that shows a text, such as a command, with a copy button. @param {string} text */
 export function copyable(text) {
   const code = h('code', { class: 'command' }, text)
   const button = h('button', { type: 'button', class: 'quiet' }, 'Copy')

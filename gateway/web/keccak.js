@@ -1,4 +1,4 @@
-// Keccak-256, Ethereum's hash. Each 64-bit lane is two 32-bit numbers, since BigInt takes ten times as long.
+// Keccak-256, Ethereum's hash. Each 64-bit lane is stored as two 32-bit numbers, because BigInt is ten times slower.
 
 const RATE = 136
 const ROUNDS = 24
@@ -22,7 +22,7 @@ for (let step = 0, x = 1, y = 0; step < 24; step++) {
   MOVES.push([x + 5 * y, (((step + 1) * (step + 2)) / 2) % 64])
 }
 
-/** Rotate a lane left, and return the new value of its half `one`. `other` is the lane's other 32-bit half.
+/** Compute one 32-bit half of a lane after a left rotation. `one` is its old value, and `other` is the second half.
  * @param {number} one @param {number} other @param {number} by bits */
 const half = (one, other, by) => (by === 0 ? one : (one << by) | (other >>> (32 - by)))
 

@@ -39,7 +39,7 @@ function transactionOf({ network, index, proof }, root) {
   return { data: fields[typed ? 7 : 5], sender: signer(keccak256(signed), joined(word(r), word(s), Uint8Array.of(Number(parity)))) }
 }
 
-/** @param {any} publication @param {any} receipt a valid one @returns {Generator<string>} */
+/** @param {any} publication @param {any} receipt an already verified receipt @returns {Generator<string>} */
 function* publicSteps(publication, receipt) {
   const { chainId, genesisHash, block } = receipt.anchor ?? receipt
   must(block !== undefined, 'a proof of a batch alone is in no block')
@@ -53,7 +53,7 @@ function* publicSteps(publication, receipt) {
   must(Math.abs(late) <= LATE_S_MAX, `it was published ${Math.floor(Math.abs(late) / 3600)} hours ${late > 0 ? 'after' : 'before'} the time that our block bears, not within 48`)
   const [name, explorer] = NETWORKS[publication.network] ?? [`chain-${publication.network}`, '']
   const number = numberOf(fields[8])
-  yield `Account ${hexOf(sender)} wrote this block’s hash into block ${number} of ${name}, ${Math.floor(Math.max(late, 0) / 60)} minutes after it was made.`
+  yield `Account ${hexOf(sender)} wrote this block’s hash into block ${number} of ${name}, ${Math.floor(Math.max(late, 0) / 60)} minutes after this block was created.`
   yield `Look up block ${number} of ${name}, which must have the hash ${hexOf(keccak256(theirs))}: ${explorer ? explorer + number : `ask any node of ${name}`}`
 }
 

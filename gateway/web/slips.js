@@ -17,7 +17,7 @@ export const networkMark = ({ genesis_hash: hash }) => hash.slice(0, 18)
 /**
  * Draw all slips. Thousands of slips take some time.
  * @param {string} place the id of an element @param {{ election_id: number | string, title: string }} election
- * @param {string} site @param {string[]} codes @param {string} contact whom voters may ask, or nothing
+ * @param {string} site @param {string[]} codes @param {string} contact a contact for voters' questions; may be empty
  * @param {{ genesis_hash: string }} network @param {Partial<import('./texts.js').Texts>} texts
  */
 export async function showSlips(place, { election_id: id, title }, site, codes, contact, network, texts) {
@@ -32,6 +32,7 @@ export async function showSlips(place, { election_id: id, title }, site, codes, 
   }
 }
 
-/** A table for a mailing: number, code, link. @param {string} site @param {number | string} id @param {string[]} codes */
+/** A CSV table for a mail merge, with the columns number, code and link.
+ * @param {string} site @param {number | string} id @param {string[]} codes */
 export const tableOf = (site, id, codes) =>
   ['number,code,link', ...codes.map((code, i) => `${i + 1},${code},${addressOf(site, id, code)}`)].join('\r\n')

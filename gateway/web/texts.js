@@ -3,7 +3,7 @@
 /** @typedef {Record<keyof typeof ENGLISH, string>} Texts */
 
 /**
- * Returns a function that looks up a text by name, and fills in its {placeholders}.
+ * Returns a function that looks up a text by name and fills in its {placeholders}.
  * @param {Partial<Texts>} [own] the organiser's texts; missing ones stay English
  */
 export const reader = (own = {}) => (/** @type {keyof Texts} */ name, /** @type {Record<string, string | number>} */ values = {}) =>

@@ -1,4 +1,4 @@
-"""QBFT on one height: takes in authenticated messages, and applies the protocol's rules until none applies any more.
+"""Runs QBFT for one height: receives authenticated messages, and applies the protocol's rules until no rule fires.
 
 The rules are Algorithms 2 and 3 of arXiv 2002.03613 (the "upon" rules of the EEA specification). Each rule's docstring
 names its source. The rules look at everything known, not only at the latest message. So the order and repetition of
@@ -25,7 +25,7 @@ from node.consensus.messages import NOTHING_ATTACHED, Attachments, InvalidMessag
 from node.consensus.peers import PeerTable
 from node.consensus.pool import StatementPool
 
-DOUBLINGS_MAX = 3  # a round's timeout doubles at most this often, to eight times the base
+DOUBLINGS_MAX = 3  # the round timeout doubles up to this many times, so it stops at eight times the base
 
 
 @dataclass(slots=True)
@@ -47,7 +47,7 @@ class CurrentRound:
     own: dict[MessageKind, Message] = field(default_factory=dict)  # this node's signed messages of this round
 
     def keep_own(self, message: Message) -> None:
-        """Keep one of this node's messages for resending. A copy without attachments never replaces a complete one."""
+        """Keep one of this node's messages for resending. A stored message that has attachments is never replaced."""
         kind = message.statement.kind
         held = self.own.get(kind)
         if message.statement.round == self.number and (held is None or held.attachments is NOTHING_ATTACHED):
@@ -131,7 +131,7 @@ class Agreement:
             elif self.round == 0 and self.prepared is not None:
                 self._signer.sign(out, [Unsigned(statement, Attachments(self.prepared.block))])
         if self.round > 0 and all(statement.round < self.round for statement in guard.signed.values()):
-            # The sign guard is in a round in which nothing was signed: an operator's override has advanced it.
+            # An operators' override moved the guard to this round. Nothing is signed in it yet, so send a ROUND-CHANGE.
             self._change_round(self.round, self._began_ms, out)
 
     def receive(self, message: Message, sender: bytes, now_ms: int, out: ReadyBuilder) -> None:
@@ -184,7 +184,7 @@ class Agreement:
         self._resend(now_ms, out)
 
     def deadline_ms(self) -> int | None:
-        """The time at which to call `advance`, unless something arrives earlier; None if there is no need."""
+        """The latest time at which `advance` must be called again, or None if no timer is pending."""
         if self.decided or not self.signing:
             return None
         deadlines = [self._timer_deadline_ms(), self._propose_due_ms(), self._resend_due_ms()]
@@ -241,9 +241,9 @@ class Agreement:
     # --- the rules ------------------------------------------------------------------------------------------------
 
     def _decide(self, out: ReadyBuilder) -> bool:
-        """A quorum of COMMITs of any one round finalises a known valid block (Algorithm 2; EEA: UponCommit).
+        """Finalise a valid block once it has a quorum of COMMITs (Algorithm 2; EEA: UponCommit).
 
-        The COMMITs may be of any round: a quorum in an earlier round is as good as one in the current round.
+        The COMMITs must all be from the same round, but that need not be the current round.
         """
         for round_, block_hash in self._pool.quorums(MessageKind.COMMIT, self.committee.quorum):
             commits = self._pool.matching(MessageKind.COMMIT, round_, block_hash)
@@ -289,11 +289,11 @@ class Agreement:
         return True
 
     def _start_proposing(self, now_ms: int, out: ReadyBuilder) -> bool:
-        """The proposer's turn (Algorithms 2 and 3; EEA: UponBlockTimeout, UponRoundChange).
+        """Propose a block if it is this node's turn (Algorithms 2 and 3; EEA: UponBlockTimeout, UponRoundChange).
 
-        In round 0, it builds a block when one is due. In a later round, it needs a quorum of ROUND-CHANGEs for that
-        round. It proposes the block of the highest prepared round among them unchanged. If no block was prepared,
-        it builds one at once.
+        In round 0, the node builds a block when one is due. In a later round, it first needs a quorum of ROUND-CHANGEs.
+        If any of them carry a prepared block, the node re-proposes the block that was prepared in the highest round.
+        Otherwise, it builds a new block at once.
         """
         due_ms = self._propose_due_ms()
         if due_ms is None or now_ms < due_ms:
@@ -324,7 +324,7 @@ class Agreement:
     def _commit(self, out: ReadyBuilder) -> bool:
         """Send COMMIT once a quorum has sent PREPARE for the proposed block (Algorithm 2; EEA: UponPrepare).
 
-        The guard records the block, its PREPAREs and the COMMIT together, before the COMMIT is signed. The COMMIT
+        The guard records the block, its PREPAREs and the COMMIT together, before the COMMIT is sent. The COMMIT
         counts once the runtime has signed and returned it. This node may have refused the block earlier, for example
         because its clock is slow. In that case, it executes the block again without the timestamp check.
         """
@@ -396,8 +396,8 @@ class Agreement:
 
         In round 0, the timer starts once another validator's message of this height has arrived, or a block is due. A
         block is due sooner if there is something to include. In a later round, the timer starts once a quorum has
-        reached the round (PBFT, section 4.5.2). If it started earlier, the validators could stay in different rounds
-        forever after a long partition, since their timers are equal.
+        reached the round (PBFT, section 4.5.2). Without this rule, validators that a long partition left in different
+        rounds could advance at the same pace and never meet in one round.
         """
         if self.round > 0:
             return self._pool.count_reached(self.round) >= self.committee.quorum
@@ -429,7 +429,7 @@ class Agreement:
         return backoff_ms(self._policy, self.round)
 
     def _propose_due_ms(self) -> int | None:
-        """When this node must propose in the current round. None if it need not, or if the time is not known yet."""
+        """The time at which this node must propose in this round. None if no proposal is due or scheduled."""
         if not self.signing or self._now.proposal is not None or self._now.awaited is not None:
             return None
         if self.committee.proposer(self.round) != self._signer.address:
@@ -461,8 +461,8 @@ def _attachments_of(prepared: Prepared | None) -> Attachments:
 def interval_ms(policy: Policy, parent_gas: int) -> int:
     """The minimum time between a parent and a non-empty block. It grows with the gas that the parent used.
 
-    Every block costs each validator some milliseconds, whatever is in it. Under load, fewer and fuller blocks use a
-    machine best; with little traffic, transactions need not wait for others.
+    Every block has a fixed cost of a few milliseconds per validator. Under load, a longer interval gives fewer, fuller
+    blocks and so saves CPU time. With little traffic, a short interval keeps latency low.
     """
     return policy.block_interval_min_ms * min(parent_gas, policy.block_gas_full) // policy.block_gas_full
 

@@ -2,14 +2,14 @@
 
 from collections.abc import Sequence
 
-TRACKED_MAX = 1024  # the most validators observed; beyond that, all observations are dropped
+TRACKED_MAX = 1024  # once this many validators' clocks are tracked, the table is cleared
 
 
 class Clocks:
     """Tracks each validator's wall clock as an offset from this process's monotonic clock, which never jumps."""
 
     def __init__(self, own: bytes, tolerance_s: int) -> None:
-        """`own` is this node's address. Errors of up to `tolerance_s` are ignored."""
+        """`own` is this node's address. Clock errors of up to `tolerance_s` seconds are ignored."""
         self._own, self._tolerance_s = own, tolerance_s
         self._ahead_s: dict[bytes, int] = {}
         self._is_wrong = False

@@ -1,4 +1,4 @@
-"""Encodes and decodes consensus messages as msgpack, which is never hashed or signed.
+"""Encodes and decodes consensus messages as msgpack. The encoded bytes are never hashed or signed.
 
 Decoding is strict about types, lengths and counts.
 """
@@ -54,13 +54,13 @@ def decode_message(data: bytes, decode: Decode = decode_transaction) -> Message:
 
 
 def unpack_bytes(data: bytes) -> object:
-    """Unpack msgpack of lists, bytes, integers and nil. Raises InvalidMessage on other types or trailing bytes."""
+    """Decode msgpack. Raises InvalidMessage for trailing bytes and for non-empty strings, maps or extensions."""
     try:
         return msgpack.unpackb(
             data, raw=False, strict_map_key=True, use_list=True, max_map_len=0, max_ext_len=0, max_str_len=0
         )
     except (ValueError, msgpack.UnpackException, RecursionError) as error:
-        raise InvalidMessage(f"not the msgpack of a consensus message: {error}") from None
+        raise InvalidMessage(f"invalid msgpack in a consensus message: {error}") from None
 
 
 def pack_signed(signed: SignedStatement) -> list[object]:

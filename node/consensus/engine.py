@@ -60,7 +60,7 @@ class Engine:
         self._signed_before = False
         self._head = head
         self._final_ms = {head.header.number: now_ms}  # when the newest heights became final here
-        self._patient_until_ms: int | None = now_ms + policy.round_timeout_ms  # end of the wait for silent validators
+        self._patient_until_ms: int | None = now_ms + policy.round_timeout_ms  # see `_enable_signing`
         self._begin_override()
         self._agreement = self._new_agreement(now_ms)
 
@@ -94,8 +94,8 @@ class Engine:
     def is_needless(self, statement: Statement, sender: bytes, *, now_ms: int) -> bool:
         """Whether a late statement can be dropped without a signature check. If so, marks `sender` as alive.
 
-        Nothing is dropped until `_enable_signing` has succeeded, since the statement may be one of our own, sent back
-        by another validator. The first statement from each sender at a height is always checked.
+        Until `_enable_signing` has succeeded, every statement is checked: it could be one of our own that a validator
+        has sent back. The first statement from each sender at a height is always checked.
         """
         latest = self._peers.latest(sender)
         if latest is None or latest.statement.height < statement.height or not self._is_late(statement, now_ms):
@@ -115,7 +115,7 @@ class Engine:
         return None if message is None else message.statement
 
     def deadline_ms(self) -> int | None:
-        """The time at which to call `step(Tick())`, unless another event comes earlier; None if there is no need."""
+        """The time at which to call `step(Tick())` if no other event comes first. None if no timer is pending."""
         deadlines = (self._agreement.deadline_ms(), self._patient_until_ms)
         return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
@@ -212,9 +212,9 @@ class Engine:
                 out.refuse(sender, str(error))
 
     def _is_own(self, message: Message) -> bool:
-        """Whether the guard knows of a message that bears our own signature.
+        """Given a message with our own signature, return whether the sign guard accounts for it.
 
-        If not, the guard is older than our last signature. A stale guard counts as lost.
+        If it does not, the guard is out of date, and this method marks it as lost.
         """
         guard = self._signer.guard
         if guard is None or guard.covers(message.statement):
@@ -236,7 +236,7 @@ class Engine:
             out.lagging(sender, height)
 
     def _is_late(self, statement: Statement, now_ms: int) -> bool:
-        """Whether this is a PREPARE or COMMIT of a height just decided. Some normally arrive after the decision."""
+        """Whether the statement is a normal straggler: it is for a height just decided, and not a ROUND-CHANGE."""
         final_ms = self._final_ms.get(statement.height)
         is_recent = final_ms is not None and now_ms - final_ms < self._policy.lagging_grace_ms
         return is_recent and statement.kind is not MessageKind.ROUND_CHANGE
@@ -245,7 +245,8 @@ class Engine:
         height = message.statement.height
         if height <= self.height + self._policy.future_heights_max:
             self._future.add(message, sender)
-        expected = self._agreement.decided and height == self.height + 1  # this height's block is still being synced
+        # This node is not behind if it has decided the current height and is only writing the block to disk.
+        expected = self._agreement.decided and height == self.height + 1
         if not expected and self._peers.note_new_height(sender, height):
             out.behind(sender, height)
 
@@ -256,11 +257,11 @@ class Engine:
             guard.note_override(override.height + 1, override.digest)
 
     def _enable_signing(self, now_ms: int, out: ReadyBuilder) -> None:
-        """After a start or a change of validators, sign nothing until the others have sent back our newest statements.
+        """Allow signing once the other validators have had the chance to show that our sign guard is out of date.
 
-        The guard may be an old copy, which only the other validators can reveal. On connecting, each validator echoes
-        the newest statement that it has from us, and then sends its first STATUS. We wait for all validators. After one
-        round's timeout, a quorum that includes this node is enough, since the chain stands still with fewer anyway.
+        This check runs after a start and after a change of validators. On connecting, each validator echoes the newest
+        statement that it has from us, and then sends its first STATUS. At first we wait for every validator's STATUS.
+        After one round timeout, a quorum (counting this node) is enough. The chain cannot advance with fewer anyway.
 
         Why a quorum is enough: if a quorum acted on one of our statements, then quorum - 1 of the other n - 1
         validators have that statement. We also hear from quorum - 1 of them. These two groups overlap, so at least one
@@ -282,16 +283,17 @@ class Engine:
         heads, and no reported head is above h.
 
         Before the loss, this node signed nothing above h + 2. To sign at height s, it needed block s - 1, which a
-        quorum had committed. Each of that quorum had block s - 2. Any other quorum shares a correct validator with it,
-        so one of the reported heads is at least s - 2. None is above h, so s is at most h + 2. If there are too few
-        others for a quorum, only an operator's command can resume signing, by noting a floor in the guard's file.
+        quorum had committed. Every member of that quorum had block s - 2. Any two quorums share a correct validator, so
+        one of the reported heads is at least s - 2. No reported head is above h, so s is at most h + 2.
+
+        If the other validators are too few to form a quorum, an operator must write a floor into the guard file.
 
         If the validator set changes below the floor, the guard counts as lost again, and recovery is repeated with the
         new validators. The old validators may have stopped following the chain long ago.
 
         A new network may begin without any guard. At head 0, this node signs if all other validators report that they
-        are new, and none of them has echoed an earlier statement of this node. It cannot contradict any decision then.
-        Otherwise, it waits for the other validators to produce block 1.
+        are new, and none has echoed a statement of this node. In that case, there is no decision to contradict.
+        Otherwise, the node waits for the other validators to produce block 1.
         """
         guard, head = self._signer.guard, self._head
         if guard is None:

@@ -14,16 +14,16 @@ from node.consensus.messages import Message, Unsigned
 class Policy:
     """Settings that each node chooses freely: no block's validity depends on them."""
 
-    # Minimum delay after a full block if transactions are pending. The delay is shorter after a smaller block.
+    # While transactions are pending, the next block follows a full block after this delay, and a smaller block sooner.
     block_interval_min_ms: int = 100
     block_gas_full: int = 1_250_000  # a block with this much gas is full: some 300 ballots, or 60 transfers
     block_interval_empty_ms: int = 5_000  # time between blocks while no transactions are pending
     round_timeout_ms: int = 1_000  # timeout of round 0; doubles with each round, up to eight times this value
-    # Minimum timeout for round 0's PROPOSAL. The actual timeout is four times the delay of recent proposals.
+    # A node waits for round 0's PROPOSAL four times as long as recent proposals took, but at least this long.
     patience_min_ms: int = 300
     # A shorter timeout for a proposer that seems dead: it is disconnected, or has sent nothing after missing a turn.
     dead_proposer_timeout_ms: int = 30
-    lagging_grace_ms: int = 250  # for this long after a decision, late messages do not mean that their sender lags
+    lagging_grace_ms: int = 250  # a peer counts as lagging only if its message comes this long after the decision
     future_heights_max: int = 3  # messages are kept for this many heights beyond the current one
     future_messages_max: int = 32  # maximum number of buffered messages for future heights, per validator
     future_bytes_max: int = 16 * 2**20  # maximum bytes buffered for future heights, per validator
@@ -135,8 +135,8 @@ class Build:
 class Validate:
     """Execute this block on the head; answer with `Validated`.
 
-    `fresh`: no quorum has prepared or sealed the block yet, so its timestamp must not lie far in the future. Once a
-    quorum has done so, the timestamp is not checked any more: a stricter validator would stall the network.
+    `fresh` is true if no quorum has prepared or sealed the block yet. Only a fresh block is refused for a timestamp too
+    far in the future. Refusing a block that a quorum has accepted would stall the network.
     """
 
     block: Block
@@ -179,7 +179,7 @@ class MessageRefused:
 class Ready:
     """The actions that the consensus engine asks its caller to perform, in the order of the fields.
 
-    The caller must sync `guard` to disk before it signs anything.
+    The caller must sync `guard` to disk before it sends any new signature.
     """
 
     guard: tuple[bytes, ...] = ()  # records to append to the guard file and sync; a failed sync ends the process
@@ -195,7 +195,7 @@ class Ready:
 
     @property
     def only_signs(self) -> bool:
-        """Whether the guard's sync can be deferred: there is nothing to propose, resend, validate, build or store."""
+        """Whether there is nothing to propose, resend, validate, build or store. If so, the guard's fsync can wait."""
         proposes = any(unsigned.statement.kind is MessageKind.PROPOSAL for unsigned in self.sign)
         return not (proposes or self.send or self.validate or self.build or self.decided)
 
@@ -265,7 +265,7 @@ class ReadyBuilder:
         self._refused.append(MessageRefused(peer, reason))
 
     def ready(self, guard: tuple[bytes, ...]) -> Ready:
-        """Return the collected actions as a `Ready`. `guard` has this step's records for the double-signing guard."""
+        """Return the collected actions as a `Ready`. `guard` holds this step's records for the sign guard."""
         return Ready(
             guard=guard,
             sign=tuple(self._sign),

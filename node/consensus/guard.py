@@ -1,4 +1,4 @@
-"""The sign guard: records of what this validator has signed, which survive kill -9 and power loss.
+"""The sign guard: a durable record of what this validator has signed. It survives kill -9 and power loss.
 
 The guard keeps the validator from ever signing contradictory statements. A signed statement is also called a promise.
 """
@@ -20,9 +20,9 @@ from node.consensus.messages import SignedStatement, Unsigned
 MAGIC = b"PSG1"
 _HEADER_BYTES = 12  # magic or mark (4) ‖ payload length (u32) ‖ CRC-32 of the payload (u32), big-endian
 
-# Kinds of entries. Each step of the engine writes at most one record, which is synced before the next is written. So a
-# damaged record with another one behind it was complete once: that is corruption. A damaged record at the end is a torn
-# write: its sync had not returned, so no signature depends on it.
+# The kinds of entries in a record. Each step of the engine produces at most one record. `replay` treats damage in the
+# middle of the file as corruption. Damage at the end is a harmless torn write: its sync never finished, so no signature
+# that depends on the damaged record was sent.
 _BIND, _SIGNED, _PREPARED, _LOST, _FLOOR, _OVERRIDE = range(6)
 
 # The order in which a validator signs within one round.
@@ -45,7 +45,7 @@ class Prepared:
 
 @dataclass(frozen=True)
 class Overridden:
-    """An operators' override, identified by its `digest`. It applies at `height`, from `first_round` on."""
+    """The guard's record of an override of the validator set. At `height`, signing resumes in `first_round`."""
 
     height: int
     first_round: int
@@ -148,7 +148,7 @@ class GuardState:
         self._note([_LOST])
 
     def note_floor(self, height: int, asked: bytes | None = None) -> None:
-        """Record that this validator signs only above `height` from now on. This also ends the state `lost`."""
+        """Record that this validator signs only above `height` from now on. This also clears `lost`."""
         self._note(_pack_floor(max(height, self.floor), asked))
 
     def note_override(self, height: int, digest: bytes) -> None:
@@ -167,7 +167,7 @@ class GuardState:
     def flush(self) -> tuple[bytes, ...]:
         """Return one record with all entries added since the last call, or no record if there are none.
 
-        The caller must sync the record to disk before anything is signed.
+        The caller must sync the record to disk before it sends any new signature.
         """
         if not self._pending:
             return ()
@@ -200,7 +200,10 @@ class GuardState:
         self._pending.append(entry)
 
     def _apply(self, entry: list[object], noted: Prepared | None = None) -> None:
-        """Apply an entry. `noted` is its prepared block, if decoded already. Raises GuardCorrupt or PeerError."""
+        """Apply an entry to the state. Raises GuardCorrupt or PeerError.
+
+        For a _PREPARED entry, pass the block as `noted` to avoid decoding it again.
+        """
         if not entry:
             raise GuardCorrupt("an empty entry")
         if entry[0] == _SIGNED and len(entry) == 6:
@@ -255,9 +258,9 @@ class GuardState:
 
 
 def create_records(domain: Domain, address: bytes, *, lost: bool = False, mark: bytes = MAGIC) -> bytes:
-    """Make a new guard file. `lost`: the validator may have signed before, and its old guard is gone.
+    """Return the content of a new guard file. Set `lost` if the validator may have signed with a guard that is gone.
 
-    `mark`: four secret random bytes, as in `GuardState`. Only tests use the default, which everybody knows.
+    `mark` is the secret record prefix of four random bytes (see `GuardState`). Only tests may use the public default.
     """
     entries: list[list[object]] = [_pack_bind(domain, address, mark)]
     if lost:
@@ -276,7 +279,7 @@ def replay(data: bytes, domain: Domain, address: bytes) -> tuple[GuardState, int
         payload = _payload_at(data, position, state.mark if position else MAGIC)
         if payload is None:
             if position == 0 or _record_after(data, position, state):
-                raise GuardCorrupt(f"the guard is damaged at byte {position}, which is not its end")
+                raise GuardCorrupt(f"the guard is damaged at byte {position}, and a torn write cannot explain it")
             break
         try:
             _replay_record(state, payload, first=position == 0)
@@ -330,7 +333,7 @@ def _describe_bind(entries: list[list[object]]) -> str:
         _, _, chain_id, genesis_hash, address = entries[0][:5]
         if isinstance(genesis_hash, bytes) and isinstance(address, bytes):
             return f"that of 0x{address.hex()} on chain {chain_id!r} with genesis 0x{genesis_hash.hex()}"
-    return "no binding"
+    return "no entry that names a validator"
 
 
 def _frame(mark: bytes, sequence: int, entries: list[list[object]]) -> bytes:
@@ -345,8 +348,10 @@ def _payload_at(data: bytes, position: int, mark: bytes) -> bytes | None:
         return None
     length = int.from_bytes(header[4:8], "big")
     end = position + _HEADER_BYTES + length
-    if length == 0 or end > len(data):  # there is no upper limit: a snapshot can hold two blocks of the largest size
-        return None  # a real record is never empty, but zeros left by a torn write would look like an empty one
+    # A real record is never empty, but zeros left by a torn write would look like an empty record.
+    # The length is not capped, because a snapshot can hold two blocks of the maximum size.
+    if length == 0 or end > len(data):
+        return None
     payload = data[position + _HEADER_BYTES : end]
     return payload if zlib.crc32(payload) == int.from_bytes(header[8:], "big") else None
 
@@ -407,7 +412,7 @@ class Signer:
         self.address = address
         self.guard = guard if address is not None else None
         self.heard_out: Sequence[bytes] = ()
-        """The validator set that has had time to report what this node signed earlier. See `Engine._enable_signing`."""
+        """The validator set for which `Engine._enable_signing` has allowed signing. Empty at startup."""
 
     def active(self, height: int, validators: Sequence[bytes]) -> bool:
         """Whether this node may sign at `height`.

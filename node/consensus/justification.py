@@ -74,7 +74,10 @@ def check_round_change(message: Message, committee: Committee) -> None:
     if attached.block is None:
         raise InvalidMessage("a ROUND_CHANGE claims a prepared block but does not carry it")
     if statement.prepared_round >= statement.round:
-        raise InvalidMessage(f"ROUND_CHANGE to {statement.round} claims a block of round {statement.prepared_round}")
+        raise InvalidMessage(
+            f"a ROUND_CHANGE to round {statement.round} cannot claim a block prepared in round "
+            f"{statement.prepared_round}"
+        )
     check_prepares(attached.prepares, statement.prepared_round, statement.block_hash, committee)
     check_block(attached.block, statement.block_hash, statement.prepared_round, committee)
 
@@ -96,8 +99,8 @@ def check_prepares(
 def highest_prepared(round_changes: Iterable[Statement]) -> list[Statement]:
     """Select the ROUND-CHANGEs that claim the highest prepared round. Empty if none claims a prepared block.
 
-    Paper, Algorithm 4, HighestPrepared. The result is a list because a liar may claim the same round with another
-    block: only one of the claims can be backed by a quorum of PREPAREs.
+    This is HighestPrepared in the paper's Algorithm 4. The result is a list because a faulty validator may claim a
+    different block for the same round. Only one of those blocks can have a quorum of PREPAREs.
     """
     claims = [statement for statement in round_changes if statement.prepared_round is not None]
     highest = max((claim.prepared_round or 0 for claim in claims), default=0)
@@ -119,10 +122,10 @@ class Justified:
 def check_proposal(message: Message, committee: Committee) -> Justified:
     """Raise InvalidMessage unless a PROPOSAL may be accepted. Its block is not executed here.
 
-    Paper, Algorithm 4, JustifyPrePrepare (EEA: isProposalJustification). In round 0, the block must be a fresh one of
-    the proposer. A later round needs a quorum of ROUND-CHANGEs for exactly this height and round. If none of them has
-    prepared anything, the block must be fresh. Otherwise, it must be the block of the highest prepared round among
-    them, unchanged, with its quorum of PREPAREs.
+    This is JustifyPrePrepare in the paper's Algorithm 4 (EEA: isProposalJustification). In round 0, the block must be
+    fresh, that is, newly built by the proposer. A later round needs a quorum of ROUND-CHANGEs for exactly this height
+    and round. If none of them claims a prepared block, the block must be fresh. Otherwise, the PROPOSAL must repeat the
+    block that was prepared in the highest round, and attach that block's quorum of PREPAREs.
     """
     statement, attached = message.statement, message.attachments
     if attached.block is None:
@@ -159,7 +162,7 @@ def check_block(block: Block, block_hash: bytes | None, round_: int, committee: 
     if header.hash != block_hash:
         raise InvalidMessage(f"block 0x{header.hash.hex()} attached to a statement about another block")
     if header.number != committee.height or header.parent_hash != committee.parent.hash:
-        raise InvalidMessage(f"block {header.number} on 0x{header.parent_hash.hex()} does not continue the head")
+        raise InvalidMessage(f"block {header.number} (parent 0x{header.parent_hash.hex()}) does not extend the head")
     if not proposed_by_round(committee.validators, header.miner, committee.height, round_):
         raise InvalidMessage(f"miner 0x{header.miner.hex()} was not the proposer of any round up to {round_}")
     # Under an override, the only valid block is an empty one that installs the new validators. This rules out any block
@@ -170,18 +173,18 @@ def check_block(block: Block, block_hash: bytes | None, round_: int, committee: 
 
 
 def check_body(block: Block) -> None:
-    """Raise InvalidMessage unless the transactions are those of the header.
+    """Raise InvalidMessage unless the block's transactions match the root in its header.
 
-    A block is identified by its header's hash, so a wrong body must not take the place of the right one.
+    Blocks are cached by header hash. Without this check, a forged body could be cached in place of the real one.
     """
     if block.transactions_root != block.header.transactions_root:
-        raise InvalidMessage(f"the transactions of block 0x{block.hash.hex()} are not those that its header names")
+        raise InvalidMessage(f"the transactions of block 0x{block.hash.hex()} do not match its header")
 
 
 def _check_fresh(block: Block, statement: Statement, committee: Committee) -> None:
     check_block(block, statement.block_hash, statement.round, committee)
     if block.header.miner != committee.proposer(statement.round):
-        raise InvalidMessage(f"a fresh block of round {statement.round} whose miner is not the proposer")
+        raise InvalidMessage(f"the miner of a fresh block is not the proposer of round {statement.round}")
 
 
 def _check_embedded(round_change: Statement, proposal: Statement) -> None:
@@ -191,4 +194,7 @@ def _check_embedded(round_change: Statement, proposal: Statement) -> None:
             f"{round_change.round} at height {round_change.height}"
         )
     if round_change.prepared_round is not None and round_change.prepared_round >= proposal.round:
-        raise InvalidMessage(f"ROUND_CHANGE to {proposal.round} claims a block of round {round_change.prepared_round}")
+        raise InvalidMessage(
+            f"a ROUND_CHANGE to round {proposal.round} cannot claim a block prepared in round "
+            f"{round_change.prepared_round}"
+        )

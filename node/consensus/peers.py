@@ -6,7 +6,7 @@ from typing import Any
 from node.consensus.events import Policy
 from node.consensus.messages import Message
 
-PATIENCE = 4  # the timeout for round 0's PROPOSAL, as a multiple of the delay of recent proposals
+PATIENCE = 4  # wait for round 0's PROPOSAL this many times as long as recent proposals took to arrive
 TRACKED_MAX = 4096  # the maximum number of addresses to track; further addresses are ignored
 
 
@@ -52,8 +52,8 @@ class PeerTable:
     def latest(self, address: bytes) -> Message | None:
         """The validator's newest known statement, by (height, round), without attachments.
 
-        The engine sends this statement back to the validator when it connects. The validator's own signature proves the
-        statement, so the validator finds out whether its guard is stale.
+        The engine sends this statement back to the validator when it connects. The validator recognises its own
+        signature. If its sign guard lacks the statement, it knows that the guard is out of date.
         """
         return self._latest.get(address)
 
@@ -61,12 +61,12 @@ class PeerTable:
         self._missed[address] = None
 
     def note_proposal(self, after_ms: int) -> None:
-        """Adapt `patience_ms` to the last wait for round 0's PROPOSAL. It grows at once, but shrinks slowly."""
+        """Update `patience_ms` after waiting `after_ms` for round 0's PROPOSAL. It rises at once but falls slowly."""
         patience_ms = max(PATIENCE * after_ms, self.patience_ms * 7 // 8, self._policy.patience_min_ms)
         self.patience_ms = min(patience_ms, self._policy.round_timeout_ms)
 
     def is_dead(self, address: bytes) -> bool:
-        """Whether a proposer gets only the short timeout: it is disconnected, or silent since it missed its turn."""
+        """Whether a proposer seems dead: it is disconnected, or has sent nothing after missing its turn."""
         return address not in self._connected or address in self._missed
 
     def report_head(self, peer: bytes, height: int) -> None:
@@ -84,7 +84,7 @@ class PeerTable:
         return sum(other in self.heads for other in others)
 
     def are_new(self, others: Sequence[bytes]) -> bool:
-        """Whether all `others` had no blocks and had signed nothing when they connected. False for an empty list."""
+        """Whether each of `others` first reported head 0, before we saw any statement from it. False if empty."""
         return bool(others) and all(other in self._began_new for other in others)
 
     def quorum_head(self, others: Sequence[bytes], needed: int) -> int | None:

@@ -19,7 +19,7 @@ class SyncPolicy:
     window_blocks_max: int = 256  # blocks held or requested beyond the head
     window_bytes_max: int = 64 * 2**20  # size of the held blocks; above this limit, only the next block is requested
     deadline_ms: int = 5_000  # time limit for an answer
-    # If the next block has not arrived after this time, a second peer is asked. All later blocks depend on it.
+    # After waiting this long for the next block, ask a second peer: no later block can be applied without it.
     impatience_ms: int = 500
     # Delay before fetching when this node is only slightly behind, since consensus may still deliver the block.
     grace_ms: int = 200
@@ -105,11 +105,11 @@ class Syncer:
 
     @property
     def highest(self) -> int:
-        """The height of the newest final block that any peer reports, for `eth_syncing`; at least that of our head."""
+        """The highest final height known, from our own head or from any peer's report. Used by `eth_syncing`."""
         return max([self._head_height, *(peer.height for peer in self._peers.values())])
 
     def credible_height(self, validators: Sequence[bytes]) -> int:
-        """The greatest height that f + 1 of `validators` report. At most f are faulty, so a correct one reports it."""
+        """The greatest height that f + 1 of `validators` claim to have reached. At least one of them is honest."""
         claims = sorted((self._peers[each].height for each in validators if each in self._peers), reverse=True)
         rank = tolerance(len(validators))
         return max(self._head_height, claims[rank] if rank < len(claims) else 0)
@@ -147,7 +147,7 @@ class Syncer:
         peer, block, certificate = held
         try:
             if block.header.parent_hash != head.header.hash:
-                raise InvalidCertificate(f"block {height} does not continue the head 0x{head.header.hash.hex()}")
+                raise InvalidCertificate(f"block {height} is not a child of the head 0x{head.header.hash.hex()}")
             verify_certificate(certificate, block.header, head.validators, self._domain, self._recover)
         except InvalidCertificate as error:
             self._expel(peer, f"served a bad block: {error}")

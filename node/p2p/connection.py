@@ -58,7 +58,7 @@ class PeerConnection(asyncio.Protocol):
     """An asyncio protocol above TLS. It always closes through `end`, which aborts the connection at once."""
 
     def __init__(self, host: Host, *, dialled: bytes | None) -> None:
-        """`dialled`: the address that we mean to reach; None if the peer dialled us."""
+        """`dialled` is the address of the peer that we are dialling, or None if the peer dialled us."""
         self._host = host
         self.dialled = dialled
         self.identity: PeerIdentity | None = None
@@ -145,7 +145,7 @@ class PeerConnection(asyncio.Protocol):
         return self._session is None or self._session.is_silent(now_ms=monotonic_ms())
 
     def end(self, reason: str) -> None:
-        """Abort the connection for good. Queued frames are lost."""
+        """Abort the connection. Queued frames are lost."""
         if self.is_over():
             return
         self._is_over = True
@@ -165,7 +165,7 @@ class PeerConnection(asyncio.Protocol):
             return
         now_ms = monotonic_ms()
         if self._blocked_at_ms is not None and now_ms - self._blocked_at_ms > self._host.policy.stall_ms_max:
-            self.end(f"has read nothing for {now_ms - self._blocked_at_ms} ms; {self._outbox.bytes_count} bytes wait")
+            self.end(f"has read nothing for {now_ms - self._blocked_at_ms} ms; {self._outbox.bytes_count} bytes queued")
             return
         try:
             ping = self._session.tick(now_ms=now_ms)
@@ -203,7 +203,7 @@ class PeerConnection(asyncio.Protocol):
     def _queue(self, frame: bytes, *, urgent: bool) -> bool:
         if not self._outbox.push(frame, urgent=urgent):
             if urgent:
-                self.end(f"does not keep up: its send queue is full, {self._outbox.bytes_count} bytes wait")
+                self.end(f"reads too slowly: the send queue is full ({self._outbox.bytes_count} bytes)")
             return False
         if not self._flush_is_due and self._blocked_at_ms is None:
             self._flush_is_due = True  # all frames queued in this turn of the loop are sent in one write

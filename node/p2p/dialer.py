@@ -63,7 +63,7 @@ class Dialer:
             await self._save()
 
     def learn_record(self, record: PeerRecord) -> None:
-        """Take in a verified record of a peer. It is ignored if we do not want that peer."""
+        """Add a verified peer record to the address book, unless `is_wanted` rejects that peer."""
         if self._is_wanted(record.address) and self._book.learn_record(record):
             self._book_has_news = True
             self._plan.hurry(record.address, now_ms=monotonic_ms())

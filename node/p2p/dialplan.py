@@ -49,9 +49,9 @@ class DialPlan:
             target.due_ms = min(target.due_ms, now_ms)
 
     def take_due(self, *, now_ms: int) -> list[tuple[bytes, int]]:
-        """The peers to dial now, each with the number of the attempt. The number selects one of the endpoints in turn.
+        """Return (peer, attempt number) for each peer to dial now. Callers use the number to rotate through endpoints.
 
-        These peers count as busy until `failed` or `ended` is called.
+        A peer is not returned again until `failed` or `ended` is called for it.
         """
         due: list[tuple[bytes, int]] = []
         for peer, target in self._targets.items():
@@ -75,7 +75,7 @@ class DialPlan:
         self._opened_ms[peer] = now_ms
 
     def closed(self, peer: bytes, *, now_ms: int, jitter: float) -> None:
-        """The session ended."""
+        """Record that a session has ended, and schedule the next attempt to dial the peer."""
         opened_ms = self._opened_ms.pop(peer, None)
         target = self._targets.get(peer)
         if target is None or opened_ms is None:
@@ -85,7 +85,7 @@ class DialPlan:
         target.due_ms = now_ms + self._delay_ms(target.failures, jitter)
 
     def ended(self, peer: bytes) -> None:
-        """Record the end of an attempt that opened a session."""
+        """Record that an attempt to connect has succeeded."""
         target = self._targets.get(peer)
         if target is not None:
             target.busy = False

@@ -41,9 +41,9 @@ class Discovery:
         bootnodes: Sequence[str],
         learn: Callable[[PeerRecord], None],
     ) -> None:
-        """`learn` is called with each verified record from another process. It must check the owner's membership.
+        """`learn` is called with each verified peer record, and must check that the peer is a member.
 
-        If such a record has our own address, another process uses our key.
+        If `learn` gets a record with our own address, then another process is using our key.
         """
         self._key = key
         self._domain = domain
@@ -61,13 +61,13 @@ class Discovery:
         self._task: asyncio.Task[None] | None = None
 
     def start(self, endpoint: str) -> None:
-        """Begin to ask bootnodes, and tell peers to dial us at `endpoint`."""
+        """Start polling the bootnodes, and announce `endpoint` as the place where peers can dial us."""
         self._endpoint = endpoint
         if self._bootnodes:
             self._task = asyncio.create_task(self._run())
 
     async def stop(self) -> None:
-        """Stop asking."""
+        """Stop polling the bootnodes."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -94,13 +94,13 @@ class Discovery:
 
     async def _ask(self, client: aiohttp.ClientSession, url: str) -> None:
         try:
-            # Fetch before announcing. If another process uses our key, our announcement overwrites its record.
+            # Fetch first, to detect another process that uses our key: announcing would overwrite its record.
             await self._fetch(client, url)
             await self._announce(client, url)
         except (aiohttp.ClientError, OSError, ValueError, BadBootnode) as error:  # ValueError: an invalid URL
             if url not in self._failing:
                 self._failing.add(url)
-                _log.warning("bootnode %s failed, known peers are kept: %s", url, error or "timeout")
+                _log.warning("bootnode %s failed (keeping the peers already known): %s", url, error or "timeout")
             return
         if url in self._failing:
             self._failing.discard(url)
@@ -110,19 +110,19 @@ class Discovery:
         record = self._own_record(sequence_min=0)
         status, body = await self._post(client, url, record)
         if status == 409:  # the bootnode has a record that we made while our clock was ahead
-            standing = body.get("sequence") if isinstance(body, dict) else None
-            if type(standing) is not int or not record.sequence <= standing < 2**63:
-                raise BadBootnode(f"refused our record as old, and answered {body!r}")
-            status, body = await self._post(client, url, self._own_record(sequence_min=standing + 1))
+            stored = body.get("sequence") if isinstance(body, dict) else None
+            if type(stored) is not int or not record.sequence <= stored < 2**63:
+                raise BadBootnode(f"refused our record as outdated, but sent no usable sequence number: {body!r}")
+            status, body = await self._post(client, url, self._own_record(sequence_min=stored + 1))
         if status != 200:
             raise BadBootnode(f"refused our record with status {status}: {str(body)[:200]}")
         self._announced.add(url)
 
     def _own_record(self, *, sequence_min: int) -> PeerRecord:
-        """Our signed record.
+        """Return our signed peer record, renewing it if necessary.
 
-        It is renewed after half its life, and when a higher sequence is needed. It is also renewed when the clock was
-        set back: the old record then expires so far in the future that bootnodes refuse it.
+        The record is renewed after half its lifetime, or if its sequence number is below `sequence_min`. It is also
+        renewed if the clock was set back, because bootnodes refuse a record that expires too far in the future.
         """
         now_s = int(time.time())
         record = self._record

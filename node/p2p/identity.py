@@ -1,9 +1,10 @@
-"""Identities in TLS certificates: each process has a leaf certificate, which its node's key has signed.
+"""Creates and checks the TLS certificates with which nodes prove their addresses.
 
-Each network has a public certificate authority (CA). Its private key is derived from the genesis hash, so anybody can
-compute it, and the CA grants no trust. It only makes OpenSSL request a certificate at all, and refuse those of other
-networks. Trust comes from an extension of the leaf, as in libp2p's TLS specification: the node's secp256k1 key signs
-the key of the TLS session.
+Each process has its own TLS key and leaf certificate. The node's secp256k1 key signs that TLS key, as in libp2p's TLS
+specification. This signature is called the identity claim, and is stored in an extension of the certificate.
+
+Each network also has a certificate authority (CA), but it grants no trust: anybody can derive its private key from the
+genesis hash. The CA exists only so that OpenSSL requests a certificate and refuses certificates of other networks.
 """
 
 import warnings
@@ -74,7 +75,7 @@ def issue_leaf(
 ) -> bytes:
     """Create a certificate (DER) for the TLS key `session_key`. It includes a signature by `node_key` over that key.
 
-    Times are Unix seconds. OpenSSL refuses the certificate outside this period.
+    `not_before_s` and `not_after_s` are Unix times. OpenSSL refuses the certificate outside that period.
     """
     process = process_id(session_key)
     issuer = authority_key(domain)
@@ -97,10 +98,10 @@ def issue_leaf(
 
 
 def read_leaf(certificate: bytes, domain: Domain) -> PeerIdentity:
-    """The address of the node key that vouches for a certificate (DER). Raises InvalidIdentity.
+    """Recover the peer's identity from the node key's signature in a certificate (DER). Raises InvalidIdentity.
 
-    Other checks are made elsewhere: issuer and validity times by OpenSSL, possession of the TLS key in the handshake,
-    and membership by the network.
+    The other checks happen elsewhere. OpenSSL checks the issuer and the validity period, the handshake proves
+    possession of the TLS key, and `PeerNetwork` checks membership.
     """
     try:
         with warnings.catch_warnings():  # anybody can send odd certificates, which must not fill our log
@@ -110,20 +111,20 @@ def read_leaf(certificate: bytes, domain: Domain) -> PeerIdentity:
         claim = leaf.extensions.get_extension_for_oid(CLAIM_OID).value
         not_after_s = int(leaf.not_valid_after_utc.timestamp())
     except Exception as error:  # a parser of untrusted bytes may raise anything: its errors have no common base class
-        raise InvalidIdentity(f"the certificate carries no claim of a node key ({error})") from None
+        raise InvalidIdentity(f"cannot read an identity claim from the certificate ({error})") from None
     if not isinstance(key, Ed25519PublicKey):
-        raise InvalidIdentity(f"the certificate's key is no Ed25519 key but a {type(key).__name__}")
+        raise InvalidIdentity(f"the certificate's key has type {type(key).__name__}, expected an Ed25519 key")
     if not isinstance(claim, x509.UnrecognizedExtension) or len(claim.value) != 1 + SIGNATURE_BYTES:
-        raise InvalidIdentity(f"the identity claim: expected a version and a signature, {1 + SIGNATURE_BYTES} bytes")
+        raise InvalidIdentity(f"the identity claim must be {1 + SIGNATURE_BYTES} bytes: a version and a signature")
     if claim.value[0] != CLAIM_VERSION:
-        raise InvalidIdentity(f"the claim has version {claim.value[0]}, expected {CLAIM_VERSION}")
-    if not_after_s < 0:  # OpenSSL would refuse this certificate as expired, but some callers bypass OpenSSL
-        raise InvalidIdentity(f"the certificate ended before 1970 ({not_after_s} s)")
+        raise InvalidIdentity(f"the identity claim has version {claim.value[0]}, expected {CLAIM_VERSION}")
+    if not_after_s < 0:  # `claim_digest` cannot encode a negative time, and OpenSSL may not have checked the expiry
+        raise InvalidIdentity(f"the certificate expired before 1970 (Unix time {not_after_s})")
     process = process_id(key)
     try:
         return PeerIdentity(recover(claim_digest(domain, process, not_after_s), claim.value[1:]), process)
     except InvalidSignature as error:
-        raise InvalidIdentity(f"the claim has an invalid signature ({error})") from None
+        raise InvalidIdentity(f"the identity claim has an invalid signature ({error})") from None
 
 
 def claim_digest(domain: Domain, process: bytes, not_after_s: int) -> bytes:

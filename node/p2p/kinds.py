@@ -11,7 +11,7 @@ CERTIFICATES_BYTES_MAX = MEBIBYTE  # room for data sent with a block: a certific
 
 
 class FrameKind(IntEnum):
-    """The byte after a frame's length. The network handles the first three kinds itself, and passes on the others."""
+    """A frame's type byte. The session handles HELLO, PING and PONG itself, and passes other kinds to the handler."""
 
     HELLO = 0
     PING = 1

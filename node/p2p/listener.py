@@ -1,4 +1,4 @@
-"""Accepts TCP connections and does their TLS handshakes, of which only a limited number may run at a time."""
+"""Accepts TCP connections and performs their TLS handshakes. Limits the number of concurrent handshakes."""
 
 import asyncio
 import logging
@@ -16,7 +16,7 @@ _log = logging.getLogger(__name__)
 
 
 class PeerListener:
-    """One listening socket. asyncio's own servers do not let us count connections before their handshake is done."""
+    """Listens for peers. It replaces asyncio's server, which cannot count connections that are still in a handshake."""
 
     def __init__(
         self,
@@ -31,8 +31,8 @@ class PeerListener:
         self._greet = greet
         self._socket: socket.socket | None = None
         self.port = bind[1]
-        """The TCP port that is listened on; known after `start` when the system chooses it."""
-        self._resting: asyncio.TimerHandle | None = None  # the retry timer after a failed `accept`
+        """The listening TCP port. If it is 0, `start` replaces it with the port that the system chose."""
+        self._retry_timer: asyncio.TimerHandle | None = None  # set after a failed `accept`
         self._handshakes: set[asyncio.Task[None]] = set()
         self._refusals = 0  # refused connections since the last log line
         self._reported_ms: int | None = None
@@ -50,8 +50,8 @@ class PeerListener:
 
     async def stop(self) -> None:
         """Stop listening, and end the handshakes that are under way."""
-        if self._resting is not None:
-            self._resting.cancel()
+        if self._retry_timer is not None:
+            self._retry_timer.cancel()
         if self._socket is not None:
             asyncio.get_running_loop().remove_reader(self._socket)
             self._socket.close()
@@ -63,7 +63,7 @@ class PeerListener:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _watch(self, listening: socket.socket) -> None:
-        self._resting = None
+        self._retry_timer = None
         asyncio.get_running_loop().add_reader(listening, self._accept, listening)
 
     def _accept(self, listening: socket.socket) -> None:
@@ -71,15 +71,15 @@ class PeerListener:
             accepted, _ = listening.accept()
         except (BlockingIOError, InterruptedError):
             return
-        except OSError as error:  # too many open files, or a connection that was gone before we took it
+        except OSError as error:  # too many open files, or the client disconnected before `accept`
             self.refused(f"cannot accept a connection: {error}")
             loop = asyncio.get_running_loop()
             loop.remove_reader(listening)
-            self._resting = loop.call_later(ACCEPT_RETRY_S, self._watch, listening)
+            self._retry_timer = loop.call_later(ACCEPT_RETRY_S, self._watch, listening)
             return
         if len(self._handshakes) >= self._policy.handshakes_max:
             accepted.close()
-            self.refused(f"{len(self._handshakes)} handshakes are under way")
+            self.refused(f"too many handshakes in progress ({len(self._handshakes)})")
             return
         accepted.setblocking(False)
         task = asyncio.create_task(self._shake_hands(accepted))
@@ -103,6 +103,6 @@ class PeerListener:
         now_ms = monotonic_ms()
         if self._reported_ms is not None and now_ms - self._reported_ms < REPORT_EVERY_MS:
             return
-        _log.warning("refused %d connection(s), the last one because: %s", self._refusals, reason)
+        _log.warning("refused %d connection(s); latest reason: %s", self._refusals, reason)
         self._refusals = 0
         self._reported_ms = now_ms

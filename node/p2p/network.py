@@ -29,23 +29,27 @@ from serving.endpoint import Endpoint, is_wildcard
 
 STOP_S_MAX = 2.0
 STOPPING = "we are stopping"
-SPARE = "another connection between these two nodes is kept"
-TWIN = "another process with the same key is connected, and answers"
+SPARE = "these two nodes already have another connection"
+TWIN = "another process with the same key is already connected and responsive"
 TWIN_S = 60  # how long a twin (a second process with the same key) is reported after it was last seen
 _log = logging.getLogger(__name__)
 
 
 class NotAdmitted(PeerError):
-    """The peer is authenticated, but its address is not allowed to connect, or to open another connection now."""
+    """The peer is authenticated but refused, for example because it is not a member or has too many connections."""
 
 
 class PeerNetwork:
-    """Mutually authenticated sessions with the members of one network. All calls belong to one event loop.
+    """Mutually authenticated sessions with the members of one network. Use it from one event loop only.
 
-    `bind` is (host, port); port 0 lets the system choose. `advertise` is the `host:port` that peers are told to dial;
-    empty means the bound address. `is_member` says whether an address may connect now. `on_event` is called in the
-    event loop, never from within a call to this object, and must be quick. `head_height` goes into our hello.
-    `bootnodes` are http(s) URLs; `peers_file` remembers peers across restarts.
+    Args:
+        bind: the host and port to listen on. Port 0 lets the system choose.
+        advertise: the `host:port` that peers are told to dial. If empty, the bound address is used.
+        is_member: returns whether an address may connect now.
+        on_event: must return quickly. It is called in the event loop, never from within a call to this object.
+        head_height: returns the height to report in our hello message.
+        bootnodes: http(s) URLs.
+        peers_file: stores the known peers across restarts.
     """
 
     def __init__(
@@ -72,7 +76,7 @@ class PeerNetwork:
         self._bind = bind
         self._advertise = parse_endpoint(advertise) if advertise else None
         if self._advertise is None and is_wildcard(bind[0]):
-            raise ValueError(f"p2p.advertise is needed, since nobody can dial the bound address {bind[0]!r}")
+            raise ValueError(f"p2p.advertise is needed: peers cannot dial the wildcard address {bind[0]!r}")
         self._name = name
         self._is_member = is_member
         self._on_event = on_event
@@ -123,7 +127,7 @@ class PeerNetwork:
         for connection in list(self._connections):
             connection.end(STOPPING)
         await self._dialer.stop()
-        if self._connections:  # each is removed when its socket is closed, in one of the next turns of the loop
+        if self._connections:  # their sockets close asynchronously: wait until `released` has removed them all
             self._all_released.clear()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(STOP_S_MAX):
@@ -186,36 +190,36 @@ class PeerNetwork:
             raise NotAdmitted(f"0x{identity.address.hex()} has {waiting} connections without a hello")
 
     def opened(self, connection: PeerConnection) -> None:
-        """Handle a peer's hello. Of two sessions with one peer, only one is kept."""
+        """Handle a peer's hello. If the peer already has a session, keep only one of the two."""
         info = connection.info()
         peer = info.address
-        standing = self._peers.get(peer)
-        if standing is not None:
-            if not self._is_preferred(connection, standing):
-                is_twin = connection.identity != standing.identity
+        existing = self._peers.get(peer)
+        if existing is not None:
+            if not self._is_preferred(connection, existing):
+                is_twin = connection.identity != existing.identity
                 if is_twin:
                     self._twins[peer] = time.monotonic()
                 connection.end(TWIN if is_twin else SPARE)
                 return
-            standing.end("replaced by another connection between these two nodes")
+            existing.end("replaced by another connection between these two nodes")
         self._peers[peer] = connection
         self._dialer.opened(peer, info.endpoint)
         self._emit_disconnects()
         _log.info("connected to %s 0x%s, %s, head %d", info.name, peer.hex(), info.direction, info.head_height)
         self._emit(Connected(peer, info))
 
-    def _is_preferred(self, new: PeerConnection, standing: PeerConnection) -> bool:
+    def _is_preferred(self, new: PeerConnection, existing: PeerConnection) -> bool:
         """Whether a new connection to a peer replaces the existing one. Both sides come to the same answer.
 
-        If two processes use one key, the first stays connected while it answers. If both were connected, both would
-        sign, and the chain could fork.
+        If two processes use the same key, the first one stays connected as long as it responds. If both were connected,
+        both would sign, and the chain could fork.
         """
         assert new.identity is not None
-        assert standing.identity is not None
-        if new.identity.process != standing.identity.process:
-            return standing.is_silent()  # true if the peer was restarted and its old connection is dead
-        if (new.dialled is None) == (standing.dialled is None):
-            return True  # the side that dialled has given up the old connection
+        assert existing.identity is not None
+        if new.identity.process != existing.identity.process:
+            return existing.is_silent()  # true if the peer was restarted and its old connection is dead
+        if (new.dialled is None) == (existing.dialled is None):
+            return True  # the same side dialled again, so it has abandoned the old connection
         dialler_is_lower = self._key.address < new.identity.address
         return (new.dialled is not None) == dialler_is_lower
 
@@ -231,7 +235,7 @@ class PeerNetwork:
         self._emit(FrameReceived(connection.identity.address, kind, payload))
 
     def ended(self, connection: PeerConnection, reason: str) -> None:
-        """Forget a connection. Report the peer as gone if this was its session."""
+        """Forget a connection. If it was the peer's active session, emit a Disconnected event."""
         peer = connection.identity.address if connection.identity else connection.dialled
         if peer is None or self._peers.get(peer) is not connection:
             if connection.dialled is None and reason not in (STOPPING, SPARE):
@@ -249,7 +253,7 @@ class PeerNetwork:
         asyncio.get_running_loop().call_soon(self._emit_disconnects)
 
     def released(self, connection: PeerConnection) -> None:
-        """The socket is closed."""
+        """Stop tracking a connection whose socket has closed."""
         self._connections.discard(connection)
         if not self._connections:
             self._all_released.set()
@@ -281,7 +285,7 @@ class PeerNetwork:
             self._dialer.tick()
 
     def _current_credentials(self) -> Credentials:
-        """TLS contexts whose leaf certificate is far from its expiry. Open sessions keep their old contexts."""
+        """Return the TLS contexts for new connections. Renews our certificate after half of its lifetime."""
         now_s = int(time.time())
         if self._credentials is None or not self._credentials.are_current(now_s):
             self._credentials = make_credentials(self._key, self._session_key, self.domain, now_s=now_s)

@@ -43,7 +43,7 @@ class Outbox:
         return (self._urgent if urgent else self._bulk).push(frame)
 
     def take(self, bytes_max: int) -> bytes:
-        """The next bytes to write, at most `bytes_max`; empty when nothing waits."""
+        """The next bytes to write, at most `bytes_max`; empty if nothing is queued."""
         parts: list[bytes | memoryview] = []
         room = bytes_max
         while room > 0:
@@ -65,5 +65,5 @@ class Outbox:
 
     @property
     def bytes_count(self) -> int:
-        """The bytes that wait, including the rest of a partly written frame."""
+        """The number of queued bytes, including the rest of a partly written frame."""
         return len(self._rest) + self._urgent.bytes_count + self._bulk.bytes_count

@@ -13,7 +13,7 @@ _log = logging.getLogger(__name__)
 
 
 def load_peers(path: Path, book: AddressBook) -> None:
-    """Fill `book` from the file. The file holds only hints, so it is no error if it is missing or unusable."""
+    """Load the peers file into `book`. A missing or damaged file is not an error, since it holds only hints."""
     try:
         if path.stat().st_size > FILE_BYTES_MAX:
             raise ForeignBook(f"larger than {FILE_BYTES_MAX} bytes")
@@ -21,10 +21,10 @@ def load_peers(path: Path, book: AddressBook) -> None:
     except FileNotFoundError:
         return
     except (OSError, orjson.JSONDecodeError, ForeignBook) as error:
-        _log.warning("%s cannot be used, peers will be learnt anew: %s", path, error)
+        _log.warning("%s cannot be used, so peers will be discovered again: %s", path, error)
 
 
 def save_peers(path: Path, document: dict[str, object]) -> None:
-    """Replace the file by `document`, synced. Raises OSError."""
+    """Atomically replace the peers file with `document`, and sync it to disk. Raises OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)
     write_atomically(path, orjson.dumps(document, option=orjson.OPT_INDENT_2))

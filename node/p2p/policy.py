@@ -19,20 +19,20 @@ class NetworkPolicy:
     handshake_ms_max: int = 5_000
     """Time limit for the TCP connection and the TLS handshake, whichever side dials."""
     handshakes_max: int = 128
-    """Limit of incoming connections whose peer has not proven its identity yet; further ones are closed unread."""
+    """Maximum number of incoming TLS handshakes in progress. Further connections are closed immediately."""
     unopened_per_peer_max: int = 4
     """Maximum number of connections per member on which no hello has arrived yet."""
     stall_ms_max: int = 5_000
     """A peer is dropped if writes to its socket stay blocked for this long."""
     lane_bytes_max: int = 64 * MEBIBYTE
-    """Limit of each lane of a peer's send queue; it holds several of the largest messages."""
+    """Size limit of each of a peer's two send queues (urgent and bulk). Several maximum-size messages fit."""
     lane_frames_max: int = 65_536
     write_bytes_max: int = 64 * 1024
-    """Limit of one write. A larger one would only make urgent messages wait behind bulk ones."""
+    """Maximum size of one socket write. Larger writes would make urgent messages wait behind bulk data."""
     write_buffer_bytes_max: int = 128 * 1024
     """Bytes that the transport may hold before we stop writing."""
     announce_first_ms: int = 500
-    """The first wait between requests to bootnodes, also after a peer was lost. It doubles up to `announce_cap_ms`."""
+    """Initial interval for polling bootnodes. It doubles up to `announce_cap_ms`, and resets when a peer is lost."""
     announce_cap_ms: int = 30_000
     bootnode_ms_max: int = 5_000
     """Time limit for one request to a bootnode."""

@@ -33,7 +33,7 @@ class WrongVersion(PeerError):
 
 
 class PeerTimeout(PeerError):
-    """The peer kept silent, or left a hello or a frame unfinished, for too long."""
+    """The peer was silent for too long, or took too long to send its hello or to finish a frame."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +200,7 @@ def newest_rules(client: str) -> int:
 
 
 def encode_hello(hello: Hello) -> bytes:
-    """The msgpack list of the fields, in the order in which the class names them."""
+    """Encode a hello as a msgpack list of its fields, in their declared order."""
     packed: bytes = msgpack.packb(
         [hello.version_min, hello.version_max, hello.head_height, hello.name, hello.endpoint, hello.client]
     )
@@ -208,7 +208,7 @@ def encode_hello(hello: Hello) -> bytes:
 
 
 def decode_versions(payload: bytes) -> tuple[int, int]:
-    """The oldest and newest version in a hello. Every hello begins with them, so that any version can read them."""
+    """Return the oldest and newest protocol version in a hello. These two fields come first in every version."""
     fields = _unpack_list(payload)
     if len(fields) < 2:
         raise InvalidHello("a hello must begin with the oldest and the newest protocol version")
@@ -250,7 +250,7 @@ def _unpack_list(payload: bytes) -> list[object]:
     try:
         fields = msgpack.unpackb(payload, raw=False, strict_map_key=True, max_array_len=64, max_map_len=0)
     except (ValueError, msgpack.UnpackException, RecursionError) as error:
-        raise InvalidHello(f"a hello is not msgpack ({error})") from None
+        raise InvalidHello(f"the hello is not valid msgpack ({error})") from None
     if not isinstance(fields, list):
         raise InvalidHello("a hello: expected a list")
     return fields

@@ -16,7 +16,7 @@ from chain.signing import SigningKey
 from node.p2p.identity import InvalidIdentity, PeerIdentity, authority_certificate, issue_leaf, read_leaf
 
 LEAF_LIFE_S = 24 * 3600
-LEAF_BACKDATE_S = 24 * 3600  # so that peers whose clocks are up to a day behind ours accept our certificate
+LEAF_BACKDATE_S = 24 * 3600  # lets a peer accept our certificate even if its clock is up to a day behind ours
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def make_context(leaf: bytes, session_key: Ed25519PrivateKey, domain: Domain, *,
     context.verify_mode = ssl.CERT_REQUIRED
     context.options |= ssl.OP_NO_TICKET
     if server_side:
-        context.num_tickets = 0  # a resumed session would show no certificate
+        context.num_tickets = 0  # disable session resumption, in which the client would send no certificate
     context.load_verify_locations(cadata=authority_certificate(domain))
     secret = session_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     certificate = x509.load_der_x509_certificate(leaf).public_bytes(Encoding.PEM)
@@ -78,7 +78,7 @@ def identify(connection: ssl.SSLObject, domain: Domain) -> PeerIdentity:
         raise InvalidIdentity(f"the session is {connection.version()}, expected TLSv1.3")
     certificate = connection.getpeercert(binary_form=True)
     if certificate is None:
-        raise InvalidIdentity("the peer showed no certificate")
+        raise InvalidIdentity("the peer sent no certificate")
     return read_leaf(certificate, domain)
 
 

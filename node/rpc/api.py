@@ -135,5 +135,5 @@ class MethodList:
 
     @rpc("rpc_modules", result=JsonType({"type": "object", "additionalProperties": {"type": "string"}}))
     def modules(self) -> dict[str, str]:
-        """The groups of methods that are answered here, with their versions."""
+        """The method namespaces that this listener serves, with their versions."""
         return dict.fromkeys(sorted({group_of(name) for name in self._methods}), "1.0")

@@ -73,7 +73,7 @@ class Blocks:
         return self._chain.head.number
 
     def height_of(self, ref: BlockRef) -> int | None:
-        """The height of a final block, or None. Every block is final, so all tags but `earliest` mean the head."""
+        """Resolve `ref` to a height, or None if there is no such block. Every tag except `earliest` means the head."""
         head = self._chain.head.number
         if ref.hash:
             height = self._chain.height_of(ref.hash)
@@ -129,7 +129,7 @@ class Blocks:
             raise RpcError(
                 SERVER_ERROR,
                 f"historical state of block {header.number} is not available: "
-                f"this node keeps states from block {oldest} on (setting keep_states); ask an archive",
+                f"this node keeps states from block {oldest} on (setting keep_states); ask an archive node",
             )
         return header
 

@@ -1,7 +1,7 @@
-"""The accounts of the well-known mnemonic, with which a node signs for its callers on development networks.
+"""Test accounts for development networks. A node uses their keys to sign on behalf of its callers.
 
-They are derived as in every wallet: BIP-39's seed, then BIP-32 along BIP-44's path m/44'/60'/0'/0/i. The mnemonic is
-public, so its accounts are worth nothing anywhere else.
+The keys are derived from a well-known mnemonic, as in any wallet (BIP-39 and BIP-32, path m/44'/60'/0'/0/i). The
+mnemonic is public, so these accounts are worthless outside development.
 """
 
 import hashlib
@@ -18,7 +18,7 @@ _PATH = (44 + _HARDENED, 60 + _HARDENED, _HARDENED, 0)
 
 
 class DevAccounts:
-    """Keys by address, in the mnemonic's order."""
+    """Maps each test account's address to its key, in derivation order."""
 
     def __init__(self, keys: Iterable[SigningKey] = ()) -> None:
         self._keys = {key.address: key for key in keys}

@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-# Messages above this size wait for their turn, since parsing 16 MiB of JSON blocks the event loop for 0.1 s.
+# Larger messages are queued like long reads, because parsing 16 MiB of JSON stalls the event loop for 0.1 s.
 LARGE_BYTES = 256 << 10
 UNKNOWN = "unknown"  # replaces unknown method names in metrics, to keep the number of labels small
 
@@ -32,7 +32,7 @@ class Dispatcher:
     Args:
         elsewhere: names of methods that only the operators' listener answers.
         calls: records how long each call took.
-        turns: schedules long reads; long batches take turns with them.
+        turns: the scheduler for long reads. Long batches use it too.
     """
 
     def __init__(
@@ -146,9 +146,10 @@ class Dispatcher:
     async def _bulk_outcomes(
         self, items: Sequence[Request | Invalid], deadline_s: float, *, is_batch: bool
     ) -> dict[int, object]:
-        """Answer requests whose methods have a bulk handler, one call per method. Returns each outcome by its index.
+        """Group the requests by method, and call each method's bulk handler once. Skip methods that have none.
 
-        The metrics count a client's batch as one call, and requests that arrived separately as one call each.
+        Returns a dict that maps each request's index to its result or error. If `is_batch` is true, the metrics count
+        each group as one call. Otherwise they count every request.
         """
         outcomes: dict[int, object] = {}
         groups: dict[str, list[tuple[int, list[object]]]] = {}
@@ -189,7 +190,7 @@ class Dispatcher:
             if request.method in self._elsewhere:
                 raise RpcError(
                     jsonrpc.METHOD_NOT_FOUND,
-                    f"the method {name} is for operators: call it on the listener of [rpc.operators], with a token",
+                    f"the method {name} is for operators: call it at the address set in [rpc.operators], with a token",
                 )
             raise RpcError(jsonrpc.METHOD_NOT_FOUND, f"the method {name} does not exist/is not available")
         return method, method.arguments(request.params)
@@ -202,13 +203,13 @@ def _write(request: Request, outcome: object, bytes_max: int) -> bytes | None:
         return jsonrpc.write_error(request.id, outcome)
     response = jsonrpc.write_result(request.id, outcome)
     if len(response) > bytes_max:
-        error = RpcError(jsonrpc.RESPONSE_TOO_LARGE, f"response too large: {bytes_max} bytes of the limit are left")
+        error = RpcError(jsonrpc.RESPONSE_TOO_LARGE, f"response too large: the limit leaves only {bytes_max} bytes")
         return jsonrpc.write_error(request.id, error)
     return response
 
 
 def _as_rpc_error(error: Exception, method: str) -> RpcError:
-    """The error to send to the caller. Our own faults are explained only in the log."""
+    """The error to send to the caller. The details of an internal error go only to the log."""
     if isinstance(error, RpcError):
         return error
     if isinstance(error, InvalidTransaction):
@@ -220,10 +221,10 @@ def _as_rpc_error(error: Exception, method: str) -> RpcError:
 
 
 async def run_until(deadline_s: float, work: Coroutine[Any, Any, T]) -> T:
-    """Run `work` and return its result. Raises TimeoutError if `work` still waits at `deadline_s` (loop's clock).
+    """Run `work` and return its result. Raises TimeoutError if it is still suspended at `deadline_s` (loop time).
 
-    `work` runs within the caller's task. The timer costs 3 µs, so it is set only when `work` first waits: most
-    calls never wait.
+    `work` runs within the caller's task. Setting a timer costs 3 µs and most calls never suspend, so the timer is set
+    only when `work` first suspends.
     """
     try:
         awaited = work.send(None)
@@ -235,7 +236,7 @@ async def run_until(deadline_s: float, work: Coroutine[Any, Any, T]) -> T:
 
 
 class _Remainder(Awaitable[T]):
-    """Continues a coroutine that has started and now waits for `awaited`. Yields `awaited` to the task first."""
+    """Makes an already started coroutine awaitable. `awaited` is the value that the coroutine last yielded."""
 
     def __init__(self, work: Coroutine[Any, Any, T], awaited: object) -> None:
         self._work = work

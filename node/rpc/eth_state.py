@@ -1,4 +1,4 @@
-"""`eth_` methods that read state, at the head or at any kept height: accounts, storage, proofs, calls, fees."""
+"""`eth_` methods that read state, at the head or at any unpruned height: accounts, storage, proofs, calls, fees."""
 
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -49,7 +49,7 @@ from serving.shares import Budget
 PROOF_SLOTS_MAX = 1_024
 # Calls within these limits take up to about 2 ms, and run on the event loop. Larger calls can take over 40 ms, so they
 # run in a thread.
-AT_ONCE_GAS = 50_000  # gas limit for a call on the event loop, not counting the intrinsic gas of its data
+AT_ONCE_GAS = 50_000  # gas that a call may use on the event loop, in addition to its intrinsic gas
 AT_ONCE_BYTES = 16 << 10
 AT_ONCE_SLOTS = 16
 
@@ -158,7 +158,7 @@ class StateMethods:
 
     @rpc("eth_estimateGas", _CALL, _BLOCK, _OVERRIDES, result=QUANTITY)
     async def estimate_gas(self, request: CallRequest, ref: BlockRef, overrides: Overrides) -> str:
-        """The least gas limit with which a transaction succeeds; up to 2 % more if it runs contracts' code."""
+        """The lowest gas limit at which a transaction succeeds. For EVM code, the estimate may be 2 % too high."""
         header = self._blocks.state_header(ref)
 
         def simulate(message: CallMessage, on_tick: OnTick) -> int:
@@ -183,8 +183,8 @@ class StateMethods:
                 try:
                     return simulate(replace(message, gas=min(message.gas, little)), lambda: None)
                 except CallRefused as refusal:
-                    # A call that failed without output may only have run out of gas under the reduced limit.
-                    # In that case, it is repeated below with its full gas limit.
+                    # A failure without output may just mean that the reduced gas limit was too low.
+                    # Such a call is repeated below with its full gas limit.
                     if refusal.output or message.gas <= little:
                         raise
             return await self._blocks.read_in_thread(partial(simulate, message, lambda: None))
@@ -299,7 +299,7 @@ _TEXT_CHARS_MAX = 200
 
 
 def describe_revert(output: bytes, abi: Abi | None) -> str:
-    """The error message for revert data. The answer also has the data itself, for clients that know the ABI."""
+    """Turn revert data into a readable error message. The response also carries the raw data, for clients to decode."""
     error = abi.decode_error(output) if abi else None
     if error is None:
         text = f"execution reverted: {reason}" if (reason := solidity_reason(output)) else "execution reverted"

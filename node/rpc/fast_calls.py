@@ -20,7 +20,7 @@ from serving.hosts import Hosts
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
 from serving.shares import CLIENT
 
-GROUPED_BYTES_MAX = 2_048  # a larger call joins no group, because checking it could delay the group's other calls
+GROUPED_BYTES_MAX = 2_048  # larger calls are not grouped, because checking one could delay the rest of its group
 
 _REQUEST_ID = istr(REQUEST_ID_HEADER)  # an `istr` makes look-ups in the headers faster
 

@@ -29,10 +29,10 @@ _CHANGES = JsonType({"anyOf": [HASHES.schema, list_of(EVENT_LOG).schema]})
 
 @dataclass(slots=True)
 class Filter:
-    """One client's filter. It follows event logs if it has a `query`, else the hashes of blocks or transactions.
+    """An installed filter. With a `query`, it reports event logs. Without one, it reports block or transaction hashes.
 
-    `next_height` is the first block not reported yet. `next_arrival` is the first transaction not reported yet, or -1
-    if the filter follows none.
+    `next_height` is the next block to report. `next_arrival` is the number of the next mempool transaction to report,
+    or -1 if this is not a transaction filter.
     """
 
     query: LogQuery | None
@@ -59,7 +59,7 @@ class Arrivals:
         self.count += len(transactions)
 
     def since(self, count: int) -> list[bytes]:
-        """The hashes added since `self.count` had the value `count`. Hashes that were already evicted are omitted."""
+        """Return the hashes that arrived after the first `count` transactions, if they are still in the buffer."""
         kept = len(self._hashes)
         return list(islice(self._hashes, max(0, kept - (self.count - count)), kept))
 
@@ -87,7 +87,7 @@ class LogMethods:
         """Make a filter of event logs. eth_getFilterChanges returns new logs, and eth_getFilterLogs returns all."""
         first, last = query.first, query.last
         if first.hash:
-            raise RpcError(SERVER_ERROR, "a filter follows the chain: it takes fromBlock and toBlock, not blockHash")
+            raise RpcError(SERVER_ERROR, "a filter cannot use blockHash: use fromBlock and toBlock instead")
         if first.height > last.height >= 0:
             raise invalid_params(f"invalid block range params: from {first} to {last}")
         return self._add(Filter(query, max(self._chain.head.number + 1, first.height)))

@@ -79,7 +79,7 @@ def read(body: bytes, *, batch_items_max: int, depth_max: int) -> RpcMessage:
 
 
 def _is_deeper(document: Any, depth_max: int) -> bool:
-    """Whether arrays and objects nest deeper than `depth_max`. Later code may recurse, and the stack is limited."""
+    """Whether arrays and objects nest deeper than `depth_max`. Deep nesting could overflow the stack later on."""
     level = [document] if type(document) in _CONTAINERS else []
     for _ in range(depth_max):
         level = [

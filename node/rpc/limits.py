@@ -1,4 +1,4 @@
-"""Limits on what callers may ask of a node at once. An error for exceeding a limit names that limit."""
+"""The resource limits of the JSON-RPC server. When a caller exceeds a limit, the error message states the limit."""
 
 from dataclasses import dataclass, fields
 from typing import Annotated
@@ -6,42 +6,42 @@ from typing import Annotated
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Bounds of JSON-RPC: the table `[rpc.limits]`. The defaults are safe for a node that strangers can reach."""
+    """The settings of the `[rpc.limits]` table. The defaults are safe for a publicly reachable node."""
 
-    body_bytes_max: Annotated[int, "Largest HTTP body and WebSocket message."] = 16 << 20
-    requests_bytes_max: Annotated[int, "Most bytes of unanswered requests and unread answers at a time."] = 128 << 20
-    sender_timeout_s: Annotated[float, "How long a request may take to arrive, and an answer to be read."] = 9.0
-    idle_timeout_s: Annotated[float, "How long a connection is kept between two requests."] = 75.0
-    connections_max: Annotated[int, "Most connections to one listener at a time."] = 1_024
-    connections_per_address_max: Annotated[int, "Most connections from one IP address at a time."] = 512
+    body_bytes_max: Annotated[int, "Maximum size of an HTTP body or WebSocket message."] = 16 << 20
+    requests_bytes_max: Annotated[int, "Maximum total size of pending requests and unread responses."] = 128 << 20
+    sender_timeout_s: Annotated[float, "Time limit for a client to send a request or to read a response."] = 9.0
+    idle_timeout_s: Annotated[float, "How long an idle connection is kept open."] = 75.0
+    connections_max: Annotated[int, "Maximum number of open connections per listener."] = 1_024
+    connections_per_address_max: Annotated[int, "Maximum number of open connections per IP address."] = 512
     json_depth_max: Annotated[int, "How deeply a message may nest arrays and objects."] = 64
-    batch_items_max: Annotated[int, "Most requests in a batch."] = 2_000
+    batch_items_max: Annotated[int, "Maximum number of requests in a batch."] = 2_000
     call_timeout_s: Annotated[float, "Time limit of a call or a whole batch; keep it above poll_wait_ms_max."] = 45.0
     code_timeout_s: Annotated[float, "Time limit for running EVM code in one call."] = 5.0
-    reading_share: Annotated[float, "Share of a core for long reads. A burst of up to 1 s is not throttled."] = 0.2
-    response_bytes_max: Annotated[int, "Largest response, in bytes. A batch has one response."] = 64 << 20
+    reading_share: Annotated[float, "Share of a CPU core that long reads may use. Allows bursts of 1 s."] = 0.2
+    response_bytes_max: Annotated[int, "Maximum size of a response. A batch counts as one response."] = 64 << 20
     log_blocks_max: Annotated[int, "Widest block range of eth_getLogs."] = 100_000
-    logs_max: Annotated[int, "Most event logs in one answer of eth_getLogs."] = 20_000
-    filters_max: Annotated[int, "Most filters at a time."] = 1_000
-    filter_idle_s: Annotated[float, "A filter that is not polled for this long is forgotten."] = 300.0
-    filter_hashes_max: Annotated[int, "Most block hashes in one poll of a filter."] = 20_000
-    fee_history_blocks_max: Annotated[int, "Most blocks in one eth_feeHistory."] = 1_024
-    poll_blocks_max: Annotated[int, "Most blocks in one poa_getBlocks."] = 64
-    poll_bytes_max: Annotated[int, "Most bytes of blocks in one poa_getBlocks; a single block may be larger."] = 8 << 20
-    poll_wait_ms_max: Annotated[int, "Longest wait of one poa_getBlocks."] = 30_000
-    polls_waiting_max: Annotated[int, "Most waiting poa_getBlocks calls at a time; further calls return at once."] = 256
+    logs_max: Annotated[int, "Maximum number of event logs that eth_getLogs returns."] = 20_000
+    filters_max: Annotated[int, "Maximum number of installed filters."] = 1_000
+    filter_idle_s: Annotated[float, "A filter that is not polled for this long is deleted."] = 300.0
+    filter_hashes_max: Annotated[int, "Maximum number of block hashes that one filter poll returns."] = 20_000
+    fee_history_blocks_max: Annotated[int, "Maximum number of blocks that eth_feeHistory returns."] = 1_024
+    poll_blocks_max: Annotated[int, "Maximum number of blocks that poa_getBlocks returns."] = 64
+    poll_bytes_max: Annotated[int, "Size limit of a poa_getBlocks result. A single block may exceed it."] = 8 << 20
+    poll_wait_ms_max: Annotated[int, "Maximum time that poa_getBlocks waits for a new block."] = 30_000
+    polls_waiting_max: Annotated[int, "How many poa_getBlocks calls may wait. Further calls return at once."] = 256
     statistics_blocks_max: Annotated[int, "Widest block range of poa_getStatistics and poa_getEvidence."] = 10_000
-    cached_blocks_max: Annotated[int, "How many decoded blocks are kept in memory at most."] = 64
-    cached_bytes_max: Annotated[int, "How many bytes of decoded blocks are kept in memory at most."] = 32 << 20
-    websockets_max: Annotated[int, "Most WebSocket connections at a time."] = 256
-    subscriptions_max: Annotated[int, "Most subscriptions of one connection."] = 64
-    calls_at_once_max: Annotated[int, "Most calls of one connection that run at a time; further calls wait unread."] = 8
+    cached_blocks_max: Annotated[int, "Maximum number of decoded blocks in the cache."] = 64
+    cached_bytes_max: Annotated[int, "Maximum total size of the decoded blocks in the cache."] = 32 << 20
+    websockets_max: Annotated[int, "Maximum number of open WebSocket connections."] = 256
+    subscriptions_max: Annotated[int, "Maximum number of subscriptions per connection."] = 64
+    calls_at_once_max: Annotated[int, "Maximum number of concurrent calls per WebSocket. Further calls wait."] = 8
     send_timeout_s: Annotated[float, "A connection is closed if its client reads nothing for this long."] = 10.0
     subscription_lag_blocks_max: Annotated[int, "A subscriber further behind the head than this is dropped."] = 1_024
     subscription_waiting_max: Annotated[int, "Limit on the transactions queued for one subscriber."] = 20_000
 
     def __post_init__(self) -> None:
-        """Raise ValueError for a limit that would let nothing through."""
+        """Raise ValueError if a limit is zero or negative."""
         for field in fields(self):
             if getattr(self, field.name) <= 0:
                 raise ValueError(f"{field.name}: expected more than 0, not {getattr(self, field.name)}")

@@ -27,7 +27,7 @@ from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
 from serving.shares import CLIENT, Shares
 from serving.stopping import StopSignal
 
-SHUTDOWN_S = 0.5  # when the server stops, calls get this time to end; a long poll is cut off
+SHUTDOWN_S = 0.5  # time that running calls get to finish when the server stops; long polls are then cut off
 # After refusing a request, keep reading its body for this long, so that the client can receive the answer.
 LINGERING_S = 1.0
 BACKLOG = 1_024
@@ -42,11 +42,12 @@ _STATUS = (  # the calls whose results the status page shows
 
 
 class RpcListener:
-    """A socket that answers some of a node's methods.
+    """An HTTP and WebSocket server for a set of JSON-RPC methods.
 
     Args:
-        methods: the methods that this listener answers. `api` creates the subscriptions of its WebSockets.
-        hosts: host names that requests may use, besides addresses and localhost; "*" for any.
+        api: creates the subscriptions of each WebSocket connection.
+        methods: the methods that this listener serves.
+        hosts: host names that requests may use, besides IP addresses and localhost; "*" for any.
         origins: the origins whose web pages may open a WebSocket. Non-browser clients are not restricted.
         secret: signs the token that each request must carry; None if no token is needed.
         elsewhere: methods that only the node's other listener serves. Used for a more helpful error message.

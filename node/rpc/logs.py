@@ -1,4 +1,4 @@
-"""Search of event logs: by height, address and topics, with the headers' bloom filters to skip blocks."""
+"""Searches event logs by height, address and topics. Uses the headers' bloom filters to skip blocks."""
 
 from orjson import Fragment
 

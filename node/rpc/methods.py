@@ -45,7 +45,7 @@ def optional(name: str, kind: JsonType, description: str, default: Any = None) -
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """A method that clients may call. The optional handler `bulk` answers all its calls in a batch at once."""
+    """A JSON-RPC method. If `bulk` is set, it handles all of a batch's calls to this method in one invocation."""
 
     name: str
     summary: str
@@ -92,9 +92,10 @@ class _Description:
 
 
 def rpc(name: str, *params: Param, result: JsonType, bulk: str = "") -> Callable[[F], F]:
-    """Mark a class's method as the JSON-RPC method `name`. Its docstring's first line is the summary.
+    """Decorator that exposes a Python method as the JSON-RPC method `name`.
 
-    `bulk` names another method of the class, a `BulkHandler`.
+    The first line of the method's docstring becomes its summary. `bulk` is the name of a `BulkHandler` in the same
+    class, if there is one.
     """
 
     def mark(function: F) -> F:

@@ -116,7 +116,7 @@ class MempoolMethods:
 
     @rpc("txpool_status", result=record("counts", pending=QUANTITY, queued=QUANTITY))
     def status(self) -> View:
-        """How many transactions wait."""
+        """The number of transactions in the mempool."""
         counts = {"pending": 0, "queued": 0}
         for group, _ in self._classify_transactions():
             counts[group] += 1

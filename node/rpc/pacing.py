@@ -1,4 +1,4 @@
-"""Fairness on the event loop: long reads give way often, so that consensus never waits for a reader."""
+"""Splits long RPC reads into short time slices, so that they do not block consensus on the event loop."""
 
 import asyncio
 import time
@@ -15,15 +15,15 @@ SLICE_S = 0.004
 # The time slice of a long read. A message between validators can be delayed by one slice at each hop.
 READ_SLICE_S = 0.002
 _PAUSE_S = 0.000_05
-AT_ONCE_S = 0.0005  # how long a short read may run before it needs a turn
+AT_ONCE_S = 0.0005  # how long a read may run before it must queue for a time slice (see `Turns`)
 
-SMALL_BATCH_MAX = 16  # this many transactions take a millisecond to check, so they need not wait for a turn
+SMALL_BATCH_MAX = 16  # a batch up to this size is checked without queueing, because that takes only about 1 ms
 
 T = TypeVar("T")
 
 
 class Pace:
-    """Counts how long one caller has held the event loop since it last gave way."""
+    """Measures how long a task has run since it last yielded to the event loop."""
 
     __slots__ = ("_resume_s",)
 
@@ -31,7 +31,7 @@ class Pace:
         self._resume_s = time.monotonic()
 
     async def yield_to_loop(self) -> None:
-        """Let others run if this caller has held the loop for `SLICE_S`; cheap enough to call for each item."""
+        """Yield to the event loop if this task has run for `SLICE_S`. Cheap enough to call in every iteration."""
         if time.monotonic() - self._resume_s >= SLICE_S:
             await asyncio.sleep(0)
             self._resume_s = time.monotonic()
@@ -52,7 +52,7 @@ class SingleThread:
         return await self._budget.run(work, self._executor)
 
     def close(self) -> None:
-        """Wait for the work that still runs."""
+        """Wait for the running job to finish, and stop the thread."""
         self._executor.shutdown()
 
 
@@ -65,15 +65,15 @@ def give_way_until(deadline_s: float) -> Callable[[], None]:
     def on_tick() -> None:
         if time.monotonic() > deadline_s:
             raise TimeoutError
-        time.sleep(_PAUSE_S)  # else the event loop would wait up to 5 ms for the interpreter lock, each time
+        time.sleep(_PAUSE_S)  # releases the GIL; otherwise the event loop would wait up to 5 ms whenever it needs it
 
     return on_tick
 
 
 class Turn:
-    """A read's turn on the event loop.
+    """One read's permission to run on the event loop for a time slice.
 
-    If `is_held` is false, the read starts without a turn, and queues for one after running for AT_ONCE_S.
+    If `is_held` is false, the read may run for AT_ONCE_S without permission. After that, it must queue for a slice.
     """
 
     __slots__ = ("_lock", "_resume_s", "_slice_s", "is_held")
@@ -85,16 +85,16 @@ class Turn:
         self.is_held = is_held
 
     async def yield_to_loop(self) -> None:
-        """Once this read has used up its slice, let others run, and wait for the next turn."""
+        """If this read has used up its time slice, yield to the event loop and queue for the next slice."""
         if time.monotonic() - self._resume_s < self._slice_s:
             return
         self._lock.spend(time.monotonic() - self._resume_s)
-        await asyncio.sleep(0)  # lets other tasks run first: else all reads would run in one pass of the loop
+        await asyncio.sleep(0)  # without this, all queued reads would run in one pass of the loop, before other tasks
         if self.is_held:
             self.is_held = False  # set first: a task cancelled below must not release a turn that it does not hold
             self._lock.release()
             BEGUN.set(True)
-        await self._lock.acquire()  # queues behind those that wait already
+        await self._lock.acquire()  # queues behind the reads that are already waiting
         self.is_held, self._slice_s = True, READ_SLICE_S
         self._resume_s = time.monotonic()
 
@@ -108,24 +108,23 @@ class Turn:
 class Turns:
     """Runs long reads one time slice at a time, so that they never delay other work by more than one slice.
 
-    Turns rotate between clients, so that one client's many reads do not hold up another's.
+    A turn is the permission to run one slice. Clients get turns round-robin, so a busy client cannot starve the others.
 
-    It is not enough that each read yields to the loop: the loop would then run a slice of every read between two steps
-    of any other work.
+    Simply yielding to the event loop would not be enough: with N reads running, other work would wait for N slices.
     """
 
     def __init__(self, budget: Budget | None = None) -> None:
-        """`budget` limits the time spent on reads. Reads started with `taken(at_once=True)` are exempt.
+        """`budget` limits the total time spent on reads, except for reads started with `taken(at_once=True)`.
 
-        Without a budget, reads still take turns, but their total time is not limited.
+        Without a budget, reads still run one time slice at a time, but their total time is unlimited.
         """
         self._lock = Budget(1.0)
         self._budget = budget or self._lock
 
     async def pass_by(self) -> None:
-        """Yield to the event loop, and wait until a turn is free, but do not keep the turn.
+        """Yield to the event loop, then queue for a time slice and release it immediately.
 
-        Use this before work that calls `taken` itself.
+        This throttles a caller that must not hold the lock, because its next step may call `taken`.
         """
         await asyncio.sleep(0)
         async with self._budget:
@@ -133,11 +132,11 @@ class Turns:
 
     @asynccontextmanager
     async def taken(self, *, at_once: bool = False) -> AsyncIterator[Turn]:
-        """Wait for a turn, and hold it for the duration of the `async with` block.
+        """Queue for a time slice, then run the body of the `async with` block.
 
-        With `at_once`, the read starts immediately, and queues for a turn only if it runs longer than AT_ONCE_S.
+        With `at_once`, the body starts immediately, and queues only if it runs longer than AT_ONCE_S.
 
-        A caller that holds a turn must not take another one: it could wait for itself forever.
+        Do not nest these blocks: that could deadlock.
         """
         lock = self._lock if at_once else self._budget
         if not at_once:
@@ -150,5 +149,5 @@ class Turns:
 
 
 def encoded(view: object) -> orjson.Fragment:
-    """Encode a part of a long answer as JSON. Encoding all of it at the end would block the loop for too long."""
+    """Encode one part of a large response as JSON. Encoding the whole response at once would block the event loop."""
     return orjson.Fragment(orjson.dumps(view))

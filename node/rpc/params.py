@@ -19,7 +19,7 @@ _OVERRIDE_FIELDS: Final = ("balance", "nonce", "code", "state", "stateDiff")
 
 @dataclass(frozen=True, slots=True)
 class BlockRef:
-    """A block as a caller names it: by exactly one of tag, height and hash."""
+    """A reference to a block. Exactly one of `tag`, `height` and `hash` is set."""
 
     tag: str = ""
     height: int = -1
@@ -34,7 +34,7 @@ LATEST: Final = BlockRef(tag="latest")
 
 @dataclass(frozen=True, slots=True)
 class CallRequest:
-    """A call as a caller describes it. Amounts in wei; `to` is empty for a creation; `gas` is None if not given."""
+    """The parameters of a call. Amounts are in wei. `to` is empty to create a contract. `gas` is None if not given."""
 
     sender: bytes
     to: bytes
@@ -46,7 +46,7 @@ class CallRequest:
 
 
 class Slot(NamedTuple):
-    """A storage slot's number. `key` is that number in the caller's hex format: 32 bytes, or a JSON-RPC quantity."""
+    """A storage slot. `key` is `number` in hex, padded to 32 bytes only if the caller sent it that way."""
 
     number: int
     key: str
@@ -107,7 +107,7 @@ def _block_object(value: dict[str, Any]) -> BlockRef:
 
 
 def _slot(value: object) -> Slot:
-    """A storage slot: a quantity, or 32 bytes of data; geth takes shorter data and leading zeros, too."""
+    """Parse a storage slot: a hex number of up to 32 bytes. As in geth, leading zeros are optional."""
     if isinstance(value, str) and value.startswith("0x") and 2 < len(value) <= 66:
         word = hexes.parse_data("0x" + value[2:].zfill(64), length=32)
         number = int.from_bytes(word, "big")

@@ -77,7 +77,7 @@ _ENCODED_BLOCK = record(
 
 
 class PoaMethods:
-    """Methods that Ethereum lacks."""
+    """The `poa_` methods, which are specific to Psephos."""
 
     def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
         self._node = node
@@ -91,7 +91,7 @@ class PoaMethods:
         "poa_getValidators", optional("block", BLOCK, "The block; the head when left out.", LATEST), result=_VALIDATORS
     )
     def validators(self, ref: BlockRef) -> View:
-        """The validators that decided a block, their quorum, and the validators and gateways of the next block."""
+        """The validators and quorum size at a block, and the validators and gateways for the next block."""
         header = self._blocks.state_header(ref)
         gateways = without_markers(validators_contract.gateways(State(self._chain, header.state_root)))
         return {
@@ -164,7 +164,7 @@ class PoaMethods:
     @rpc(
         "poa_getBlocks",
         Param("fromHeight", COUNT, "The first height."),
-        Param("count", COUNT, "The most blocks to return."),
+        Param("count", COUNT, "The maximum number of blocks to return."),
         optional("waitMs", COUNT, "How long to wait, in milliseconds, for the first block to be final.", 0),
         result=list_of(_ENCODED_BLOCK),
     )
@@ -188,7 +188,7 @@ class PoaMethods:
     async def _wait(self, height: int, wait_ms: int) -> None:
         client = CLIENT.get()
         if not self._waiting.take(client):
-            return  # too many calls wait already: answer this one at once, and its client can ask again
+            return  # too many calls are already waiting, so answer immediately; the client can poll again
         try:
             await self._node.wait_for_height(height, wait_ms / 1000)
         finally:
@@ -210,11 +210,11 @@ class PoaMethods:
 
 
 _BALLOTS_CAST = elections.ABI.events["BallotsCast"].id
-_COUNT = slice(32, 64)  # the count's place in the event's data, after the first index
+_COUNT = slice(32, 64)  # the bytes of `count` in a BallotsCast event's data; `firstIndex` comes before it
 
 
 class RecordCounts:
-    """Counts the ballots of all elections, and the anchors. No contract keeps the sum of ballots."""
+    """Counts anchors and ballots. The ballots are summed here, because no contract stores a total for all elections."""
 
     def __init__(self, chain: Ledger) -> None:
         self._chain = chain

@@ -1,4 +1,4 @@
-"""`poa_` methods on the validators' work: their turns, proposals, seals and equivocations."""
+"""`poa_` methods that report on validators: the proposer schedule, proposed blocks, seals and equivocations."""
 
 import time
 from collections import Counter
@@ -72,7 +72,7 @@ class HistoryMethods:
 
     @rpc(
         "poa_getProposer",
-        Param("height", COUNT, "The height: at most one above the head."),
+        Param("height", COUNT, "The height, from 1 to the head's height plus 1."),
         optional("round", COUNT, "The round.", 0),
         result=ADDRESS,
     )
@@ -80,14 +80,14 @@ class HistoryMethods:
         """The proposer at a height and round."""
         if not 1 <= height <= self._chain.head.number + 1:
             at_most = self._chain.head.number + 1
-            raise RpcError(SERVER_ERROR, f"no validators are known for height {height}: ask for 1 to {at_most}")
+            raise RpcError(SERVER_ERROR, f"no validators are known for height {height}: expected 1 to {at_most}")
         if round_ > ROUND_MAX:
             raise RpcError(SERVER_ERROR, f"round {round_} does not exist: the last is {ROUND_MAX}")
         return data(self._chain.proposer(height, round_))
 
     @rpc("poa_getStatistics", _FIRST, _LAST, result=_STATISTICS)
     async def statistics(self, first_ref: BlockRef, last_ref: BlockRef) -> View:
-        """Counts each validator's proposed blocks, seals and turns in round 0, and the blocks decided in each round."""
+        """Counts of proposed blocks, seals and round-0 turns per validator, and of decided blocks per round."""
         span = self._span(first_ref, last_ref)
         proposals: Counter[bytes] = Counter()
         seals: Counter[bytes] = Counter()
@@ -128,7 +128,7 @@ class HistoryMethods:
     async def evidence(self, first_ref: BlockRef, last_ref: BlockRef) -> list[View]:
         """Equivocations that this node has seen: two different statements that one validator signed at one step."""
         span = self._span(first_ref, last_ref)
-        # If the range ends at a tag, add the next height: an undecided height can already have equivocations.
+        # If the range ends at a tag such as `latest`, include the next height, which may already have equivocations.
         last = span.stop if last_ref.tag else span.stop - 1
         return await self._blocks.read_in_thread(partial(self._evidence, span.start, last))
 

@@ -56,7 +56,10 @@ _CHANGE = record("change of the validators", header=DATA, certificate=CERTIFICAT
 
 @dataclass(frozen=True, slots=True)
 class OpenLog:
-    """A log as of one block. `number` identifies it in the database. `leaf(index)` returns a leaf's block and data."""
+    """A Merkle log as it was at one block.
+
+    `number` identifies the log in the database. `leaf(index)` returns a leaf's block number and its data.
+    """
 
     number: int
     size: int
@@ -67,7 +70,7 @@ class OpenLog:
 
 
 class ProofMethods:
-    """Methods that read a Merkle log as it was at a given block. They refuse requests beyond the log's size then."""
+    """Methods that read a Merkle log as it was at a given block. Leaves that were added later cannot be requested."""
 
     def __init__(self, node: NodePort, blocks: Blocks) -> None:
         self._chain = node.chain
@@ -75,7 +78,7 @@ class ProofMethods:
 
     @rpc("poa_getLog", _LOG, _BLOCK, result=_HEAD)
     def head(self, name: LogName, ref: BlockRef) -> View:
-        """Size and root of a log after a block; `eth_getProof` proves both."""
+        """The size and Merkle root of a log at a given block. Both can be verified with `eth_getProof`."""
         log = self._open(name, ref)
         return {
             "log": ANCHORS_NAME if name.election is None else quantity(name.election),
@@ -127,7 +130,7 @@ class ProofMethods:
         "poa_getLogLeaves",
         _LOG,
         Param("from", COUNT, "The first leaf."),
-        Param("count", COUNT, "The most leaves to return."),
+        Param("count", COUNT, "The maximum number of leaves to return."),
         _BLOCK,
         result=list_of(_LEAF),
     )

@@ -66,7 +66,7 @@ class RawMethods:
         result=nullable(DATA),
     )
     def transaction_by_block_hash(self, block_hash: bytes, index: int) -> str | None:
-        """The signed bytes of the transaction at a position of the block with this hash."""
+        """The signed bytes of a transaction, selected by block hash and index in the block."""
         return self._at(BlockRef(hash=block_hash), index)
 
     @rpc(
@@ -76,7 +76,7 @@ class RawMethods:
         result=nullable(DATA),
     )
     def transaction_by_block_number(self, ref: BlockRef, index: int) -> str | None:
-        """The signed bytes of the transaction at a position of the block at a height."""
+        """The signed bytes of a transaction, selected by block height and index in the block."""
         return self._at(ref, index)
 
     def _at(self, ref: BlockRef, index: int) -> str | None:

@@ -36,8 +36,8 @@ class RpcServer:
         limits: the limits on each caller's requests.
         hosts: host names that requests may use, besides addresses and localhost; "*" for any.
         origins: the origins whose web pages may open a WebSocket. Non-browser clients are not restricted.
-        dev_accounts: whether to sign for callers with the development mnemonic's accounts; only if all listeners are on
-            loopback.
+        dev_accounts: whether callers may have the node sign with the development accounts. This is ignored unless all
+            listeners are on loopback.
         operators: the listener that also answers `admin`, `debug` and `txpool`; None if no listener does.
         calls: records how long each call took.
         stop: after this signal, each connection is closed after its next response.

@@ -83,7 +83,7 @@ class SigningMethods:
 
     @rpc("eth_sendTransaction", _REQUEST, result=HASH)
     async def send(self, request: TransactionRequest) -> str:
-        """Sign a transaction with one of the node's accounts and take it into the mempool; the answer is its hash."""
+        """Sign a transaction with one of the node's accounts and add it to the mempool. Returns its hash."""
         async with self._turn:
             transaction = await self._sign(request)
             (outcome,) = await self._node.submit([transaction.raw])
@@ -115,7 +115,7 @@ class SigningMethods:
 
     @rpc("eth_signTypedData_v4", _ADDRESS, Param("typedData", TYPED_DATA, "An object, or its JSON text."), result=DATA)
     def sign_typed_data_v4(self, address: bytes, typed_data: TypedData) -> str:
-        """Sign structured data (EIP-712), like eth_signTypedData. Wallets use this name of the method."""
+        """Sign structured data (EIP-712). This is the name that wallets use for eth_signTypedData."""
         return self._signature(address, typed_data.digest)
 
     def _signature(self, address: bytes, digest: bytes) -> str:
@@ -171,7 +171,7 @@ class TransactionMethods:
 
     @rpc("eth_sendRawTransaction", Param("transaction", DATA, "The signed bytes."), result=HASH, bulk="send_many")
     async def send(self, raw: bytes) -> object:
-        """Take a signed transaction into the mempool; the answer is its hash."""
+        """Add a signed transaction to the mempool. Returns its hash."""
         return (await self.send_many([[raw]]))[0]
 
     async def send_many(self, calls: Sequence[Sequence[bytes]]) -> list[str | InvalidTransaction]:

@@ -8,7 +8,7 @@ from typing import Any
 
 from chain.finality import quorum
 
-AGAIN_S = 2  # time between reloads; the page has no script, so the header Refresh reloads it
+AGAIN_S = 2  # seconds between reloads, which the HTTP `Refresh` header triggers (the page has no script)
 _STYLE = (
     ":root{color-scheme:light dark;background:#fff;color:#1a2430}"
     "body{font:1rem/1.6 system-ui,sans-serif;max-width:42rem;margin:2rem auto;padding:0 1rem}"
@@ -39,8 +39,8 @@ def _describe_state(status: Mapping[str, Any], validators: Mapping[str, Any]) ->
         return "warn", "This node is fetching the blocks that it missed."
     if len(here) < needed:
         return "warn", (
-            f"The network waits: from here, {len(here)} of {len(deciding)} validators can be reached, and {needed} are "
-            "needed. Nothing is lost. Are the other validators running, and may this node reach their ports?"
+            f"The network waits: this node can reach only {len(here)} of {len(deciding)} validators, but {needed} are "
+            "needed. Nothing is lost. Check that the other validators are running and that their ports are reachable."
         )
     return "good", f"This node is running. From here, {len(here)} of {len(deciding)} validators can be reached."
 

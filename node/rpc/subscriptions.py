@@ -24,8 +24,8 @@ from node.rpc.views import header_view, transaction_view
 Tell = Callable[[object], Awaitable[None]]
 Notify = Callable[[str, object], Awaitable[int]]  # takes a subscription's id and one result; returns the bytes sent
 
-NOTICE_S = 0.000_05  # the cost of sending one notification
-NOTICE_BYTE_S = 3e-9  # the cost of each byte in a notification: a large transaction takes milliseconds
+NOTICE_S = 0.000_05  # estimated seconds to send one notification
+NOTICE_BYTE_S = 3e-9  # estimated extra seconds per byte, which adds up to milliseconds for a large transaction
 NOTICES_AT_ONCE = 20
 KINDS = ("newHeads", "logs", "newPendingTransactions", "syncing")
 EVERY_LOG = LogQuery(BlockRef(tag="latest"), BlockRef(tag="latest"), frozenset(), ())
@@ -41,11 +41,11 @@ NOTIFICATIONS: Mapping[str, JsonType] = {
 
 
 class TooSlow(Exception):
-    """The reader is too far behind, so its connection is closed. The message, sent to the reader, gives the reason."""
+    """A subscriber has fallen too far behind. Its connection is closed, with this error's message as the reason."""
 
 
 class Subscription(Protocol):
-    """One subject that a client follows."""
+    """A stream of notifications that a client has subscribed to."""
 
     async def pump(self, tell: Tell) -> bool:
         """Send some new results, in order. Returns whether more are waiting. Raises TooSlow if too many pile up."""
@@ -71,7 +71,7 @@ class _Follower:
             self._has_caught_up = True
             return False
         if self._has_caught_up and lag > self._lag_max:
-            raise TooSlow(f"too slow: {lag} blocks behind the head, at most {self._lag_max}")
+            raise TooSlow(f"too slow: {lag} blocks behind the head, but the limit is {self._lag_max}")
         self._next_height = await self._send_from(self._next_height, tell)
         return True
 
@@ -190,11 +190,11 @@ class Subscriptions:
         self._running: dict[str, Subscription] = {}
         self._unstarted: dict[str, tuple[Subscription, object]] = {}  # not started yet, each with the task that made it
         self._news = asyncio.Event()
-        self._paid_s = 0.0  # prepaid sending time; when it runs out, this connection waits for another turn
+        self._paid_s = 0.0  # seconds that this connection may still spend on sending before it waits for a turn
 
     @rpc(
         "eth_subscribe",
-        Param("kind", _KIND, "The subject to follow."),
+        Param("kind", _KIND, "The kind of events to subscribe to."),
         optional("option", _OPTION, "For logs: a filter. For newPendingTransactions: true for whole transactions."),
         result=QUANTITY,
     )
@@ -275,7 +275,8 @@ class Subscriptions:
     def _make_sender(self, identifier: str, notify: Notify) -> Tell:
         async def tell(result: object) -> None:
             if self._paid_s <= 0:
-                async with self._blocks.budget:  # connections take turns: else all would send in one pass of the loop
+                # Connections take turns. Otherwise, they would all send in the same pass of the event loop.
+                async with self._blocks.budget:
                     self._blocks.budget.spend(NOTICES_AT_ONCE * NOTICE_S - self._paid_s)
                 self._paid_s = NOTICES_AT_ONCE * NOTICE_S
             if identifier in self._running:  # the client may have unsubscribed meanwhile

@@ -88,7 +88,7 @@ class TraceMethods:
     @rpc(
         "debug_traceCall",
         Param("transaction", CALL, "The call to trace."),
-        optional("block", BLOCK, "The block after which the call is made.", LATEST),
+        optional("block", BLOCK, "The call runs on the state after this block.", LATEST),
         _CONFIG,
         result=_TRACE,
     )

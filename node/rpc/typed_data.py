@@ -26,7 +26,7 @@ class TypedData:
 
 
 def parse_typed_data(value: object) -> TypedData:
-    """Read and hash a document, or its JSON text, with types, primaryType, domain and message. Raises BadValue."""
+    """Parse and hash an EIP-712 document, given as an object or as JSON text. Raises BadValue."""
     if isinstance(value, str):
         try:
             value = orjson.loads(value)
@@ -138,7 +138,7 @@ def _encode_atom(kind: str, value: object) -> bytes:
 
 
 def _integer(value: object) -> int:
-    """A number, or its text in decimal or hex: JSON's numbers are too short for 256 bits."""
+    """Parse an integer from a number, or from a decimal or hex string, since JSON numbers cannot hold 256 bits."""
     if isinstance(value, int) and not isinstance(value, bool):
         return value
     if isinstance(value, str) and len(value) <= 80 and re.fullmatch(r"0x[0-9a-fA-F]+|-?[0-9]+", value):
@@ -150,7 +150,7 @@ def _encode_integer(number: int, *, bits: int, signed: bool) -> bytes:
     try:
         number.to_bytes(bits // 8, "big", signed=signed)
     except OverflowError:
-        raise BadValue(f"{number} does not fit {bits} bits") from None
+        raise BadValue(f"{number} does not fit in {bits} bits") from None
     return number.to_bytes(32, "big", signed=signed)
 
 

@@ -109,7 +109,10 @@ def receipt_view(loaded: LoadedBlock, index: int) -> View:
 
 
 def log_view(log: EventLog, header: Header, transaction_hash: bytes, index: int, log_index: int) -> View:
-    """An event log of transaction `index`; `log_index` counts within the block. `removed` is never true here."""
+    """An event log in JSON form. `index` is its transaction's position in the block, and `log_index` is its own.
+
+    `removed` is always false, because final blocks are never reverted.
+    """
     return {
         "address": data(log.address),
         "topics": [data(topic) for topic in log.topics],

@@ -26,7 +26,7 @@ class FileDisk:
     async def append_guard(self, records: tuple[bytes, ...]) -> None:
         """Append records to the sign guard's file, and sync it. Compact the file when it has grown too large."""
         if self._guard is None:
-            raise GuardError("a node without a guard was about to sign")
+            raise GuardError("cannot sign: this node has no sign guard")
         began_s = time.perf_counter()
         await asyncio.get_running_loop().run_in_executor(self._thread, self._append, self._guard, records)
         self._syncs.observe("guard", time.perf_counter() - began_s)

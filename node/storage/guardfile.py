@@ -1,7 +1,7 @@
 """The sign guard's file, which records what a validator signs.
 
-A record is appended and synced before every signature. A lock keeps other processes from using the file. Compaction
-replaces the file with one atomic rename.
+A signature is sent only after its record is appended and synced. A lock keeps other processes from using the file.
+Compaction replaces the file with one atomic rename.
 """
 
 import fcntl
@@ -23,7 +23,7 @@ class GuardError(OperatorError):
 
 
 def create(path: Path, domain: Domain, address: bytes, *, lost: bool = False) -> None:
-    """Write a new guard file. `lost`: the validator may have signed before, and its old guard is gone.
+    """Write a new guard file. Set `lost` if the validator may have signed before and its old guard is gone.
 
     Raises FileExistsError if there is a file already.
     """
@@ -60,7 +60,7 @@ class GuardFile:
         except GuardCorrupt as error:
             os.close(self._descriptor)
             raise GuardError(
-                f"{path}: {error}; move it away and start again: the node then signs nothing until that is safe"
+                f"{path}: {error}; move it away and start again. The node will resume signing once it is safe to do so"
             ) from None
         # Rewrite the whole file before signing anything. If the last sync failed or was interrupted, the bytes just
         # read may exist only in the page cache, and a later sync may skip them. They must be durable, since the node
@@ -101,7 +101,7 @@ class GuardFile:
                 self._path,
             )
         elif self._logged[0]:
-            log.warning("the guard is whole again: this validator signs above height %d", self.state.floor)
+            log.warning("the guard has recovered: this validator signs above height %d", self.state.floor)
         self._logged = now
 
     def compact(self) -> None:

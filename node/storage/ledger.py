@@ -26,21 +26,21 @@ from node.storage.store import Database, Store, block_writes
 EXECUTED_MAX = 8
 KNOWN_MAX = 8_192  # the cache of the head's state is cleared above this many accounts or storage slots
 RECENT_MAX = 64  # final blocks kept decoded, for clients that follow the head
-# Maximum encoded size of these recent blocks. Decoded, small transactions take ten times as much memory.
+# Maximum total encoded size of the recent blocks. Small transactions take ten times as much memory once decoded.
 RECENT_BYTES_MAX = 8 << 20
 
 
 class Ledger:
-    """Final blocks and the state after them. Nothing here is shown before it is durable.
+    """Final blocks and the state after them. A block becomes visible to readers only once it is on disk.
 
     Args:
         database: where the blocks are stored; if it is empty, block 0 is written.
         genesis: the network's parameters.
         overrides: the operator's overrides; see `chain.override`.
-        run_keys: how many ids make a run in `RecordIndex`; it must never change for a database.
+        run_keys: the number of ids per sorted run in `RecordIndex`; it must never change for a database.
 
     Raises:
-        OverrideError: an override is of another network, or contradicts what is final here.
+        OverrideError: an override belongs to another network, or contradicts a final block.
         LedgerError: the database belongs to another network, lacks data, or needs a newer program.
     """
 
@@ -98,9 +98,9 @@ class Ledger:
         upgrade_ready: Callable[[int], bool] = lambda _: True,
         on_tick: Callable[[], None] = lambda: None,
     ) -> BuiltBlock:
-        """Build a block of these transactions on the head. Those that cannot be included are in the result's `dropped`.
+        """Build a block on top of the head. The result's `dropped` lists the transactions that could not be included.
 
-        `upgrade_ready` and `on_tick` are explained at `build_block`.
+        See `build_block` for `upgrade_ready` and `on_tick`.
         """
         built = build_block(
             self,
@@ -164,9 +164,9 @@ class Ledger:
         self._read_rules()
 
     def _read_rules(self) -> None:
-        """Reload the rules and the pending upgrade if `members.changes` has advanced.
+        """Reload the rules and the pending upgrade if the counter `members.changes` has increased.
 
-        Neither can change without a change of membership, which that counter records.
+        The rules and the upgrade only ever change together with the membership, so checking this counter is enough.
         """
         state = self.state()
         changes = members.changes(state)
@@ -176,7 +176,7 @@ class Ledger:
             self.upgrade = decided(state, self.rules.version)
 
     def _choose_next(self, named: tuple[bytes, ...]) -> None:
-        """Set the validators for the next height. An override takes precedence over `named`, the head's own list."""
+        """Set the next height's validators to `named`, the set that the head specifies, unless an override applies."""
         self.override = override_after(self.head, self._overrides)
         self.next_validators = self.override.validators if self.override else named
 
@@ -192,7 +192,8 @@ class Ledger:
             )
         if block is not None and block.extra_data != override.committed:
             raise OverrideError(
-                f"block {block.number} is final here without the override, so no quorum was lost: remove the override"
+                f"remove the override: block {block.number} became final without it, which shows that "
+                "no quorum was lost"
             )
 
     def _remember(self, executed: Executed) -> None:

@@ -15,15 +15,15 @@ from node.storage.torntail import cut_torn_tail
 logger = logging.getLogger(__name__)
 
 WRITE_BUFFER_BYTES = 8 << 20
-"""A larger buffer is merged less often, but writes to it miss the processor's caches. At two million ballots, each
-ballot cost the same CPU time with 8, 16 and 32 MiB. With 32 MiB, 128 MB were merged at a time, and the process took 70
-MB more memory.
+"""A larger buffer needs fewer compactions, but causes more CPU cache misses. With two million ballots stored, the CPU
+time per ballot was the same for 8, 16 and 32 MiB. With 32 MiB, each compaction merged 128 MB, and the process used
+70 MB more memory.
 """
 CACHE_BYTES = 32 << 20
 BLOOM_BITS_PER_KEY = 10
 COMPRESSION = None
-"""Hashes, signatures and ciphertexts cannot be compressed. With a million ballots, Snappy saved 1 % of the space. It
-took more than half of the 20 µs per ballot that LevelDB's thread used.
+"""Hashes, signatures and ciphertexts cannot be compressed. With a million ballots, Snappy saved only 1 % of the space.
+LevelDB's thread used 20 µs per ballot, and spent more than half of that time in Snappy.
 """
 
 
@@ -62,7 +62,8 @@ class LevelDB:
         Raises DatabaseError.
         """
         try:
-            with self._db.write_batch(sync=synced, transaction=True) as batch:  # else an error could leave half a batch
+            # Without `transaction=True`, an exception could leave half of the batch written.
+            with self._db.write_batch(sync=synced, transaction=True) as batch:
                 put = batch.put
                 for key, value in puts.items():
                     put(key, value)
@@ -71,7 +72,8 @@ class LevelDB:
 
     def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """The pairs with start ≤ key < stop, in key order or reversed; verifies checksums. Raises DatabaseError."""
-        # In reverse, plyvel finds nothing if `start` is the only key in the range: so the lower bound is checked here.
+        # Work around plyvel: its reverse scan misses `start` if that is the only key in the range.
+        # For a reverse scan, the loop below therefore checks the lower bound itself.
         lower = None if reverse else start
         try:
             with self._db.iterator(start=lower, stop=stop, reverse=reverse, verify_checksums=True) as pairs:
@@ -94,7 +96,7 @@ class LevelDB:
         return dict(zip(ranges, sizes, strict=True))
 
     def files_bytes(self) -> int:
-        """Bytes of all files of the database."""
+        """The total size of the database's files, in bytes."""
         total = 0
         for file in self.path.iterdir():
             with contextlib.suppress(FileNotFoundError):  # a compaction has deleted it meanwhile

@@ -1,9 +1,9 @@
 """Prunes old states: deletes trie nodes that no kept state can reach. Nothing else may write in the meantime.
 
 This is mark and sweep, not reference counting, since a trie node is stored once, under its hash, for many states.
-Everything that the kept roots reach is marked, and the rest is deleted. A database still opens after a crash in the
-middle: the oldest kept height is synced before the first deletion, and the next start deletes the rest. Blocks,
-receipts, event logs, certificates and the contracts' records stay, so the node still serves peers that catch up.
+Trie nodes reachable from the kept roots are marked, and all others are deleted. A crash during pruning is harmless:
+the oldest kept height is synced before the first deletion, and the next start finishes the sweep. Blocks, receipts,
+event logs, certificates and the contracts' records are kept, so the node can still serve peers that are catching up.
 """
 
 import logging

@@ -9,9 +9,10 @@ next block. A run is never changed or merged. It consists of pages of PAGE_KEYS 
 and the page's first id. Its value holds the last four bytes and the position of each id. After a restart, the in-memory
 ids are reloaded from the logs, using the ranges stored under `_STATE`.
 
-Bloom filters tell which runs may hold a key. Each run and each group of RUNS_A_GROUP runs has one. So 999 of
-1,000 new ids need no search of any run. The filters use Python's hash, which depends on a secret of the process, so
-nobody can choose ids that collide. They are not stored: after a start, a run is searched until its filter is rebuilt.
+Each run has a Bloom filter, and so does each group of RUNS_A_GROUP runs. With these filters, 999 of 1,000 new ids are
+recognised as new without searching any run. The filters use Python's hash, which has a secret seed in each process, so
+nobody can choose ids that collide. The filters are not stored. After a restart, look-ups search a run directly until
+its filter has been rebuilt.
 """
 
 from bisect import bisect
@@ -27,9 +28,9 @@ from chain.errors import LedgerError
 
 RUN_KEYS = 1 << 16
 PAGE_KEYS = 64
-KEY_BYTES = 38  # prefix, the log's number (u32), "n" (id) or "r" (record id), and the id itself (32)
+KEY_BYTES = 38  # prefix (1 byte) ‖ log number (4) ‖ "n" for an id or "r" for a record id (1) ‖ the id (32)
 VALUE_BYTES = 6
-# The length of the log's number plus the letter "n" or "r" in a key. All keys of a page share these bytes.
+# A key's "kind" is its log number (4 bytes) and its letter "n" or "r" (1). All keys of a page have the same kind.
 _KIND_BYTES = 5
 _MARK_BYTES = 4  # a page stores only the last bytes of each id, as a fingerprint
 _ITEM_BYTES = _MARK_BYTES + VALUE_BYTES
@@ -159,7 +160,7 @@ class RecordIndex:
         """Add the ids of a block that is now stored. Raises ValueError unless this block was the last one packed."""
         packed, self._packed = self._packed, None
         if packed is None or packed.height != height:
-            raise ValueError(f"block {height} was not packed last")
+            raise ValueError(f"block {height} is not the block that was last passed to `pack`")
         if packed.closes_run:
             self._append(_Run(self._runs, _filter(self._recent)))
             self._runs += 1
@@ -191,8 +192,8 @@ class RecordIndex:
                     in_pages += len(page) // _ITEM_BYTES
                 if not keys or in_pages != len(keys):  # without this check, the run's ids would be taken for new ones
                     raise LedgerError(
-                        f"run {run.number} (of {self._runs}) of the index of ids has {in_pages} ids, but its logs have "
-                        f"{len(keys)}: {_DAMAGED}"
+                        f"run {run.number} of the id index ({self._runs} runs) holds {in_pages} ids, but the log "
+                        f"entries that it covers hold {len(keys)}: {_DAMAGED}"
                     )
                 run.filter = _filter(keys)
                 group.unread_count -= 1
@@ -212,7 +213,7 @@ class RecordIndex:
             self._groups.append(_Group(self._run_keys))
 
     def _keep(self, pairs: Mapping[bytes, bytes]) -> None:
-        """Keep new ids in memory and in the last group's filter, until they form the next run."""
+        """Hold new ids in memory until the next run is written, and add them to the last group's Bloom filter."""
         self._recent.update(pairs)
         self._groups[-1].filter.update(pairs)
 

@@ -1,4 +1,4 @@
-"""Stores final blocks in the database: one synced batch for each block, from which a restart continues."""
+"""Stores each final block in the database as one synced batch. A restart continues from the last stored block."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -50,7 +50,7 @@ FORMAT_OLDEST = 5
 """
 # A transaction's position is stored as height × _INDEXES + index. No block has this many transactions.
 _INDEXES = 1 << 20
-# A stored block's header lies within this many bytes: msgpack's prefixes for a list (1) and bytes (3), then the header.
+# How many bytes of a stored block to read to get its header. The header follows two msgpack prefixes of 1 and 3 bytes.
 _HEADER_PREFIX_BYTES = 1 + 3 + HEADER_BYTES_MAX
 
 
@@ -89,7 +89,7 @@ def block_writes(
     Args:
         certificate: None only for block 0.
         validators_changed: whether the validator set changes at the next height.
-        overridden: whether this block installs an override. If so, the new validators already decided this block.
+        overridden: whether this block installs an override. If so, the override's validators also decided this block.
     """
     block = executed.block
     height = block.number
@@ -133,8 +133,8 @@ class Store:
         if version < FORMAT_OLDEST:
             raise LedgerError(
                 f"the database has format {version}, written by an older psephos; this one, {VERSION}, reads format "
-                f"{FORMAT_VERSION}: move the folder away and start again, and the node fetches the chain from peers "
-                "(one node after the other, while the others still hold it)"
+                f"{FORMAT_VERSION}: move the folder away and start again, and the node fetches the chain from peers. "
+                "Do this on one node at a time, so that the other nodes still have the chain"
             )
         return genesis_hash
 
@@ -151,7 +151,7 @@ class Store:
         if value is None:
             return None
         unpacker = msgpack.Unpacker()
-        unpacker.feed(value[:_HEADER_PREFIX_BYTES])  # the header stands first, and the transactions may be megabytes
+        unpacker.feed(value[:_HEADER_PREFIX_BYTES])  # skip the transactions, which may be megabytes long
         unpacker.read_array_header()
         return decode_header(unpacker.unpack())
 
@@ -207,13 +207,13 @@ class Store:
     def locate(self, transaction_hash: bytes) -> tuple[int, int] | None:
         """(height, index) of a final transaction."""
         value = self.database.get(_transaction_key(transaction_hash))
-        if value is None:  # format 5
+        if value is None:  # database format 5 used the full hash as the key
             value = self.database.get(keyspace.TRANSACTION + transaction_hash)
             return None if value is None else (int.from_bytes(value[:8], "big"), int.from_bytes(value[8:], "big"))
         return divmod(int.from_bytes(value, "big"), _INDEXES)
 
     def validators(self, height: int) -> tuple[bytes, ...]:
-        """The sorted validators that decide `height` (1 or higher): the last set that was stored at or below it."""
+        """The sorted validators that decide `height` (1 or higher). This is the last set stored up to that height."""
         for _, value in self.database.scan(
             _at(keyspace.VALIDATORS, 0), _at(keyspace.VALIDATORS, max(height, 1) + 1), reverse=True
         ):

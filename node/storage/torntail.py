@@ -1,8 +1,8 @@
 """Cuts the torn tail off a LevelDB log file: the last batch, if a power loss interrupted its writing.
 
-A batch is acknowledged after its sync, so an interrupted last one may be lost. LevelDB itself accepts a file that
-merely ends too early. But on some file systems, the torn part reads as zeros or as old bytes. LevelDB with paranoid
-checks then refuses the whole database. Damage before the last batch is no torn tail, and LevelDB still refuses it.
+An interrupted batch was never acknowledged, so it is safe to discard. LevelDB itself accepts a file that is merely
+truncated. But on some file systems, the torn part reads as zeros or as old bytes. LevelDB with paranoid checks then
+refuses to open the database. Damage before the last batch is not repaired, so LevelDB still reports it as corruption.
 
 Formats: github.com/google/leveldb/blob/main/doc/log_format.md, and db/version_edit.cc for what a MANIFEST holds.
 """
@@ -63,7 +63,7 @@ def cut_torn_tail(path: Path) -> int:
 
 
 def torn_from(data: bytes) -> int | None:
-    """The offset of this log's damaged last batch. None when none is damaged, or when another batch follows it."""
+    """The offset of the log's last batch if it is damaged. None if the log is intact or is damaged earlier."""
     position = batch = 0
     while position < len(data):
         room = _BLOCK_BYTES - position % _BLOCK_BYTES
@@ -103,7 +103,7 @@ def _records(data: bytes) -> Iterator[bytes]:
 
 
 def _log_number(edit: bytes, known: int) -> int:
-    """The log number in a version edit, or `known` if the edit has none."""
+    """The log number in a MANIFEST record (a "version edit"), or `known` if the record has none."""
     position = 0
     if edit[:1] == bytes((_COMPARATOR,)):
         length, position = _varint(edit, 1)
@@ -124,7 +124,7 @@ def _varint(data: bytes, position: int) -> tuple[int, int]:
 
 
 def _kind_at(data: bytes, position: int) -> int | None:
-    """The kind of the whole record at `position`; None when there is none."""
+    """The kind of the record at `position`, or None if no intact record starts there."""
     header = data[position : position + _HEADER_BYTES]
     length, kind = int.from_bytes(header[4:6], "little"), header[6] if len(header) == _HEADER_BYTES else 0
     end = position + _HEADER_BYTES + length

@@ -1,9 +1,10 @@
 """Reads from the chain's state what a trustee has to do next: help to make a key, decrypt a sum, or publish counts.
 
-This module does no I/O, and its only memory is `Kept`. So its answers are right even after a crash or a restore.
-While a node fetches blocks, the state may be old. So secrets that a later block may need are not erased, and a sum is
-decrypted only if a block's timestamp shows that the sum is complete. Decrypting both a partial sum and the full sum
-would reveal the sum of the remaining ballots.
+This module does no I/O and keeps no state besides `Kept`, so its answers are right even after a crash or a restore.
+
+The chain's state may be out of date while the node catches up, so secrets that a later block may need are not erased.
+A sum is decrypted only after a block's timestamp shows that no more ballots can arrive. Otherwise, the difference
+between an early sum and the final sum would reveal the sum of the later ballots.
 """
 
 from collections.abc import Iterable, Mapping
@@ -31,9 +32,9 @@ from chain.state import State
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """A trustee's secrets, by ceremony number. They are on disk before anything derived from them is sent.
+    """A trustee's secrets, by ceremony number. They are saved to disk before anything derived from them is sent.
 
-    `secrets` are for ceremonies under way, `shares` for the keys that elections still need.
+    `secrets` holds the secrets of unfinished ceremonies. `shares` holds the key shares that elections still need.
     """
 
     secrets: Mapping[int, Secrets] = field(default_factory=dict)
@@ -42,9 +43,9 @@ class Kept:
 
 @dataclass(frozen=True, slots=True)
 class Duty:
-    """A trustee's next step: write `kept` durably, then send `data` to the contract `to`. Without `to`, send nothing.
+    """A trustee's next step: save the secrets in `kept` to disk, then send `data` to the address `to`.
 
-    `words` describe the duty in logs.
+    If `to` is empty, nothing is sent. `words` is the duty's description for the log.
     """
 
     kept: Kept
@@ -118,8 +119,8 @@ def _file_complaint(state: State, found: Ceremony, kept: Kept, place: int, deale
 def _forget(newest: Ceremony | None, needed: set[int], kept: Kept) -> Duty | None:
     """Erase the secrets of ceremonies that are over, and the shares of keys that are not `needed` any more.
 
-    Secrets of ceremonies newer than the state are kept. After a restore from backup, the node may not have fetched
-    those blocks yet.
+    The secrets of a ceremony that the state does not list yet are kept. After a restore from backup, the node may
+    still have to fetch the blocks of that ceremony.
     """
     last = 0 if newest is None else newest.number
     over = last if newest is None or newest.phase >= Phase.CONFIRMED else last - 1
@@ -127,7 +128,7 @@ def _forget(newest: Ceremony | None, needed: set[int], kept: Kept) -> Duty | Non
     shares = {number: share for number, share in kept.shares.items() if number > over or number in needed}
     if len(secrets) == len(kept.secrets) and len(shares) == len(kept.shares):
         return None
-    return Duty(Kept(secrets, shares), "erases secrets that nothing needs any more")
+    return Duty(Kept(secrets, shares), "erases secrets that are no longer needed")
 
 
 # --- counting ----------------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""The trustee of a node: looks at each new block for something to do, keeps its secrets, and sends its transactions."""
+"""Runs a node's trustee: checks for duties after each block, stores the secrets, and sends the transactions."""
 
 import asyncio
 import contextlib
@@ -53,9 +53,9 @@ class Trustee:
         self._submit = submit
         self._kept = read_kept(path)
         self._watched: set[int] = set()  # secret elections that are not finished
-        self._seen = 0  # how many secret elections have been looked at
+        self._seen = 0  # number of secret elections read from the chain so far
         self._advanced = asyncio.Event()
-        self._last: tuple[str, float] = "", 0.0  # what was sent last, and when
+        self._last: tuple[str, float] = "", 0.0  # description and monotonic time of the last duty sent
 
     def head_advanced(self) -> None:
         """Check for duties again, since a new block is final."""
@@ -68,9 +68,9 @@ class Trustee:
                 while await self._work():
                     pass
             except Exception:
-                log.exception("the trustee failed, and tries again in %.0f s", AGAIN_AFTER_S)
+                log.exception("the trustee failed, and will try again in %.0f s", AGAIN_AFTER_S)
                 await asyncio.sleep(AGAIN_AFTER_S)
-            with contextlib.suppress(TimeoutError):  # look at the clock, too: an election may end without a new block
+            with contextlib.suppress(TimeoutError):  # also wake on a timer: an election may end without a new block
                 await asyncio.wait_for(self._advanced.wait(), CLOCK_S if self._watched else None)
             self._advanced.clear()
 
@@ -108,7 +108,7 @@ class Trustee:
         return None
 
     def _is_waiting(self, state: State) -> bool:
-        """Whether a transaction of this node is still waiting. Its outcome may change the next duty."""
+        """Whether one of this node's transactions is still in the mempool. Its outcome may change the next duty."""
         nonce = state.nonce(self._key.address)
         return self._mempool.pending_nonce(self._key.address, nonce) > nonce
 

@@ -12,7 +12,7 @@ from serving.keyfiles import SecretError, read_private
 
 
 def read_kept(path: Path) -> Kept:
-    """Read the secrets; there are none if the file does not exist yet. Raises SecretError, which never quotes them."""
+    """Read the secrets. A missing file means no secrets. Raises SecretError, whose message never contains a secret."""
     if not path.exists():
         return Kept()
     content = read_private(path, "the trustee's secrets")
@@ -21,7 +21,7 @@ def read_kept(path: Path) -> Kept:
         secrets = {int(number): _read_secrets(each) for number, each in document["ceremonies"].items()}
         shares = {int(number): _read_scalar(share) for number, share in document["shares"].items()}
     except (ValueError, KeyError, TypeError):
-        raise SecretError(f"the trustee's secrets {path} are damaged: restore the latest backup") from None
+        raise SecretError(f"the trustee's secrets in {path} are damaged: restore the latest backup") from None
     return Kept(secrets, shares)
 
 

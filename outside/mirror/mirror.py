@@ -35,7 +35,7 @@ class Mirror:
         until: int | None = None,
         publications: PublicationReader | None = None,
     ) -> None:
-        """`until` is the last height to copy. HEAD means the newest block at start-up, and None means no end."""
+        """`until` is the last height to copy. Pass HEAD to stop at the head as of start-up, or None to never stop."""
         self._source, self._store, self._until, self._publications = source, store, until, publications
         self._network = f"psephos-{source.domain.chain_id}"
         self._indexed = False
@@ -46,7 +46,7 @@ class Mirror:
         self._began_s = self._logged_s = time.monotonic()
 
     async def run(self) -> None:
-        """Mirror up to the height `until`. Raises MirrorError, or StoreUnavailable if the database never answered."""
+        """Copy blocks up to height `until`. Raises MirrorError, or StoreUnavailable if the first connection fails."""
         # Do not retry the first connection, because a failure may mean that the URL is wrong.
         last = await self._store.open(self._source.domain)
         pause_s = PAUSE_S
@@ -99,7 +99,7 @@ class Mirror:
         if (writing := self._writing) is not None:
             try:
                 await asyncio.shield(writing)
-            finally:  # keep an unfinished task: if this wait is cancelled, `_follow` waits for it again
+            finally:  # if this wait is cancelled, keep the unfinished task so that `_follow` can await it again
                 if writing.done():
                     self._writing = None
 
@@ -129,7 +129,7 @@ class Mirror:
             return None
         except NotProven as error:
             log.error("✗ no validator serves blocks that follow those in the database: %s", error)
-            walk.distrusted.clear()  # ask all validators again: they may have been repaired
+            walk.distrusted.clear()  # retry every validator, since the faulty ones may have been repaired
             await asyncio.sleep(PAUSE_S_MAX)
             return None
         return await asyncio.to_thread(Rows, blocks, self._network)  # in a thread, so that the follower need not wait
@@ -144,14 +144,14 @@ class Mirror:
             log.info("block %d of %d: %d records, %.0f a second", rows.height, head, self._records, rate)
 
     async def _finish_loading(self, walk: Walk, *, is_last: bool = False) -> None:
-        """Create the indexes, once. From time to time, also read which blocks were published in public chains."""
+        """Create the indexes on the first call. Also copy new publications whenever they are due to be read."""
         await self._await_write()
         if not self._indexed:
             await self._store.make_indexes()
             self._indexed = True
             passed_s = time.monotonic() - self._began_s
             height = walk.head.header.number
-            log.info("✓ the database has block %d: %d records in %.1f s", height, self._records, passed_s)
+            log.info("✓ the database is at block %d: copied %d records in %.1f s", height, self._records, passed_s)
         if self._publications is not None and (is_last or time.monotonic() >= self._look_again_s):
             self._look_again_s = time.monotonic() + PUBLICATIONS_EVERY_S
             await self._store.add_publications(await self._publications.read())

@@ -29,16 +29,17 @@ class PublicationReader:
         await self._http.aclose()
 
     async def read(self) -> list[Published]:
-        """The next publications, oldest first; none if the gateway does not answer, or has no more.
+        """Fetch the next page of publications, oldest first. Returns an empty list if the request fails.
 
-        If the page is not full, the next call reads it again: a slow public chain may still publish an older block.
+        A page that is not full is fetched again on the next call, because a publication of an older block may
+        still arrive from a slow public chain.
         """
         try:
             answer = await self._http.get(self._url, params={"after": self._after})
             documents = answer.raise_for_status().json()["publications"]
             found = [check_publication(parse_publication(json.dumps(one).encode()), self._domain) for one in documents]
         except (httpx.HTTPError, InvalidReceipt, ValueError, KeyError, TypeError) as error:
-            log.warning("⚠ the gateway serves no publications: %s", str(error) or type(error).__name__)
+            log.warning("⚠ cannot read publications from the gateway: %s", str(error) or type(error).__name__)
             return []
         if len(found) >= FULL_PAGE:
             self._after = found[-1].named.height - 1

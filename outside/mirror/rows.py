@@ -38,7 +38,7 @@ COLUMNS = {  # in the order in which tables are written
 }
 CHANGES = {"ElectionClosed": "closes_at", "ElectionCancelled": "cancelled_at", "Counted": "counts"}
 _TIME_MAX = 253_402_300_799  # the end of the year 9999, which is the limit of Python's `datetime`
-_UUID_REST = bytes(16)  # the zero bytes after the UUID in a batch id
+_UUID_PADDING = bytes(16)  # the zero bytes after the UUID in a batch id
 
 
 def publication_row(one: Published) -> Row:
@@ -125,7 +125,7 @@ class Rows:
         cast = read_cast(transaction, receipt)
         if cast is None:
             return
-        # Pass the election's id as a string. With SQLite, converting a Decimal takes longer than the rest of the row.
+        # Pass the election id as a string: for SQLite, one Decimal takes longer to convert than all other columns.
         election, index, ballots = str(cast.election), cast.first_index, self.tables["ballots"]
         for ballot, outcome in zip(cast.records, cast.outcomes, strict=True):
             if outcome is Outcome.ACCEPTED:  # refused ballots are not in the election's log
@@ -169,7 +169,7 @@ class Rows:
 
 
 def _election_event(event_log: EventLog) -> tuple[str, tuple[Any, ...]]:
-    """Name and arguments of an event of an elections contract; an empty name for any other event."""
+    """Decode an event into its name and arguments. The name is empty unless an elections contract emitted it."""
     abi = {ELECTIONS: elections.ABI, SECRET_ELECTIONS: secrecy.ABI}.get(event_log.address)
     return (abi and abi.decode_event(event_log)) or ("", ())
 
@@ -177,7 +177,7 @@ def _election_event(event_log: EventLog) -> tuple[str, tuple[Any, ...]]:
 def _election(header: Header, transaction: Transaction) -> Row:
     """The row for the election that this transaction created. Uses the calldata, as the event lacks some fields."""
     data = transaction.data
-    if transaction.to == VOTER_CODES:  # this contract creates an election with texts for voters
+    if transaction.to == VOTER_CODES:  # a call to this contract wraps the call that creates the election
         _, data = voter_codes.ABI.decode_call("create", data)
     is_secret = data[:4] == secrecy.ABI.functions["create"].id
     abi = secrecy.ABI if is_secret else elections.ABI
@@ -208,18 +208,18 @@ def _text(value: str) -> str:
     return value.replace("\0", "\ufffd")
 
 
-@lru_cache(maxsize=16)  # since a block and all its records have the same time
+@lru_cache(maxsize=16)  # a block and all its records share one timestamp, so most calls hit the cache
 def _time(seconds: int) -> datetime:
     """Convert a Unix time to UTC. Times beyond the range of `datetime` are clamped to the end of the year 9999."""
     return datetime.fromtimestamp(min(seconds, _TIME_MAX), UTC)
 
 
 def _ids(batch: bytes) -> tuple[UUID, UUID | None]:
-    """The id that the gateway gives an anchor, and the UUID of the anchor's batch.
+    """Return an anchor's id (as the gateway assigns it) and the UUID of its batch.
 
-    A batch id normally consists of a UUID and 16 zero bytes, but the chain accepts any 32 bytes. For any other form,
-    the batch's UUID is None, and the anchor's id is derived from a hash of the batch id.
+    A batch id is normally a UUID followed by 16 zero bytes, but the chain accepts any 32 bytes. If the id is not in
+    the normal form, the batch's UUID is None, and the anchor's id is derived from a hash of the batch id.
     """
-    if batch[16:] == _UUID_REST:
+    if batch[16:] == _UUID_PADDING:
         return UUID(anchor_id(batch)), UUID(bytes=batch[:16])
     return UUID(bytes=sha256(batch).digest()[:16], version=5), None

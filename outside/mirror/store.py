@@ -1,4 +1,4 @@
-"""The database interface of a mirror: read the position where it stopped, and write rows in one transaction."""
+"""The interface through which a mirror finds its last stored block and writes new rows in one transaction."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -31,7 +31,7 @@ class MirrorStore(Protocol):
         """Add the rows of some blocks, all or none. Raises MirrorError or StoreUnavailable."""
 
     async def add_publications(self, found: Sequence[Published]) -> None:
-        """Add new publications. Skips any whose height and hash match no row of `blocks`. Raises StoreUnavailable."""
+        """Add each new publication whose block (height and hash) is in `blocks`. Raises StoreUnavailable."""
 
     async def make_indexes(self) -> None:
         """Create the indexes for queries. Call this after catch-up, because indexes make loading four times slower."""
@@ -51,5 +51,5 @@ def check_origin(found: tuple[int, int, bytes], domain: Domain) -> None:
 
 
 def second_mirror(height: int) -> MirrorError:
-    """The error if another mirror has written a block first."""
+    """Return the error to raise when another mirror has already written the block at `height`."""
     return MirrorError(f"another mirror writes to this database: block {height} is there already")

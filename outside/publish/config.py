@@ -33,7 +33,7 @@ class PublishConfig(Settings):
     tip_min_gwei: Annotated[float, Field(ge=0, description="the minimum tip that the chain's nodes accept")] = 0.0
     raise_after_s: Annotated[float, Field(gt=0, description="seconds to wait before the fee is raised")] = 180.0
     confirmations: Annotated[
-        int | None, Field(ge=1, description="how many later blocks make a block final, if there is no tag `finalized`")
+        int | None, Field(ge=1, description="blocks to wait for finality, on chains without the `finalized` tag")
     ] = None
     state: Annotated[Path, Field(description="file that tracks pending transactions; never delete it")] = Path(
         "publisher.json"

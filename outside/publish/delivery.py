@@ -1,4 +1,4 @@
-"""Sends publications to gateways, oldest first. So a gateway's newest publication shows where to resume."""
+"""Sends publications to gateways, oldest first, so that delivery can resume after a gateway's newest publication."""
 
 import json
 import logging
@@ -23,7 +23,7 @@ class Deliveries:
         headers = {} if api_key is None else {"X-API-Key": api_key}
         self._http = httpx.AsyncClient(timeout=TIMEOUT_S, trust_env=False, headers=headers)
         self._network = network
-        self._latest: dict[str, int | None] = dict.fromkeys(gateways)  # the newest publication's height, by gateway
+        self._latest: dict[str, int | None] = dict.fromkeys(gateways)  # gateway -> height of its newest publication
         self._again_s = dict.fromkeys(gateways, 0.0)
 
     async def close(self) -> None:
@@ -31,7 +31,7 @@ class Deliveries:
         await self._http.aclose()
 
     async def give(self, documents: list[Path]) -> None:
-        """Send each gateway the files that it lacks. File names are heights. A failed gateway is retried later."""
+        """Send each gateway the publications it lacks; failures are retried later. Each file is named by its height."""
         for gateway, latest in self._latest.items():
             if time.monotonic() < self._again_s[gateway] or (latest is not None and latest >= _height(documents)):
                 continue
@@ -39,7 +39,7 @@ class Deliveries:
                 await self._send_missing(gateway, documents)
             except (httpx.HTTPError, ValueError, KeyError, TypeError) as error:
                 reason = str(error) or type(error).__name__
-                log.warning("⚠ gateway %s does not take publications: %s", host_of(gateway), reason)
+                log.warning("⚠ cannot deliver publications to gateway %s: %s", host_of(gateway), reason)
                 self._latest[gateway], self._again_s[gateway] = None, time.monotonic() + AGAIN_S
 
     async def _send_missing(self, gateway: str, documents: list[Path]) -> None:

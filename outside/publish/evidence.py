@@ -13,8 +13,8 @@ from merkle.keccak import keccak256
 
 _LONDON = """parentHash sha3Uncles miner stateRoot transactionsRoot receiptsRoot logsBloom difficulty number gasLimit
     gasUsed timestamp extraData mixHash nonce baseFeePerGas"""
-_SINCE = "withdrawalsRoot blobGasUsed excessBlobGas parentBeaconBlockRoot requestsHash blockAccessListHash slotNumber"
-_HEADER = (*_LONDON.split(), *_SINCE.split())
+_NEWER = "withdrawalsRoot blobGasUsed excessBlobGas parentBeaconBlockRoot requestsHash blockAccessListHash slotNumber"
+_HEADER = (*_LONDON.split(), *_NEWER.split())
 _NUMBERS = "difficulty number gasLimit gasUsed timestamp baseFeePerGas blobGasUsed excessBlobGas slotNumber"
 _HEADER_NUMBERS = frozenset(_NUMBERS.split())
 _SIGNATURE = "yParity r s"
@@ -45,7 +45,7 @@ def encode_header(block: Mapping[str, Any]) -> bytes:
 
 
 def encode_transaction(shown: Mapping[str, Any]) -> bytes:
-    """The signed bytes of a transaction. Raises BadEvidence if its type is unknown, or its hash does not match."""
+    """Encode a JSON-RPC transaction as signed bytes. Raises BadEvidence for an unknown type or a hash mismatch."""
     kind = kind_of(shown)
     if kind not in _TRANSACTIONS:
         raise BadEvidence(f"this version of psephos does not know transactions of type {kind:#x}")
@@ -66,11 +66,11 @@ def make_publication(
 ) -> Publication:
     """Build the proof that a public block contains the transaction whose hash is `wanted`.
 
-    `transactions`: the signed bytes of all transactions that the block's root covers. Raises BadEvidence.
+    `transactions` holds the signed bytes of every transaction in the block's transactions trie. Raises BadEvidence.
     """
     header, hashes = encode_header(block), [keccak256(raw) for raw in transactions]
     if wanted not in hashes:
-        raise BadEvidence("the block does not have this transaction")
+        raise BadEvidence("the block does not contain the transaction")
     keys = [rlp.encode(rlp.encode_int(index)) for index in range(len(transactions))]
     root, nodes = patricia.update(lambda _: None, patricia.EMPTY_ROOT, dict(zip(keys, transactions, strict=True)))
     if root != _data(block["transactionsRoot"]):
@@ -103,7 +103,7 @@ def _data(value: Any) -> bytes:
     if value is None:
         return b""
     if not isinstance(value, str) or not value.startswith("0x"):
-        raise BadEvidence(f"{str(value)[:80]!r} is no hex data")
+        raise BadEvidence(f"{str(value)[:80]!r} is not 0x-prefixed hex data")
     return bytes.fromhex(value[2:])
 
 

@@ -7,7 +7,7 @@ GWEI = 10**9
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """The fees to offer. `most` is the maximum price, including the proposer's `tip` (None without EIP-1559)."""
+    """The fees to offer. `most` is the maximum price, tip included. `tip` is None on chains without EIP-1559."""
 
     most: int
     tip: int | None

@@ -51,7 +51,7 @@ class Memory:
     unproven: list[FinalTransaction] = field(default_factory=list)
 
     def save(self, path: Path) -> None:
-        """Replace the file, durably. Raises OSError."""
+        """Replace the state file atomically, and sync it to disk. Raises OSError."""
         write_atomically(path, json.dumps(asdict(self), indent=1), mode=0o600)
         sync_folder(path.parent)
 
@@ -74,7 +74,7 @@ def load_memory(path: Path, account: str, network: int) -> Memory:
     except FileNotFoundError:
         return Memory(account, network)
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise ConfigError(f"state {path} is not a valid publisher's state: {error}") from None
+        raise ConfigError(f"state {path} is not a valid publisher state file: {error}") from None
     if (memory.account, memory.network) != (account, network):
         raise ConfigError(
             f"state {path} belongs to account {memory.account} on chain {memory.network}: "

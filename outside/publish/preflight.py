@@ -47,7 +47,7 @@ async def _try_endpoint(config: PublishConfig, endpoints: Endpoints, url: str) -
         try:
             final: dict[str, Any] = await endpoints.ask(url, "eth_getBlockByNumber", "finalized", False)
         except ValidatorRefusal as error:
-            yield Finding(False, f"does not know final blocks ({error}): set the option `confirmations`")
+            yield Finding(False, f"does not support the `finalized` tag ({error}): set the option `confirmations`")
             return
         behind = head - hex_int(final["number"])
         yield Finding(True, f"its last block is {head}, and its last final block is {behind} blocks older")
@@ -74,5 +74,5 @@ async def _try_account(config: PublishConfig, endpoints: Endpoints, account: str
     cost = price * await endpoints.number("eth_estimateGas", call)
     a_year = cost * YEAR_S / config.interval_s / 10**18
     words = f"{account} has {balance / 10**18:.6f} coins; at {price / GWEI:.3g} gwei a publication costs"
-    yearly = f"or {a_year:.4g} a year if sent every {config.interval_s:g} s"
+    yearly = f"or {a_year:.4g} a year if one is sent every {config.interval_s:g} s"
     return Finding(balance > cost, f"{words} {cost / 10**18:.8f}, {yearly}")

@@ -1,7 +1,7 @@
-"""Publishes the hash of a block in a public chain, and tries again until it is final there.
+"""Writes a block's hash to a public chain, and retries until that transaction is final.
 
-Only one nonce is in use at a time, and a signed transaction is on disk before it is sent. So a crash, a reorganisation
-or a lost transaction pool costs time, but never a second payment.
+Only one nonce is in use at a time, and each signed transaction is saved to disk before it is sent. A crash, a
+reorganisation or a dropped transaction can therefore delay a publication, but never makes the account pay twice.
 """
 
 import json
@@ -45,16 +45,16 @@ class Publisher:
         config: PublishConfig,
         key: SigningKey,
         endpoints: Endpoints,
-        look: Callable[[], Awaitable[Candidate]],
+        fetch_head: Callable[[], Awaitable[Candidate]],
     ) -> None:
-        """`look` fetches our network's last final block.
+        """`fetch_head` fetches our network's last final block.
 
         Raises ConfigError if the state file belongs to another account.
         """
-        self._config, self._key, self._endpoints, self._fetch_head = config, key, endpoints, look
+        self._config, self._key, self._endpoints, self._fetch_head = config, key, endpoints, fetch_head
         self.account = "0x" + key.address.hex()
         self.memory = load_memory(config.state, self.account, config.chain_id)
-        self.affordable: int | None = None  # publications that the account could pay for at the last check
+        self.affordable: int | None = None  # how many publications the balance covered at the last check
 
     async def step(self, now_s: float) -> str:
         """Check the public chain and take the next action. Returns a status line. Raises OSError if a disk fails."""
@@ -70,12 +70,12 @@ class Publisher:
                 return f"no new records since block {last.height}, which is published"
             nonce = await self._endpoints.number("eth_getTransactionCount", self.account, "latest")
             if self.memory.nonce > nonce:
-                raise Unsure(f"{self.account} has {self.memory.nonce} final transactions; the endpoints count {nonce}")
+                raise Unsure(f"{self.account} has reached nonce {self.memory.nonce}, but the endpoints say {nonce}")
             return await self._send(now_s, nonce, found)
         except Unsure as error:
             return f"waiting for the endpoints: {error}"
         except NoValidator as error:
-            return f"waiting for our own network: {error}"
+            return f"waiting for the Psephos network: {error}"
 
     # -- sending -------------------------------------------------------------------------------------------------------
 
@@ -100,11 +100,11 @@ class Publisher:
         sent.append(signed)
         self.memory.save(self._config.state)  # before sending, so that a crash cannot cause a second payment
         refusal = await self._broadcast(signed)
-        what = f"block {signed.height} for {offer.most / GWEI:.3g} gwei at most, transaction {signed.hash}"
-        return f"sent {what}" if refusal is None else f"signed {what}, which is refused: {refusal}"
+        what = f"block {signed.height} in transaction {signed.hash}, offering up to {offer.most / GWEI:.3g} gwei"
+        return f"sent {what}" if refusal is None else f"signed {what}, but it was refused: {refusal}"
 
     async def _broadcast(self, signed: Signed) -> str | None:
-        """Send the transaction to every endpoint. If no endpoint accepts it, returns the first refusal, if any."""
+        """Send the transaction to every endpoint. Returns the first refusal, or None if any endpoint has it."""
         answers = await self._endpoints.ask_all("eth_sendRawTransaction", signed.raw)
         refusals = [str(answer) for answer in answers if isinstance(answer, ValidatorRefusal)]
         if not refusals or any(isinstance(answer, str) for answer in answers):
@@ -122,7 +122,7 @@ class Publisher:
         return Market(base_fee, max(tip, int(self._config.tip_min_gwei * GWEI)))
 
     async def _gas(self, calldata: bytes) -> int:
-        """Derive the gas limit from the endpoints' estimates, because gas costs vary between chains and forks."""
+        """Derive the gas limit from the endpoints' estimates, because the gas needed varies by chain and fork."""
         call = {"from": self.account, "to": self.account, "data": "0x" + calldata.hex()}
         return min(await self._endpoints.number("eth_estimateGas", call) * 5 // 4, GAS_MAX)
 
@@ -145,7 +145,7 @@ class Publisher:
         r, s = int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")
         return rlp.encode([*items, *map(rlp.encode_int, (chain_id * 2 + 35 + signature[64], r, s))])
 
-    # -- following -----------------------------------------------------------------------------------------------------
+    # -- tracking ------------------------------------------------------------------------------------------------------
 
     async def _track_pending(self, now_s: float) -> str:
         """Check whether one of the pending transactions is in a block, and whether that block is final."""
@@ -178,7 +178,7 @@ class Publisher:
         if number > final:
             return f"block {signed.height} is in public block {number}, not final yet: the last final block is {final}"
         if await ask.text("eth_getBlockByNumber", hex(number), False, field="hash") != block_hash:
-            return f"waiting: block {number} is being replaced"
+            return f"waiting: a reorganisation is replacing public block {number}"
         memory.unproven.append(FinalTransaction(signed.hash, signed.height, block_hash))
         memory.sent, memory.last, memory.nonce = [], signed, memory.nonce + 1
         memory.save(self._config.state)
@@ -206,7 +206,7 @@ class Publisher:
             self.memory.save(self._config.state)
 
     async def _publication(self, settled: FinalTransaction) -> Publication:
-        """Evidence from the first endpoint whose block has the right hashes. Raises BadEvidence or Unsure."""
+        """Build the evidence from the first endpoint that serves a valid block. Raises BadEvidence or Unsure."""
         gas_used = await self._endpoints.number("eth_getTransactionReceipt", settled.hash, field="gasUsed")
         fault = BadEvidence("no endpoint serves the block")
         for url in self._endpoints.urls:
@@ -232,7 +232,7 @@ async def read_publication(
         return make_publication(chain_id, block, transactions, hex_bytes(settled.hash), gas_used)
     except BadEvidence:
         raise
-    except Exception as error:  # endpoints are not trusted: after any malformed answer, the next one is asked
+    except Exception as error:  # an untrusted endpoint may send anything; the caller then tries the next endpoint
         raise BadEvidence(f"{type(error).__name__}: {error}") from None
 
 

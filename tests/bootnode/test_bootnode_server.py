@@ -157,7 +157,7 @@ def test_a_slow_sender_is_gone_within_ten_seconds() -> None:
 
 
 async def test_nothing_is_amplified(url: str) -> None:
-    """An answer is shorter than the record and does not quote it. The bootnode connects to no address in the record."""
+    """The response is shorter than the posted record and does not echo it. The record's endpoints are not dialled."""
     called: list[str] = []
 
     async def trap(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -1,4 +1,4 @@
-"""Tests the bootnode's table: its size limit, one record per address, and seats that strangers cannot take."""
+"""Tests the bootnode's table: its size limit, one record per address, and the space reserved for members."""
 
 import json
 from dataclasses import replace
@@ -93,7 +93,7 @@ numbers = st.tuples(st.integers(0, len(KEYS) - 1), st.integers(1, 4))
 
 @given(st.lists(numbers, max_size=60), st.integers(0, 5))
 def test_against_a_model(puts: list[tuple[int, int]], open_seats: int) -> None:
-    """Each reserved address keeps its newest record. The open seats go to the strangers that sent new records last."""
+    """Each reserved address keeps its newest record. Of the other addresses, the most recently updated are kept."""
     table = empty(open_seats=open_seats)
     newest: dict[int, int] = {}
     strangers: list[int] = []
@@ -163,7 +163,7 @@ def largest(number: int) -> PeerRecord:
 
 
 def test_strangers_cannot_make_the_listing_longer_than_nodes_read() -> None:
-    """Nodes refuse a longer listing, so strangers could cut them off from the bootnode. No address is listed twice."""
+    """Even a full table must fit the nodes' size limit. Otherwise, outsiders could make nodes reject the listing."""
     assert len(orjson.dumps(record_document(largest(1)))) < RECORD_DOCUMENT_BYTES_MAX
     (at_most,) = [each.le for each in TableLimitsConfig.model_fields["open_seats"].metadata if hasattr(each, "le")]
     members = [largest(number) for number in range(1, 1 + 100 + 256)]  # validators, and nodes that the operator allows

@@ -74,7 +74,7 @@ def test_errors_and_events_of_others_are_not_decoded() -> None:
 
 
 def test_overlapping_arrays_do_not_multiply() -> None:
-    """An ABI decoder that follows every offset can be made to build gigabytes from a megabyte."""
+    """If arrays overlap, a naive ABI decoder expands a megabyte of calldata into gigabytes of values."""
     abi, count = ABIS[ELECTIONS], 30_000
     head = encode(["uint256"], [1]) + encode(["uint256"] * 8, [9 * 32, 9 * 32, 1, 0, 0, 0, 9 * 32, 0])
     bomb = abi.functions["create"].id + head + encode(["uint256"], [count]) + encode(["uint256"], [0]) * count

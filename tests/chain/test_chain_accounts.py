@@ -1,4 +1,4 @@
-"""Tests closed networks: the senders that blocks and the mempool accept, and their list in the genesis hash."""
+"""Tests closed networks: blocks and the mempool accept only listed senders, and the genesis hash covers the list."""
 
 from dataclasses import replace
 from typing import Any
@@ -61,14 +61,14 @@ def test_who_may_send_is_who_is_listed_or_a_member(listed: set[SigningKey] | Non
             mempool.add(transaction, state=chain.state())
         chain.take([transaction])
         assert [str(error) for _, error in chain.dropped] == [
-            f"{NOT_AUTHORIZED}: 0x{key.address.hex()} is not in the list 'accounts' of genesis, "
-            "nor a validator, gateway or trustee"
+            f"{NOT_AUTHORIZED}: 0x{key.address.hex()} is not a validator, gateway or trustee, "
+            "and is not in the genesis field 'accounts'"
         ]
         assert chain.blocks[-1].transactions == ()
 
 
 def test_a_block_with_a_strangers_transaction_is_not_valid() -> None:
-    """An open network with the same accounts has built the block, so only the sender is wrong."""
+    """The block is built on an open network with the same accounts, so its only fault is the unlisted sender."""
     closed, open_ = Chain(CLOSED), Chain(GENESIS)
     block = open_.build([open_.sign(STRANGER, POOR.address)]).block
     forged = replace(block, header=replace(block.header, parent_hash=closed.head.hash))

@@ -1,4 +1,4 @@
-"""Tests typed addresses: checksums from eth-utils are accepted, and an address with one wrong digit is refused."""
+"""Tests address parsing: checksums from eth-utils are accepted, and an address with one wrong digit is refused."""
 
 import pytest
 from eth_utils.address import to_checksum_address
@@ -26,7 +26,7 @@ def test_one_letter_in_the_wrong_case_is_refused(address: bytes, position: int) 
 
 
 def test_a_mistyped_digit_is_refused() -> None:
-    """The example of EIP-55 with its last digit changed."""
+    """An example address from EIP-55 is accepted, but is refused if its last digit is changed."""
     assert parse_address("0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAed")[-1] == 0xED
     with pytest.raises(ValueError, match="wrong checksum"):
         parse_address("0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAee")

@@ -1,4 +1,4 @@
-"""Tests anchors: one per batch id, sent only by gateways, in one log that has proofs for each of its past sizes."""
+"""Tests anchors: only gateways may send them, each batch id gets one, and their log has proofs for every past size."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Tests the check of many secret ballots at once: it must judge each ballot like a check with libsodium."""
+"""Tests batch verification of secret ballots. Each verdict must match that of a single check with libsodium."""
 
 import json
 import secrets
@@ -60,8 +60,8 @@ def test_sums_of_products_are_libsodiums(secrets_: list[int], data: st.DataObjec
 def is_taken(point: bytes) -> bool:
     """Whether a batch accepts `point` as a point of the group.
 
-    The two products are multiples of the point, and add up to 8 · ORDER times the point. For every point of the curve,
-    this is the identity. So only the check whether the point is in the group can fail.
+    The two products below add up to 8 · ORDER × `point`, which is the identity for every point on the curve. So the
+    equation always holds, and only the check for group membership can fail.
     """
     scalar = secrets.randbits(128)
     return bool(cancel(products([point], [8 * ORDER - scalar], 32), products([point], [scalar], 16), coins()))
@@ -75,7 +75,7 @@ def test_edges_are_points_where_libsodium_says_so(y: int, sign: int) -> None:
 
 
 def test_points_are_valid_where_libsodium_says_so() -> None:
-    """The samples are random bytes, of which 1 in 16 is valid, and a valid point plus each multiple of TORSION."""
+    """Tries random bytes (1 in 16 is a valid point), and the sums of a valid point and each multiple of TORSION."""
     samples = [secrets.token_bytes(32) for _ in range(100)]
     point = group.multiply_base(secrets.randbelow(ORDER))
     for _ in range(8):
@@ -126,9 +126,9 @@ def honest(found: BallotForm) -> bytes:
 
 
 def with_torsion(found: BallotForm) -> bytes:
-    """A ballot with a wrong first ciphertext (HALF was added), whose equations all hold nevertheless.
+    """Forge a ballot whose equations all hold, although HALF was added to its first ciphertext.
 
-    It is made again until the equations have only even multiples of HALF, which are the identity.
+    Retries until HALF occurs in the equations only in even multiples, which equal the identity.
     """
     encrypt = ballots.encrypt
 
@@ -146,24 +146,24 @@ def with_torsion(found: BallotForm) -> bytes:
 
 
 def with_randomness(found: BallotForm, *numbers: int) -> bytes:
-    """A ballot whose first ciphertexts have this randomness."""
+    """Encrypt a ballot, using `numbers` as the first random scalars."""
     drawn = chain(numbers, iter(draws(secrets.randbits(64)), None))
     return encrypt_and_pack(found, secrets.randbelow(ORDER), [0], lambda: next(drawn))
 
 
 def with_identity(found: BallotForm) -> bytes:
-    """A ballot whose randomness is 0: everybody sees what it chooses."""
+    """Encrypt a ballot whose first ciphertext has randomness 0, so that anybody can read its value."""
     return with_randomness(found, 0)
 
 
 def with_large_scalar(found: BallotForm) -> bytes:
-    """A ballot whose last number is too large by the group's order: a second encoding of the same number."""
+    """Make a ballot and add ORDER to its last scalar. That is a non-canonical encoding of the same scalar."""
     packed = honest(found)
     return packed[:-32] + word(int.from_bytes(packed[-32:], "little") + ORDER)
 
 
 def with_two_choices(found: BallotForm) -> bytes:
-    """A ballot that chooses two options where one is allowed. Its proof is for a total that is not their sum."""
+    """Forge a ballot that chooses two options where one is allowed. Its sum proof uses a fake total of 1."""
     draw, credential = draws(secrets.randbits(64)), secrets.randbelow(ORDER)
     made, commitments = ballots.encrypt_with_commitments(election(high=2), credential, [0, 1], draw)
     total = ballots.encrypt(found.key, 1, 5)
@@ -191,7 +191,7 @@ def test_forged_ballots_are_refused_also_where_two_of_them_cancel(make: Callable
 
 @pytest.mark.parametrize("numbers", [(5, 7, ORDER - 12), (5, 7, 9, 1, 2, 3, 4, 0)])
 def test_a_batch_takes_the_identity_where_libsodium_does(numbers: tuple[int, ...]) -> None:
-    """The identity is in a ciphertext sum or a commitment. Such ballots are valid, and must not slow the check."""
+    """A ballot is valid even if its ciphertext sum or a commitment is the identity. It must pass the batch check."""
     found = election()
     packed = [with_randomness(found, *numbers), *(honest(found) for _ in range(7))]
     points = packed[0][: 32 * shape_of(found).points]
@@ -235,7 +235,7 @@ def test_ballots_that_were_checked_are_not_read_again_to_be_summed(monkeypatch: 
     monkeypatch.setattr(batch, "add_up", None)
     assert batch.add_to_sums(start, points) == expected
     for sums, others in ((start, points[1:]), (start * 2, list(map(bytes.__add__, points[::2], points[1::2])))):
-        # Only the checked ballots have a stored sum. Others need `add_up`, even if their joined bytes are the same.
+        # A sum is cached only for the checked list. Any other list needs `add_up`, even if it joins to the same bytes.
         with pytest.raises(TypeError):
             batch.add_to_sums(sums, others)
 

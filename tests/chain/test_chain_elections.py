@@ -1,4 +1,4 @@
-"""Tests elections: each contract error, ballots against a simple model, the log against RFC 6962, and old states."""
+"""Tests elections: every contract error, ballots (against a model), the log (against RFC 6962), and past states."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -145,7 +145,7 @@ def test_what_no_election_can_be(change: dict[str, Any], reason: str) -> None:
 def test_lists_that_would_cost_far_more_than_their_gas_are_refused_unread(
     monkeypatch: pytest.MonkeyPatch, options: int, text_bytes: int, registrars: int, reason: str
 ) -> None:
-    """All options point to the same text, so a decoder would make one copy of the text for each option."""
+    """In this calldata, all options point to the same text. Decoding it would copy the text once per option."""
     chain = Chain()
     texts = 9 * 32
     addresses = texts + 32 + 32 * options + 32 + 320
@@ -390,7 +390,7 @@ def _check_proofs(chain: Chain, accepted: list[tuple[Record, int]]) -> None:
 
 
 def test_a_long_log_proves_every_size() -> None:
-    """More than 64 × 64 leaves need tiles on several levels. Blocks of different sizes end within these tiles."""
+    """With over 64 × 64 leaves, the log needs several levels of tiles. Batch sizes vary, so some end mid-tile."""
     chain = Chain()
     create_election(chain, 1)
     records = [(word(n), word(n + 10_000), n % 2, bytes((n % 3,))) for n in range(4300)]

@@ -1,4 +1,4 @@
-"""Tests blocks: random transactions against a simple model, roots against the `trie` library, and changed blocks."""
+"""Tests block execution: random transactions (against a model), roots (against the `trie` library), and tampering."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -202,7 +202,7 @@ def test_every_mutated_block_is_refused() -> None:
         for value in values:
             with pytest.raises(InvalidBlock):
                 chain.check(Block(_with(header, name, value), block.transactions))
-    # Another proposer and a later timestamp are valid here: consensus checks the proposer, who chooses the timestamp.
+    # Execution accepts another proposer (consensus checks that) and a later timestamp (the proposer chooses that).
     for name, value in (("miner", VALIDATORS[1]), ("timestamp", header.timestamp + 1)):
         chain.check(Block(_with(header, name, value), block.transactions))
     first, second, third = block.transactions
@@ -268,7 +268,7 @@ def test_a_block_never_promises_more_than_half_its_gas() -> None:
     transactions = [chain.sign(GATEWAY, POOR.address, ahead=n, gas_limit=50_000_000 - n * 21_000) for n in range(5)]
     late = [chain.sign(RICH, POOR.address, ahead=n, gas_limit=49_900_000) for n in range(2)]
     chain.take([*transactions, *late])
-    # Each of `transactions` just fits into the gas that is left. late[0] does not, so late[1] has to wait for it.
+    # Each of `transactions` just fits into the remaining gas. late[0] does not fit, and late[1] must wait for late[0].
     assert chain.blocks[-1].transactions == tuple(transactions)
     assert chain.dropped == []
     block = chain.build([late[0]]).block

@@ -1,4 +1,4 @@
-"""Tests genesis documents: writing, reading, refusals, and that the hash of block 0 depends on each field."""
+"""Tests writing, reading and validating genesis documents. Also checks that every field affects the hash of block 0."""
 
 import json
 from dataclasses import replace
@@ -131,7 +131,7 @@ def test_trustees_and_the_least_number_of_ballots_are_committed_to() -> None:
     [
         ({"rules": 1}, "needs 'rules' 2"),
         ({"trustees": []}, "expected 'members' and 'threshold'"),
-        ({"trustees": {"members": ["0x" + "11" * 20], "threshold": 2}}, "the threshold of 1 trustees must be 1 to 1"),
+        ({"trustees": {"members": ["0x" + "11" * 20], "threshold": 2}}, "the threshold must be 1 to 1"),
         ({"trustees": {"members": ["0x" + "11" * 20, "0x" + "22" * 20], "threshold": 1}}, "must be 2 to 2"),
         ({"ballotsMin": 0}, "from 1 to"),
     ],

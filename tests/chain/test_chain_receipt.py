@@ -38,7 +38,7 @@ receipts = st.builds(
 
 
 def slow_bloom(logs: list[EventLog]) -> bytes:
-    """The bloom as section 4.4.1 of the Yellow Paper defines it: three byte pairs, modulo 2,048, each set one bit."""
+    """Compute the bloom as in the Yellow Paper, 4.4.1: the hash of each address and topic sets three of 2,048 bits."""
     bits = [0] * 2048
     for log in logs:
         for entry in (log.address, *log.topics):

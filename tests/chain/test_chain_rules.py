@@ -99,7 +99,7 @@ def test_a_chain_that_0_1_0_made_gives_the_same_hashes() -> None:
         assert (answer.succeeded, answer.gas_used) == (made["succeeded"], made["gas"])
         outputs = answer.output, bytes.fromhex(made["output"])
         assert answer.succeeded is False or outputs[0] == outputs[1]
-        errors = [without_texts(ABIS[to], output) for output in outputs]  # texts may change, and are not on the chain
+        errors = [without_texts(ABIS[to], output) for output in outputs]  # error texts are not stored and may change
         assert errors[0] == errors[1]
     state = State(database, headers[-1].state_root)
     assert {address: state.code(bytes.fromhex(address)).hex() for address in document["codes"]} == document["codes"]
@@ -126,11 +126,12 @@ def test_validators_put_newer_rules_in_force() -> None:
     create_election(chain)
     changed = Upgrade(2, len(chain.blocks) + 40)
     propose(chain, changed)
-    assert marker(changed) in chain.view(VALIDATORS_CONTRACT, "gateways")  # release 0.1.0 lists decisions there
+    # An approved upgrade is stored as a marker address in the list of gateways, even by release 0.1.0.
+    assert marker(changed) in chain.view(VALIDATORS_CONTRACT, "gateways")
     while chain.head.number < changed.height - 1:
         assert cast_sealed(chain, chain.head.number, BALLOT_MAX[1] + 1) == ballots.Outcome.NOT_ALLOWED
     waiting = chain.sign(RICH, STRANGER.address, value=1)
-    assert chain.take([waiting]) == ()  # the block that changes the rules holds nothing else
+    assert chain.take([waiting]) == ()  # the block that changes the rules has no transactions
     assert chain.head.number == changed.height
     assert version(chain) == 2
     assert marker(changed) not in chain.view(VALIDATORS_CONTRACT, "gateways")
@@ -185,7 +186,7 @@ def test_no_decision_comes_from_genesis_or_from_taking_anothers_place() -> None:
 
 
 def test_blocks_of_validators_that_are_not_ready_stay_valid() -> None:
-    """A quorum with release 0.1.0 keeps the old rules. Newer nodes accept its blocks, and change the rules later."""
+    """While a quorum runs release 0.1.0, the old rules stay in force. Newer nodes accept those blocks too."""
     chain = Chain()
     propose(chain, Upgrade(2, 1))
     while chain.head.number < 40:
@@ -224,7 +225,7 @@ def test_a_program_that_is_too_old_names_what_it_needs(monkeypatch: pytest.Monke
 
 
 def test_a_new_contract_appears_with_its_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The new contract keeps ether that was sent to its address earlier, and existing contracts keep their storage."""
+    """Ether sent to the address before the contract existed is kept, and existing contracts keep their storage."""
     old = registry.contracts_of(1)
     address = b"psephos" + bytes(12) + b"\x7f"
     added = NativeContract(
@@ -251,7 +252,7 @@ def test_a_transaction_may_ask_for_all_of_the_gas_limit() -> None:
     chain = Chain(NEW_RULES)
     limit = chain.genesis.gas_limit
     asked = [chain.sign(RICH, STRANGER.address, value=1, ahead=ahead, gas_limit=limit // 2) for ahead in range(30)]
-    assert len(chain.take(asked)) == 30  # unused gas takes no room in the block
+    assert len(chain.take(asked)) == 30  # unused gas does not count against the block's limit
     (receipt,) = chain.take([chain.sign(RICH, STRANGER.address, gas_limit=limit)])
     assert receipt.succeeded
     assert chain.take([chain.sign(RICH, STRANGER.address, gas_limit=limit + 1)]) == ()
@@ -261,7 +262,7 @@ def test_a_transaction_may_ask_for_all_of_the_gas_limit() -> None:
 
 
 def test_a_transaction_waits_that_would_use_more_than_the_block_has_left() -> None:
-    """A transaction that runs out of gas uses its whole gas limit, so it may have to wait, too."""
+    """Transactions that do not fit into the block's remaining gas are not dropped. The next block includes them."""
     chain = Chain(replace(NEW_RULES, gas_limit=100_000_000))
     create_election(chain)
     usable = chain.genesis.gas_limit // 2

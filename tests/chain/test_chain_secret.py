@@ -1,4 +1,4 @@
-"""Tests secret ballots with elections that belenios-tool made, and with sums, changed bytes and forgeries."""
+"""Tests secret ballots: elections made by belenios-tool, decryption of sums, corrupted bytes, and forgeries."""
 
 import base64
 import json
@@ -160,14 +160,14 @@ def test_encrypters_may_write_a_ballots_json_as_they_like() -> None:
         text.replace("/", "\\/"),
     ):
         assert take_ballot(found, written) == ballot
-        with pytest.raises(InvalidBallot):  # `read_ballot` is for archives, and takes only the form that is hashed
+        with pytest.raises(InvalidBallot):  # `read_ballot` is for archives, and accepts only canonical JSON
             read_ballot(found, written)
 
 
 @pytest.mark.parametrize(
     ("change", "fault"),
     [
-        ({"election_uuid": "another"}, "it is for another election"),
+        ({"election_uuid": "another"}, "the ballot is for another election"),
         ({"election_hash": "abc"}, "exact text in 'encryption'"),
         ({"signature": {"hash": "abc"}}, "no spaces, the fields in order"),
         ({"weight": 2}, "fields that do not belong in a Belenios ballot"),
@@ -256,7 +256,7 @@ def test_a_ceremony_makes_a_key_whose_shares_decrypt(count: int, threshold: int)
 
 
 def test_a_hollow_proof_of_decryption_is_found_by_the_second_one() -> None:
-    """Belenios' proof hashes neither ciphertext nor factor, so a trustee can fit a false factor to a proof."""
+    """Belenios' proof does not hash the ciphertext or the factor, so a trustee can forge one for a false factor."""
     found, draw, share, nonce = election(), draws(4), 99, 7
     public, alpha = group.multiply_base(share), group.multiply_base(50)
     one = Ciphertext(alpha, group.multiply_base(51))
@@ -287,7 +287,7 @@ def test_a_trustee_who_deals_a_bad_share_or_changes_its_mind_is_named() -> None:
 
 
 def test_a_trustee_cannot_spoil_archives_by_an_odd_form() -> None:
-    """All signatures are valid, but belenios-tool would refuse every election with such a key."""
+    """These messages are validly signed but oddly formatted. belenios-tool would refuse any election that used them."""
     (secrets, *_), (certificate, *_), (dealing, *_) = rounds(3, 2, seed=1)
 
     def signed(message: str, **more: object) -> str:
@@ -297,10 +297,10 @@ def test_a_trustee_cannot_spoil_archives_by_an_odd_form() -> None:
     keys, points = (json.loads(text)["message"] for text in (certificate, dealing.points))
     ceremony.check_certificate(signed(keys), 1, 3, 2)
     for odd in (signed(keys, name="Ada"), signed(keys[:-1] + ',"name":"Ada"}'), signed(keys.replace(":1}", ":1.0}"))):
-        with pytest.raises(InvalidTrustees, match="its fields, or their order"):
+        with pytest.raises(InvalidTrustees, match="exactly the fields that Belenios writes"):
             ceremony.check_certificate(odd, 1, 3, 2)
     for odd in (signed(points, name="Ada"), signed(points.replace(",", ", "))):
-        with pytest.raises(InvalidTrustees, match="its fields, or their order"):
+        with pytest.raises(InvalidTrustees, match="exactly the fields that Belenios writes"):
             ceremony.check_dealing(ceremony.Dealing(odd, dealing.shares), certificate, 1, ceremony.commitment(secrets))
 
 

@@ -53,7 +53,7 @@ def test_an_election_is_counted_without_opening_a_ballot(chain: SecretChain) -> 
 
 
 def test_however_ballots_are_batched_their_verdicts_and_their_sum_are_the_same(chain: SecretChain) -> None:
-    """Four voters cast ballots. The first voter also casts another ballot, and repeats the first one."""
+    """Four voters cast one ballot each. Voter 1 also casts a different ballot, and then resends the original."""
     chain.create()
     first, second, third, fourth = (chain.ballot(voter, [voter % 3]) for voter in (1, 2, 3, 4))
     made = [first, second, chain.ballot(1, [0]), third, first, fourth]
@@ -158,7 +158,7 @@ def test_whoever_complains_without_end_is_waited_for_and_named() -> None:
     assert chain.refusal(TRUSTED[1], TRUSTEES, "complain", last, 3)[0] == "TooManyComplaints"
     assert chain.send(TRUSTED[0], TRUSTEES, "complain", last, 3).succeeded
     assert chain.view(TRUSTEES, "complaints", last + 1) == ((1, 3, 0), (0, 0, 4))
-    chain.propose(TRUSTED[:2])  # in a ceremony that validators voted for, earlier complaints do not count
+    chain.propose(TRUSTED[:2])  # when validators vote for a new ceremony, the complaint counts start at 0
     assert chain.view(TRUSTEES, "complaints", last + 2) == ((0, 0, 0), (0, 0, 0))
 
 

@@ -13,7 +13,7 @@ Record = tuple[bytes, bytes, int, bytes]
 
 
 def sealed(number: int, content: bytes = b"", record: int | None = None) -> Record:
-    """A sealed ballot of voter `number`. Without `content`, each voter's ballot has a different one."""
+    """A sealed ballot of voter `number`. By default, its content is unique to that voter."""
     record_id = word(1_000 + (number if record is None else record))
     return word(number), record_id, 1, content or b"content of %d" % number
 
@@ -34,7 +34,7 @@ def cast_block(chain: Chain, *batches: list[Record]) -> list[list[int]]:
 
 
 def again(number: int) -> list[Record]:
-    """Three ballots of one voter: the same again, the same under another record id, and a different one."""
+    """Three more ballots of a voter: an exact copy, a copy with another record id, and one with different content."""
     return [sealed(number), sealed(number, record=number + 500), sealed(number, b"another")]
 
 
@@ -74,7 +74,7 @@ def test_ballots_cast_alone_are_found_again_and_compared() -> None:
 
 
 def test_a_page_reads_a_bounded_part_of_the_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each ballot may be in a different large block, so a page may be short. The next pages have the other ballots."""
+    """A page of ballots ends early when too many block bytes were read. Later pages return the remaining ballots."""
     chain = Chain()
     assert create_election(chain, 1).succeeded
     for number in range(12):

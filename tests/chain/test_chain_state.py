@@ -1,4 +1,4 @@
-"""Compares the state, its reverts and eth_getProof's proofs with a plain dictionary model and the `trie` library."""
+"""Tests the state, reverts, and eth_getProof proofs against a plain dictionary model and the `trie` library."""
 
 import copy
 from dataclasses import dataclass, field
@@ -179,7 +179,7 @@ def test_an_emptied_account_is_deleted() -> None:
 
 
 def test_an_encoded_account_is_ethereums() -> None:
-    # The account of a fresh address with one wei, as the yellow paper writes it.
+    # The Yellow Paper's encoding of a new account that holds one wei.
     account = Account(0, 1, patricia.EMPTY_ROOT, EMPTY_CODE_HASH)
     assert account.encoded().hex() == (
         "f8448001"

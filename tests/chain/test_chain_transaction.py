@@ -212,7 +212,7 @@ def test_malformed_access_lists_are_refused(access_list: Any) -> None:
 @pytest.mark.parametrize("item", [[], [b"\x01"], [b""]])
 @pytest.mark.parametrize(("kind", "at"), [(kind, at) for kind in (0, 1, 2) for at in range((9, 11, 12)[kind])])
 def test_a_list_is_taken_for_no_other_field(kind: int, at: int, item: Any) -> None:
-    """Python treats an empty list as false, like an empty string. So a careless decoder would read it as zero."""
+    """A list in place of a byte string is refused. A careless decoder would read `[]` as zero, because it is falsy."""
     number, address = b"\x01", bytes(20)
     kinds: list[list[Any]] = [
         [number, number, number, address, b"", b"", b"\x25", number, number],

@@ -153,7 +153,12 @@ def test_the_sets_have_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
         (ADD, NOBODY, NOBODY, ("InvalidAccount", (NOBODY, "nobody can sign as this address"))),
         (REPLACE, KEYS[0].address, NOBODY, ("InvalidAccount", (NOBODY, "nobody can sign as this address"))),
         (ADD, ELECTIONS, NOBODY, ("InvalidAccount", (ELECTIONS, "nobody can sign as this address"))),
-        (REMOVE, KEYS[0].address, NEWCOMER, ("InvalidAccount", (NEWCOMER, "only a replacement names two addresses"))),
+        (
+            REMOVE,
+            KEYS[0].address,
+            NEWCOMER,
+            ("InvalidAccount", (NEWCOMER, "only proposals to replace a member take a second address")),
+        ),
     ],
 )
 def test_what_makes_no_sense_is_refused(kind: int, account: bytes, replacement: bytes, error: Any) -> None:
@@ -241,7 +246,7 @@ def test_an_override_puts_its_set_in_place_in_an_empty_block() -> None:
     with pytest.raises(InvalidBlock):  # a validator without the override refuses the block
         apply_block(chain.database, chain.head, block, validators=chosen, **common)
     full = chain.build(waiting, miner=VALIDATOR_OF_BOTH).block
-    with pytest.raises(InvalidBlock, match="expected none where an override"):
+    with pytest.raises(InvalidBlock, match="must not have transactions"):
         apply_block(chain.database, chain.head, full, validators=chosen, override=chosen, **common)
     chain.keep(executed)
     assert chain.view(CONTRACT, "validators") == chain.view(CONTRACT, "nextValidators") == chosen
@@ -271,7 +276,10 @@ class ModelProposal:
 
 
 class Model:
-    """A slow model: each change of a set updates every proposal's status. The contract computes it when asked."""
+    """A slow model of the contract, which updates all proposals whenever the validators or gateways change.
+
+    The real contract computes a proposal's status only on demand.
+    """
 
     def __init__(self, chain: Chain) -> None:
         self.sets = {Role.VALIDATOR: set(chain.genesis.validators), Role.GATEWAY: set(chain.genesis.gateways)}
@@ -383,7 +391,7 @@ def test_any_history_is_that_of_the_model(count: int, blocks: list[tuple[int, li
 @settings(max_examples=60, deadline=None)
 @given(st.integers(1, 3), st.lists(proposing | voting, max_size=25))
 def test_refusals_are_those_of_the_model(count: int, steps: list[Any]) -> None:
-    """Make each step a call first, to see its named error, and then a transaction in a block of its own."""
+    """Run each step twice: first as a call, to get the name of its error, then as a transaction in its own block."""
     chain = Chain(replace(GENESIS, validators=tuple(key.address for key in KEYS[:count])))
     model = Model(chain)
     for name, who, *arguments in steps:

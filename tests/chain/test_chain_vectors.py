@@ -1,4 +1,4 @@
-"""Our encryption reproduces the test vectors for all languages (`tests/data/ballot-vectors.json`)."""
+"""Tests our ballot encryption against the language-independent test vectors in `tests/data/ballot-vectors.json`."""
 
 import json
 from pathlib import Path

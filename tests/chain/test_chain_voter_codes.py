@@ -1,4 +1,4 @@
-"""Tests the VoterCodes contract: who may issue how many codes, and when; also elections with texts for their voters."""
+"""Tests the VoterCodes contract: the limits on issuing codes, and creating an election with texts shown to voters."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Writes the gateway's answers as TypeScript types, so that API changes break the type check of the pages' scripts."""
+"""Generates TypeScript types for the gateway's answers, so that `tsc` notices when an API change breaks a web page."""
 
 import json
 import re
@@ -43,7 +43,7 @@ def types() -> str:
             content = [reply.get("content", {}) for code, reply in operation["responses"].items() if code[0] == "2"]
             found = {_type(one["application/json"]["schema"]) for one in content if "application/json" in one}
             routes.append((method, path, " | ".join(sorted(found)) or "unknown"))
-    # In these types, a path parameter matches slashes, too. So exact paths are tried first, then those with more parts.
+    # A path parameter also matches slashes here. So try paths without parameters first, then the longest ones.
     routes.sort(key=lambda one: ("{" in one[1], -one[1].count("/")))
     choices = (f"  [M, P] extends ['{m}', `{_PARAMETER.sub('${string}', p)}`] ? {answer} :" for m, p, answer in routes)
     lines += ["type Known<M extends string, P extends string> =", *choices, "  unknown"]

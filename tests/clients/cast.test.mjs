@@ -1,4 +1,4 @@
-// cast, Foundry's command line: block, tx, receipt, logs, call, send, rpc, proof.
+// Tests Foundry's command-line tool `cast`, with its commands block, tx, receipt, logs, call, send, rpc and proof.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { fileURLToPath } from "node:url";
@@ -11,15 +11,15 @@ const binary = fileURLToPath(new URL("node_modules/.bin/cast", import.meta.url))
 const elections = contracts.Elections.address;
 const me = account(30);
 
-/** What cast prints; a failure of cast is an exception that carries its words. */
+/** Run `cast`, and return its output. If it fails, throw an exception with its error message. */
 async function cast(...args) {
   const { stdout } = await run(binary, [...args, "--rpc-url", url], { timeout: 120_000, maxBuffer: 64 << 20 });
   return stdout.trim();
 }
 
-/** The same on the operators' listener, for which cast makes a token of its own. */
+/** Run `cast` against the operators' listener. `cast` makes its own JWT from the secret. */
 async function operate(...args) {
-  const env = { ...process.env, ETH_RPC_JWT_SECRET: jwtSecret }; // never among arguments, which every user can list
+  const env = { ...process.env, ETH_RPC_JWT_SECRET: jwtSecret }; // not an argument: all users can see arguments
   const { stdout } = await run(binary, [...args, "--rpc-url", operatorsUrl], { timeout: 120_000, env });
   return stdout.trim();
 }

@@ -1,4 +1,4 @@
-// The contracts in contracts/, compiled with npm's compiler: name, ABI and bytecode.
+// Compiles the contracts in contracts/ with the npm package `solc`, and exports the ABI and bytecode of each.
 import { readFileSync, readdirSync } from "node:fs";
 import { createRequire } from "node:module";
 import solc from "solc";

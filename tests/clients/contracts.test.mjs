@@ -1,4 +1,4 @@
-// Contracts in Solidity, as each tool's own tutorial deploys and uses them, on a network that runs them.
+// Deploys and uses Solidity contracts with each tool, following that tool's tutorial. Needs a network with `--evm`.
 import assert from "node:assert/strict";
 import { execFile, execFileSync } from "node:child_process";
 import { mkdtempSync } from "node:fs";

@@ -1,10 +1,10 @@
-// ethers 6 as it comes: reads, every transaction type, contracts, custom errors, event logs, subscriptions.
+// Tests unmodified ethers 6: reads, every transaction type, contracts, custom errors, event logs, subscriptions.
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { Contract, JsonRpcProvider, NonceManager, Transaction, Wallet, WebSocketProvider, getAddress } from "ethers";
 import { account, call, contracts, fresh, until, url, word, wsUrl } from "./network.mjs";
 
-// Without its cache of 250 ms: a nonce asked for after a receipt is another one, and blocks here take a tenth of a second.
+// Turn off ethers' 250 ms cache. Blocks here take only 0.1 s, so the cache could return a stale nonce after a receipt.
 const provider = new JsonRpcProvider(url, undefined, { pollingInterval: 50, cacheTimeout: -1 });
 const wallet = new Wallet(account(10).privateKey, provider);
 const other = account(11).address;

@@ -1,5 +1,5 @@
-// Every answer against the execution API specification's own schema of the method, as the npm package that carries the
-// document has it. Where an answer differs there is a reason here; and where a reason stands here, there is a difference.
+// Checks every answer against its method's schema in the execution API specification (from `@metamask/api-specs`).
+// This file must list a reason for each difference. The test also fails if a listed difference no longer exists.
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { after, before, test } from "node:test";
@@ -12,7 +12,7 @@ const ref = (name) => ({ $ref: `#/components/schemas/${name}` });
 const orNull = (schema) => ({ oneOf: [{ type: "null" }, schema] });
 const listOf = (items) => ({ type: "array", items });
 
-// Methods of the specification that the package leaves out; their results are made of the document's own components.
+// Result schemas for specified methods that the npm package omits. They are built from the package's other schemas.
 const LEFT_OUT = {
   eth_getBlockReceipts: orNull(listOf(ref("ReceiptInfo"))),
   eth_maxPriorityFeePerGas: ref("uint"),
@@ -36,7 +36,7 @@ const LACKING = {
 const nullable = (schema, names) => {
   for (const name of names) schema.properties[name] = orNull(schema.properties[name]);
 };
-/** Where an answer differs from the document: why, and the change of the document that would allow it. */
+/** Known differences from the specification. Each has a `reason`, and an `allow` function that relaxes the schemas. */
 const DIFFERENCES = {
   TIMESTAMP: {
     reason: "later versions of the specification, and geth since 1.16, give event logs the time of their block",
@@ -58,7 +58,7 @@ const DIFFERENCES = {
 
 const validators = new Map();
 
-/** What checks the method's results, with these differences from the document allowed. */
+/** Return a function that checks a result of `method` against its schema. `allowed` names entries of DIFFERENCES. */
 function validator(method, allowed) {
   const key = [method, ...allowed].join();
   if (!validators.has(key)) {
@@ -74,7 +74,7 @@ function validator(method, allowed) {
 const tried = new Set();
 const needed = new Set();
 
-/** Check a result: it meets the schema with the differences allowed, and does not with any of them taken away. */
+/** Check that a result matches its schema when `differences` are allowed, and that each of them is really needed. */
 function check(method, result, what, ...differences) {
   const meets = validator(method, differences);
   const shown = `${method} ${JSON.stringify(what)}: ${JSON.stringify(result)?.slice(0, 1000)}`;
@@ -87,7 +87,7 @@ function check(method, result, what, ...differences) {
   tried.add(method);
 }
 
-/** One call whose answer is checked; the result. */
+/** Call a method, check its result against the schema, and return the result. */
 async function checked(method, params, ...differences) {
   const result = await call(method, ...params);
   check(method, result, params, ...differences);
@@ -106,7 +106,7 @@ const filter = { fromBlock: "0x0", address: contracts.Elections.address };
 const chain = {};
 let socket;
 
-/** Receipts of transfers of every type, of an election, of a ballot, and of one that was refused. */
+/** Send the transactions that the tests query: a transfer of each type, a new election, a ballot, a refused ballot. */
 before(async () => {
   socket = new WebSocketProvider(wsUrl);
   await socket.ready;
@@ -183,7 +183,7 @@ test("blocks: the first, the last, the pending one, none; what they count; their
 test("a transaction that waits, and one that is sent raw", async () => {
   const request = { to: other, gas: "0x5208", chainId: await call("eth_chainId"), type: 2, maxFeePerGas: 0n, maxPriorityFeePerGas: 0n };
   const sign = (nonce) => me.connect(null).signTransaction({ ...request, gas: undefined, gasLimit: 21000n, nonce });
-  const waiting = await checked("eth_sendRawTransaction", [await sign(chain.next + 1)]); // the nonce before it is missing
+  const waiting = await checked("eth_sendRawTransaction", [await sign(chain.next + 1)]); // skips a nonce, so it waits
   const found = await checked("eth_getTransactionByHash", [waiting], "WAITING");
   assert.equal(found.blockHash, null);
   assert.equal(await checked("eth_getTransactionReceipt", [waiting]), null);
@@ -270,7 +270,7 @@ test("subscriptions over WebSocket, and what the node says of itself", async () 
   await checked("web3_clientVersion", []);
 });
 
-/** The schema of what a subscription tells: the document has none, but it has the parts. */
+/** Return a function that checks a subscription's notifications. Their schema is assembled from other schemas. */
 function told(kind) {
   const document = structuredClone(SPECIFICATION);
   const { schemas } = document.components;
@@ -326,7 +326,7 @@ test("the schemas refuse what is wrong: a field that is missing, unknown or not 
     assert.ok(!meets(missing), `${method} without ${required}`);
     assert.ok(!meets({ ...good, [quantity]: "0x01" }), `${method} with a leading zero in ${quantity}`);
     assert.ok(!meets({ ...good, [quantity]: 1 }), `${method} with a number as ${quantity}`);
-    // Of transactions the document says nothing about fields that it does not know.
+    // Of these schemas, only the one for transactions allows unknown fields.
     assert.equal(meets({ ...good, wrong: "0x1" }), method === "eth_getTransactionByHash", `${method} with an unknown field`);
   }
   assert.ok(validator("eth_getLogs", ["TIMESTAMP"])(logs));

@@ -1,4 +1,4 @@
-// What every client here is told of the running network: addresses from the environment, accounts from the mnemonic.
+// Helpers for all client tests. The network's URLs come from the environment, and its accounts from the mnemonic.
 import { createHmac } from "node:crypto";
 import { HDNodeWallet, Mnemonic } from "ethers";
 
@@ -10,7 +10,7 @@ export const jwtSecret = process.env.PSEPHOS_JWT_SECRET?.replace(/^0x/, "");
 
 const encoded = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
 
-/** A token for the operators' listener, as engine/authentication.md of the execution API describes it. */
+/** Make a JWT for the operators' listener, as specified in the execution API's engine/authentication.md. */
 export function token(issued = Math.floor(Date.now() / 1000)) {
   const text = `${encoded({ alg: "HS256", typ: "JWT" })}.${encoded({ iat: issued })}`;
   return `${text}.${createHmac("sha256", Buffer.from(jwtSecret, "hex")).update(text).digest("base64url")}`;
@@ -23,21 +23,21 @@ export const account = (index) => root.deriveChild(index);
 
 let lastId = 0;
 
-/** One JSON-RPC call over plain HTTP; the whole answer. What is for operators is asked where they ask it. */
+/** Make a JSON-RPC call over HTTP, and return the whole answer. Operator methods go to the operators' listener. */
 export async function ask(method, params = [], to = url) {
   const body = JSON.stringify({ jsonrpc: "2.0", id: ++lastId, method, params });
   const isOperators = to === url && /^(admin|debug|txpool)_/.test(method);
   return isOperators ? send(body, operatorsUrl, { authorization: `Bearer ${token()}` }) : send(body, to);
 }
 
-/** A body as it is. */
+/** POST `body` unchanged. Returns the parsed JSON answer, or null if the answer is empty. */
 export async function send(body, to = url, headers = {}) {
   const answer = await fetch(to, { method: "POST", body, headers: { "content-type": "application/json", ...headers } });
   const text = await answer.text();
   return text ? JSON.parse(text) : null;
 }
 
-/** The result of one JSON-RPC call. */
+/** Make a JSON-RPC call, and return its result. Throws if the answer is an error. */
 export async function call(method, ...params) {
   const answer = await ask(method, params);
   if (answer.error) throw new Error(`${method}: ${JSON.stringify(answer.error)}`);
@@ -46,19 +46,19 @@ export async function call(method, ...params) {
 
 export const contracts = await call("poa_getContracts");
 
-/** Numbers for elections and nullifiers that no other run on the same chain has used. */
+/** Return a number that no earlier test run has used, to serve as an election id or a nullifier. */
 export const fresh = () => BigInt(Date.now()) * 1000n + BigInt(Math.floor(Math.random() * 1000));
 
-/** 32 bytes of hex that hold a number. */
+/** Encode a number as 32 bytes in hex. */
 export const word = (number) => "0x" + BigInt(number).toString(16).padStart(64, "0");
 
-/** Wait until `condition` holds; it is asked again and again, and not for ever. */
+/** Poll `condition` until it returns a truthy value, and return that value. Throws after `withinMs`. */
 export async function until(condition, what, withinMs = 60_000) {
   const deadline = Date.now() + withinMs;
   for (;;) {
     const found = await condition();
     if (found) return found;
-    if (Date.now() > deadline) throw new Error(`within ${withinMs} ms: ${what}`);
+    if (Date.now() > deadline) throw new Error(`timed out after ${withinMs} ms waiting for: ${what}`);
     await new Promise((resolve) => setTimeout(resolve, 50));
   }
 }

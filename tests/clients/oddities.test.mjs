@@ -1,5 +1,5 @@
-// Odd requests, put to a node and to a fresh anvil: where the error's code or the answer's shape differs, there is a
-// reason here; and where a reason stands here, there is a difference.
+// Sends unusual requests to a node and to a fresh anvil, and compares the error codes and the shapes of the answers.
+// This file must list a reason for each difference. The test also fails if a listed difference no longer exists.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { createServer } from "node:net";
@@ -7,7 +7,7 @@ import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { account, ask, send, until, url } from "./network.mjs";
 
-const A = account(40).address.toLowerCase(); // neither funded by anvil nor used here by anyone else
+const A = account(40).address.toLowerCase(); // anvil does not fund this account, and no other test uses it
 const STRANGER = "0x" + "99".repeat(20);
 const H = "0x" + "11".repeat(32);
 
@@ -111,7 +111,7 @@ before(async () => {
 });
 after(() => anvil.kill());
 
-/** What two answers must have in common: an error's code, or the kind of result; of batches, member by member. */
+/** Reduce an answer to its error code or the type of its result, for comparison. For a batch, reduce each member. */
 function shape(answer) {
   if (answer === null) return "nothing";
   if (Array.isArray(answer)) return `[${answer.map(shape).join(", ")}]`;

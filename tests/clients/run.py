@@ -1,4 +1,4 @@
-"""Checks the types of the pages' scripts, then runs the JavaScript clients against a network of real processes."""
+"""Type-checks the web pages' scripts, then runs the JavaScript clients against a network of real processes."""
 
 import os
 import shutil
@@ -40,14 +40,14 @@ def install() -> None:
 
 
 def types() -> int:
-    """Check the pages' scripts against the gateway's API; return the exit code."""
+    """Type-check the web pages' scripts against the gateway's API. Returns the exit code."""
     answers.write()
     command = ["npm", "run", "types", "--silent"]
     return subprocess.run(command, cwd=FOLDER, check=False, timeout=TESTS_WITHIN_S).returncode
 
 
 def test(script: str, *options: str) -> int:
-    """Run one of package.json's scripts against a network made with these options; return its exit code."""
+    """Start a network with `options`, and run a script from package.json against it. Returns the exit code."""
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder) / "data")
         try:

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// npm's compiler as a program with the native one's two options that Foundry uses.
+// Lets Foundry run the npm package `solc` like the native compiler. Supports only --standard-json and --version.
 import { readFileSync } from "node:fs";
 import solc from "solc";
 

@@ -16,7 +16,7 @@ const EMPTY = bytesToHex(KECCAK256_RLP);
 const bytes = (hex) => hexToBytes(hex.length % 2 ? `0x0${hex.slice(2)}` : hex);
 const number = (hex) => (BigInt(hex) === 0n ? new Uint8Array() : bytes(hex));
 
-/** A receipt as consensus hashes it, from its JSON alone. */
+/** Build a receipt's consensus encoding (its value in the receipts trie) from its JSON. */
 function encodeReceipt(receipt) {
   const logs = receipt.logs.map((log) => [bytes(log.address), log.topics.map(bytes), bytes(log.data)]);
   const body = RLP.encode([number(receipt.status), number(receipt.cumulativeGasUsed), bytes(receipt.logsBloom), logs]);
@@ -37,7 +37,7 @@ async function verified(root, key, proof) {
   return verifyMPTWithMerkleProof(trie, bytes(root), key, proof.map(bytes));
 }
 
-/** Check an answer of eth_getProof against a state root; whether the account is there. */
+/** Check an answer of eth_getProof against a state root. Returns whether the account exists. */
 async function checkProof(answer, stateRoot) {
   const encoded = await verified(stateRoot, bytes(answer.address), answer.accountProof);
   if (encoded === null) {

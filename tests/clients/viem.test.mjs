@@ -1,4 +1,4 @@
-// viem 2 as it comes: reads, sends, simulations with custom errors, event logs, watching over HTTP and WebSocket.
+// Tests unmodified viem 2: reading, sending, simulating with custom errors, event logs, watching by HTTP and WebSocket.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import {
@@ -106,7 +106,7 @@ test("over WebSocket: blocks, event logs and waiting transactions are told", asy
     listening.watchContractEvent({ ...elections, eventName: "ElectionCreated", args: { election: id }, onLogs: (found) => logs.push(...found) }),
   ];
   try {
-    // Subscriptions are made in the background: the first block that is told of proves that they stand.
+    // viem subscribes in the background. The first block notification shows that the subscriptions are active.
     await until(() => heads.length > 0, "a first block");
     const args = [id, "Watched", ["a", "b"], 3, 0n, 0n, 60, [], word(0)];
     const hash = await wallet.writeContract({ ...elections, functionName: "create", args });

@@ -220,7 +220,7 @@ def test_init_refuses_a_network_and_if_missing_accepts_it(tmp_path: Path, capsys
     assert main(arguments) == 0
     before = (tmp_path / "d" / FILE).read_text()
     assert main(arguments) == 1
-    assert "holds a network already" in capsys.readouterr().err
+    assert "already holds a network" in capsys.readouterr().err
     assert main([*arguments, "--if-missing"]) == 0
     assert (tmp_path / "d" / FILE).read_text() == before
 

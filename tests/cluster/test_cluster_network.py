@@ -85,7 +85,7 @@ def test_an_unknown_name_is_answered_with_the_known_ones() -> None:
 def test_nothing_there_yet(tmp_path: Path) -> None:
     assert load(tmp_path / "absent") is None
     assert load(tmp_path) is None
-    (tmp_path / "validator-1").mkdir()  # an empty mount point of a volume is no network
+    (tmp_path / "validator-1").mkdir()  # a volume's empty mount point does not count as a network
     assert load(tmp_path) is None
     with pytest.raises(ClusterError, match="psephos up"):
         require(tmp_path)

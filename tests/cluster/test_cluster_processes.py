@@ -1,4 +1,4 @@
-"""A network's processes are known by pid and start time, and asked to stop before a kill. No others are touched."""
+"""Processes are identified by pid and start time, and get SIGTERM before SIGKILL. Unrelated ones are left alone."""
 
 import fcntl
 import os
@@ -155,7 +155,7 @@ def test_hurry_cuts_the_grace_short(tmp_path: Path, spawn: Spawn) -> None:
 
 
 def test_whoever_is_told_of_as_gone_has_been_reaped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Once a process is reported as gone, nobody checks it again. If it was not reaped by then, it stays a zombie."""
+    """A process must be reaped before it is reported as gone. Nothing checks it later, so it would stay a zombie."""
     table = ProcessTable(tmp_path)
     with subprocess.Popen([sys.executable, "-c", GENTLE]) as child:
         identity = identify(child.pid)

@@ -1,4 +1,4 @@
-"""Tests which decision `psephos rules withdraw` takes back."""
+"""Tests how `psephos rules withdraw` chooses the decision to withdraw."""
 
 import pytest
 

@@ -1,9 +1,10 @@
 """Runs one node that dies by SIGKILL at a chosen sync: `-m tests.e2e.failpoint CONFIG PLACE NUMBER MOMENT REPORT`.
 
-It counts every os.fsync of the process and every synced batch of its LevelDB, in all threads. PLACE chooses the syncs:
-"database", the name of a function that calls fsync, or "any". MOMENT is "before", when the data are written but not
-synced (a batch is not even written), or "after", when the data are synced and nobody has acted on them yet. The place
-of the last sync is written to the file REPORT. The guard is compacted every few kilobytes, to test those syncs, too.
+A sync is a call of os.fsync or a synced LevelDB batch, in any thread. The node dies at sync NUMBER of PLACE.
+PLACE is "database" (LevelDB batches), the name of a function that calls fsync, or "any".
+MOMENT is "before" or "after" the sync. Before an fsync, the data are already written; before a batch, they are not.
+The place of the fatal sync is written to the file REPORT.
+The sign guard's file is compacted every few kilobytes, so that the syncs of compaction are tested, too.
 """
 
 import os
@@ -21,7 +22,7 @@ COMPACT_BYTES = 6_000
 
 
 def arm(place: str, number: int, moment: str, report: Path) -> None:
-    """Wrap the functions that sync, so that the process dies at sync `number` of `place`."""
+    """Patch os.fsync and LevelDB.write so that the process dies when `place` syncs for the `number`-th time."""
     count = 0
 
     def sync(work: Callable[[], None], name: str) -> None:

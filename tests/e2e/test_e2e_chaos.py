@@ -35,20 +35,20 @@ def test_a_short_run_keeps_every_promise(cluster: Cluster) -> None:
     (folder,) = (cluster.data_dir / "chaos").iterdir()
     report = json.loads((folder / "report.json").read_text())
     assert report["violations"] == []
-    # A slow machine may not reach the last faults, so only these are required.
+    # On a slow machine, the run may end before it has injected every kind of fault. Require only these three.
     assert report["faults"].keys() >= {"kill", "blackout", "gateway"}
     assert report["outcomes"]["ok"] > 20
     assert min(report["ballots"].values()) == max(report["ballots"].values()) > 50
     history = [json.loads(line) for line in (folder / "history.jsonl").read_text().splitlines()]
     assert len(history) == report["requests"]
     assert (folder / "chaos.png").read_bytes().startswith(b"\x89PNG")
-    # All processes run again.
+    # Every process is running again after the faults.
     assert {row["state"] for row in cluster.status().values()} == {"running"}
 
 
 @pytest.mark.e2e
 def test_hostile_neighbours_cost_no_record_and_no_memory_without_bound(cluster: Cluster) -> None:
-    """All attacks at once. Response times of honest callers are not checked, since test machines differ."""
+    """Run all attacks at once. Honest callers' response times are not checked, because they depend on the machine."""
     cluster.up()
     options = ("--attack", "together", "--duration", "12", "--seed", "3", "--data-dir", str(cluster.data_dir))
     told = cluster.psephos("chaos", *options, check=False, timeout_s=280).stdout
@@ -98,7 +98,7 @@ async def test_two_hundred_kills_lose_nothing_and_leak_nothing(cluster: Cluster)
 
 
 def check_growth(result: RunResult) -> None:
-    """After the first quarter of the run, no process's memory or descriptors grow by more than a margin for caches."""
+    """Check for leaks: each process's memory and file descriptors may grow only slightly after the warm-up."""
     by_name: dict[str, list[Usage]] = defaultdict(list)
     for usage in result.usages:
         by_name[usage.name].append(usage)

@@ -29,7 +29,7 @@ SETTINGS = {f"PSEPHOS_{kind}_LOG__{name}" for kind in ("NODE", "GATEWAY", "BOOTN
 
 @dataclass
 class Watched:
-    """A network whose logs are JSON at DEBUG, and the secrets that must not be in them."""
+    """Holds a network that writes JSON logs at DEBUG level, and the secrets that must not appear in those logs."""
 
     cluster: Cluster
     api_key: str = "psk_" + secrets.token_urlsafe(32)
@@ -110,7 +110,8 @@ def test_what_alerts_and_dashboard_name_has_values(watched: Watched) -> None:
                     seen |= {family.name, family.name + "_total"}
         return metrics_in_use() - seen - {AFFORDABLE.name, MIRRORED.name}  # no mirror or publisher runs here
 
-    until(lambda: not missing(), 30, f"metrics without a sample: {missing()}")  # the first ping takes some seconds
+    # The round-trip metric has no sample until a peer answers the first ping, which takes a few seconds.
+    until(lambda: not missing(), 30, f"metrics without a sample: {missing()}")
 
 
 def test_numbers_are_those_of_what_happened(watched: Watched) -> None:

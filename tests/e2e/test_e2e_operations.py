@@ -22,7 +22,7 @@ BACKGROUND = {"node", "bootnode", "gateway"}
 
 
 def commands(title: str) -> list[tuple[str, str]]:
-    """(host, command) of each line with a prompt in the section `title`; continued lines joined, comments removed."""
+    """Return (host, command) for each shell prompt in the section `title`. Joins continued lines, drops comments."""
     (section,) = re.findall(rf"^## {re.escape(title)}\n(.*?)(?=^## )", TEXT, re.MULTILINE | re.DOTALL)
     fences = "\n".join(re.findall(r"^```\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)).replace("\\\n", " ")
     found = re.findall(r"^(host-\d|anywhere)\$ +(.*)$", fences, re.MULTILINE)
@@ -50,15 +50,15 @@ class Hosts:
         return self.folder / host
 
     def port(self, usual: int) -> int:
-        """The test's port in place of the documented port `usual`."""
+        """Return the port that this test uses instead of `usual`, a port named in the document."""
         return self.first_port + {8000: 0, 8001: 1, 30303: 2, 30300: 3}[usual]
 
-    def moved(self, text: str, host: str) -> str:
-        """A command with the test's ports, and the host's own address in place of 127.0.0.1."""
-        return self.ported(text).replace("127.0.0.1:", f"{_address(host)}:")
+    def for_host(self, text: str, host: str) -> str:
+        """Rewrite a command to use the test's ports, and the host's address instead of 127.0.0.1."""
+        return self.with_test_ports(text).replace("127.0.0.1:", f"{_address(host)}:")
 
-    def ported(self, text: str) -> str:
-        """The text with the test's ports."""
+    def with_test_ports(self, text: str) -> str:
+        """Replace the document's ports in `text` with the test's ports."""
         for usual in (8000, 8001, 30303, 30300):
             text = text.replace(f":{usual}", f":{self.port(usual)}")
         return text
@@ -77,10 +77,10 @@ class Hosts:
         if words[0] == "git":
             return "there is nothing newer"
         if words[0] == "curl":
-            self._until_it_succeeds(self.moved(words[-1], host))
+            self._until_it_succeeds(self.for_host(words[-1], host))
             return ""
         assert words[0] in ("psephos", "mkdir", "cp", "mv"), f"a command that no test knows: {line}"
-        line = self.moved(line, host)
+        line = self.for_host(line, host)
         # The genesis command names hosts: replace each name by the host's test address and port.
         line = re.sub(r"@host-(\d)", rf"@127.0.0.\1:{self.port(30303)}", line)
         line = line.replace(f"@127.0.0.4:{self.port(30303)}", f"@127.0.0.4:{self.port(8000)}")
@@ -106,8 +106,8 @@ class Hosts:
         shutil.copytree(self.on("anywhere") / source, self.on(host) / folder, dirs_exist_ok=True)
         for path in (self.on(host) / folder).glob("*.toml"):
             text = path.read_text()
-            text = re.sub(r"127\.0\.0\.1:97\d\d", "127.0.0.1:0", text)  # metrics
-            path.write_text(self.ported(text).replace("0.0.0.0", _address(host)))
+            text = re.sub(r"127\.0\.0\.1:97\d\d", "127.0.0.1:0", text)  # serve metrics on any free port
+            path.write_text(self.with_test_ports(text).replace("0.0.0.0", _address(host)))
         return ""
 
     def start(self, host: str, verb: str, config: str) -> str:
@@ -125,7 +125,7 @@ class Hosts:
         return ""
 
     def stop(self, host: str, verb: str, number: signal.Signals = signal.SIGTERM) -> str:
-        """Stop a process, and wait for its end."""
+        """Send a signal to a process, and wait until it exits."""
         process = self.processes.pop((host, verb))
         process.send_signal(number)
         process.wait(30)
@@ -239,7 +239,7 @@ def test_the_life_of_a_network_on_several_hosts(hosts: Hosts) -> None:
 
 
 def roll_back(hosts: Hosts) -> None:
-    """Put an old copy of host-3's whole validator folder back, including the guard, while the validator is stopped."""
+    """Restart host-3's validator from an old copy of its folder. It must notice that its sign guard is outdated."""
     folder = hosts.on("host-3") / "restored"
     shutil.copytree(folder, hosts.on("host-3") / "backup")
     hosts.run("host-3", "psephos node --config restored/node.toml &")
@@ -254,7 +254,7 @@ def roll_back(hosts: Hosts) -> None:
 
 
 def test_every_command_is_one_that_a_test_runs() -> None:
-    """The tests above follow every section that has prompts."""
+    """Every section of OPERATIONS.md that has shell prompts must be covered by the test above."""
     titles = re.findall(r"^## (.*)$", TEXT, re.MULTILINE)
     prompted = {title for title in titles[:-1] if title != "Compose" and commands(title)}
     assert prompted == {

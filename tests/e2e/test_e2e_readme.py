@@ -13,8 +13,8 @@ from tests.support.processes import ENVIRONMENT, ROOT, Cluster, command, on, unt
 
 pytestmark = pytest.mark.e2e
 
-# Other tests cover these two commands: test_e2e_up.py and tests/cluster/bench/test_bench_run.py. The network in
-# docker-compose.yml is checked by scripts/compose-check.sh.
+# The commands in ELSEWHERE are tested by test_e2e_up.py and tests/cluster/bench/test_bench_run.py instead.
+# The network in docker-compose.yml is checked by scripts/compose-check.sh.
 BENCH = ".venv/bin/psephos bench votes --clients 2048"
 ELSEWHERE = {"make up", BENCH}
 

@@ -1,4 +1,4 @@
-"""Receipts of a running network, checked offline by the command line, and a monitor that follows a log from outside."""
+"""Checks a running network's receipts offline with the command line, and follows a log with an external monitor."""
 
 import time
 from pathlib import Path
@@ -43,7 +43,7 @@ def test_receipts_outlive_the_network(cluster: Cluster, tmp_path: Path) -> None:
             fetched(client, "/api/votes/receipt", election_id=1, transaction_id="t1", choice=0)
         )
         (tmp_path / "anchor.json").write_bytes(fetched(client, f"/v1/anchor/{BATCH}/receipt"))
-        assert "✓ first look" in cluster.psephos("monitor", log_url, *genesis, "--state", memory).stdout
+        assert "✓ first check" in cluster.psephos("monitor", log_url, *genesis, "--state", memory).stdout
         assert "✓ grew from" in cluster.psephos("monitor", log_url, "--state", memory).stdout
     cluster.verb("down")
     product = cluster.psephos(

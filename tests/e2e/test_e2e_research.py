@@ -1,4 +1,4 @@
-"""Runs every block of docs/research.md as written and in order, on a network with the test's own ports."""
+"""Runs every code block of docs/research.md in order, against a test network. Only the ports are changed."""
 
 import re
 import sys
@@ -19,7 +19,7 @@ def test_every_block_of_the_tour(cluster: Cluster, tmp_path: Path) -> None:
     for language, body in blocks:
         if language == "sh":
             run(["bash", "-euo", "pipefail", "-c", on(cluster, body)], tmp_path)
-    script = tmp_path / "tour.py"  # one script, since each block continues the one before
+    script = tmp_path / "tour.py"  # a single script, because each code block depends on the earlier ones
     script.write_text(on(cluster, "\n".join(body for language, body in blocks if language == "python")))
     shown = run([sys.executable, "-W", "error::DeprecationWarning", str(script)], tmp_path)
     assert "seals of 3 validators" in shown

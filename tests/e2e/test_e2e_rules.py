@@ -15,7 +15,7 @@ from tests.support.voters import ELECTION, Voters, restart
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
 OLD = Path(__file__).parents[1] / "data" / "rules-1" / "network.tar.xz"
-OLD_BALLOTS = 60  # the old network's ballots in election 5
+OLD_BALLOTS = 60  # number of ballots that election 5 already has in the old network
 OLD_ANCHORS = [f"6a1f0f5e-52f1-4c4c-8d5e-0c0b7b1f6f1{number}" for number in range(3)]  # in the old gateway's journal
 
 

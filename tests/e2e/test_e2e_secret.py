@@ -1,4 +1,4 @@
-"""Secret elections on a real network: cast, counted by trustees while a validator is down, checked from the archive."""
+"""Tests secret elections on a real network: voting, counting while a validator is down, and verifying the archive."""
 
 import asyncio
 import csv
@@ -104,7 +104,7 @@ def test_a_list_is_made_in_parts_that_may_come_again(running: Cluster, tmp_path:
     shown = election.show()
     assert (shown["state"], shown["credential_count"], shown["credentials_final"]) == ("open", 1002, True)
     assert election.vote(encrypted_vote=election.encrypted(codes[0], 2)).status_code == 200
-    # The command must not write slips for a list of codes that it did not make.
+    # `psephos election codes` must write no file if the election already has codes from another source.
     file = tmp_path / "codes.csv"
     arguments = ("election", "codes", "10", "--count", "2", "--out", str(file), "--data-dir", str(running.data_dir))
     done = running.psephos(*arguments, check=False)

@@ -1,4 +1,4 @@
-"""Each secret is in its own file, and in no other file, log or answer."""
+"""Checks that no secret leaks from its own file into another file, a log or an answer."""
 
 from pathlib import Path
 
@@ -13,7 +13,7 @@ TRANSACTION = "transaction-that-stays-at-the-gateway-6626"
 
 
 def secrets_of(folder: Path) -> dict[Path, str]:
-    """Each key or secret in hex, by its file."""
+    """Return a dict that maps each key file and secret file to its content in hex."""
     files = [*folder.rglob("*.key"), *folder.rglob("*.secret")]
     return {path: path.read_text().strip().removeprefix("0x") for path in files}
 

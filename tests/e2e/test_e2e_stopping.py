@@ -43,7 +43,7 @@ def test_requests_are_served_until_load_balancers_have_heard(
         assert answer("/ready")[0] == 503
         assert answer("/health")[0] == 200
         for call in (cluster.http.get(f"{url}/health"), cluster.http.post(url, json=CALL)):
-            assert call.headers["connection"] == "close", "its caller would stay until the end, and lose a call then"
+            assert call.headers["connection"] == "close", "a connection left open could lose a call at shutdown"
         process.send_signal(signal.SIGTERM)  # a second signal ends the process at once
         assert process.wait(60) == 0
     finally:

@@ -1,4 +1,4 @@
-"""A validator is killed by SIGKILL at each of its syncs, under load, and has the same chain after every restart."""
+"""Kills a validator under load at each of its disk syncs (fsync), and checks its chain after every kill."""
 
 import asyncio
 import signal
@@ -25,11 +25,11 @@ DEATH_S = 60.0
 DATABASE, GUARD = "database", "guardfile.GuardFile.append"
 COMPACTION = ("guardfile._write", "guardfile._sync_folder")
 
-Death = tuple[str, int, str]  # place of the sync, its number, and "before" or "after"
+Death = tuple[str, int, str]  # when to kill: (code that syncs, number of the sync, "before" or "after")
 
 
 class Syncs:
-    """Restarts the validator again and again, and kills it at a different sync each time."""
+    """Restarts the validator again and again, and kills it at a different fsync each time."""
 
     def __init__(self, cluster: Cluster, table: ProcessTable, deaths: Sequence[Death]) -> None:
         self._cluster, self._table, self._deaths = cluster, table, deaths
@@ -83,7 +83,7 @@ Run = Callable[[Sequence[Death]], Awaitable[Counter[str]]]
 
 @pytest.fixture
 def run(cluster: Cluster) -> Run:
-    """Starts a network, kills the validator at the given syncs under load, and checks the history and all disks."""
+    """Starts a network, kills the validator under load at the given fsyncs, and checks the history and all disks."""
 
     async def run_(deaths: Sequence[Death]) -> Counter[str]:
         await asyncio.to_thread(cluster.up)
@@ -113,8 +113,8 @@ async def test_death_at_some_syncs(run: Run) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 async def test_death_before_and_after_each_sync(run: Run) -> None:
-    every = [("any", number) for number in range(1, 31)]  # syncs of the start, of catching up, and of the first heights
-    every += [(GUARD, number) for number in range(1, 16)]  # syncs of consensus: three or four for each height
+    every = [("any", number) for number in range(1, 31)]  # fsyncs during startup, catch-up and the first heights
+    every += [(GUARD, number) for number in range(1, 16)]  # fsyncs of the sign guard: three or four per height
     every += [(place, number) for place in COMPACTION for number in (1, 2)]
     places = await run([(*sync, moment) for sync in every for moment in ("before", "after")])
     for place in (DATABASE, GUARD, *COMPACTION):

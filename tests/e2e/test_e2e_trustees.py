@@ -1,4 +1,4 @@
-"""Trustees on their own computers, from making their folders to counting ballots that validators cannot decrypt."""
+"""Tests trustees that run on their own computers, from setup to counting ballots that validators cannot decrypt."""
 
 import re
 import subprocess
@@ -64,7 +64,7 @@ def test_two_people_take_over_from_the_validators(
     (copy / "trustee.json").write_text(share)
     election = Organiser(cluster, 5).create()
     assert election.vote(voter_id="ada", choice="elm").status_code == 200
-    computers[0].kill()  # this computer and its disk are lost for good
+    computers[0].kill()  # this computer and its disk are permanently lost
     computers[0].wait(30)
     start(copy)
     assert election.count() == [0, 0, 1]

@@ -1,4 +1,4 @@
-"""`psephos up` as a person uses it: start, kill, resume, Ctrl-C, and its messages when something is in the way."""
+"""Tests `psephos up` as a user would run it: start, kill, resume, Ctrl-C, and its messages when it cannot start."""
 
 import os
 import shlex
@@ -50,7 +50,7 @@ def test_up_kill_start_and_ctrl_c(cluster: Cluster, foreground: Foreground) -> N
     assert all(row["healthy"] for row in status.values()), status
     pids = [row["pid"] for row in status.values()]
 
-    # `psephos status` reports a killed process, which stays down until it is started again.
+    # A killed process stays down until it is started again, and `psephos status` reports that.
     cluster.verb("kill", "validator-2")
     until(lambda: "validator-2 was ended by SIGKILL" in told(cluster), 15, "the death is reported")
     assert cluster.status()["validator-2"]["state"] == "stopped"

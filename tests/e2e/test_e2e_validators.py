@@ -1,4 +1,4 @@
-"""Validators change under load: a fourth joins, one leaves, and an override replaces a lost quorum."""
+"""Tests changes to the validator set: one joins and one leaves under load, and an override replaces a lost quorum."""
 
 import re
 import subprocess
@@ -42,7 +42,7 @@ def node_process(cluster: Cluster) -> Iterator[Any]:
 
 
 def make_candidate(cluster: Cluster) -> tuple[Path, str]:
-    """A folder for a fourth node, with a key and a guard of its own."""
+    """Create a fourth node's folder, with its own key and sign guard. Returns the folder and the node's address."""
     folder = cluster.data_dir / "candidate"
     made = cluster.psephos(
         "keys", "new", "--folder", str(folder), "--genesis", str(cluster.data_dir / "genesis.json")
@@ -83,7 +83,7 @@ def log_of(cluster: Cluster, name: str) -> str:
 
 def advances(cluster: Cluster, number: int, blocks: int = 3, within_s: float = 30) -> None:
     start = cluster.height(number)
-    until(lambda: cluster.height(number) >= start + blocks, within_s, f"the chain goes on behind {start}")
+    until(lambda: cluster.height(number) >= start + blocks, within_s, f"the chain grows past height {start}")
 
 
 def start_with_candidate(cluster: Cluster) -> tuple[Path, str]:
@@ -97,10 +97,10 @@ def start_with_candidate(cluster: Cluster) -> tuple[Path, str]:
 
 
 def admit(cluster: Cluster, address: str, run_candidate: Callable[[], object]) -> None:
-    """Propose the candidate before it runs, let it sync as an observer, and vote it in."""
+    """Cast one vote for the candidate, start it, let it sync as an observer, and then cast the deciding vote."""
     key = str(cluster.data_dir / "validator-1" / "node.key")
     early = cluster.verb("validators", "propose", "add", address, "--key", key)
-    assert "after: 4 validators, quorum 3: survive 1 crashed and 1 Byzantine" in early
+    assert "after: 4 validators, quorum 3: tolerates 1 crashed and 1 Byzantine" in early
     assert f"warning: {address} is not connected" in early
     assert "1 of 2 votes needed" in early
     run_candidate()
@@ -130,18 +130,18 @@ def test_a_fourth_joins_and_one_leaves_under_load(cluster: Cluster, node_process
 
     third = cluster.call(3, "poa_status")["address"]
     told = cluster.verb("validators", "propose", "remove", third)
-    assert "after: 3 validators, quorum 2: survive 1 crashed and 0 Byzantine" in told
+    assert "after: 3 validators, quorum 2: tolerates 1 crashed and 0 Byzantine" in told
     effective = int(re.findall(r"in force from height (\d+)", told)[0])
     until(lambda: cluster.height(1) > effective + 3, 30, "the chain goes on without the third")
     assert third not in seals_since(cluster, 1, effective)
-    assert f"this node is no validator from height {effective} on" in log_of(cluster, "validator-3")
+    assert f"this node is not a validator from height {effective} on" in log_of(cluster, "validator-3")
     listed = cluster.verb("validators", "list")
     assert third not in listed
     assert address in listed
     assert "decided at height" in cluster.verb("validators", "votes")
     until(lambda: third in peers(cluster, 1), 30, "it stays connected, since it is still a trustee")
 
-    cluster.verb("kill", "validator-2")  # one of three may fail
+    cluster.verb("kill", "validator-2")  # three validators tolerate one crash
     advances(cluster, 1)
     cluster.verb("start", "validator-2")
     check_gateways(cluster)
@@ -154,7 +154,7 @@ def test_a_fourth_joins_and_one_leaves_under_load(cluster: Cluster, node_process
 
 
 def check_ballots(cluster: Cluster, voters: Voters) -> None:
-    """Every acknowledged ballot is in the log of old and new validators exactly once."""
+    """Check that the old and new validators each have every acknowledged ballot in their log exactly once."""
     expected = len(voters.acknowledged)
     assert expected > 100
     for number in (1, 2, CANDIDATE):
@@ -169,7 +169,7 @@ def holds(cluster: Cluster, number: int, count: int) -> bool:
 
 
 def check_gateways(cluster: Cluster) -> None:
-    """Add, replace and remove gateways by votes of the validators. The gateway that serves the voters stays."""
+    """Add, replace and remove gateways by votes of the validators. The voters' gateway is left unchanged."""
     gateway = cluster.status()["gateway"]["address"]
     one, other = "0x" + "ab" * 20, "0x" + "cd" * 20
     assert "decided" in cluster.verb("gateways", "propose", "add", one)
@@ -185,8 +185,10 @@ def check_gateways(cluster: Cluster) -> None:
 
 
 def test_a_change_that_would_stop_the_chain_needs_a_yes(cluster: Cluster) -> None:
-    """One of three validators is dead. If a fourth joined that nobody runs, two of four would work, but a quorum needs
-    three."""
+    """One of three validators is down, and the proposed fourth validator is not running.
+
+    After the change, only two of four validators would be up, but the quorum would be three.
+    """
     cluster.up()
     cluster.verb("kill", "validator-3")
     absent = "0x" + "ab" * 20
@@ -200,7 +202,7 @@ def test_a_change_that_would_stop_the_chain_needs_a_yes(cluster: Cluster) -> Non
     assert "To bring the chain back, start the missing validators" in told
     effective = int(re.findall(r"in force from height (\d+)", told)[0])
     assert cluster.height(1) < effective
-    cluster.verb("start", "validator-3")  # as the command has advised
+    cluster.verb("start", "validator-3")  # follow the advice that `validators propose` printed
     until(lambda: cluster.height(1) > effective, 60, "the chain goes on with three of four")
 
 

@@ -1,4 +1,4 @@
-"""5,000 ballots from eight clients while processes are killed: each acknowledged one is in every log exactly once."""
+"""Casts 5,000 ballots while processes are killed. Each acknowledged ballot must be in every log exactly once."""
 
 import asyncio
 import itertools
@@ -25,7 +25,7 @@ DEADLINE_S = 300
 
 
 class Voters:
-    """The clients: each repeats a vote until the gateway acknowledges it."""
+    """Simulates voting clients. Each client resends its vote until the gateway acknowledges it."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -45,7 +45,7 @@ class Voters:
         }
 
     async def client(self, wait_s: int) -> None:
-        """One client; it sends `wait_s` as `Prefer: wait`."""
+        """Run one client, which sends its votes with the header `Prefer: wait=<wait_s>`."""
         headers = {"prefer": f"wait={wait_s}"}
         async with httpx.AsyncClient(
             base_url=self.cluster.gateway_url, timeout=30, headers=headers, trust_env=False
@@ -79,7 +79,7 @@ class Voters:
 
 
 async def chaos(cluster: Cluster, voters: Voters) -> None:
-    """Send each SIGKILL after a given number of votes, so that it falls in the middle of the load."""
+    """Kill and restart processes. Each step waits for a given number of votes, so that it happens under load."""
 
     def psephos(verb: str, name: str) -> Callable[[], Awaitable[str]]:
         return lambda: asyncio.to_thread(cluster.verb, verb, name)
@@ -109,7 +109,7 @@ def election(cluster: Cluster) -> None:
 
 
 def wait_confirmed(cluster: Cluster, numbers: list[int]) -> None:
-    """Ask for each acknowledged vote until the gateway says that it is final."""
+    """Poll the status of each acknowledged vote until the gateway reports it as final."""
     url = f"{cluster.gateway_url}/api/votes/transaction-status"
     deadline = time.monotonic() + 90
     with httpx.Client(timeout=30, trust_env=False) as client:
@@ -124,7 +124,7 @@ async def test_every_acknowledged_vote_is_in_each_log_exactly_once(cluster: Clus
     await asyncio.to_thread(cluster.up)
     await asyncio.to_thread(election, cluster)
     voters = Voters(cluster)
-    # Half of the clients wait for `confirmed`; the other half accept `pending`, which the journal guarantees.
+    # Half of the clients wait for `confirmed`. The others accept `pending` and rely on the gateway's journal.
     async with asyncio.timeout(DEADLINE_S + 60):
         await asyncio.gather(
             chaos(cluster, voters), *(voters.client(wait_s=10 if index % 2 else 0) for index in range(CLIENTS))

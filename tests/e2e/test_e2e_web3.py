@@ -31,7 +31,7 @@ def account(index: int) -> LocalAccount:
     return found
 
 
-def contract(w3: Web3, name: str) -> Any:  # Any, since web3 makes the methods from the ABI
+def contract(w3: Web3, name: str) -> Any:  # untyped, because web3 generates the methods from the ABI
     found = w3.provider.make_request(RPCEndpoint("poa_getContracts"), [])["result"][name]
     return w3.eth.contract(address=Web3.to_checksum_address(found["address"]), abi=found["abi"])
 

@@ -1,4 +1,4 @@
-"""Fuzzes JSON-RPC with any bytes and parameters: the real dispatcher and methods, over a node in this process.
+"""Fuzzes the real JSON-RPC dispatcher and methods with arbitrary bytes and parameters, using an in-process node.
 
 Every answer must be valid JSON-RPC, and never an internal error.
 """
@@ -27,7 +27,7 @@ class ImpatientNode(LoneNode):
 
 
 class World:
-    """A chain of two blocks, all methods by name (the operators' included), and an event loop to call them in."""
+    """The test setup: a chain of two blocks, all RPC methods (including those for operators), and an event loop."""
 
     def __init__(self) -> None:
         self.loop = asyncio.new_event_loop()
@@ -64,7 +64,7 @@ def check_jsonrpc(data: bytes) -> None:
 
 
 def check_parameters(data: bytes) -> None:
-    """Any parameters for any method: the first byte chooses the method, and the other bytes are a JSON value."""
+    """Call a method with arbitrary parameters. The first byte selects the method, and the rest is the JSON `params`."""
     if not data:
         return
     name = _world().names[data[0] % len(_world().names)]

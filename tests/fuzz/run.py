@@ -1,7 +1,7 @@
-"""`make fuzz` runs libFuzzer (by atheris) on each target in turn; code coverage guides the choice of inputs.
+"""`make fuzz` runs libFuzzer (through atheris) on each target in turn. Code coverage guides the choice of inputs.
 
-An input that crashes is kept in the folder, and printed with the command that repeats it. With the fix, add that input
-to tests/data/fuzz/TARGET/, where the test suite runs it from then on.
+An input that causes a crash is saved in --folder, and the command to replay it is printed. When you fix the bug, add
+that input to tests/data/fuzz/TARGET/, so that the test suite runs it as a regression test.
 """
 
 import argparse
@@ -28,10 +28,10 @@ console = Console(highlight=False, markup=False, soft_wrap=True)
 def main(arguments: list[str] | None = None) -> int:
     """Fuzz the targets; return 1 if one crashed."""
     parser = argparse.ArgumentParser(prog="make fuzz", description=__doc__)
-    parser.add_argument("--seconds", type=int, default=10, help="for each target (default: 10)")
-    parser.add_argument("--folder", type=Path, default=ROOT / ".fuzz", help="what covers new code is kept here")
-    parser.add_argument("--target", choices=NAMES, action="append", help="only this one; may be repeated")
-    parser.add_argument("--play", type=Path, metavar="FILE", help="give these bytes to --target once")
+    parser.add_argument("--seconds", type=int, default=10, help="time to spend on each target (default: 10)")
+    parser.add_argument("--folder", type=Path, default=ROOT / ".fuzz", help="folder for inputs that reach new code")
+    parser.add_argument("--target", choices=NAMES, action="append", help="fuzz only this target; may be repeated")
+    parser.add_argument("--play", type=Path, metavar="FILE", help="run --target once with this file as input")
     parser.add_argument("--inside", help=argparse.SUPPRESS)  # set in the process that runs libFuzzer
     options = parser.parse_args(arguments)
     names = tuple(options.target or NAMES)
@@ -55,7 +55,7 @@ def _fuzz(name: str, folder: Path, seconds: int) -> bool:
     command = [sys.executable, "-m", "tests.fuzz.run", *options]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     last = [line for line in done.stderr.splitlines() if line.startswith("Done ")]
-    console.print(f"{name:12} {time.monotonic() - began:6.0f} s  {last[-1] if last else 'no end'}")
+    console.print(f"{name:12} {time.monotonic() - began:6.0f} s  {last[-1] if last else 'did not finish'}")
     if done.returncode != 0 or not last:
         console.print(done.stdout[-2_000:], done.stderr[-6_000:], sep="\n")
         return False
@@ -63,7 +63,7 @@ def _fuzz(name: str, folder: Path, seconds: int) -> bool:
 
 
 def _targets() -> "dict[str, Target]":
-    """The targets, imported late, since atheris instruments only modules that it sees imported."""
+    """Import and return the targets. The import is delayed because atheris instruments modules as they are imported."""
     from tests.fuzz.rpc_targets import RPC_TARGETS
     from tests.fuzz.secret_targets import SECRET_TARGETS
     from tests.fuzz.targets import TARGETS

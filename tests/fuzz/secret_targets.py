@@ -31,7 +31,7 @@ def _vectors() -> list[tuple[BallotForm, dict[str, Any]]]:
 
 
 def check_packed_ballots(data: bytes) -> None:
-    """Only the test vectors' own ballots pass the check. Every ballot that can be unpacked also has a JSON text."""
+    """Check that only ballots from the test vectors are accepted, and that any unpacked ballot converts to JSON."""
     for election, case in _vectors():
         try:
             ballot = unpack_ballot(election, data)
@@ -50,7 +50,7 @@ def seed_packed_ballots() -> Sequence[bytes]:
 
 
 def check_ballots(data: bytes) -> None:
-    """Callers send ballots as Belenios' JSON. In this form, too, only the test vectors' own ballots pass the check."""
+    """Read the input as a ballot in Belenios' JSON format. Only ballots from the test vectors may be accepted."""
     text = data.decode(errors="replace")
     for election, case in _vectors():
         try:
@@ -67,7 +67,7 @@ def seed_ballots() -> Sequence[bytes]:
 
 
 def check_archives(data: bytes) -> None:
-    """An invalid archive, trustees' document or decryption is refused with the error for its kind."""
+    """Read the input as a list of trustees, a decryption and an archive. Each parser may raise only its own error."""
     text = data.decode(errors="replace")
     for read, refusal in ((read_trustees, InvalidTrustees), (parse_decryption, InvalidDecryption)):
         try:

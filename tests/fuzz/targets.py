@@ -1,7 +1,7 @@
-"""Fuzz targets for all readers of untrusted bytes: any bytes give a value, or the error that blames their sender.
+"""Fuzz targets for all parsers of untrusted bytes. A parser must return a value or raise its invalid-input error.
 
-A target takes bytes, and raises only if our code is wrong: on an error of another type, or a value that encodes to
-other bytes than it was read from. Its seeds are valid inputs. The targets for JSON-RPC are in `rpc_targets`.
+A target raises only if it finds a bug: the parser raised another type of error, or the parsed value does not encode
+back to the input. Each target has valid inputs as seeds. The targets for JSON-RPC are in `rpc_targets`.
 """
 
 import json
@@ -45,7 +45,7 @@ NOW_S = 1_700_000_000
 
 @dataclass(frozen=True)
 class Target:
-    """`check` reads any bytes, and can be called repeatedly; `seeds` makes valid inputs for it."""
+    """A fuzz target. `check` tests one arbitrary input and can be called repeatedly. `seeds` returns valid inputs."""
 
     check: Callable[[bytes], None]
     seeds: Callable[[], Sequence[bytes]]
@@ -74,7 +74,7 @@ def _signed(kind: MessageKind, block_hash: bytes | None, prepared_round: int | N
 
 
 def check_frames(data: bytes) -> None:
-    """However a stream is cut, it gives the same frames, and each frame encodes to its original bytes."""
+    """Check that splitting a stream into chunks does not change its frames, and that they encode to the same bytes."""
 
     def frames(pieces: Sequence[bytes]) -> tuple[list[tuple[Frame, bytes]], str]:
         decoder, found = FrameDecoder(), []
@@ -99,7 +99,7 @@ def seed_frames() -> list[bytes]:
 
 
 def check_handshake(data: bytes) -> None:
-    """Any bytes either open a session or end it. A hello that was read can be encoded and read again, unchanged."""
+    """Feed arbitrary bytes to a new session. If it accepts a hello, check that the hello survives a round trip."""
     session = Session(HELLO, CAPS, SessionLimits(), now_ms=0)
     try:
         for start in range(0, len(data), 97):
@@ -113,7 +113,7 @@ def check_handshake(data: bytes) -> None:
 
 
 def check_certificate_of_peer(data: bytes) -> None:
-    """A TLS certificate (DER) identifies a node or is refused."""
+    """Parse the input as a peer's TLS certificate (DER). The only error allowed is InvalidIdentity."""
     try:
         read_leaf(data, DOMAIN)
     except InvalidIdentity:
@@ -173,7 +173,7 @@ def _pack_blocks(pairs: Sequence[tuple[Block, Certificate]]) -> bytes:
 
 
 def check_payloads(data: bytes) -> None:
-    """Every kind of network payload except consensus messages; the first byte chooses the kind."""
+    """Round-trip a network payload other than a consensus message. The first byte selects the kind of payload."""
     if not data:
         return
     unpack, pack = _PAYLOADS[data[0] % len(_PAYLOADS)]
@@ -201,7 +201,7 @@ def seed_payloads() -> list[bytes]:
 
 
 def check_rlp(data: bytes) -> None:
-    """Only canonical RLP is accepted, and another implementation reads the same value."""
+    """Check that only canonical RLP is accepted, and that the independent `rlp` package decodes the same value."""
     try:
         item = rlp.decode(data)
     except rlp.RlpError:
@@ -215,7 +215,10 @@ def _as_lists(item: object) -> object:
 
 
 def check_transactions(data: bytes) -> None:
-    """Transactions and headers are canonical RLP, and keep their bytes. Each sender is found, or refused as invalid."""
+    """Check that accepted headers and transactions are canonical RLP and keep their original bytes.
+
+    Recovering a transaction's sender must give an address or raise InvalidTransaction.
+    """
     try:
         header = decode_header(data)
         assert rlp.encode([*rlp.decode(data)]) == data == header.encoded
@@ -242,11 +245,11 @@ def seed_transactions() -> list[bytes]:
     return [*(transaction.raw for transaction in _blocks()[0].transactions), listed.raw, _blocks()[0].header.encoded]
 
 
-# JSON from strangers
+# Untrusted JSON
 
 
 def check_records(data: bytes) -> None:
-    """A bootnode accepts a record and serves it unchanged, or refuses it."""
+    """Check that a bootnode either refuses a record or serves it unchanged."""
     try:
         document = orjson.loads(data)
     except orjson.JSONDecodeError:
@@ -268,7 +271,7 @@ def seed_records() -> list[bytes]:
 
 
 def check_json(data: bytes) -> None:
-    """The standard library accepts all JSON that the strict reader of receipts accepts."""
+    """If the strict JSON parser for receipts accepts the input, `json.loads` must return the same value."""
     try:
         value = loads(data, bytes_max=1 << 20)
     except Malformed:
@@ -284,7 +287,7 @@ def seed_json() -> list[bytes]:
 
 
 def check_guard(data: bytes) -> None:
-    """A guard file with any tail is read to its last whole record, or refused."""
+    """Append arbitrary bytes to a sign guard file. `replay` must read its complete records or raise GuardCorrupt."""
     try:
         _, whole = replay(create_records(DOMAIN, KEY.address) + data, DOMAIN, KEY.address)
     except GuardCorrupt:

@@ -1,4 +1,4 @@
-"""Runs the fuzzer's targets in the test suite: on valid inputs, slightly damaged ones, and all that ever crashed."""
+"""Runs the fuzz targets on valid inputs, on slightly damaged inputs, and on every input that once caused a crash."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-// Runs the pages' own code for `test_gateway_scripts.py`: a job in each line of the input, its outcome in the output.
+// Runs the web pages' code for `test_gateway_scripts.py`. Reads one job per input line, and prints each job's result.
 import { createInterface } from 'node:readline'
 import { makeBallot, publicCredentials, readElection } from '../../gateway/web/ballot.js'
 import { newCode, readCode } from '../../gateway/web/codes.js'

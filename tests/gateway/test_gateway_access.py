@@ -167,7 +167,7 @@ class Raw:
         return cls(*await asyncio.open_connection(url.host, url.port))
 
     async def lifetime(self, drip: bytes = b"") -> float:
-        """Seconds until the server closes the connection, while `drip` is sent now and then."""
+        """Send `drip` repeatedly, and return the number of seconds until the server closes the connection."""
         begin = time.monotonic()
 
         async def send() -> None:
@@ -296,7 +296,7 @@ async def test_a_busy_connection_is_not_ended_for_a_new_one(network: Network) ->
 
 
 def test_a_key_that_stands_where_its_hash_should_is_not_repeated(tmp_path: Path) -> None:
-    """Configuration errors go to standard error, and from there into a log that others can read."""
+    """A configuration error must not quote an API key, because others may be able to read the log."""
     key, _ = new_api_key()
     validators = '[[validators]]\nname = "v"\nrpc_url = "http://127.0.0.1:1"\n'
     for line in (f'sha256 = "{key}"', f'key = "{key}"', f'sha256 = ["{key}"]'):

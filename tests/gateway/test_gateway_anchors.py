@@ -1,4 +1,4 @@
-"""Hard cases for anchors: forms of ids, conflicts between gateways, paid fees, and callbacks without anchors."""
+"""Edge cases for anchors: id formats, conflicts between gateways, fees paid, and callbacks whose anchor was lost."""
 
 import uuid
 from collections.abc import Callable

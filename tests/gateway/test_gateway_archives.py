@@ -35,7 +35,7 @@ async def test_all_readers_share_one_copy_that_goes_with_the_last(network: Netwo
         election = await gateway.elections.get(1, fresh=True)
         assert election is not None
         assert election.secret is not None
-        before = temporary_files()  # pytest's own
+        before = temporary_files()  # pytest has temporary files of its own
         served = (await api.get("/api/elections/1/archive")).content
         await until(lambda: temporary_files() == before, "the gateway has let go of it")
         logs = Logs(gateway.pool, gateway.follower, gateway.chain, gateway.domain)

@@ -1,4 +1,4 @@
-"""Small programs play the two backends that use a gateway, with nothing but httpx and the documented calls."""
+"""Simulates the two backends that use a gateway (voting and factory), using only httpx and the documented calls."""
 
 import asyncio
 import hashlib
@@ -8,7 +8,7 @@ import httpx
 
 from tests.support.gateway_network import Network, until
 
-PAUSE_S = 0.01  # between two requests; real backends wait longer
+PAUSE_S = 0.01  # the pause between two requests; real backends wait longer
 
 
 # -- a voting service; docs/INTEGRATION.md shows this code

@@ -1,4 +1,4 @@
-"""Bodies that contradict their headers are the sender's fault: answered with a problem, not logged as a failure."""
+"""A request body that contradicts its headers is a client error: it gets an error response, but no error log."""
 
 import gzip
 import zlib

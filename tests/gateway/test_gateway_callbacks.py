@@ -174,7 +174,7 @@ def test_a_signature_covers_time_and_body() -> None:
 
 
 async def test_an_anchor_that_failed_may_end_otherwise_after_a_restart(network: Network, backend: Backend) -> None:
-    """A retry completed the anchor just before the gateway stopped. The backend knows only of the earlier failure."""
+    """A retry completed the anchor just before the gateway stopped, but the last callback had reported a failure."""
     batch, folder = uuid.uuid4(), network.folder / "callbacks"
     url = f"http://127.0.0.1:{backend.port}/anchored"
     async with network.gateway() as (_, api):

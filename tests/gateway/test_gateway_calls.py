@@ -30,7 +30,10 @@ def test_an_anchors_calldata_is_that_of_the_abi(batch: bytes, root: bytes, count
 
 
 class FakePool:
-    """Validators that hold some batches' anchors. A fault is an exception, or True for an answer of wrong length."""
+    """Fake validators that know the anchors in `anchored`.
+
+    Each item of `faults` is one validator's failure: an exception, or True for an answer of the wrong length.
+    """
 
     def __init__(self, anchored: set[bytes], faults: Sequence[Exception | bool] = (False,)) -> None:
         self.anchored = anchored

@@ -1,4 +1,4 @@
-"""The client library: a backend talks to the validators itself, beside a gateway with the same master secret."""
+"""The client library: a backend calls the validators directly, while a gateway uses the same master secret."""
 
 import asyncio
 import logging

@@ -108,7 +108,7 @@ async def test_codes_are_issued_once_however_often_they_are_asked_for(network: N
         network.mining = False  # no quorum, so the chain stops
         for body in (wanted, {"count": 3}):
             waits = await api.post("/api/elections/1/codes", body, Prefer="wait=0.1")
-            assert (waits.status_code, waits.json()["first"]) == (503, 0)  # a retry with this `first` gets these codes
+            assert (waits.status_code, waits.json()["first"]) == (503, 0)  # a retry with `first` gets the same codes
     async with network.gateway("one") as (gateway, api):
         network.mining = True
         await until(lambda: not gateway.book.pending_count, "the codes are on the chain")

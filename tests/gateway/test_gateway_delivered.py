@@ -1,4 +1,7 @@
-"""A gateway declares once that it has no more ballots of a closed secret election, and again if that was too early."""
+"""A gateway reports once that it has delivered all ballots of a closed secret election.
+
+It repeats the report only if the chain refused it as too early.
+"""
 
 from types import SimpleNamespace
 from typing import Any
@@ -17,8 +20,8 @@ ELECTION = SimpleNamespace(id=7, secret=object(), state_at=lambda now_s: Electio
 @pytest.mark.parametrize(
     ("reason", "times"),
     [
-        ("NotRegistrar: the account 0x… may not cast in this election", 1),
-        ("NotNow: election 7: it has not closed, or its time of delivery is over", 3),
+        ("NotRegistrar: the account 0x… may not cast ballots in this election", 1),
+        ("NotNow: election 7: the election has not closed yet, or its delivery period is over", 3),
         (None, 1),
     ],
 )

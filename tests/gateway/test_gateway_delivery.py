@@ -1,4 +1,4 @@
-"""Delivery to the chain: no record starves or goes before one that it needs, and no voter counts twice."""
+"""Delivery to the chain: no record starves, no record overtakes one it depends on, and no voter counts twice."""
 
 import asyncio
 import time
@@ -93,7 +93,7 @@ async def test_a_newcomer_does_not_wait_behind_a_whole_block_of_answers() -> Non
 
 
 async def test_a_choice_taken_unseen_never_leaves_where_its_election_is_secret() -> None:
-    """The gateway accepted a readable choice before it knew that the election is secret. It must not publish it."""
+    """The gateway accepted a plaintext vote before it knew that the election is secret. The vote must not be sent."""
     election: Any = SimpleNamespace(id=1, secret=object(), key_check=bytes(32))
     state: Any = SimpleNamespace(elections={})
     keys: Any = SimpleNamespace(random=lambda _: None, fitting=lambda *_: SimpleNamespace(check=b""))
@@ -166,7 +166,7 @@ async def test_ballots_wait_for_answered_callers_if_all_callers_wait(last_ms_ago
 
 
 async def test_ballots_taken_unseen_under_a_wrong_key_are_never_cast(network: Network) -> None:
-    """In an outage, a gateway cannot check its master secret, so it checks the secret before it delivers the ballot."""
+    """A gateway cannot check its master secret during an outage, so it does that later, before delivering ballots."""
     async with network.gateway("one") as (_, api):
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
     network.kill_all()
@@ -207,7 +207,7 @@ def test_what_waits_is_counted_by_election() -> None:
 
 
 class Told:
-    """One validator gives the reason of a failed transaction; a quorum reports that the anchor is missing."""
+    """A fake chain reader. It returns `reason` for a failed transaction, and reports every anchor as missing."""
 
     def __init__(self, reason: bytes) -> None:
         self.reason = reason

@@ -80,7 +80,7 @@ async def test_what_is_not_there_is_said_to_be_unknown(network: Network) -> None
         ):
             assert (await api.get(path)).status_code == 404, path
         named = await api.get("/api/blocks/latest")
-        assert (named.status_code, "its height, in digits or 0x hex" in named.json()["detail"]) == (422, True)
+        assert (named.status_code, "height (decimal or 0x hex)" in named.json()["detail"]) == (422, True)
         assert await hits(api, "ab" * 32) == []
         assert await hits(api, "no such thing") == []
 

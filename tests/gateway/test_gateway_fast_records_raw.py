@@ -1,4 +1,4 @@
-"""Votes get the same answer in the fast lane as from the router, whatever bytes arrive and however they are cut."""
+"""The fast lane and the router give a vote the same answer, even if the request is malformed or split up."""
 
 import asyncio
 import contextlib
@@ -22,8 +22,8 @@ from tests.support.records import FragileDisk
 
 BODY_BYTES_MAX = 1 << 17
 QUESTION = b"GET /nowhere HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
-# The parts in which two equal answers may differ: times, ids, the ballot's place on the chain, and the end of the
-# voter's name, which is -x for the fast lane and -y for the router.
+# Matches the parts to ignore when comparing two answers: times, ids, the ballot's position on the chain, and the suffix
+# of the voter's name, which is -x for the fast lane and -y for the router.
 OWN = re.compile(
     rb"Date: [^\r]+|Content-Length: \d+|X-Request-Id: [0-9a-f]{32}|\"request_id\":\"[0-9a-f]{32}\"|0x[0-9a-f]+"
     rb"|\"(?:block_number|ballot_index)\":\d+|\"validator\":\"[^\"]+\"|-[xy]\b"
@@ -35,7 +35,7 @@ Form = Callable[[str, str], tuple[bytes, ...]]  # (path, voter) → the request'
 async def with_a_vote_that_waits(
     network: Network, api: Caller, fast_lane: list[str]
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """A connection on which voter a's vote was taken and now waits, since no blocks are made."""
+    """Open a connection and send voter a's vote. The vote is accepted but stays pending, because mining is off."""
     await api.vote("first")
     network.mining = False
     reader, writer = await opened(api)
@@ -58,7 +58,7 @@ async def test_more_may_come_early_than_are_queued(network: Network, fast_lane: 
 
 @contextlib.asynccontextmanager
 async def all_at_once(gateway: Gateway) -> AsyncIterator[Callable[[str, bytes], Awaitable[tuple[str, Any]]]]:
-    """Posts a body in one write, however large; returns the status line and the document."""
+    """Yield a function that posts a body of any size in one write, and returns the status line and the JSON."""
     server = HttpServer(make_app(gateway))
     port = await server.start("127.0.0.1", 0)
     assert server._server is not None
@@ -159,7 +159,7 @@ async def test_what_is_no_http_behind_a_vote_that_waits_is_answered_behind_it(
 
 
 def form(line: str = "POST {} HTTP/1.1", more: str = "", *, host: str = "localhost", **fields: Any) -> Form:
-    """A vote with another request line, more headers, another Host header (none if `host` is empty) or other fields."""
+    """Build a vote request with a custom request line, headers or fields. An empty `host` omits the Host header."""
 
     def made(path: str, voter: str) -> tuple[bytes, ...]:
         whole = request(voter, path, more=more, **fields).partition(b"\r\n")[2]

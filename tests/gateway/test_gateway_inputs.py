@@ -39,7 +39,7 @@ async def test_digits_are_numbers_where_no_option_is_called_by_digits(network: N
 
 
 async def test_a_name_is_not_guessed_at_while_nobody_can_say_what_the_options_are_called(network: Network) -> None:
-    """If "1" were read as a number, a vote for the option named "1" would count for another option."""
+    """The choice "1" may be an option's name. Reading it as an option number would count it for the wrong option."""
     async with network.gateway("one") as (_, api):
         election = {"election_id": 1, "title": "Which ward", "options": ["1", "2"]}
         assert (await api.post("/api/elections", election, Prefer="wait=20")).status_code == 201
@@ -112,7 +112,7 @@ SECRET = "k" * 300  # must not appear in any answer
         (
             VoteBody,
             {"voter_id": "v", "election_id": 1, "encrypted_vote": {"c": [12345678901234567890123.0]}},
-            "encrypted_vote: numbers in an object must be whole, up to 2^53 - 1; else send the ballot as a string",
+            "encrypted_vote: numbers in an object must be whole and at most 2^53 - 1; send this ballot as a string",
         ),
         (BallotBody, {"code": "c", "encrypted_vote": {"c": 1 << 53}}, "send the ballot as a string (given: an object)"),
         (VoteBatchBody, {"votes": SECRET}, "votes: Input should be a valid list (given: text of 300 characters)"),
@@ -135,7 +135,7 @@ SECRET = "k" * 300  # must not appear in any answer
         (
             ElectionBody,
             ELECTION | {"options": ["Jos\u00e9", "Jose\u0301"]},
-            "'options' has a name twice, or two that look alike",
+            "'options' has a duplicate name, or two that look alike",
         ),
         (
             VoteBody,

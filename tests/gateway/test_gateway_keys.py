@@ -1,4 +1,4 @@
-"""Elections with a random key, and the ids that find a record even if a gateway has lost its data."""
+"""Elections with a random key, and looking up records by id after a gateway has lost its data."""
 
 import asyncio
 import json
@@ -35,7 +35,7 @@ async def status(api: Caller, name: str) -> dict[str, Any]:
 
 
 async def test_a_record_is_found_by_its_record_id_after_every_loss(network: Network) -> None:
-    """An equal ballot with a second transaction_id is the same record, and its record_id always finds it."""
+    """The same ballot sent with a second transaction_id is the same record. Its record_id always finds it."""
     async with network.gateway() as (_, api):
         record = (await api.vote("ann", 1, transaction_id="first", wait=20)).json()
         again = await api.vote("ann", 1, transaction_id="second", wait=20)
@@ -123,7 +123,7 @@ async def test_a_random_key_that_no_election_was_made_with_is_erased(
         monkeypatch.setattr(registry, "UNUSED_S", 3_600)
         assert (await api.post("/api/elections", RANDOM, Prefer="wait=0")).status_code == 202
         monkeypatch.setattr(registry, "UNUSED_S", 0)
-        await asyncio.sleep(0.5)  # several looks
+        await asyncio.sleep(0.5)  # long enough for several checks for unused keys
         assert gateway.elections.keys.random_ids() == [1], "an election with this key is on its way"
         network.mining = True
         await until(lambda: not gateway.book.pending_count, "the election is there")
@@ -183,7 +183,7 @@ async def test_one_key_is_one_process(network: Network, tmp_path: Path) -> None:
 async def test_ballots_taken_unseen_under_a_random_key_are_cast_under_no_other(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another gateway created the election first, with its own key. Under two keys, a voter could count twice."""
+    """Another gateway created the election first, with its own key. Using both keys could count a voter twice."""
     monkeypatch.setattr(service, "SAVE_INTERVAL_S", 0.05)
     network.kill_all()
     async with network.gateway(elections=ElectionsConfig()) as (gateway, api):

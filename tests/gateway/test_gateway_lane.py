@@ -1,4 +1,4 @@
-"""The queue that knows when to send each transaction to a validator again, against a slow but simple model."""
+"""Compares `SendQueue`, which schedules resends to one validator, with a slow but simple model."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -24,7 +24,7 @@ class Sent:
 
 
 class Oracle:
-    """The model: all transactions in flight, and when each must be sent again. Those being sent now are not due."""
+    """A simple model that stores the resend time of each in-flight transaction. None is due while it is being sent."""
 
     def __init__(self) -> None:
         self.at: dict[Sent, float] = {}
@@ -57,7 +57,7 @@ ROUND = [("post", 1), ("answer", None), ("wait", 2.0)]
 
 
 @given(STEPS)
-@example([("sign", 0), *ROUND, *ROUND, ("post", 1)])  # the pause before a transaction is sent again doubles each time
+@example([("sign", 0), *ROUND, *ROUND, ("post", 1)])  # the resend delay doubles each time
 @example([("sign", 0), *ROUND, *ROUND, ("fail", None), *ROUND, ("post", 1)])
 def test_what_is_due_is_what_a_look_at_everything_finds(steps: list[tuple[str, Any]]) -> None:
     lane: SendQueue[Sent] = SendQueue(RESEND_S)

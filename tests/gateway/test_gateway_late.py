@@ -1,4 +1,4 @@
-"""If a ballot is sent again after the election's end, every gateway answers with the ballot's place on the chain."""
+"""If a ballot is resent after the election has ended, every gateway returns its position on the chain."""
 
 import asyncio
 from typing import Any
@@ -13,7 +13,7 @@ ENDED = {"close": "The election has closed.", "cancel": "The election was cancel
 
 
 async def ended(api: Caller, how: str) -> dict[str, Any]:
-    """Cast one ballot, and end the election by `how`; return the answer to the ballot."""
+    """Cast one ballot, then close or cancel the election, as `how` says. Return the response to the ballot."""
     election = {"election_id": 1, "title": "t", "options": ["a", "b"], "delivery_grace_s": 0}
     assert (await api.post("/api/elections", election, Prefer="wait=20")).status_code == 201
     first = await api.vote("ann", 1, transaction_id="ann's", wait=20)
@@ -49,7 +49,7 @@ async def test_sent_again_behind_the_end(network: Network, how: str) -> None:
 
 
 async def test_sent_again_unseen_in_an_outage_behind_the_end(network: Network) -> None:
-    """Without its disk and validators, a gateway accepts a ballot after the election's end; the chain refuses it."""
+    """During an outage, a gateway with an empty disk accepts ballots for an ended election. No new ballot counts."""
     async with network.gateway("one") as (_, api):
         first = await ended(api, "cancel")
     network.kill_all()

@@ -1,4 +1,4 @@
-"""A gateway's levels, 1 (all validators) to 5 (no disk), under load: no vote is lost, doubled, or final too soon."""
+"""Degradation levels 1 (healthy) to 5 (no disk) under load: no vote is lost, counted twice or confirmed early."""
 
 import asyncio
 import errno
@@ -45,7 +45,7 @@ class Load:
     def __init__(self, api: Caller) -> None:
         self._api = api
         self._number = 0
-        self.statuses: dict[str, str] = {}  # voter → best status that was answered
+        self.statuses: dict[str, str] = {}  # voter → the status that the gateway returned
         self.levels: Counter[int] = Counter()
         self.refused = 0
         self._tasks: list[asyncio.Task[None]] = []
@@ -79,7 +79,7 @@ class Load:
 
 
 async def enter(api: Caller, load: Load, level: int) -> None:
-    """Wait until `/ready` shows `level`. Below level 5, answers about new records must show it, too."""
+    """Wait until `/ready` shows `level`. For levels 1 to 4, also wait until answers to new votes show that level."""
     seen = load.levels[level]
     deadline = asyncio.get_running_loop().time() + 30
     while True:
@@ -132,7 +132,7 @@ async def test_every_level_is_entered_and_left_under_load(
     election = elections.read_election(state, 1)
     assert election is not None
     total = ballots.read_tally(state, election).total
-    # When the load ended, each caller may have lost one acknowledgement: these votes may count as well.
+    # Each of the 4 callers may have been cancelled with a vote in flight, and those votes may be counted too.
     assert len(load.statuses) + 1 <= total <= len(load.statuses) + 1 + 4
     said = [record.getMessage() for record in caplog.records if record.name == "gateway.core"]
     assert {line.split(":")[0] for line in said} == {f"level {level}" for level in range(1, 6)}

@@ -1,4 +1,4 @@
-"""One validator lies about itself or the chain: this may cost time, but never changes an answer."""
+"""A validator that lies about itself or the chain may delay the gateway's answers, but never changes them."""
 
 import asyncio
 import uuid
@@ -49,7 +49,7 @@ async def test_a_liar_is_followed_when_nobody_else_is_alive(network: Network) ->
         gateway.pool.validators[0].faults = 3  # a validator that failed before, and was repaired
         network.fronts[1].alive = network.fronts[2].alive = False
         await until(lambda: gateway.pool.reachable_count() == 1, "two are gone")
-        # The first block may answer a request from before the two died. The second one needs a new request.
+        # Mine two blocks: the first may arrive through a poll sent before the failures; the second needs a new poll.
         for _ in range(2):
             network.node.mine()
             await until(lambda: gateway.follower.head.header == network.node.chain.head, "the head moves on")
@@ -79,7 +79,7 @@ async def test_one_who_forges_proofs_is_passed_over(network: Network) -> None:
 
 
 async def test_nobody_makes_up_what_an_election_is(network: Network) -> None:
-    """Names, kinds, closing time and the key's check value are proven: otherwise a liar could swap two candidates."""
+    """An election's definition comes from a state proof. Otherwise a lying validator could swap two candidates."""
     definition = ["Lunch", ("bread", "soup"), 3, 0, 1, 0, 4, bytes(20), (), bytes(32)]
 
     def lie(method: str, result: Any) -> Any:
@@ -130,7 +130,7 @@ async def test_one_who_names_another_block_is_no_witness(network: Network) -> No
 
 
 async def test_an_old_definition_does_not_keep_an_election_open(network: Network) -> None:
-    """Another gateway has closed the election. This one has an old copy of it, but must not accept any more ballots."""
+    """Another gateway has closed the election. This gateway must refuse ballots, although its cached copy is open."""
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
         close = network.node.sign(GATEWAY_KEY, ADDRESSES["Elections"], ABIS["Elections"].encode_call("close", 1))
@@ -173,12 +173,12 @@ async def test_no_answer_is_read_without_end(network: Network, monkeypatch: pyte
     async with network.gateway() as (gateway, _):
         monkeypatch.setattr(gateway._rpc, "_answer_bytes_max", 1 << 20)
         network.fronts[0].junk = b" " * (2 << 20)
-        told = "more than 1048576 bytes"  # the new limit, since earlier calls may still report the old one
+        told = "more than 1048576 bytes"  # wait for the new limit: earlier calls may still report the old limit
         await until(lambda: told in (gateway.pool.validators[0].last_error or ""), "the answer is given up")
 
 
 async def test_one_who_shows_another_voters_ballot_is_no_witness(network: Network) -> None:
-    """The other ballot is in a final block, but is not the one that was asked for."""
+    """A validator answers with another voter's ballot. That ballot is final, but the gateway must not accept it."""
     async with network.gateway() as (gateway, api):
         for voter in ("ann", "bob"):
             assert (await api.vote(voter, wait=20)).status_code == 200
@@ -194,7 +194,7 @@ async def test_one_who_shows_another_voters_ballot_is_no_witness(network: Networ
         assert getattr(found.record, "nullifier", b"") == ann
         for front in network.fronts:
             front.tamper = network.fronts[0].tamper
-        with pytest.raises(NoValidator, match="lacks the ballot"):
+        with pytest.raises(NoValidator, match="wrongly claims that the ballot"):
             await gateway.chain.ballot(1, nullifier=ann)
 
 

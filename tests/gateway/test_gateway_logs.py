@@ -1,4 +1,4 @@
-"""Logs and receipts over HTTP are valid, even if a validator lies in any part of its answers."""
+"""Logs and receipts that are served over HTTP stay valid, even if a validator falsifies any part of its answers."""
 
 import asyncio
 import copy
@@ -247,7 +247,7 @@ class Liar:
 
 
 async def honestly(logs: Logs, height: int) -> LogHead:
-    """The log's head from the one honest validator, as soon as it is reachable."""
+    """Return the log's head, retrying until the only honest validator is reachable."""
     async with asyncio.timeout(60):
         while True:
             try:
@@ -257,7 +257,7 @@ async def honestly(logs: Logs, height: int) -> LogHead:
 
 
 async def patiently(api: Caller, where: str, query: dict[str, Any]) -> Any:
-    """The answer; repeats the request if a slow machine makes validators seem unreachable."""
+    """GET `where` until it succeeds, and return the JSON. On a slow machine, validators may seem unreachable."""
     async with asyncio.timeout(60):
         while (answer := await api.get(where, **query)).status_code != 200:
             assert answer.status_code in (202, 404, 503), answer.text
@@ -267,7 +267,7 @@ async def patiently(api: Caller, where: str, query: dict[str, Any]) -> Any:
 
 @pytest.mark.parametrize("method", LIES)
 async def test_no_lie_gets_into_a_receipt(network: Network, method: str) -> None:
-    """If all validators tell the same lie, the gateway proves nothing false. With one honest validator, it answers."""
+    """The gateway returns no false proof, even if all validators lie. One honest validator is enough for a proof."""
     async with network.gateway() as (running, api):
         await open_election(api)
         checkpoint = network.node.mine().block.hash
@@ -289,7 +289,7 @@ async def test_no_lie_gets_into_a_receipt(network: Network, method: str) -> None
             liar = Liar(seed, method)
             for front in network.fronts:
                 front.tamper = liar
-            app = make_app(running)  # a new app has cached no honest answers
+            app = make_app(running)  # use a new app, because the old one has cached the honest answers
             running.chain._blocks.clear()
             for (where, query), truth in zip(requests, honest, strict=True):
                 answer = await api.get(where, **query)

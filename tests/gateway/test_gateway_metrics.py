@@ -60,7 +60,7 @@ async def test_what_waits_grows_old_and_the_level_tells_why(network: Network) ->
         network.kill_all()
         await until(lambda: gateway.level() == 3, "no validator is there")
         assert (await caller.vote("second", wait=0)).status_code == 202
-        for _ in range(200):  # the level falls at the first failure, but only the next probe sets this metric
+        for _ in range(200):  # the level changes at once, but this metric changes only at the next probe
             found = await page_of(gateway, app)
             if found[UNREACHABLE] == 1:
                 break

@@ -1,4 +1,4 @@
-"""The gateway over real HTTP and a real chain: it keeps its promises whatever its validators do."""
+"""The gateway over real HTTP and a real chain: its guarantees hold even if validators fail or lie."""
 
 import asyncio
 import shutil
@@ -221,7 +221,7 @@ async def test_false_results_are_not_passed_on(network: Network) -> None:
 
 
 async def test_two_gateways_race_for_the_same_voters(network: Network) -> None:
-    """Gateways should not share a key. These two do, which is the harder case."""
+    """Gateways should not share a key. These two gateways do share one, because that is the harder case."""
     async with network.gateway("one") as (_, left), network.gateway("two") as (_, right):
         await left.vote("first")
         votes = [api.vote(f"v{n}", choice, wait=15) for n in range(12) for choice, api in enumerate((left, right))]

@@ -1,4 +1,4 @@
-"""Nullifiers: each voter has one nullifier, however the id is spelt, and shares it with no other voter."""
+"""Each voter has exactly one nullifier, regardless of how the id is spelt. No two voters share a nullifier."""
 
 import hashlib
 import hmac

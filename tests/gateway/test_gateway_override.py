@@ -1,4 +1,4 @@
-"""After a quorum is lost for good, only programs that were given the operators' override accept new blocks."""
+"""After a quorum is permanently lost, only programs that have the operators' override accept new blocks."""
 
 import json
 from dataclasses import replace
@@ -25,7 +25,7 @@ OTHERS = sorted(KEYS)[3:5]
 
 
 def overridden_world() -> tuple[World, Override]:
-    """Three validators make some blocks. By an override, one of them and two new validators continue the chain."""
+    """Three validators make some blocks. Then an override hands the chain to one of them and two new validators."""
     world = World()
     world.create(1)
     world.cast(make_ballot(1, 1))
@@ -59,7 +59,7 @@ def test_a_receipt_holds_only_for_who_believes_the_override(height: int) -> None
     world, override = overridden_world()
     receipt = world.receipt(make_ballot(1, 1), 0, height)
     words = [step.words for step in verify_receipt(receipt, world.domain, overrides=[override])]
-    assert sum("override that you gave names 3 validators" in line for line in words) == 1
+    assert sum("your override appointed 3 validators" in line for line in words) == 1
     elsewhere = replace(override, parent_hash=bytes(32))
     for overrides in ([], [elsewhere], [replace(override, height=override.height - 1)]):
         with pytest.raises(InvalidReceipt, match=r"not a proposer|not a validator"):
@@ -105,7 +105,7 @@ def test_a_gateway_that_stopped_at_the_lost_quorum_goes_on(tmp_path: Path) -> No
             continue
         check_next(follower.head, block, world.domain)
         assert follower.validators_at(override.height + 1) == override.validators
-        # The next pass of this `for` loop loads these sets.
+        # Save the validator sets, so that the next iteration loads them from the file.
         found._write(follower.head.header, follower.sets.entries(), [], {})
 
 
@@ -147,9 +147,9 @@ def test_an_override_of_a_quorum_that_was_not_lost_is_refused() -> None:
     before = ValidatorSets([(1, FIRST)], (override,))
     before.check_overrides_fit(world.headers[override.height - 1])
     before.check_overrides_fit(world.headers[override.height])
-    with pytest.raises(OverrideError, match="was not lost"):  # the first validators decided later blocks, too
+    with pytest.raises(OverrideError, match="was not lost"):  # the original validators also sealed later blocks
         before.check_overrides_fit(world.headers[-1])
-    with pytest.raises(OverrideError, match="was not lost"):  # the override names another block of that height
+    with pytest.raises(OverrideError, match="was not lost"):  # the override names a different block at this height
         before.check_overrides_fit(replace(world.headers[override.height], gas_used=1))
 
 
@@ -163,7 +163,7 @@ def test_verify_takes_overrides(tmp_path: Path, capsys: pytest.CaptureFixture[st
     assert "is not valid" in capsys.readouterr().out
     assert main(["verify", str(document), "--genesis", str(genesis), "--override", str(given)]) == 0
     shown = capsys.readouterr().out
-    assert "override that you gave" in shown
+    assert "your override appointed" in shown
     by_hash = ["verify", str(document), "--genesis-hash", world.domain.genesis_hash.hex(), "--override", str(given)]
     assert main(by_hash) == 0
     given.write_text("{}")

@@ -1,4 +1,4 @@
-"""A gateway checks packed secret ballots together, but each gets its own verdict."""
+"""A gateway verifies packed secret ballots in batches, but accepts or rejects each ballot individually."""
 
 import asyncio
 import base64

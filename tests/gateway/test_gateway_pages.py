@@ -1,4 +1,4 @@
-"""A gateway without API keys is safe from foreign web pages: they cannot post, nor read after DNS rebinding."""
+"""Foreign web pages cannot post to a gateway without API keys, and cannot read from it through DNS rebinding."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -157,7 +157,7 @@ async def test_known_names_and_addresses_are_answered(api: Caller, host: str) ->
 
 
 async def test_who_has_a_key_is_no_page(network: Network) -> None:
-    """A web page cannot know the API key, so requests with the key may come from any host name and origin."""
+    """A foreign web page cannot know the API key, so requests with the key may come from any host name and origin."""
     key, entry = key_for("vote")
     async with network.gateway(api_keys=(ApiKeyConfig(**entry),)) as (_, api):
         proxied = {"Host": "votes.example", "Origin": "https://votes.example", "Sec-Fetch-Site": "cross-site"}

@@ -1,4 +1,4 @@
-"""A gateway's level counts the validators that can help to decide a block, not all that answer its calls."""
+"""A gateway's degradation level counts only validators that take part in consensus, not every reachable one."""
 
 import asyncio
 from typing import Any, cast
@@ -34,7 +34,7 @@ class Rpc:
 
 
 async def pool_of(rpc: Rpc, monkeypatch: pytest.MonkeyPatch) -> Pool:
-    """A pool of these validators. It verified block 100 long ago."""
+    """Return a pool of the validators in `rpc`, set up as if block 100 had been verified long ago."""
     monkeypatch.setattr(validators, "KEEP_UP_S", 0)
     nodes = [ValidatorNode(f"validator-{url}", url, "") for url in rpc.told]
     pool = Pool(nodes, cast(RpcClient, cast(Any, rpc)), DOMAIN, timeout_s=1, probe_interval_s=1)
@@ -49,7 +49,7 @@ async def pool_of(rpc: Rpc, monkeypatch: pytest.MonkeyPatch) -> Pool:
     [
         ({"peers": []}, "reaches 1 of 4 validators, but a quorum is 3"),
         ({"peers": [b"\x99" * 20, b"\x98" * 20, MEMBERS[1]]}, "reaches 2 of 4 validators, but a quorum is 3"),
-        ({"height": 99}, "is behind: at height 99 of 100"),
+        ({"height": 99}, "is behind: at height 99, expected at least 100"),
     ],
 )
 async def test_who_is_cut_off_or_behind_does_not_count(

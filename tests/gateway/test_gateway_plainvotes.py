@@ -63,7 +63,7 @@ def outcome(read: Any, document: object) -> object:
 
 
 def each(document: object) -> list[object]:
-    """Each row of a batch, as the model of a single vote reads it."""
+    """Parse each row of a batch with the pydantic model for a single vote."""
     return [
         outcome(lambda row: of(VoteBody.model_validate(row)), row)
         for row in VoteBatchBody.model_validate(document).votes
@@ -71,7 +71,7 @@ def each(document: object) -> list[object]:
 
 
 def told(rows: object) -> object:
-    """The rows, with None in place of each row that is no valid vote."""
+    """The rows, with each invalid vote replaced by None."""
     return [row if isinstance(row, VoteRequest) else None for row in rows] if isinstance(rows, list) else rows
 
 

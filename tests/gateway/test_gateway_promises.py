@@ -1,4 +1,4 @@
-"""Before a record is durable, the gateway answers neither that it is accepted nor that it excludes another record."""
+"""Until a record is on disk, the gateway does not acknowledge it, and does not report conflicts with it."""
 
 import asyncio
 import errno
@@ -18,7 +18,7 @@ from tests.support.gateway_network import Network, until
 
 
 class HeldDisk(Disk):
-    """A real disk whose syncs can be held up; a sync that was held up fails."""
+    """A real disk whose syncs can be blocked. A blocked sync fails when it is released."""
 
     def __init__(self) -> None:
         self.holds = False
@@ -95,7 +95,7 @@ async def test_no_root_has_to_give_way_to_one_that_is_not_kept(
 
 
 async def test_validators_that_hang_keep_no_caller_waiting(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
-    """These validators take calls, but never answer. A gateway then asks the others, or relies on its journal."""
+    """If validators accept calls but never answer, the gateway asks other validators or relies on its journal."""
     monkeypatch.setattr(anchors, "LOOK_UP_S", 0.03)
     loop = asyncio.get_running_loop()
     rpc = ValidatorCallsConfig(probe_interval_ms=50, poll_ms=300, resend_ms=150, timeout_ms=1000)

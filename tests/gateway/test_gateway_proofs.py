@@ -1,4 +1,4 @@
-"""Proofs of products over HTTP: no false proof is valid, and good proofs are accepted in every spelling."""
+"""Product proofs over HTTP: every false proof is rejected, and valid proofs are accepted in every notation."""
 
 import json
 from collections.abc import Callable
@@ -37,7 +37,7 @@ async def verdict(api: Caller, body: object) -> dict[str, Any]:
 
 
 def anchor(network: Network, root: bytes, count: int, algorithm: str) -> None:
-    """Put an anchor on the chain with any name for its algorithm, as version 0.1.0 allowed."""
+    """Put an anchor on the chain without checking the name of its algorithm, as version 0.1.0 did."""
     data = anchor_call(Anchor(bytes.fromhex(BATCH.replace("-", "")) + bytes(16), root, count, algorithm))
     network.node.include(network.node.sign(GATEWAY_KEY, ADDRESSES["Anchors"], data))
 
@@ -139,7 +139,7 @@ async def test_an_anchor_with_an_unknown_name_has_good_proofs(network: Network) 
 
 @pytest.mark.parametrize("name", trees.ALGORITHMS)
 async def test_an_interior_node_is_no_product(network: Network, name: str) -> None:
-    """An interior node has a path to the root, too. Without the tree's size it passes as a leaf, with a warning."""
+    """An interior node also has a path to the root. If the tree's size is unknown, it is accepted with a warning."""
     how = trees.algorithm(name)
     hashes = [how.leaf_hash(one.encode()) for one in PRODUCTS]
     root = trees.root(how, hashes)
@@ -150,7 +150,7 @@ async def test_an_interior_node_is_no_product(network: Network, name: str) -> No
         said = await verdict(api, body | {"root": root.hex()})
         assert said["valid"]
         assert BARE_HASH in said["warning"]
-        if how.sided:  # without sides, this could also be the path of the last leaf
+        if how.sided:  # without left/right marks, the proof would also fit the last leaf
             assert not (await verdict(api, body | {"batch_id": BATCH}))["valid"]
             assert not (await verdict(api, body | {"root": root.hex(), "tree_size": 7}))["valid"]
         top = {"leaf_hash": root.hex(), "proof": [], "batch_id": BATCH}

@@ -1,4 +1,4 @@
-"""The gateway accepts records by the version of the rules that its network uses."""
+"""The gateway validates records with the version of the rules that its network uses."""
 
 from tests.support.gateway_network import Network
 

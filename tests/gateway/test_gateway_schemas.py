@@ -1,4 +1,4 @@
-"""The schema of each request body against its reader: the reader accepts exactly what the JSON Schema allows."""
+"""The parser of each request body accepts exactly what the body's JSON Schema allows."""
 
 import json
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ from pydantic import BaseModel, ValidationError
 from gateway.server import OPERATIONS
 
 BODIES = {one.body: dict(one.body_example or {}) for one in OPERATIONS if one.body is not None}
-UNSAID = (  # JSON Schema cannot express these rules, so the fields' descriptions do
+UNSAID = (  # JSON Schema cannot express these rules, so the field descriptions state them
     "at most ten years ahead",
     "bytes in UTF-8",
     "EIP-55",

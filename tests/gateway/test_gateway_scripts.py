@@ -64,8 +64,8 @@ def test_a_choice_that_the_question_forbids_is_not_encrypted() -> None:
 
 def test_a_key_outside_the_group_is_refused() -> None:
     election = json.loads(VECTORS["ballots"][0]["election"])
-    # The keys are the identity, the point of order two, a y that no point has, and (with both signs of x) the generator
-    # plus the point of order two.
+    # The invalid keys are: the identity; the point of order two; a y coordinate that is not on the curve; and the sum
+    # of the generator and the point of order two, once with each sign of x.
     generator_plus = (2**255 - 19 - int("58".rjust(64, "6"), 16)) | 1 << 255
     keys = [f"{key:064x}" for key in (1, 2**255 - 20, 2, generator_plus, generator_plus - (1 << 255))]
     outcomes = run(
@@ -92,8 +92,8 @@ def test_sha256_is_that_of_the_standard_at_every_border_of_a_block() -> None:
     ]
 
 
-# How many bytes fill a QR code of each version, from 1 to 40, at level M. The texts are a byte shorter, since segno
-# pads full codes wrongly.
+# The capacity in bytes of QR code versions 1 to 40, at error correction level M. The test uses one byte less, because
+# the reference library (segno) pads full codes incorrectly.
 FULL = [14, 26, 42, 62, 84, 106, 122, 152, 180, 213, 251, 287, 331, 362, 412, 450, 504, 560, 624, 666]
 FULL += [
     711,

@@ -1,4 +1,4 @@
-"""The number of secret ballots that a gateway sends at a time: as many as validators check without delay."""
+"""A gateway sends only as many secret ballots at a time as the validators can check without delay."""
 
 from typing import Any
 
@@ -16,7 +16,7 @@ def parcel(count: int, record: Any = SECRET) -> Parcel:
 
 
 def final_after(pace: SecretPace, seconds: float) -> int:
-    """The size of the next transaction, after a full one took this many seconds."""
+    """Report that a full transaction took `seconds` to become final. Return the new limit of ballots."""
     one = parcel(pace.ballots_max)
     pace.sent(one, 0.0)
     pace.ended(one, seconds)

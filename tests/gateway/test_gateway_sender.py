@@ -1,4 +1,4 @@
-"""The sender reports that it has stalled only if the queue stops moving, however long records wait."""
+"""The sender reports a stall only if no transaction becomes final. A long wait alone is not a stall."""
 
 from types import SimpleNamespace
 from typing import Any, cast

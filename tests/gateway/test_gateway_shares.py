@@ -1,4 +1,4 @@
-"""One caller, election or dead host that uses up its share leaves room for the others."""
+"""A caller, election or dead callback host that exhausts its quota does not block the others."""
 
 import asyncio
 import uuid

@@ -1,4 +1,4 @@
-"""Trees of products over HTTP, and products' receipts: a path to the batch's root, and the anchor with that root."""
+"""Product trees over HTTP, and product receipts. A receipt has a path to the batch's root, and that root's anchor."""
 
 from dataclasses import replace
 from typing import Any
@@ -123,7 +123,7 @@ async def test_a_batch_from_leaves_to_a_products_receipt(network: Network) -> No
         document = proof_document(proof_of(1))
         assert (await api.post("/v1/verify/proof", document | {"batch_id": BATCH})).json()["valid"]
         lies: list[tuple[dict[str, Any], str]] = [
-            ({"leaf": "another"}, "does not have the leaf hash"),
+            ({"leaf": "another"}, "does not match the given leaf hash"),
             ({"index": 2}, "leads to the root"),
             ({"tree_size": 6}, "leads to the root|must have 3 hashes|another form|leaves, not 6"),
             ({"root": "00" * 32}, "leads to the root"),

@@ -1,4 +1,4 @@
-"""A gateway's cache for the lists of voters with codes."""
+"""A gateway's cache of the credential lists of elections with voter codes."""
 
 import asyncio
 import random

@@ -1,9 +1,10 @@
-"""Installs a network on a real Kubernetes by the commands of docs/KUBERNETES.md, and causes failures during a vote.
+"""Installs a network on a real cluster with the commands in docs/KUBERNETES.md, and injects failures during a vote.
 
     python -m tests.kubernetes.run [ENGINE]
 
-ENGINE is a script that can start a cluster (`up`, `load IMAGE`, `run COMMAND…`, `down`; exit code 3: it cannot). By
-default, `kubectl` and `helm` use the current cluster, which needs the image `psephos:latest` and three hosts.
+ENGINE is a script that manages a cluster, with the commands `up`, `load IMAGE`, `run COMMAND…` and `down`.
+It exits with code 3 if it cannot start a cluster.
+Without ENGINE, `kubectl` and `helm` use the current cluster. It needs the image `psephos:latest` and three hosts.
 """
 
 import asyncio
@@ -78,7 +79,7 @@ class Trial:
         ).stdout.strip()
 
     def page(self, section: str, after_first: str = "") -> None:
-        """Run the commands in a section of docs/KUBERNETES.md, with `after_first` after the first code block."""
+        """Run the commands in a section of docs/KUBERNETES.md. Also run `after_first` after its first code block."""
         text = PAGE.read_text().partition(f"\n## {section}\n")[2].partition("\n## ")[0]
         blocks = re.findall(r"^```sh\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
         assert blocks, f"{PAGE} has no commands in the section {section!r}"
@@ -161,7 +162,7 @@ def main(arguments: list[str]) -> int:
     if arguments[:1] == ["--votes"]:
         url, key, election, seconds = arguments[1:]
         voting = Voting(url, key, int(election), float(seconds)).run()
-        say(asyncio.run(asyncio.wait_for(voting, float(seconds) + 600)))  # ends even after a failed trial
+        say(asyncio.run(asyncio.wait_for(voting, float(seconds) + 600)))  # exit even if the trial has failed
         return 0
     engine = str(Path(arguments[0]).resolve()) if arguments else None
     found = subprocess.run([engine, "up"] if engine else ["sh", "-c", "kubectl version"], check=False).returncode

@@ -1,4 +1,4 @@
-"""The output of the chart in deploy/helm, against the files of `psephos genesis` and the processes' real settings."""
+"""Checks the Helm chart in deploy/helm with files from `psephos genesis` and with the real settings loaders."""
 
 import re
 import shutil
@@ -65,7 +65,7 @@ def pod_of(workload: dict[str, Any]) -> dict[str, Any]:
 
 
 def settings_in(pod: dict[str, Any], name: str, objects: Objects, folder: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
-    """The settings that the process of pod `name` reads, or the ConfigError that ends it."""
+    """Load the settings as the process in pod `name` would. Raises ConfigError if they are invalid."""
     container = pod["spec"]["containers"][0]
     fields = {"metadata.name": name, "metadata.namespace": "polls"}
     known: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""Casts ballots at a steady rate while hosts and pods fail, repeats each until it is answered, and checks the count."""
+"""Casts ballots at a steady rate while hosts and pods fail. Retries unanswered ballots, and checks the tally."""
 
 import asyncio
 import itertools
@@ -15,7 +15,7 @@ COUNTED_WITHIN_S = 60.0
 
 @dataclass
 class Voting:
-    """One election of `seconds` at `RATE` ballots a second, over one gateway address."""
+    """Runs one election for `seconds` seconds, and casts `RATE` ballots a second through the gateway at `url`."""
 
     url: str
     api_key: str
@@ -25,9 +25,9 @@ class Voting:
     sent_again: int = 0
 
     async def run(self) -> str:
-        """Cast all ballots, and compare them with the tally. Raises AssertionError with the lost ballots.
+        """Cast all ballots, and compare their number with the tally. Raises AssertionError if the two differ.
 
-        Returns a text: ballots counted, longest time without a confirmed one, and calls that were repeated.
+        Returns one line with the ballot count, the longest gap between confirmations, and the number of retries.
         """
         headers = {"x-api-key": self.api_key, "prefer": "wait=2"}
         async with httpx.AsyncClient(base_url=self.url, headers=headers, timeout=5, trust_env=False) as http:

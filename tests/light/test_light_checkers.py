@@ -1,4 +1,4 @@
-"""Our checker, the pages' checker and the two in docs/verify agree on all old receipts, and on changed ones."""
+"""The four receipt checkers (ours, the web pages' and two in docs/verify) agree on old receipts and altered copies."""
 
 import copy
 import json
@@ -18,7 +18,7 @@ from tests.support.outside_checkers import Case, Verdict, ask_javascript, ask_pa
 
 BYTES = 25  # number of bytes changed in each file, one at a time
 LIKELY = b'0123456789abcdefABCDEFx"{}[]:,. -'
-# For one file of each kind, the test also removes, doubles and moves fields.
+# One sample file of each kind. In these files, the test also removes, duplicates and reorders fields.
 KINDS = [
     DATA / "network-1" / "product.json",
     DATA / "network-1" / "log-head.json",
@@ -68,7 +68,7 @@ def with_changed_bytes(path: Path) -> Iterator[tuple[str, bytes]]:
 
 
 def with_changed_shape(path: Path) -> Iterator[tuple[str, bytes]]:
-    """Remove, add, double and move fields and items, spell values differently, and use a seal's high-s form."""
+    """Yield altered copies of a file: fields removed, added or reordered, values reformatted, or seals made high-s."""
     text = path.read_text()
     document = json.loads(text)
     places = {where[:depth] for where, _ in leaves(document) for depth in range(len(where))}
@@ -110,7 +110,7 @@ def ours(text: bytes, folder: Path) -> str | None:
 
 @pytest.fixture(scope="module")
 def asked(tmp_path_factory: pytest.TempPathFactory) -> dict[Case, tuple[str, str | None]]:
-    """Each test file, with the change that was made in it, and the reason if our checker refuses it."""
+    """Map each test case to (description of the alteration, our checker's error or None)."""
     found: dict[Case, tuple[str, str | None]] = {}
     folder = tmp_path_factory.mktemp("changed")
     for path in OLD:
@@ -145,7 +145,7 @@ def test_javascript_agrees_on_every_change(asked: dict[Case, tuple[str, str | No
 
 
 def test_the_pages_agree_on_every_change(asked: dict[Case, tuple[str, str | None]]) -> None:
-    """Tests one file of each kind: the pages check seals without a library, which takes twenty times as long."""
+    """Only the files in KINDS are tested, because the web pages' own signature code is twenty times slower."""
     names = tuple(f"{path.parent.name}-{path.stem}-" for path in KINDS)
     chosen = {case: found for case, found in asked.items() if Path(case[0]).name.startswith(names)}
     assert differences(chosen, ask_pages(chosen)) == []

@@ -1,4 +1,4 @@
-"""Old receipts stay valid for ever, for our checker and for independent programs."""
+"""Old receipts must stay valid: both our checker and the independent checkers must accept them."""
 
 import json
 from collections.abc import Callable
@@ -73,7 +73,7 @@ def outsider(request: pytest.FixtureRequest) -> Model:
 def test_outsiders_find_that_it_holds(outsider: Model, cases: dict[str, Case], path: Path) -> None:
     holds, said = outsider(cases[named(path)])
     assert holds, said
-    assert said.splitlines()[-1] == "the receipt holds"
+    assert said.splitlines()[-1] == "the receipt is valid"
 
 
 def test_outsiders_take_checkpoints(outsider: Model, cases: dict[str, Case]) -> None:

@@ -59,7 +59,7 @@ def test_what_the_steps_say() -> None:
         "Block 3 is final: 2 of its 3 validators sealed it, and 2 are enough.",
         "The block says that the list of ballots of election 1 has 5 entries.",
         "Entry 3 of the list is the ballot with the fingerprint below.",
-        "The fingerprint is that of an open ballot for option 1 (the first is 0).",
+        "The fingerprint matches an open ballot for option 1 (options are numbered from 0).",
     ]
     words = [step.words for step in verify_receipt(receipts()["an anchor"], world().domain)]
     assert words[2:6] == [
@@ -149,7 +149,7 @@ def test_the_honest_limit_and_its_cure() -> None:
     branch.cast(*(make_ballot(1, number, content=b"\x00") for number in range(5)))
     branch.block()
     forgery = branch.receipt(make_ballot(1, 3, content=b"\x00"), 3)
-    verify_receipt(forgery, one.domain)  # two of the first three validators can forge what followed
+    verify_receipt(forgery, one.domain)  # passes: two of the three initial validators sealed the forgery
     with pytest.raises(InvalidReceipt, match="the checkpoint"):
         verify_receipt(forgery, one.domain, checkpoint=one.headers[6].hash)
     verify_receipt(one.receipt(make_ballot(1, 3), 3), one.domain, checkpoint=one.headers[6].hash)
@@ -298,7 +298,7 @@ def test_what_is_wrong_is_named(text: bytes, words: str) -> None:
 
 
 def test_the_check_stops_where_it_fails() -> None:
-    """The check yields each step that holds, so its caller can show which steps held before the fault."""
+    """The check yields each successful step, so the caller can show which steps passed before the failure."""
     receipt = replace(receipts()["an anchor"], leaf_hash=bytes(32))
     steps = check_receipt(receipt, world().domain)
     for held in check_head(receipt.head, world().domain):
@@ -308,7 +308,7 @@ def test_the_check_stops_where_it_fails() -> None:
 
 
 def test_a_seal_with_a_high_s_is_refused() -> None:
-    """Each ECDSA signature has a second form, with a high s. It would give the same receipt a second form, too."""
+    """Every ECDSA signature has an equivalent with a high s. Accepting it would give one receipt two encodings."""
     receipt = receipts()["before any change"]
     order = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
     seal, *others = receipt.head.certificate.seals

@@ -1,4 +1,4 @@
-"""The client that calls validators: limits on their answers, and the cost of one validator that hangs."""
+"""Tests the RPC client: its limits on validators' answers, and its behaviour when one validator hangs."""
 
 import asyncio
 import gzip
@@ -90,7 +90,7 @@ def test_what_is_no_quantity_is_refused_briefly(value: object) -> None:
 
 
 class Rpc:
-    """Validators, some of which never answer."""
+    """A fake RPC client. Calls to the URLs in `down` fail."""
 
     def __init__(self, down: set[str]) -> None:
         self.down = down
@@ -117,7 +117,7 @@ async def test_who_did_not_answer_lately_is_waited_for_only_where_the_others_are
     assert await pool.ask_quorum("m", ()) == ["a", "c"]
     assert rpc.asked == ["a", "b", "c"]
     rpc.down = {"b", "c"}
-    with pytest.raises(NoValidator, match="1 of 3 validators answer, 2 are needed"):
+    with pytest.raises(NoValidator, match="1 of 3 validators answered, but a quorum is 2"):
         await pool.ask_quorum("m", ())
 
 

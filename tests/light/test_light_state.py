@@ -1,4 +1,4 @@
-"""A gateway's saved state of the chain: a tally is saved before it is shown, so that no older one is shown later."""
+"""Tests that a gateway saves each tally before showing it, so that it never goes back to an older tally."""
 
 import asyncio
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""The validators of past heights, proven change by change, and an independent check of a gateway's journal."""
+"""Tests the history of validator sets, in which every change needs a proof. Also tests `psephos journal verify`."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Leaves from JSON values: the examples of RFC 8785, and different leaves for different numbers."""
+"""Tests that JSON leaves match the examples in RFC 8785, and that different numbers give different leaves."""
 
 import json
 import struct

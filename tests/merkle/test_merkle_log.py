@@ -1,4 +1,4 @@
-"""RFC 6962 logs against the RFC's recursive definition, published roots, and altered proofs."""
+"""Tests RFC 6962 logs against the RFC's recursive definition and published roots. Altered proofs must be refused."""
 
 from collections.abc import Callable, Iterable
 from functools import cache
@@ -41,7 +41,7 @@ Subtree = Callable[[int, int], bytes]
 
 
 def merkle_tree_hash(subtree_of_one: Callable[[int], bytes], begin: int, end: int) -> bytes:
-    """MTH of RFC 6962, section 2.1, over leaves begin to end: a slow but simple implementation."""
+    """A slow but simple Merkle Tree Hash (RFC 6962, section 2.1) of the leaves in the range [begin, end)."""
     if begin == end:
         return log.EMPTY_ROOT
     if end - begin == 1:
@@ -265,19 +265,19 @@ def test_no_inclusion_proof_outside_the_log(index: int, size: int) -> None:
 
 
 def test_no_consistency_proof_backwards() -> None:
-    with pytest.raises(ValueError, match="cannot have had"):
+    with pytest.raises(ValueError, match="must be between 0 and the new size"):
         log.consistency_proof(6, 5, lambda level, at: LEAVES[0])
 
 
 def test_a_repeated_last_leaf_changes_the_root() -> None:
-    """CVE-2012-2459: Bitcoin's tree pairs an odd last node with itself, so a repeated last leaf keeps its root."""
+    """In Bitcoin's tree, repeating the last leaf can leave the root unchanged (CVE-2012-2459). Our log is immune."""
     for size in (1, 3, 5, 6, 7):
         assert log.root(LEAVES[:size]) != log.root([*LEAVES[:size], LEAVES[size - 1]])
         assert log.root(LEAVES[:size]) != log.root(LEAVES[:size] + LEAVES[size - size % 4 : size])
 
 
 def test_an_interior_node_is_no_leaf() -> None:
-    """A second preimage attack: an interior node's bytes, used as a leaf of a smaller log, must have another hash."""
+    """Second preimage attack: an interior node must not be accepted as a leaf of a smaller log."""
     left, right = LEAVES[:2]
     forged = log.leaf_hash(left + right)
     with pytest.raises(InvalidProof):
@@ -285,7 +285,7 @@ def test_an_interior_node_is_no_leaf() -> None:
 
 
 def test_hashes_cannot_trade_bytes_with_their_neighbours(stored: dict[tuple[int, int], bytes]) -> None:
-    """If a byte moves from the sibling to the leaf, the hashed bytes stay the same, so lengths must be checked."""
+    """Moving a byte from one hash to its sibling leaves their concatenation unchanged. Only a length check finds it."""
     proof = log.inclusion_proof(0, 5, reader(stored))
     moved = [proof[0][1:], *proof[1:]]
     with pytest.raises(InvalidProof, match="32 bytes"):

@@ -1,4 +1,4 @@
-"""The Merkle-Patricia trie against the `trie` library and ethereum/tests, and proofs, honest and forged."""
+"""Tests the Merkle-Patricia trie against the `trie` library and ethereum/tests. Also tests valid and forged proofs."""
 
 import pytest
 from hypothesis import given, settings
@@ -15,7 +15,8 @@ keys = crowded_keys | st.binary(max_size=3) | st.binary(min_size=32, max_size=32
 values = st.binary(min_size=1, max_size=3) | st.binary(min_size=28, max_size=70)
 changes = st.dictionaries(keys, values | st.just(b""), max_size=12)
 
-# emptyValues, jeff and insert-middle-leaf of TrieTests/trietest.json in ethereum/tests; None deletes.
+# The test vectors "emptyValues", "jeff" and "insert-middle-leaf" from TrieTests/trietest.json in ethereum/tests.
+# A value of None deletes the key.
 EMPTY_VALUES: list[tuple[str, str | None]] = [
     ("do", "verb"),
     ("ether", "wookiedoo"),
@@ -241,7 +242,7 @@ def test_a_proof_under_another_root_is_refused(content: dict[bytes, bytes], key:
         b"dog",
         b"\xc0",
         b"\xc1\x80",  # one item
-        b"\xc3\x80\x80\x80",  # three
+        b"\xc3\x80\x80\x80",  # three items
         b"\xc2\x80\x80",  # a path without a hex prefix
         b"\xc2\x40\x01",  # an unknown prefix
         b"\xc2\x21\x01",  # an even path whose padding is not zero
@@ -252,7 +253,7 @@ def test_a_proof_under_another_root_is_refused(content: dict[bytes, bytes], key:
     ],
 )
 def test_a_malformed_node_is_an_invalid_proof(node: bytes) -> None:
-    """The root may come from an attacker, who can hash bytes that are no valid node."""
+    """An attacker may choose the root, so a malformed node can still have the expected hash."""
     with pytest.raises(InvalidProof, match="malformed"):
         patricia.verify(keccak256(node), b"", [node])
 

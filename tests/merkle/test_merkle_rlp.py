@@ -1,4 +1,4 @@
-"""The RLP codec against the `rlp` library and the yellow paper's examples."""
+"""Tests the RLP codec against the `rlp` library and the yellow paper's examples."""
 
 from typing import Any
 

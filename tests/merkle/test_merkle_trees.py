@@ -1,4 +1,4 @@
-"""Trees of batches: each algorithm against its definition, and the attacks that make two of the algorithms unsafe."""
+"""Tests each Merkle tree algorithm against its definition, and demonstrates attacks on the unsafe algorithms."""
 
 import itertools
 from collections.abc import Callable
@@ -41,7 +41,7 @@ def sorted_root(leaves: list[str]) -> str:
 
 
 def mth(leaves: list[str]) -> str:
-    """MTH of RFC 6962, section 2.1, word for word."""
+    """A literal implementation of the Merkle Tree Hash in RFC 6962, section 2.1."""
 
     def hash_of(entries: list[bytes]) -> bytes:
         if len(entries) == 1:
@@ -168,7 +168,7 @@ def test_the_copy_of_a_repeated_leaf_is_no_leaf() -> None:
 @pytest.mark.parametrize("name", trees.ALGORITHMS)
 @pytest.mark.parametrize("size", [*range(1, 18), 33])
 def test_a_proof_says_which_leaf_it_is_of(name: str, size: int) -> None:
-    """A sequence of sides identifies one leaf. Sequences for interior nodes or for places after the end are refused."""
+    """A proof's left/right steps identify one leaf. Paths to interior nodes or past the last leaf are refused."""
     how = trees.algorithm(name)
     hashes = [how.leaf_hash(number.to_bytes()) for number in range(size)]
     ways = {tuple(step.position for step in trees.prove(how, hashes, at)): at for at in range(size)}
@@ -196,7 +196,7 @@ def test_a_block_of_bitcoin() -> None:
 
 
 def test_an_interior_node_passed_off_as_a_leaf() -> None:
-    """A second preimage: the text of an interior node is a leaf in a smaller tree with the same root."""
+    """Second preimage attack: with an unsafe algorithm, interior nodes can be reused as leaves to get the same root."""
     leaves = [b"a", b"b", b"c", b"d"]
     forged: dict[str, list[bytes]] = {}
     for how in (SORTED, PIPE, SAFE):

@@ -1,4 +1,7 @@
-"""Real processes behind packet filters: a quorum goes on, the others wait, no record is lost, and recovery is fast."""
+"""Tests network partitions with real processes and packet filters.
+
+The side with a quorum keeps making blocks while the other side waits. No record is lost, and recovery is fast.
+"""
 
 import asyncio
 import time
@@ -22,7 +25,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.netns, pytest.mark.timeout(300)]
 
 # The first account of the well-known development mnemonic of Ethereum tools.
 RICH = SigningKey(bytes.fromhex("ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80"))
-DEAD_PEER_S = 6.0  # by then, everyone has noticed a peer that is cut off
+DEAD_PEER_S = 6.0  # long enough for every process to notice that a peer is cut off
 GOES_ON_S = 15.0
 HEALED_S = 15.0
 

@@ -25,7 +25,7 @@ def genesis() -> Genesis:
 
 @pytest.fixture
 def open_database(tmp_path: Path) -> Iterator[Callable[[], LevelDB]]:
-    """Opens the same LevelDB, again and again; only one can be open at a time."""
+    """A function that opens the test's LevelDB. Each call first closes the handle from the previous call."""
     opened: list[LevelDB] = []
 
     def open_() -> LevelDB:

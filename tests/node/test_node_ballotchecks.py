@@ -1,4 +1,4 @@
-"""Secret ballots that reach a node are checked in threads, and only once; one false ballot refuses its transaction."""
+"""A node checks each secret ballot once, in a thread. It refuses a transaction that contains any invalid ballot."""
 
 import asyncio
 from collections.abc import Sequence
@@ -33,7 +33,7 @@ def chain() -> SecretChain:
 
 
 def batch(chain: SecretChain, *, false: int | None = None) -> Transaction:
-    """A transaction that casts many ballots, of which one may be false."""
+    """A transaction that casts many ballots. If given, `false` is the index of a ballot to corrupt."""
     packed = [bytearray(check_and_pack(chain.election(), chain.ballot(1 + voter, [0]))) for voter in range(VOTERS)]
     if false is not None:
         packed[false][-1] ^= 1

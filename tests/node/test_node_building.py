@@ -1,4 +1,4 @@
-"""A proposer runs contracts' code last in a block, and leaves it out of some blocks."""
+"""A proposer puts transactions that run contract code last in a block, and leaves them out of some blocks."""
 
 from dataclasses import replace
 

@@ -40,7 +40,7 @@ async def test_one_wrong_clock_slows_nobody_and_is_told_how_wrong_it_is(error_s:
 
 
 async def test_where_nobody_can_tell_whose_clock_is_wrong_it_costs_no_more_than_a_dead_proposer() -> None:
-    """Only two of three validators are left. One refuses the other's time, and neither has a majority on its side."""
+    """Two of three validators are running, and their clocks disagree. No majority can show which clock is right."""
     dead, wrong = network(0, 0, 0), network(HOUR_S, 0, 0)
     for net in (dead, wrong):
         net.start()

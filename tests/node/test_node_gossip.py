@@ -1,4 +1,4 @@
-"""Tests how transactions are announced to peers: new ones at once, and again later if they still wait."""
+"""New transactions are announced to peers at once, and again later if they are still in the mempool."""
 
 import itertools
 

@@ -1,4 +1,4 @@
-"""The inbox: consensus goes before bulk, repeated wake-ups count once, queues have limits, and peers take turns."""
+"""The inbox: consensus messages have priority, repeated wake-ups count once, queues have limits, peers take turns."""
 
 import asyncio
 
@@ -27,7 +27,7 @@ async def test_consensus_goes_first_then_wakes_then_bulk() -> None:
 
 
 async def test_a_deadline_that_is_over_goes_before_bulk() -> None:
-    """A peer that keeps the bulk queue full must not stop a validator from proposing and from ending rounds."""
+    """A validator must still propose and time out rounds while a peer keeps the low-priority (bulk) queue full."""
     queue = Inbox()
     bulk, urgent = message(FrameKind.TRANSACTION_HASHES), message(FrameKind.STATUS)
     queue.put(bulk)
@@ -107,11 +107,11 @@ async def test_bytes_are_bounded_and_one_message_always_fits(monkeypatch: pytest
 async def test_others_have_their_turn_once_in_a_while_however_much_waits(
     monkeypatch: pytest.MonkeyPatch, after_s: float, turns_expected: int
 ) -> None:
-    """If the node never let other tasks run, it would read no socket while many of the largest messages wait. But if it
-    let them run before each small message, busy readers could delay a round."""
+    """The inbox yields to other tasks at intervals. If it never yielded, a backlog of large messages would block all
+    socket reads. If it yielded before every small message, busy readers could delay a round."""
     monkeypatch.setattr(inbox, "GIVE_WAY_AFTER_S", after_s)
     queue = Inbox()
-    assert await queue.get(0) is WOKEN  # the time is measured from here
+    assert await queue.get(0) is WOKEN  # starts the GIVE_WAY_AFTER_S interval
     for _ in range(4):
         queue.put(message(FrameKind.BLOCKS))
     turns = 0

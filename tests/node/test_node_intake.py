@@ -1,4 +1,4 @@
-"""The way into the mempool: an outcome for each raw transaction, in order, and no signature check for known ones."""
+"""Submitting to the mempool returns one outcome per transaction, in order. Known transactions skip signature checks."""
 
 from collections.abc import Callable, Sequence
 

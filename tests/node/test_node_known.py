@@ -1,4 +1,4 @@
-"""Transactions that arrive more than once are decoded once, and the cache of them is limited."""
+"""A transaction that arrives several times is decoded only once. The cache of decoded transactions has a size limit."""
 
 import pytest
 

@@ -104,7 +104,7 @@ def test_who_sends_little_does_not_wait_for_who_sends_much() -> None:
 def test_a_flood_from_one_account_does_not_delay_anothers(
     floods: list[tuple[int, int]], flooders: int, gas_limit: int, before: int
 ) -> None:
-    """Another account's transaction waits for at most one transaction of each flooder, however many they have."""
+    """However many transactions a flooder sends, at most one of them goes before another account's transaction."""
     accounts, mempool = Accounts(), pool()
     for key in KEYS[:flooders]:
         for nonce, (gas, tip) in enumerate(floods):
@@ -178,7 +178,7 @@ def test_bytes_and_each_sender_are_bounded() -> None:
 
 
 def fill(mempool: Mempool, accounts: Accounts, transactions: list[Transaction]) -> int:
-    """Add transactions until the mempool is full; return their number."""
+    """Try to add each transaction, ignoring refusals. Return by how many transactions the mempool grew."""
     count = len(mempool)
     for transaction in transactions:
         with suppress(InvalidTransaction):
@@ -202,7 +202,7 @@ def test_new_accounts_crowd_out_nobody(nonce: int) -> None:
     assert set(chosen) >= {*votes, ordinary[0]}
     newcomer = make(NEWCOMER)
     accounts.balances[NEWCOMER.address] = 0
-    if nonce:  # transactions that cannot run make room for the newcomer
+    if nonce:  # the flood's transactions cannot run yet, so they do not keep the newcomer out
         mempool.add(newcomer, state=accounts)
         assert newcomer in select(mempool, accounts)
 
@@ -220,7 +220,7 @@ def test_a_block_has_few_senders_that_are_no_members_and_the_next_block_has_the_
 
 
 def test_what_waits_for_a_nonce_gives_way_in_time_and_is_forgotten_at_last() -> None:
-    # Of 200 transactions, 10 from new accounts may wait for an earlier nonce.
+    # A mempool of 200 has 10 slots for new accounts' transactions that wait for an earlier nonce.
     accounts, mempool = Accounts(), pool(transactions_max=200)
     early = [make(key, 1) for key in strangers(12, accounts)]
     mempool.tick(5)
@@ -285,7 +285,7 @@ def test_what_is_behind_a_removed_one_waits() -> None:
     assert select(mempool, accounts) == queue
 
 
-nonces = st.integers(0, 5)  # few nonces and senders, so that queues grow up to their limits
+nonces = st.integers(0, 5)  # with so few nonces and senders, the queues often reach their limits
 steps = st.one_of(
     st.tuples(st.just("add"), st.sampled_from(SENDERS), nonces, st.sampled_from([0, 0, 0, 1, 2]), st.integers(0, 2)),
     st.tuples(st.just("remove"), st.integers(0, 100)),
@@ -317,7 +317,7 @@ class Model:
         self.members: set[bytes] = set()
         self.known = {key.address for key in SENDERS} - {NEWCOMER.address}
         self.line: list[bytes] = []  # accounts that can run a transaction, oldest first
-        self.parked: dict[bytes, int] = {}  # hash → time since which it waits for an earlier nonce
+        self.parked: dict[bytes, int] = {}  # transaction hash → when it began to wait for an earlier nonce
         self.now_ms = 0
 
     def add(self, key: SigningKey, nonce: int, tip: int, variant: int) -> None:
@@ -344,7 +344,7 @@ class Model:
         return any(sender == address for sender, _ in self.waiting)
 
     def forget_rank(self, address: bytes) -> None:
-        """When an account without waiting transactions returns, it counts as known if it has a final transaction."""
+        """Re-rank an account that had nothing in the mempool: it counts as known if it has a final transaction."""
         if self.accounts.nonce(address):
             self.known.add(address)
 
@@ -358,7 +358,7 @@ class Model:
         self.finalise(select(self.mempool, self.accounts)[:count])
 
     def jump(self, key: SigningKey, by: int) -> None:
-        """Finalise a block with this sender's transactions up to a new nonce, which the mempool has never seen."""
+        """Raise the sender's nonce by `by`, by finalising a transaction that the mempool has never seen."""
         last = self.accounts.nonce(key.address) + by - 1
         self.finalise([make(key, last, 9)])
 
@@ -377,7 +377,7 @@ class Model:
                 self.line.append(address)
 
     def begin_anew(self, address: bytes) -> None:
-        """When an account's rank changes, its transactions that wait for an earlier nonce count as the newest."""
+        """Restart the waiting time of an account's parked transactions. This happens when its rank changes."""
         for place, transaction in self.waiting.items():
             if place[0] == address:
                 self.parked.pop(transaction.hash, None)
@@ -430,8 +430,8 @@ class Model:
             assert mempool.pending_nonce(key.address, accounts.nonce(key.address)) == self.end_of(key.address)
 
     def choose(self) -> list[Transaction]:
-        """Members, known accounts and new accounts each have a line. The next transaction comes from the line that has
-        used least gas relative to its share."""
+        """Members, known accounts and new accounts each have their own queue. The next transaction comes from the queue
+        that has used the least gas relative to its share."""
         lines: list[list[Transaction]] = [[], [], []]
         for turn in range(max((nonce for _, nonce in self.waiting), default=0) + 1):
             for address in self.line:

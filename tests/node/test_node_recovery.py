@@ -1,4 +1,4 @@
-"""Tests the recovery of senders from signatures: a block's senders come first, and callers' are recovered in slices."""
+"""Tests recovering senders from signatures. Blocks have priority; submitted transactions are handled in time slices."""
 
 import asyncio
 from collections.abc import Callable
@@ -25,7 +25,7 @@ def fresh(count: int, first: int = 0) -> list[Transaction]:
 
 @pytest.fixture
 def recovered(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
-    """Returns the number of signatures recovered so far. Each slice of work ends after one signature."""
+    """Return a function that counts the signatures recovered so far. Also limit each time slice to one signature."""
     count = 0
 
     def recover(digest: bytes, signature: bytes) -> bytes:
@@ -52,7 +52,7 @@ async def most_in_a_pass(callers: list[asyncio.Task[None]], recovered: Callable[
 async def test_between_two_turns_of_others_one_caller_has_one_slice(recovered: Callable[[], int]) -> None:
     recovery, batches = Recovery(), [fresh(SMALL_BATCH_MAX + 1) for _ in range(8)]
     callers = [asyncio.create_task(recovery.of_submitted(batch)) for batch in batches]
-    await asyncio.sleep(0)  # each caller's first signature shows whether the sender is a member
+    await asyncio.sleep(0)  # let each caller recover its first sender, to see if it is a validator or gateway
     assert await most_in_a_pass(callers, recovered) == 1
     assert recovered() == 8 * (SMALL_BATCH_MAX + 1)
     assert {each.sender for batch in batches for each in batch} == {RICH_KEY.address}

@@ -1,4 +1,4 @@
-"""Whole nodes across a change of the rules: some were away, some are not ready, and some are too old."""
+"""Tests a rules upgrade on whole nodes, including nodes that are offline, not ready, or running an old program."""
 
 import logging
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ from tests.support.runtime_network import KEYS, Node, RuntimeNetwork, network
 
 
 async def decide(net: RuntimeNetwork, upgrade: Upgrade, voters: int = 3) -> None:
-    """Validators vote for newer rules, until every node has the decision."""
+    """Have `voters` validators vote for the upgrade, then run until every running node knows that it is approved."""
     for key in KEYS[:voters]:
         await net.submit(key, "propose", int(ProposalKind.ADD_GATEWAY), marker(upgrade), NOBODY)
     assert await net.run(lambda: all(node.ledger.upgrade for node in net.running()))
@@ -76,7 +76,7 @@ def knows(newest: int) -> Iterator[None]:
 
 
 def make_old(node: Node) -> None:
-    """Let the node run a program that knows only version 1."""
+    """Make the node behave like an old program that knows only version 1 of the rules."""
     assert node.runtime is not None
     handle = node.runtime.handle
 
@@ -95,7 +95,7 @@ async def test_a_validator_that_is_too_old_stops_at_the_height_and_says_why() ->
     make_old(old)
     height = 40
     await decide(net, Upgrade(2, height))
-    with pytest.raises(UnknownRules, match=r"under version 2 of the rules.*knows versions 1 to 1: run a newer psephos"):
+    with pytest.raises(UnknownRules, match=r"uses version 2 of the rules.*knows versions 1 to 1: run a newer psephos"):
         await net.run(net.all_reach(height + 10), within_ms=60_000)
     assert old.height >= height - 1
     stopped_at = old.height

@@ -1,4 +1,4 @@
-"""The runtime, among peers that send what no honest peer would: the node goes on, and only that peer is dropped."""
+"""Tests the runtime against misbehaving peers: the node must keep running and drop only the offending peer."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -29,7 +29,7 @@ PEER, OTHER = VALIDATOR_KEYS[1].address, VALIDATOR_KEYS[2].address
 
 
 class Peers:
-    """Keeps the messages that are sent; `reach` has the peers to which messages can be sent."""
+    """A fake network that records sent messages. `reach` is the set of reachable peers."""
 
     def __init__(self) -> None:
         self.sent: list[tuple[bytes, FrameKind, bytes]] = []
@@ -134,7 +134,7 @@ def node(open_database: Callable[[], LevelDB], genesis: Genesis) -> Node:
 
 
 async def test_a_block_that_is_known_is_final_with_its_own_body_whatever_a_peer_sends_as_its_body(node: Node) -> None:
-    """A certificate covers only the header, so a known block must keep its own body, whatever body a peer sends."""
+    """A certificate covers only the header, so the node must ignore a forged body for a block it already has."""
     await node.runtime.intake.submit([transfer(0).raw], from_client=True)
     block = node.build([transfer(0)])
     numbers = [rlp.encode_int(number) for number in (CHAIN_ID, 7, 0, 0, 21_000)]
@@ -146,7 +146,7 @@ async def test_a_block_that_is_known_is_final_with_its_own_body_whatever_a_peer_
 
 
 async def test_a_range_is_not_asked_of_whom_nothing_can_be_sent(node: Node) -> None:
-    """A relayed message may announce a block whose signer is out of reach, so another peer must be asked."""
+    """A block may be announced through a relay by an unreachable peer. The node must fetch it from another peer."""
     block = node.build([transfer(0)])
     node.peers.reach = {OTHER}
     await node.receive(FrameKind.STATUS, payloads.pack_status(2, block.hash), PEER)
@@ -155,7 +155,7 @@ async def test_a_range_is_not_asked_of_whom_nothing_can_be_sent(node: Node) -> N
 
 
 async def test_what_is_asked_for_many_times_is_sent_once_and_a_full_queue_ends_it(node: Node) -> None:
-    """A request with 130 KB of hashes must not make this node copy gigabytes."""
+    """A 130 KB request that repeats the hashes of large transactions must not make the node send gigabytes."""
     large = [_large(nonce) for nonce in range(3)]
     await node.runtime.intake.submit([transaction.raw for transaction in large], from_client=True)
     request = payloads.pack_hashes([transaction.hash for transaction in large] * 1_000)
@@ -171,7 +171,7 @@ async def test_what_is_asked_for_many_times_is_sent_once_and_a_full_queue_ends_i
 async def test_no_answer_is_larger_than_its_kind_may_be(
     open_database: Callable[[], LevelDB], genesis: Genesis, block_bytes_max: int
 ) -> None:
-    """The network refuses to send a larger message, and the node that tried to would stop."""
+    """The network layer refuses to send an oversized message, and that error would stop the node."""
     database = open_database()
     node = Node(database, replace(genesis, block_bytes_max=block_bytes_max))
     for nonce in range(4):
@@ -208,9 +208,9 @@ async def test_a_block_is_built_in_a_part_of_its_round(node: Node) -> None:
     block = node.runtime._build(consensus.Build(1, 0)).block
     assert block is not None
     assert 0 < len(block.transactions) < 40
-    # Each reading of the clock adds 20 ms, also those before the first transaction and after the last.
+    # Allow 60 ms extra: the clock is also read before the first transaction and after the last, at 20 ms a read.
     assert node.now_ms - began_ms <= Policy().round_timeout_ms / 4 + 60
-    assert len(node.runtime.mempool) == 40  # the rest waits for the next block
+    assert len(node.runtime.mempool) == 40  # building a block removes nothing from the mempool
 
 
 async def test_nobody_speaks_in_anothers_name(node: Node) -> None:

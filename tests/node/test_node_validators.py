@@ -1,4 +1,4 @@
-"""Whole nodes whose validators change: by vote, while some nodes are away, and by an override."""
+"""Tests changes to the validator set on complete nodes: by vote, while some nodes are offline, and by override."""
 
 import json
 import random
@@ -94,7 +94,7 @@ async def test_a_validator_that_slept_through_a_change_wakes_into_the_new_set() 
     assert await net.run(net.all_reach(changed + 2))
     sleeper.start()
     assert await net.run(net.all_reach(changed + 4))
-    net.nodes[KEYS[2].address].stop()  # now a quorum needs the sleeper
+    net.nodes[KEYS[2].address].stop()  # now there is no quorum without `sleeper`
     assert await net.run(net.all_reach(max(node.height for node in net.running()) + 3))
     net.check()
 
@@ -160,7 +160,7 @@ async def prepared_and_stuck() -> tuple[RuntimeNetwork, int]:
         return guard is not None and guard.prepared is not None and guard.height == node.height + 1
 
     assert await net.run(lambda: all(map(prepared, survivors)))
-    await net.run(lambda: False, within_ms=3_000)  # rounds pass; each ROUND-CHANGE has the prepared block
+    await net.run(lambda: False, within_ms=3_000)  # rounds time out; each ROUND-CHANGE carries the prepared block
     heights = {node.height for node in net.nodes.values()}
     assert len(heights) == 1
     for node in net.nodes.values():
@@ -311,7 +311,7 @@ def test_membership_follows_the_set_and_lets_the_removed_hear_of_it(caplog: pyte
     assert [each in members for each in (a, b, c, watcher)] == [True, True, False, True]
     assert not members.change((b, a), 5)
     assert members.change((b, c), 6)
-    assert "this node is no validator from height 6 on" in caplog.text
+    assert "this node is not a validator from height 6 on" in caplog.text
     assert members.describe() == "an observer, which signs nothing"
     assert a in members
     now[0] += LEAVING_S

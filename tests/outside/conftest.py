@@ -23,7 +23,7 @@ SERVER_ROLE = "postgres"  # Debian's package creates this user; the server refus
 
 @pytest.fixture
 async def network(tmp_path: Path) -> AsyncIterator[Network]:
-    """Three validators with one real chain."""
+    """A test network: one real node behind three proxies that act as validators."""
     async with httpx.AsyncClient(trust_env=False, timeout=60) as client:
         one = Network(tmp_path, client, NEWEST)
         await one.start()
@@ -33,7 +33,7 @@ async def network(tmp_path: Path) -> AsyncIterator[Network]:
 
 @pytest.fixture
 async def begin(tmp_path: Path) -> AsyncIterator[Callable[..., Trial]]:
-    """Makes publishers from the URLs of their endpoints and other settings."""
+    """A factory for test publishers. Call it with the endpoint URLs, plus any settings as keywords."""
     trials: list[Trial] = []
 
     def make(*urls: str, **settings: Any) -> Trial:

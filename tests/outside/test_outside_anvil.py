@@ -1,4 +1,4 @@
-"""Publications through every known kind of trouble, on an independent public chain: Foundry's anvil."""
+"""Tests the publisher under every known kind of failure, with Foundry's anvil as the public chain."""
 
 import asyncio
 import shutil
@@ -68,7 +68,7 @@ async def anvil(request: pytest.FixtureRequest) -> AsyncIterator[Anvil]:
 
 @pytest.fixture
 async def front(anvil: Anvil) -> AsyncIterator[Callable[..., Any]]:
-    """Makes endpoints that answer like anvil, except for results that a lie changes."""
+    """A factory for proxies to anvil. Each keyword maps an RPC method to a function that falsifies its result."""
     runners = []
 
     async def make(**lies: Lie) -> tuple[str, web.AppRunner]:
@@ -157,7 +157,7 @@ async def test_the_state_is_lost_with_a_transaction_in_flight(anvil: Anvil, begi
     trial.config.state.unlink()
     trial.height = 1600
     trial.open()
-    # The lost transaction still waits with the same nonce. So this one is refused, until step 2 offers a higher fee.
+    # The forgotten transaction is still pending with the same nonce, so step 1 is refused. Step 2 raises the fee.
     assert "refused" in await trial.step(1)
     assert (await trial.step(2)).startswith("sent block 1600")
     await anvil.mine(7)

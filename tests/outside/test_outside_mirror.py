@@ -1,4 +1,4 @@
-"""The mirror copies exactly what the chain holds, whatever that is, and whenever the mirror is killed."""
+"""Tests that the mirror copies the chain exactly, even if the chain holds extreme values or the mirror is killed."""
 
 import asyncio
 import json
@@ -109,7 +109,7 @@ async def check_roots(database: Database, node: LoneNode, *elections: int) -> No
 
 
 async def test_what_a_stranger_puts_on_the_chain_does_not_stop_it(network: Network, database: Database) -> None:
-    """Extreme values: U+0000 in a title, an end after the year 9999, ids that are no UUIDs, and huge product counts."""
+    """Extreme values: U+0000 in a title, an end date after the year 9999, non-UUID ids, and huge product counts."""
     node = network.node
     create(node, 1, "a\0title", closes_at=LATEST)
     create_with_texts(node, LARGEST_ID)
@@ -121,7 +121,7 @@ async def test_what_a_stranger_puts_on_the_chain_does_not_stop_it(network: Netwo
     price: dict[str, Any] = {"max_fee_per_gas": 10**15, "max_priority_fee_per_gas": 10**15}
     node.include(node.sign(ALICE, bytes(19) + b"\1", value=10**20, gas_limit=21_000, **price))
     node.include(node.call_contract(GATEWAY_KEY, "Elections", "cancel", LARGEST_ID))
-    node.include(node.call_contract(ALICE, "Elections", "cancel", 1))  # refused: she has no right to
+    node.include(node.call_contract(ALICE, "Elections", "cancel", 1))  # refused: Alice may not cancel it
     await Mirror(source(network), open_store(database.url), until=node.chain.head.number).run()
     await check_roots(database, node, 1, LARGEST_ID)
     found = await database.rows("SELECT title, options, closes_at, cancelled_at IS NULL FROM elections ORDER BY id")

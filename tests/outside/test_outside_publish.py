@@ -107,7 +107,7 @@ async def test_a_receipt_or_a_publication_of_something_else_does_not_pass(
         after = await call.get(path, **asked | {"transaction_id": "tx-2"})
         stranger = publication_document(replace(parse_publication(file.read_bytes()), index=1))
         assert (await call.post("/api/publications", stranger)).status_code == 422
-    for answer, reason in ((late, "it came 7"), (after, "ask for a receipt made at that block")):
+    for answer, reason in ((late, "it is dated 7"), (after, "ask for a receipt made at that block")):
         receipt = tmp_path / "receipt.json"
         receipt.write_bytes(answer.content)
         arguments = ["verify", str(receipt), "--genesis-hash", domain.genesis_hash.hex(), "--checkpoint", str(file)]
@@ -164,7 +164,7 @@ async def test_an_anchor_is_completed_once_it_is_published(
 async def test_any_changed_part_of_a_publication_is_noticed(
     network: Network, public: tuple[LoneNode, str], trial: Trial
 ) -> None:
-    """With a changed header, the public block has another hash and cannot be found. All other changes are refused."""
+    """Tampering with the header changes the public block's hash. Tampering with anything else fails verification."""
     await trial.step(0)
     public[0].mine()
     await trial.step(1)

@@ -9,7 +9,7 @@ from playwright.sync_api import Browser, ConsoleMessage, Page, Request, expect, 
 from tests.support.browser import WITHIN_MS, OpenPage, chromium
 from tests.support.processes import Cluster
 
-OWN_NOTES = (  # errors that no page can suppress: answers 4xx and 5xx, or a gateway that is down
+OWN_NOTES = (  # errors that the browser itself logs for a 4xx or 5xx response, or when the gateway is down
     "Failed to load resource: the server responded with a status of ",
     "Failed to load resource: net::ERR_CONNECTION_REFUSED",
     "Failed to load resource: net::ERR_FAILED",
@@ -31,7 +31,7 @@ def browser() -> Iterator[Browser]:
     """One browser for all tests."""
     expect.set_options(timeout=WITHIN_MS)
     with sync_playwright() as playwright:
-        # Chromium has no sandbox as root, and a container has little shared memory; the pages are our own.
+        # Chromium's sandbox does not work as root, and our own pages do not need it. Containers have a small /dev/shm.
         options = ["--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"]
         one = playwright.chromium.launch(executable_path=chromium(), args=options)
         yield one

@@ -205,7 +205,7 @@ def test_the_page_waits_for_the_beginning_and_says_when_voting_is_over(network: 
 
 @pytest.fixture
 def api_key(network: Cluster) -> Iterator[str]:
-    """The only API key of a gateway where people without a key can only read and vote."""
+    """Restart the gateway with one admin API key, and yield that key. Callers without it can only read and vote."""
     config = network.data_dir / "gateway" / "gateway.toml"
     before = config.read_text()
     table = f'\n[[api_keys]]\nname = "organiser"\nsha256 = "{sha256(b"open sesame").hexdigest()}"\nscopes = ["admin"]\n'

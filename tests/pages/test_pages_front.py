@@ -1,4 +1,4 @@
-"""The front page, as a person sees it who opens the address printed by `psephos up`."""
+"""Tests the front page, which opens at the address printed by `psephos up`."""
 
 from contextlib import suppress
 

@@ -1,4 +1,4 @@
-"""Every page as a phone shows it: by plain HTTP, in dark mode, from a gateway that needs API keys."""
+"""Tests every page as a phone shows it: over plain HTTP, in dark mode, from a gateway that requires API keys."""
 
 import uuid
 from collections.abc import Iterator
@@ -50,7 +50,7 @@ def batch(lan: Cluster) -> str:
 
 @pytest.fixture(scope="module")
 def vote(lan: Cluster) -> dict[str, Any]:
-    """The answer about a vote that is final."""
+    """Cast a vote, wait until it is final, and return the gateway's response."""
     body = {"voter_id": "ann", "election_id": 1, "choice": 0}
     answer = lan.http.post(f"{lan.gateway_url}/api/votes/submit", json=body, headers={"Prefer": "wait=20"})
     found: dict[str, Any] = answer.raise_for_status().json()
@@ -124,7 +124,7 @@ def test_a_node_says_how_it_is_without_a_gateway(lan: Cluster, open_page: OpenPa
     assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
 
     def still(route: Route) -> None:
-        """The same page without its automatic reload, so that it can be checked."""
+        """Serve the page without its `refresh` header, so that it does not reload during the check."""
         answer = route.fetch()
         headers = {name: value for name, value in answer.headers.items() if name != "refresh"}
         route.fulfill(response=answer, headers=headers)

@@ -19,7 +19,7 @@ def test_the_page_says_who_is_away_what_is_lost_and_what_to_type(network: Cluste
         network.verb("kill", "validator-2")
         expect(start[2]).to_be_visible()
         expect(state).to_contain_text("Nothing is lost")
-        expect(page.locator(".strip .took").first).to_be_visible()  # another validator took the dead one's turn
+        expect(page.locator(".strip .took").first).to_be_visible()  # another validator proposed instead of validator-2
         network.verb("kill", "validator-3")
         expect(state).to_contain_text("The network waits")
         expect(start[3]).to_be_visible()

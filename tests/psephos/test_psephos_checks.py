@@ -178,9 +178,9 @@ class TestMerkle:
             ("a.json", "{}", (), "expected an array"),
             ("a.csv", "id,name\n1\n", ("--header",), "a.csv:2: the row"),
             ("a.csv", "id,name\n1,2,3\n", ("--no-header",), "a.csv:2: the row"),
-            ("a.csv", "SN-1\nSN-2\n", (), "is 'SN-1' a heading, or the first product? Say --header or --no-header"),
+            ("a.csv", "SN-1\nSN-2\n", (), "is 'SN-1' a heading, or the first product? Pass --header or --no-header"),
             ("a.csv", "id,id\n1,2\n", ("--header",), "the same name twice"),
-            ("a.csv", "id;name\n1;2\n", ("--header",), "say --delimiter ';'"),
+            ("a.csv", "id;name\n1;2\n", ("--header",), "Pass --delimiter ';'"),
             ("a.csv", "id\n1\n\n2\n", ("--header",), "a.csv:3: an empty row"),
             ("a.csv", 'id\n"1\n', ("--header",), "a.csv:2: unexpected end"),
             ("a.csv", "1,2\n", ("--no-header", "--column", "3"), "a number from 1 to 2"),
@@ -230,7 +230,7 @@ class TestMerkle:
         said = capsys.readouterr().err
         assert "no heading; first leaf: 'SN-1', last leaf: 'SN-3'" in said
         assert "4 leaves" in said
-        assert "1 leaf is the same as an earlier leaf; the first is 2" in said
+        assert "1 leaf is the same as an earlier leaf; the first duplicate has index 2" in said
 
     def test_a_person_is_asked_for_the_heading(
         self, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
@@ -245,7 +245,7 @@ class TestMerkle:
             assert f"{size} leaves" in capsys.readouterr().err
 
     def test_old_roots_of_the_same_file(self, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-        """Version 0.1.0 hashed numbers as they were written. Its roots are still recognised, and have proofs."""
+        """Version 0.1.0 did not normalise numbers before hashing. Its roots still verify, and proofs can be made."""
         path = tmp_path / "a.jsonl"
         path.write_text('{"w":5.0}\n{"serial":123456789012345678901}\n')
         values = [{"w": 5.0}, {"serial": 123456789012345678901}]
@@ -296,7 +296,7 @@ class TestMerkle:
 
 
 class Site:
-    """A gateway that serves an election's log to the monitor. `answers` has the documents by path."""
+    """A fake gateway that serves an election's log to the monitor. `answers` maps each URL path to its response."""
 
     def __init__(self, url: str) -> None:
         self.url = url
@@ -390,7 +390,7 @@ class TestMonitor:
         assert watch.look() == 0
         out = capsys.readouterr().out
         assert [line.split(" after")[0] for line in out.splitlines()] == [
-            "✓ first look: 0 entries",
+            "✓ first check: 0 entries",
             "✓ grew from 0 to 3 entries",
             "✓ grew from 3 to 8 entries",
             "✓ grew from 8 to 8 entries",

@@ -1,4 +1,4 @@
-"""`psephos keys`: secret keys go to private files, only public parts are shown, and other programs' keys work."""
+"""Tests that `psephos keys` writes secrets to private files, prints only public data, and works with geth."""
 
 import json
 import stat

@@ -1,4 +1,4 @@
-"""Repairs by operators: a folder for a new member, a lost guard, an override, and the texts about fault tolerance."""
+"""Tests operator commands: setting up a new member, replacing a lost sign guard, overrides and validator changes."""
 
 from pathlib import Path
 
@@ -126,5 +126,5 @@ def test_propose_without_a_node_or_a_key_says_what_to_do(folder: Path, capsys: p
     [(1, 1, 0, 0), (2, 2, 0, 0), (3, 2, 1, 0), (4, 3, 1, 1), (5, 4, 1, 1), (6, 4, 2, 1), (7, 5, 2, 2)],
 )
 def test_what_a_set_can_bear_is_told_as_it_is(count: int, quorum: int, crashed: int, byzantine: int) -> None:
-    expected = f"{count} validators, quorum {quorum}: survive {crashed} crashed and {byzantine} Byzantine"
+    expected = f"{count} validators, quorum {quorum}: tolerates {crashed} crashed and {byzantine} Byzantine"
     assert strength(count) == expected

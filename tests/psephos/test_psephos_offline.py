@@ -110,7 +110,7 @@ def _another_ballot(database: LevelDB) -> dict[bytes, bytes]:
 
 def _another_sender(database: LevelDB) -> dict[bytes, bytes]:
     value = bytearray(database.get(_at(keyspace.BLOCK, 3)) or b"")
-    value[-1] ^= 1  # changes the sender that is stored with the block, which nodes trust
+    value[-1] ^= 1  # changes the sender address stored with the block; nodes do not check it again
     return {_at(keyspace.BLOCK, 3): bytes(value)}
 
 
@@ -122,7 +122,7 @@ def _another_record(database: LevelDB) -> dict[bytes, bytes]:
     raise AssertionError("the ballot is not in the log")
 
 
-def _another_id(database: LevelDB) -> dict[bytes, bytes]:
+def _missing_index_entry(database: LevelDB) -> dict[bytes, bytes]:
     """Remove the last ballot from the index."""
     key = keyspace.META + b"index"
     value = database.get(key) or b""
@@ -144,7 +144,7 @@ def _a_lower_head(_database: LevelDB) -> dict[bytes, bytes]:
         (_another_ballot, "block 3:"),
         (_another_sender, "blocks: height 3 differs from what the blocks create"),
         (_another_record, "records: key 0x"),
-        (_another_id, "meta: key 0x696e646578 differs from what the blocks create"),
+        (_missing_index_entry, "meta: key 0x696e646578 differs from what the blocks create"),
         (_more_than_the_blocks_make, "is stored, but no block creates it"),
         (_a_lower_head, "is stored, but no block creates it"),
     ],
@@ -159,7 +159,7 @@ def test_what_was_changed_behind_the_nodes_back_is_found(
 
 
 def test_a_tally_that_its_ballots_do_not_make_is_told(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The faulty function is used by both the node and the re-execution, so a separate count must find the fault."""
+    """The node and the re-execution share the faulty `read_tally`, so only an independent recount finds the error."""
     real = ballots.read_tally
     monkeypatch.setattr(ballots, "read_tally", lambda *found: real(*found)._replace(counts=[2, 0, 0]))
     assert any("[2, 0, 0, 0], but its ballots add up to [1, 0, 1, 0]" in fault for fault in checked(chain).faults)

@@ -1,4 +1,4 @@
-"""Tests which validators count as taking part, and which changes need `--yes`, because no vote could undo them."""
+"""Tests which validators count as active, and that a change that would halt the chain needs `--yes`."""
 
 import re
 from typing import Any

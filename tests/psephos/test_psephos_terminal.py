@@ -1,4 +1,4 @@
-"""Ctrl-C at `make up`: the program stops as asked, make reports success, and the terminal is usable again."""
+"""Tests Ctrl-C during `make up`: the program stops, `make` reports success, and the terminal is usable again."""
 
 import os
 import pty

@@ -1,4 +1,4 @@
-"""Request bodies that are compressed, damaged, cut off or too long; each process's answers to malformed requests."""
+"""Tests how servers handle malformed requests, and bodies that are compressed, damaged, truncated or too long."""
 
 import asyncio
 import contextlib

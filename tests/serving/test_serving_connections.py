@@ -1,4 +1,4 @@
-"""The limits on a socket's connections hold even if many connections arrive before the first closed ones are gone."""
+"""Connection limits must hold even when new connections arrive faster than aborted ones are cleaned up."""
 
 import asyncio
 import contextlib
@@ -12,7 +12,7 @@ from tests.support.gateway_network import until
 
 
 class Wire(asyncio.Transport):
-    """A connection from `address`. `abort` only counts: the test calls `connection_lost` later, as a loop would."""
+    """A fake connection from `address`. `abort` only counts its calls; the test itself calls `connection_lost`."""
 
     def __init__(self, address: str) -> None:
         super().__init__({"peername": (address, 1)})
@@ -51,7 +51,7 @@ def test_who_has_most_connections_makes_room() -> None:
 
 
 def test_who_sends_most_is_ended_where_all_send_too_much() -> None:
-    """A thousand unfinished requests of the largest size would not fit into memory."""
+    """If unfinished requests together exceed the memory limit, the connection that has sent the most is closed."""
     guard = ConnectionGuard(connections_max=9, sender_s=9, idle_s=9, bytes_max=100)
     make = guard.factory(Ears)
     opened = [(make(), Wire(f"10.0.0.{number}")) for number in range(4)]
@@ -60,7 +60,7 @@ def test_who_sends_most_is_ended_where_all_send_too_much() -> None:
         one.data_received(bytes(size))
     assert [wire.aborted for _, wire in opened] == [0, 1, 0, 0]
     assert guard.received_bytes == 55
-    guard.end(opened[0][0])  # answered
+    guard.end(opened[0][0])  # the first request has been answered
     assert guard.received_bytes == 15
     opened[2][0].data_received(bytes(84))
     opened[3][0].data_received(b" ")
@@ -73,7 +73,7 @@ def test_who_sends_most_is_ended_where_all_send_too_much() -> None:
 
 
 async def test_of_too_many_unread_answers_the_largest_go() -> None:
-    """Each unread answer may have megabytes, and a caller can request hundreds of them."""
+    """Unread answers need a memory limit: each can be megabytes long, and a caller can request hundreds."""
     answered = list[asyncio.WriteTransport]()
 
     class Talker(Ears):

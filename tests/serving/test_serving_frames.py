@@ -1,4 +1,4 @@
-"""The limits on WebSocket messages hold however the bytes are cut; checked against a simple count."""
+"""WebSocket message limits must hold wherever the byte stream is split. A simple counter serves as the reference."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -10,7 +10,7 @@ CLOSE, PING = 8, 9
 
 @st.composite
 def frames(draw: st.DrawFn) -> list[tuple[bytes, bool, bool]]:
-    """(bytes, carries data, is final) of each frame, as a client or a server would send it."""
+    """Generate masked and unmasked WebSocket frames, each as (raw bytes, is a data frame, is final)."""
     found = []
     for _ in range(draw(st.integers(0, 6))):
         is_data = draw(st.booleans())

@@ -1,4 +1,4 @@
-"""Keystores V3: interchangeable with those of geth and eth-account. Errors do not quote invalid keystores."""
+"""Our V3 keystores must be compatible with geth and eth-account. Error messages must not quote a keystore's content."""
 
 import json
 import logging
@@ -141,7 +141,7 @@ def changed(**values: object) -> dict[str, Any]:
         (changed(cipher="aes-128-cbc"), "expected aes-128-ctr"),
         (changed(kdfparams=7), "expected aes-128-ctr"),
         (changed(n=1 << 40), "more than 1024 MiB"),
-        (changed(p=1 << 30), "16 lanes"),
+        (changed(p=1 << 30), "p above 16"),
         (changed(n="2"), "positive integers"),
         (changed(n=3), "damaged"),
         (changed(dklen=64), "expected 32"),

@@ -107,8 +107,8 @@ async def test_who_sends_half_a_request_is_let_go(server: MetricsServer, monkeyp
 
 
 async def test_who_does_not_read_the_answer_is_let_go(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Data that waits for a slow reader is dropped in time, not kept until the connection ends."""
-    size = 64 << 20  # more than sockets hold
+    """If a client does not read its answer, the server discards the unsent data after a timeout."""
+    size = 64 << 20  # more than the socket buffers can hold
 
     async def page() -> bytes:
         return bytes(size)
@@ -117,7 +117,7 @@ async def test_who_does_not_read_the_answer_is_let_go(server: MetricsServer, mon
     monkeypatch.setattr(server, "page", page)
     reader, writer = await asyncio.open_connection("127.0.0.1", int(server.url.split(":")[2].split("/")[0]), limit=1)
     writer.write(b"GET /metrics HTTP/1.1\r\n\r\n")
-    await asyncio.sleep(1.5)  # five times as long as the limit for readers
+    await asyncio.sleep(1.5)  # five times REQUEST_S_MAX
     taken = 0
     with contextlib.suppress(ConnectionError):
         async with asyncio.timeout(10):

@@ -1,4 +1,4 @@
-"""Settings files as every process reads them: paths, variables, and error messages that repeat no secrets."""
+"""Tests how settings files are loaded: paths, environment variables, and error messages that leak no secrets."""
 
 from pathlib import Path
 from typing import Annotated

@@ -1,4 +1,4 @@
-"""Long work for clients gets a limited share of a processor's time."""
+"""Long-running client requests may use only a limited share of the CPU time."""
 
 import asyncio
 import time
@@ -23,7 +23,7 @@ async def test_a_little_work_after_a_pause_need_not_wait() -> None:
     async with asyncio.timeout(60):
         for _ in range(3):
             async with budget:
-                budget.spend(0.3)  # as much as 0.1% of five minutes, but 1 s is saved up
+                budget.spend(0.3)  # earning 0.3 s would take five minutes, but the saved 1 s covers all three
 
 
 async def test_work_in_a_thread_is_paid_for_though_it_fails() -> None:

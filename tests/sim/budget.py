@@ -1,4 +1,4 @@
-"""The limit on simultaneous faults: which nodes are faulty now, and whether a set of validators can tolerate them."""
+"""Limits simultaneous faults: tracks the faulty nodes, and checks whether a validator set can tolerate them."""
 
 from collections.abc import Iterable
 from typing import Protocol
@@ -8,7 +8,7 @@ from tests.sim.node import Machine
 from tests.sim.referee import Referee
 
 
-class Patients(Protocol):
+class Scene(Protocol):
     """The part of the simulated world that this module uses."""
 
     referee: Referee
@@ -16,16 +16,16 @@ class Patients(Protocol):
 
 
 class Budget:
-    """Tracks faulty nodes. `away`: machines that have lost data → the height at which they count as recovered.
+    """Tracks faulty nodes. `away` maps each machine that lost data to the height that it must reach to recover.
 
-    Liars and machines with an old guard may do anything. They count as faulty for the whole run.
+    Liars and machines with a stale sign guard may behave arbitrarily. They count as faulty for the whole run.
     """
 
-    def __init__(self, scene: Patients) -> None:
+    def __init__(self, scene: Scene) -> None:
         self._scene = scene
         self.away: dict[int, int] = {}
         self.stale: set[int] = set()
-        self.coming: tuple[bytes, ...] | None = None  # the set that validators are voting on
+        self.coming: tuple[bytes, ...] | None = None  # the proposed validator set, while a vote is under way
 
     def sick(self) -> set[int]:
         """The indexes of all machines that count as faulty now."""
@@ -36,7 +36,7 @@ class Budget:
         return {*self.away, *self._faulty()}
 
     def bears(self, validators: Iterable[bytes], *more: int) -> bool:
-        """Whether these validators keep a quorum without the faulty machines and `more`, and at most f of them lie."""
+        """Whether this set has at most f liars, and keeps a quorum if the faulty machines and those in `more` fail."""
         members, machines = set(validators), self._scene.machines
 
         def inside(indexes: Iterable[int]) -> int:
@@ -47,7 +47,7 @@ class Budget:
         return can_go_on and inside(self._faulty()) <= tolerance(count)
 
     def may_lose(self, machine: Machine) -> bool:
-        """Whether one more node may lose data; if so, it counts as faulty until it has recovered."""
+        """Whether the network can tolerate data loss on this machine. If so, count it as faulty until it recovers."""
         if not machine.honest or machine.is_gone or machine.index in self.away:
             return False
         if not all(self.bears(each, machine.index) for each in self._sets()):
@@ -56,7 +56,7 @@ class Budget:
         return True
 
     def may_be_stale(self, machine: Machine) -> bool:
-        """Whether one more node may behave arbitrarily from now on."""
+        """Whether the network can tolerate arbitrary behaviour of this machine from now on."""
         address = machine.key.address
         for validators in self._sets():
             members = {each.key.address for each in self._machines(self._faulty())} & set(validators)

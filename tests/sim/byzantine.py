@@ -1,7 +1,7 @@
 """Byzantine validators: real nodes whose outgoing messages are changed. Each one also sends false messages.
 
-Twins need no code here: they are two honest nodes with one key. The lies here are signed with the liar's own key, or
-repeat other validators' messages, or use messages that the same keys signed for other networks.
+A liar signs false messages with its own key, replays other validators' messages, or sends messages that were signed for
+another network. Twins (two honest nodes that share one key) need no code here.
 """
 
 from collections.abc import Callable
@@ -42,7 +42,7 @@ class Audience(Protocol):
 
 
 class Liar:
-    """The `Peers` of a lying process: sends its node's messages, and lies according to `lie`."""
+    """Wraps the `Peers` of a Byzantine node, and alters or adds outgoing messages. `lie` names the kind of attack."""
 
     def __init__(self, world: Audience, process: Process, peers: Peers, lie: str) -> None:
         self._world = world
@@ -126,7 +126,7 @@ class Liar:
             self._peers.send(peer, FrameKind.CONSENSUS, first if position % 2 else second)
 
     def _justify_badly(self, message: Message, payload: bytes) -> None:
-        """Send properly signed but forbidden statements. Half of the liar's proposals are dropped, to change rounds."""
+        """Send validly signed statements that break the protocol. Drop half of the proposals to force round changes."""
         statement = message.statement
         if statement.kind is not Step.PROPOSAL or self._random.random() < 0.5:
             self._say(message, payload)
@@ -140,8 +140,10 @@ class Liar:
         self._say(message, self._claim_the_lost(message.statement) or payload)
 
     def _claim_the_lost(self, statement: Statement) -> bytes | None:
-        """A ROUND-CHANGE that claims that the lost validators had prepared a block. The survivors' old votes for it may
-        be a quorum of the new validators."""
+        """Return a ROUND-CHANGE that claims a block was prepared before the quorum was lost, or None.
+
+        As proof, it carries the survivors' old PREPAREs, which may form a quorum of the new validator set.
+        """
         if statement.kind is not Step.ROUND_CHANGE:
             return None
         for block_hash, votes in self._world.quorum_loss.prepares.items():
@@ -163,14 +165,14 @@ class Liar:
         return ledger.build((), miner=miner, timestamp=ledger.head.timestamp).executed.block
 
     def _proposal_in_a_stolen_turn(self, height: int, round_: int) -> tuple[Statement, Attachments]:
-        """A proposal in another validator's turn, with true ROUND-CHANGEs. The miner is that validator or the liar."""
+        """Propose out of turn, with genuine ROUND-CHANGEs. The block's miner is the rightful proposer or the liar."""
         whose_turn = proposer(self._process.ledger.next_validators, height, round_)
         block = self._own_block(self._random.choice((whose_turn, self._key.address)))
         changes = self._world.round_changes.get((height, round_), {})
         return Statement(Step.PROPOSAL, height, round_, block.hash), Attachments(block, tuple(changes.values()))
 
     def _unjustified(self, height: int, round_: int) -> tuple[Statement, Attachments]:
-        """A proposal of a new block without a quorum of ROUND-CHANGEs, or with a repeated one in place of a quorum."""
+        """Propose a new block that is justified only by the liar's own ROUND-CHANGE, attached zero or more times."""
         block = self._own_block(self._key.address)
         statement = Statement(Step.ROUND_CHANGE, height, max(1, round_), None)
         change = SignedStatement(statement, self._key.sign(statement.digest(self._domain)))
@@ -214,9 +216,9 @@ class Liar:
         return payloads.pack_blocks(items)
 
     def _replay(self) -> None:
-        """Repeat old messages of any height: the liar's own to all peers, and another validator's to that validator.
+        """Replay an old message. The liar's own message goes to all peers; any other goes back to its signer.
 
-        Sometimes send another's message to all peers in that validator's name, for which they disconnect the liar.
+        Occasionally, broadcast another validator's message instead. The peers then disconnect the liar.
         """
         if not self._process.is_running:
             return

@@ -106,7 +106,7 @@ class Client:
         return Ballot(random.randbytes(32), random.randbytes(32), bytes((random.randrange(OPTIONS),)))
 
     def _look(self, process: Process) -> None:
-        """Acknowledge the ballots that a node shows as final. Recast those whose nonce another transaction has used."""
+        """Acknowledge final ballots. If another transaction took a batch's nonce, queue the batch again."""
         next_nonce = process.runtime.intake.state().nonce(self.key.address)
         for nonce, sent in list(self.in_flight.items()):
             if nonce >= next_nonce:

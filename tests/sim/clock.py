@@ -6,7 +6,7 @@ WALL_START_S = 1_800_000_000
 
 
 class Clock:
-    """`rate` is the speed of the monotonic clock; `skew_s` is the error of the wall clock."""
+    """A machine's clocks. `rate` is the monotonic clock's speed (1.0 is exact); `skew_s` is the wall clock's offset."""
 
     def __init__(self, scheduler: Scheduler, *, rate: float, skew_s: float) -> None:
         self._scheduler = scheduler
@@ -22,5 +22,5 @@ class Clock:
         return int(WALL_START_S + self._scheduler.now_us / 1e6 + self.skew_s)
 
     def until_us(self, deadline_ms: int) -> int:
-        """The real time in microseconds until `now_ms` reaches `deadline_ms`."""
+        """The scheduler's time, in microseconds, that remains until `now_ms` reaches `deadline_ms`."""
         return int((deadline_ms * 1000 - self._scheduler.now_us * self._rate) / self._rate) + 2

@@ -86,7 +86,8 @@ class Platter:
             self.sync()
 
 
-Operation: TypeAlias = tuple[bytes, Mapping[bytes, bytes]]  # records of the guard, writes of the database; one is empty
+# (guard records, database writes). An operation has only one of the two; the other is empty.
+Operation: TypeAlias = tuple[bytes, Mapping[bytes, bytes]]
 
 
 class SimDisk:

@@ -11,7 +11,8 @@ LIES = ("twin", "forgetful twin", "equivocate", "bad justification", "replay", "
 NODES_MAX = 7
 CHANGES = ("set change", "quorum lost")
 LONELY = "lonely proposers"
-HEAVY = ("wipe", "lose guard", "stale guard")  # at most n - quorum nodes have these at a time, until they recover
+# Faults that destroy data. At most (n - quorum) nodes may be recovering from such faults at the same time.
+HEAVY = ("wipe", "lose guard", "stale guard")
 
 
 @dataclass(frozen=True)
@@ -70,7 +71,7 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
     drawn = random.choices(list(NODES_WEIGHTS), list(NODES_WEIGHTS.values()))[0]
     loses_quorum = changes.random() < 0.15
     if loses_quorum and changes.random() < 0.5:
-        # If seven validators lose their quorum, four can be left. As the new set, these four can tolerate a liar.
+        # With seven validators, four can survive the loss of the quorum, and a new set of four tolerates one liar.
         drawn = NODES_MAX
     count = nodes or (max(4, drawn) if twins else drawn)
     plan = Plan(seed, count, faulty_ms=random.choice((4_000, 8_000, 12_000, 20_000)))
@@ -98,7 +99,7 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
 
 
 def _draw_changes(random: Random, plan: Plan, *, loses_quorum: bool) -> None:
-    """Add votes on the validators to half of the runs, and a permanent loss of the quorum to some."""
+    """Add changes of the validator set to half of the runs, and a permanent loss of the quorum to some."""
     if random.random() < 0.5:
         plan.candidates = random.randint(0, min(2, NODES_MAX - plan.nodes))
         plan.empty_candidates = random.random() < 0.5
@@ -145,15 +146,15 @@ _DRAW: dict[str, tuple[int, int, str]] = {
     "kill": (1, 3_000, "one"),
     "power loss": (50, 8_000, "one"),
     "all lose power": (50, 3_000, "all"),
-    "crash at disk operation": (1, 2_000, "one"),  # `amount`: the operation's number
+    "crash at disk operation": (1, 2_000, "one"),  # `amount` is the number of disk operations until the crash
     "restart storm": (20, 500, "some"),
     "partition": (100, 12_000, "some"),  # `nodes` are on one side
-    "shatter": (100, 8_000, "all"),  # everyone alone
+    "shatter": (100, 8_000, "all"),  # every node is cut off from all others
     "one-way cut": (100, 8_000, "two"),
     "isolate": (3_000, 30_000, "one"),
     "pause": (50, 9_000, "one"),
     "slow": (200, 6_000, "one"),
-    "clock jump": (0, 0, "one"),  # `amount`: seconds, forwards or backwards
+    "clock jump": (0, 0, "one"),  # by `amount` or 10 * `amount` seconds, forwards or backwards
     "disk full": (100, 4_000, "one"),
     "failing sync": (0, 0, "one"),
     "wipe": (10, 1_000, "one"),

@@ -25,12 +25,12 @@ GATEWAY_KEYS = tuple(SigningKey(keccak256(b"sim gateway %d" % number)) for numbe
 ORGANISER_KEY, CHEAT_KEY, *TRUSTEE_KEYS = (SigningKey(keccak256(b"sim secret %d" % number)) for number in range(5))
 CAST_BATCH = ABI.encode_call("castBatch", ELECTION, b"")[:36]  # the selector and the election's id
 CREATE_GAS = 5_000_000
-RUN_KEYS = 8  # ids in a run of the index: few, so that a simulated network fills runs, too
+RUN_KEYS = 8  # ids per run of the record index; small, so that even a short simulation fills some runs
 
 
 @dataclass(frozen=True)
 class Foundation:
-    """`image` is the database of a node whose head is block 1; `blocks` are blocks 0 and 1."""
+    """The initial state of a network. `blocks` holds blocks 0 and 1, and `image` is a node's database after block 1."""
 
     keys: tuple[SigningKey, ...]
     genesis: Genesis

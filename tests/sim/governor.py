@@ -1,4 +1,4 @@
-"""Votes on the set of validators: one change at a time, with votes repeated until it is in force."""
+"""Changes the validator set by vote, one change at a time. The votes are resent until the change takes effect."""
 
 from dataclasses import dataclass
 from random import Random
@@ -23,7 +23,7 @@ STRANGERS = 0.4  # the share of changes on which a non-member votes, too
 Change = tuple[int, bytes, bytes]  # arguments of `propose`: kind, account, replacement
 
 
-class Parish(Protocol):
+class Scene(Protocol):
     """The part of the simulated world that this module uses."""
 
     random: Random
@@ -46,7 +46,7 @@ class Campaign:
 class Governor:
     """Proposes changes that the network can tolerate, and lets enough validators vote for them."""
 
-    def __init__(self, scene: Parish, budget: Budget) -> None:
+    def __init__(self, scene: Scene, budget: Budget) -> None:
         self._scene = scene
         self._budget = budget
         self._campaign: Campaign | None = None
@@ -69,7 +69,7 @@ class Governor:
         self._campaign, self._is_retired, self._budget.coming = None, True, None
 
     def ask(self) -> None:
-        """Propose another change, unless one is being voted on or the network can tolerate none now."""
+        """Propose a change that the network can tolerate now, if there is one. Does nothing during another vote."""
         if self._campaign is not None or self._is_retired:
             return
         random, members = self._scene.random, set(self._scene.referee.validators)
@@ -117,7 +117,7 @@ class Governor:
             self.changes_count += 1
             return
         if scene.referee.are_final(campaign.votes):
-            raise Violation("set changes", "more than half have voted, and the set is another than they voted for")
+            raise Violation("set changes", "a majority voted for a change, but the validator set does not match it")
         self._submit_all(campaign)
 
     def _submit_all(self, campaign: Campaign) -> None:
@@ -126,7 +126,7 @@ class Governor:
             self._submit(vote)
 
     def _submit(self, vote: Transaction) -> None:
-        """Send a vote to the voter's own node, or to any other one. Its bytes never change, so it counts once."""
+        """Send a vote to the voter's node if that is honest and running, else to another. A resent vote counts once."""
         processes = self._scene.honest_processes()
         own = [process for process in processes if process.address == vote.sender]
         if processes:

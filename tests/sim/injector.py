@@ -1,4 +1,4 @@
-"""Causes the plan's faults, and ends them when the calm part of the run begins."""
+"""Injects the plan's faults, and ends them all when the fault-free phase of the run begins."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -43,7 +43,7 @@ class Scene(Protocol):
 
 
 class Injector:
-    """The faults of one run. Those of a kind in HEAVY are left out while too many nodes recover from such a fault."""
+    """Injects the faults of one run. Skips a fault listed in HEAVY while too many nodes are still recovering."""
 
     def __init__(self, scene: Scene) -> None:
         self._scene = scene
@@ -150,7 +150,7 @@ class Injector:
         self._scene.clients[fault.amount % len(self._scene.clients)].crash()
 
     def _change_set(self, fault: Fault, _machine: Machine) -> None:
-        """Propose new validators. Sometimes slow a node, so that their messages reach it before the change does."""
+        """Propose new validators. Sometimes slow a node down, so that it hears from them before it sees the change."""
         self._scene.governor.ask()
         if fault.amount % 3 == 0:
             self._slow(replace(fault, for_ms=SLOW_CHANGE_MS), self._scene.random.choice(self._scene.machines))
@@ -178,8 +178,9 @@ class Injector:
         self._until(fault, lambda: self._scene.network.heal(links))
 
     def _isolate_proposers(self, fault: Fault, _machine: Machine) -> None:
-        """In each round, only the proposer gets the PREPAREs, and its next ROUND-CHANGE is lost. So the next proposer
-        does not learn of the prepared block, and proposes a new or an older one. No round decides.
+        """Deliver each round's PREPAREs only to its proposer, and drop that proposer's next ROUND-CHANGE.
+
+        The next proposer never learns of the prepared block, so it proposes a different one. No block becomes final.
         """
         scene = self._scene
 
@@ -219,7 +220,10 @@ class Injector:
             machine.platter.database = SimDatabase()
 
     def _lose_guard(self, fault: Fault, machine: Machine) -> None:
-        """Remove a guard: now, or at the worst moment, when the node has just signed and all who heard it restart."""
+        """Delete a node's guard, either now or just after its next signature.
+
+        In the second case, all other nodes restart as well, so that they forget the signature.
+        """
         if fault.amount % 2:
             machine.at_next_word = lambda: self._lose_guard_unheard(fault, machine)
         else:
@@ -242,9 +246,9 @@ class Injector:
         return is_borne
 
     def _stale_guard(self, fault: Fault, machine: Machine) -> None:
-        """Put an old copy of the guard back. Until the node notices, it may do anything, so at most f nodes get one.
+        """Restore an old copy of a node's guard. The node may then act arbitrarily, so this hits at most f nodes.
 
-        Its links become slow, so that it has time to sign before it hears what the others know of its signatures.
+        The node's links are slowed down, so that it has time to sign before peers tell it of its forgotten signatures.
         """
         scene, old = self._scene, self._old_guards.get(machine.index)
         if old and scene.budget.may_be_stale(machine):

@@ -15,7 +15,10 @@ ADD, REMOVE, REPLACE = 1, 2, 3
 
 
 class Box:
-    """An election that is always open, and only for gateways' ballots. `ballots`: nullifier → (record id, content)."""
+    """A model of an election that never closes and takes ballots only from gateways.
+
+    `ballots` maps each nullifier to (record id, content).
+    """
 
     def __init__(self, domain: Domain, election: int, options: int) -> None:
         self.ballots: dict[bytes, tuple[bytes, bytes]] = {}
@@ -47,7 +50,7 @@ class Box:
 
 
 class Council:
-    """The validators of each height. Votes by removed validators, or on accounts added or removed since, are void."""
+    """Tracks the validators of each height. Adding or removing an account voids all pending votes by it or about it."""
 
     def __init__(self, validators: Iterable[bytes], heights: int) -> None:
         self._sets = [tuple(sorted(validators))] * heights
@@ -55,7 +58,7 @@ class Council:
         self.overridden: set[int] = set()  # heights whose validators come from an override
 
     def at(self, height: int) -> tuple[bytes, ...]:
-        """The validators that decide `height`, or the newest known set."""
+        """The validators of `height`. For a height that is not known yet, return the newest set."""
         return self._sets[min(height, len(self._sets) - 1)]
 
     def committed(self, height: int) -> bytes:
@@ -63,12 +66,12 @@ class Council:
         return keccak256(b"".join(self.at(height)))
 
     def grow(self, block: Block, receipts: Sequence[TransactionReceipt]) -> str:
-        """Apply the votes in a final block; return what is wrong with them, or ""."""
+        """Apply the votes in a final block. Return an error message if a vote is invalid, otherwise ""."""
         members = set(self._sets[-1])
         for transaction, receipt in zip(block.transactions, receipts, strict=True):
             if transaction.to == VALIDATORS and transaction.data[:4] == PROPOSE and receipt.succeeded:
                 if transaction.sender not in members:
-                    return f"0x{transaction.sender.hex()} votes and is no validator"
+                    return f"0x{transaction.sender.hex()} voted, but is not a validator"
                 self._vote(transaction, members)
         self._sets.append(tuple(sorted(members)))
         return ""

@@ -233,7 +233,8 @@ SECRET: dict[str, tuple[Change, ...]] = {  # only runs with a secret election ca
 MUTANTS |= SECRET
 
 
-NEEDS = {  # mutant → fault or lie that it needs: other seeds are skipped, since they hardly ever show the bug
+# The fault or lie that exposes each of these mutants. Seeds without it are skipped, because they rarely catch the bug.
+NEEDS = {
     "an override lets old claims bind": "quorum lost",
     "a lost guard counts as a new one": "lose guard",
     "a guard that is lost signs on without a floor": "lose guard",
@@ -247,7 +248,7 @@ NEEDS = {  # mutant → fault or lie that it needs: other seeds are skipped, sin
 
 @dataclass(frozen=True)
 class Verdict:
-    """The first seed that caught a mutant, and the broken invariant; None if no seed caught it."""
+    """The outcome for one mutant. `caught` is the result of the first run that failed, or None if all runs passed."""
 
     mutant: str
     caught: Result | None
@@ -255,7 +256,7 @@ class Verdict:
 
 
 def hunt(mutant: str, seeds_max: int = SEEDS_MAX) -> Verdict:
-    """Plant the bug in this process for good, and run seeds until one fails."""
+    """Plant the bug permanently in this process, and run seeds until one fails."""
     for change in MUTANTS[mutant]:
         change.apply()
     needed = NEEDS.get(mutant)

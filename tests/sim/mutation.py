@@ -1,4 +1,4 @@
-"""Plants a bug in real code at run time: replaces a line in a function's source, and every use of the function."""
+"""Plants a bug at run time: edits a function's source, recompiles it, and swaps it in wherever it is used."""
 
 import importlib
 import inspect
@@ -30,7 +30,7 @@ class Change:
         return module, getattr(module, owner) if owner else module, attribute
 
     def apply(self) -> None:
-        """Change the function in this process, for good. Raises StaleMutant."""
+        """Replace the function with its mutant for the lifetime of this process. Raises StaleMutant."""
         module, holder, attribute = self.place()
         original = inspect.getattr_static(holder, attribute)
         changed = self.changed(module, original)
@@ -43,7 +43,7 @@ class Change:
         """The function with the bug in it. Raises StaleMutant."""
         source = textwrap.dedent(inspect.getsource(original))
         if source.count(self.old) != 1:
-            raise StaleMutant(f"{self.path} has {source.count(self.old)} times {self.old!r}, expected once")
+            raise StaleMutant(f"{self.path} contains {self.old!r} {source.count(self.old)} times, expected once")
         made: dict[str, Any] = {}
         exec(compile(source.replace(self.old, self.new), f"<mutant of {self.path}>", "exec"), module.__dict__, made)
         (changed,) = made.values()

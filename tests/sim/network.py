@@ -51,9 +51,10 @@ class Endpoint(Protocol):
 class _Side:
     process: Endpoint
     is_open: bool = False  # between Connected and Disconnected
-    last_us: dict[bool, int] = field(default_factory=dict)  # is urgent → arrival of the last message to this side
-    held: list[tuple[FrameKind, bytes]] = field(default_factory=list)  # messages to this side while the link is cut
-    early: list[tuple[FrameKind, bytes]] = field(default_factory=list)  # messages before this side's Connected
+    # The arrival time of the last message to this side, for the urgent lane (True) and the other lane (False).
+    last_us: dict[bool, int] = field(default_factory=dict)
+    held: list[tuple[FrameKind, bytes]] = field(default_factory=list)  # incoming messages held while the link is cut
+    early: list[tuple[FrameKind, bytes]] = field(default_factory=list)  # messages that arrived before `Connected`
 
 
 class Session:
@@ -93,7 +94,7 @@ class SimNetwork:
             self._dial_later(process, other)
 
     def leave(self, process: Endpoint, *, silently: bool) -> None:
-        """Remove a process that has ended. Its peers learn this soon, or with `silently` only after a timeout."""
+        """Remove a process that has ended. Its peers notice quickly. With `silently`, they notice after a timeout."""
         self._processes.remove(process)
         for session in self._sessions_of(process):
             session.side_of(process).is_open = False
@@ -101,7 +102,7 @@ class SimNetwork:
             self._end(session, delay_us)
 
     def peers_of(self, process: Endpoint) -> list[bytes]:
-        """The addresses to which this process has a session, according to itself."""
+        """The addresses of the peers that this process believes it is connected to."""
         return [
             session.other(process).process.address
             for session in self._sessions_of(process)
@@ -148,7 +149,7 @@ class SimNetwork:
             self._end(session, 0)
 
     def is_whole(self) -> bool:
-        """Whether every pair of running processes has a session, according to both."""
+        """Whether every running process believes that it is connected to all the others."""
         count = len(self._processes)
         return sum(len(self.peers_of(process)) for process in self._processes) == count * (count - 1)
 
@@ -212,7 +213,7 @@ class SimNetwork:
             self._end(session, 0)
 
     def _end(self, session: Session, delay_us: int) -> None:
-        """End a session. Each side that has it open learns this after about `delay_us`, or earlier."""
+        """End a session. Each side that is still connected notices within about `delay_us`."""
         if session.is_over:
             return
         session.is_over = True
@@ -262,7 +263,7 @@ class SimNetwork:
     def _transmit(self, session: Session, side: _Side, kind: FrameKind, payload: bytes) -> None:
         random, weather = self._random, self.weather
         loss = weather.loss
-        if kind is FrameKind.CONSENSUS:  # [[step, …], …] in msgpack
+        if kind is FrameKind.CONSENSUS:  # the payload is msgpack [[step, …], …], so byte 2 is the step
             loss = max(loss, {2: weather.prepare_loss, 3: weather.commit_loss}.get(payload[2], 0.0))
             ends = session.other(side.process).process.address, side.process.address
             if self.is_lost is not None and self.is_lost(*ends, payload):
@@ -297,7 +298,7 @@ class SimNetwork:
 
 
 class SimPeers:
-    """The runtime's `Peers` for one process. `watch` gets payloads before they leave; `on_drop` gets dropped peers."""
+    """The simulated `Peers` of one process. Calls `watch` before each send, and `on_drop` before it drops a peer."""
 
     def __init__(
         self,

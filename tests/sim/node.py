@@ -1,4 +1,4 @@
-"""A validator's machine and its process: the real node with simulated ports, connected as in `service`."""
+"""A validator's machine and process. The process runs the real node, wired as in `node.service`, on simulated I/O."""
 
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
@@ -38,11 +38,11 @@ from tests.sim.scheduler import Scheduler, Timer
 from tests.sim.tasks import Resume, Suspension, Task
 
 CLOCK_DRIFT_MAX_S = 15
-SPINS_MAX = 2_000  # wakes in a simulated second; a node that wakes more often never sleeps
-# After a start, a node rebuilds the filters of its record index in steps, between other events. With this many events
-# between two steps, it takes part in the network long before the filters are complete.
+SPINS_MAX = 2_000  # limit on wake-ups per simulated second; more than this means a busy loop
+# After it starts, a node rebuilds the filters of its record index step by step. On every other start, it handles this
+# many events between two steps, so that it joins the network long before the filters are complete.
 SLOW_TO_WARM = 200
-EARLY_FEW = 8  # statements for later heights that a node must keep for each sender
+EARLY_FEW = 8  # a node must keep at least this many statements per sender for a future height
 LIMITS = MempoolLimits(transactions_max=500)
 
 
@@ -89,11 +89,11 @@ class Machine:
         self.cost_us = 100  # cost of handling one event
         self.sync_us = 2_000  # mean duration of a sync
         self.overrides: tuple[Override, ...] = ()
-        self.is_gone = False  # for good
+        self.is_gone = False  # the machine is lost permanently, and never restarts
         self.at_next_word: Callable[[], None] | None = None  # called when the node next proposes or prepares
-        self.old_guard: bytes | None = None  # an old copy that was put back, until a process signs with it
+        self.old_guard: bytes | None = None  # the stale guard that was restored; reset at the node's next signature
         self.down_us = 500_000  # time until a process that has died is restarted
-        self.crash_in = 0  # the process dies at this disk operation, counted from now; 0: never
+        self.crash_in = 0  # number of disk operations until the process crashes; 0 means never
         self.process: Process | None = None
         self.starts = 0
 
@@ -138,8 +138,8 @@ class Process:
         self._is_busy = False
         self._pump_due: Timer | None = None
         self._alarm: Timer | None = None
-        self._spins = (0, 0)  # (simulated second, wakes in it)
-        self._early: dict[int, list[tuple[bytes, Statement]]] = {}  # height to come → (sender, statement)
+        self._spins = (0, 0)  # (simulated second, number of wake-ups in that second)
+        self._early: dict[int, list[tuple[bytes, Statement]]] = {}  # future height → [(sender, statement)]
         database, genesis = machine.platter.database, world.foundation.genesis
         self.ledger = Ledger(database, genesis, machine.overrides, run_keys=RUN_KEYS)
         self._warming = self.ledger.warm()
@@ -182,7 +182,7 @@ class Process:
         self._inbox.wake()
 
     def _open_guard(self) -> GuardState:
-        """Open the guard like `GuardFile`: a missing file is a lost guard, a torn tail is cut, the rest is synced."""
+        """Open the guard as `GuardFile` does: treat a missing file as a lost guard, cut off a torn tail, and sync."""
         platter, domain = self.machine.platter, self._world.foundation.domain
         guard = platter.guard
         if guard is None:
@@ -199,7 +199,7 @@ class Process:
     def _replay_durable(self) -> tuple[GuardState, int]:
         return replay(self.machine.platter.durable_guard, self._world.foundation.domain, self.address)
 
-    # -- life ----------------------------------------------------------------------------------------------------
+    # -- lifecycle -----------------------------------------------------------------------------------------------
 
     def end(self) -> None:
         """End the process, and all its timers and tasks."""
@@ -254,7 +254,7 @@ class Process:
         self._spawn(self.runtime.intake.submit(raws, from_client=from_client), answer)
 
     def wake(self) -> None:
-        """Schedule the next event, which is handled once the present one is done."""
+        """Schedule the handling of the next event. Does nothing if an event is already scheduled or being handled."""
         if self.is_running and not self._is_busy and self._pump_due is None:
             self._pump_due = self._world.scheduler.after(self.machine.cost_us, self._pump)
 
@@ -287,7 +287,7 @@ class Process:
         self.wake()
 
     def _note_early(self, event: FrameReceived) -> None:
-        """Remember honest senders' statements for later heights. Statements for the present height need no check."""
+        """Record a statement that an honest peer sent for a future height, so that `_check_early` can look for it."""
         ahead = read_height(event.payload) - self.runtime.engine.height
         if 0 < ahead <= self.machine.policy.future_heights_max and event.peer not in self._world.referee.faulty:
             message = decode_message(event.payload)
@@ -295,7 +295,7 @@ class Process:
                 self._early.setdefault(message.statement.height, []).append((event.peer, message.statement))
 
     def _check_early(self) -> None:
-        """When a height begins, the engine must know all early statements of its validators."""
+        """When a height begins, check that the engine kept the statements that validators sent for it in advance."""
         engine = self.runtime.engine
         for height in [height for height in self._early if height <= engine.height]:
             early = self._early.pop(height)
@@ -322,7 +322,7 @@ class Process:
             if isinstance(error, DiskFailed):
                 self._die()
             elif isinstance(error, GarbledTransaction):
-                raise Violation("honest peers are kept", f"{self.machine.name} was sent no transaction: {error}")
+                raise Violation("honest peers are kept", f"{self.machine.name} got a garbled transaction: {error}")
             elif error is not None:
                 raise error
             else:
@@ -351,12 +351,12 @@ class Process:
         if kind is FrameKind.STATUS and self.machine.honest:
             height, _ = payloads.unpack_status(payload)
             if height > database.head_height:
-                raise Violation("durable before shown", f"{self.machine.name} tells of {height} before it is synced")
+                raise Violation("durable before shown", f"{self.machine.name} announces unsynced block {height}")
         elif kind is FrameKind.CONSENSUS:
             self._watch_message(decode_message(payload), payload)
 
     def _on_drop(self, peer: bytes, reason: str) -> None:
-        """Honest peers must never be dropped, except for late answers."""
+        """Check that an honest node drops an honest peer only because the peer did not answer in time."""
         if self.machine.honest and peer not in self._world.referee.faulty and "did not answer" not in reason:
             raise Violation("honest peers are kept", f"{self.machine.name} drops 0x{peer.hex()}: {reason}")
 
@@ -365,11 +365,11 @@ class Process:
         try:
             signer = message.signed.signer(self._world.foundation.domain, self._world.recover)
         except InvalidSignature:
-            return  # a liar's
+            return  # only a liar sends an invalid signature
         self._world.overhear(payload, signer, message)
         referee.said(signer, statement, message.attachments.block)
         if self.machine.old_guard is not None and signer == self.address:
-            self._check_first_word(statement, self.machine.old_guard)
+            self._check_stale_guard(statement, self.machine.old_guard)
             self.machine.old_guard = None
         if self.machine.honest and signer == self.address and signer not in referee.faulty:
             if statement.kind is Step.PROPOSAL:
@@ -382,10 +382,11 @@ class Process:
                 self._world.scheduler.after(0, self.machine.at_next_word)
                 self.machine.at_next_word = None
 
-    def _check_first_word(self, statement: Statement, old_guard: bytes) -> None:
-        """A node with an old guard must sign only above its earlier signatures, if enough others remember them.
+    def _check_stale_guard(self, statement: Statement, old_guard: bytes) -> None:
+        """Check that a node with a stale guard signs only above the heights of the signatures that it has forgotten.
 
-        The node has heard from quorum - 1 others, and at least one of these must be among the validators that remember.
+        Before it signs, the node hears from quorum - 1 peers. The check therefore applies only if so many validators
+        hold a forgotten signature that one of them must be among those peers.
         """
         world, engine = self._world, self.runtime.engine
         validators = world.referee.council.at(statement.height)
@@ -400,7 +401,7 @@ class Process:
             raise Violation("an old guard is found out", f"{self.machine.name} signs {statement} after {unknown[0]}")
 
     def _noted_state(self) -> GuardState:
-        """The guard's state that a restart would find now, even after a power loss."""
+        """The durable state of the guard: what a restart would find if the power failed now."""
         platter = self.machine.platter
         if self._noted_file != platter.guard_files:
             self._noted_file = platter.guard_files
@@ -442,7 +443,7 @@ class Process:
                 self._world.network.transmit(self, None, kind, payload)
 
     async def _recover_senders(self, transactions: Sequence[Transaction]) -> None:
-        """Use senders that any node has recovered already. Sometimes this takes a while, as it would in a thread."""
+        """Recover the senders, using a cache that all nodes share. Sometimes add a delay, as a worker thread would."""
         unknown = [transaction for transaction in transactions if not transaction.is_sender_known]
         if unknown and self._world.random.random() < 0.1:
             delay_us = self._world.random.randint(0, 5_000)

@@ -1,4 +1,4 @@
-"""The permanent loss of a quorum: its machines never return, and an override names the next validators."""
+"""Simulates the permanent loss of a quorum: the lost machines never return, and an override names new validators."""
 
 from random import Random
 from typing import Protocol
@@ -17,8 +17,8 @@ from tests.sim.node import Machine
 from tests.sim.referee import Referee
 from tests.sim.scheduler import Scheduler
 
-PATIENCE_US = 4_000_000  # the longest wait for the worst moment
-DRAWS = 30  # random sets of survivors, of which the most vulnerable is chosen
+PATIENCE_US = 4_000_000  # if no block is being prepared within this time, the quorum is destroyed anyway
+DRAWS = 30  # number of random survivor sets to draw; the one most vulnerable to a liar is used
 CLINGS = "clings to what the lost prepared"
 
 
@@ -39,19 +39,20 @@ class Scene(Protocol):
 
 
 class QuorumLoss:
-    """Destroys so many machines that no quorum is left, while a block is prepared. An override resumes the chain.
+    """Destroys the quorum while a block is being prepared, and then resumes the chain with an override.
 
-    If at least four validators go on, one of them may become a liar that claims the block that was being prepared.
+    If at least four validators survive, one of them may become a liar. It claims that the block was already prepared.
     """
 
     def __init__(self, scene: Scene) -> None:
         self._scene = scene
         self._fault: Fault | None = None
-        self.prepares: dict[bytes, dict[bytes, SignedStatement]] = {}  # next height: block hash → signer → PREPARE
+        # The PREPAREs for the next height, by block hash and then by signer.
+        self.prepares: dict[bytes, dict[bytes, SignedStatement]] = {}
         self.happened = False
 
     def await_moment(self, fault: Fault) -> None:
-        """Destroy the quorum soon, preferably while votes for a block are on their way."""
+        """Destroy the quorum soon, preferably while the PREPAREs for a block are in transit."""
         self._fault = fault
         self._scene.scheduler.after(PATIENCE_US, lambda: self._strike(at_last=True))
 
@@ -94,14 +95,17 @@ class QuorumLoss:
             scene.lies[liar.index] = CLINGS
 
     def _survivors(self, members: list[Machine]) -> list[Machine]:
-        """Healthy machines, too few for a quorum, of which one has all final blocks. Empty if there are none."""
+        """Choose the healthy machines that survive, or return [] if no choice is possible.
+
+        The survivors must be too few for a quorum, and at least one of them must hold all final blocks.
+        """
         scene = self._scene
         sick = scene.budget.sick()
         healthy = [machine for machine in members if machine.honest and machine.index not in sick]
         most = min(len(healthy), quorum(len({each.key.address for each in members})) - 1)
         if most < 1:
             return []
-        can_bear_liar = tolerance(most) > 0  # only then can a survivor become a liar
+        can_bear_liar = tolerance(most) > 0  # a survivor may lie only if the new set tolerates a liar
         size = most if scene.random.random() < (0.9 if can_bear_liar else 0.6) else scene.random.randint(1, most)
         highest = max(machine.platter.database.head_height for machine in healthy)
         draws = [scene.random.sample(healthy, size) for _ in range(DRAWS)]
@@ -111,7 +115,7 @@ class QuorumLoss:
         return next((draw for draw in draws if self._could_bind(draw)), draws[0])
 
     def _could_bind(self, machines: list[Machine]) -> bool:
-        """Whether these machines' votes, and one false vote, could prove that the lost ones had prepared a block."""
+        """Whether these machines' old PREPAREs for a block, plus one from a liar, would be a quorum of the new set."""
         validators = sorted(machine.key.address for machine in machines)
         for block_hash, votes in self.prepares.items():
             block, round_ = self._scene.proposed.get(block_hash), min(vote.statement.round for vote in votes.values())

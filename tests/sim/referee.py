@@ -1,4 +1,4 @@
-"""Checks the invariants after every step: one hash per height, the guard's promises, durability, correct counts."""
+"""Checks the invariants after every step: no forks, no breach of the sign guard's rules, durability, correct counts."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -25,7 +25,7 @@ from node.storage.ledger import Ledger
 from tests.sim.foundation import CAST_BATCH, ELECTION, OPTIONS
 from tests.sim.model import Box, Council
 
-OF_ITS_OWN = (keyspace.CERTIFICATE, keyspace.EVIDENCE)  # these keys differ from node to node
+NODE_SPECIFIC = (keyspace.CERTIFICATE, keyspace.EVIDENCE)  # prefixes of entries that may differ between nodes
 
 
 class Violation(AssertionError):
@@ -38,15 +38,15 @@ class Violation(AssertionError):
 
 @dataclass
 class Promise:
-    """An honest validator's statements at one height: all by step, its highest ROUND-CHANGE, its latest COMMIT."""
+    """The statements that an honest validator has signed at one height."""
 
     steps: dict[tuple[MessageKind, int], Statement] = field(default_factory=dict)
-    round: int = -1
-    committed: Statement | None = None
+    round: int = -1  # the round of its highest ROUND-CHANGE
+    committed: Statement | None = None  # its latest COMMIT
 
 
 class Referee:
-    """Knows the one chain of all honest nodes, and every statement that honest validators have signed."""
+    """Tracks the chain that all honest nodes must agree on, and every statement that honest validators have signed."""
 
     def __init__(
         self, domain: Domain, validators: tuple[bytes, ...], first: list[Block], recover: Recover = signing.recover
@@ -57,14 +57,15 @@ class Referee:
         self.council = Council(validators, len(first) + 1)
         self.box = Box(domain, ELECTION, OPTIONS)
         self.acknowledged: dict[bytes, bytes] = {}  # nullifier → content
-        self.faulty: set[bytes] = set()  # validators that may do anything
+        self.faulty: set[bytes] = set()  # validators that may behave arbitrarily
         self._promises: dict[bytes, dict[int, Promise]] = {}
-        self._forgotten: dict[bytes, int] = {}  # validator without its guard → highest height that it signed before
+        self._forgotten: dict[bytes, int] = {}  # validator → highest height that it signed before losing its guard
         self._transactions: set[bytes] = set()
         self._said: dict[tuple[MessageKind, int, int, bytes | None], set[bytes]] = {}  # statement → its signers
         self._headers: dict[bytes, Header] = {}  # hash → header of each proposed block
-        self._stored: dict[bytes, bytes] = {}  # the first database audited at the last height
-        self._agreed: dict[bytes, list[tuple[bytes, ...]]] = {}  # state root → sets of next validators found correct
+        self._stored: dict[bytes, bytes] = {}  # the first up-to-date database audited; the others must equal it
+        # For each state root, the next-height validator sets that `_compare` has already checked.
+        self._agreed: dict[bytes, list[tuple[bytes, ...]]] = {}
 
     @property
     def height(self) -> int:
@@ -109,22 +110,22 @@ class Referee:
         self._certified(name, block, certificate)
         if block.number < len(self.blocks):
             if self.blocks[block.number].hash != block.hash:
-                raise Violation("agreement", f"{name} has another block {block.number} than those before it")
+                raise Violation("agreement", f"{name} disagrees with other nodes on block {block.number}")
         elif block.number > len(self.blocks):
-            raise Violation("agreement", f"{name} has a block {block.number} on one that nobody has")
+            raise Violation("agreement", f"{name} has block {block.number}, but no node has its parent")
         else:
             self._grow(name, block, receipts)
         if block.number == self.height:
             self._compare(name, ledger)
 
     def booted(self, name: str, ledger: Ledger, durable_height: int) -> None:
-        """Check an honest node that has started. It may hold one more block, which it wrote just before it died."""
+        """Check an honest node at startup. It may be one block ahead, if it wrote that block just before a crash."""
         height = ledger.head.number
         block, receipts, certificate = ledger.block(height), ledger.receipts(height), ledger.certificate(height)
         if height == self.height + 1 and block is not None and receipts is not None and certificate is not None:
             self.final(name, ledger, durable_height, block, receipts, certificate)
         elif height > self.height or ledger.head.hash != self.blocks[height].hash:
-            raise Violation("agreement", f"{name} starts with another block {height} than the others have")
+            raise Violation("agreement", f"{name} starts with a block {height} that differs from the other nodes'")
 
     def _certified(self, name: str, block: Block, certificate: Certificate) -> None:
         numbers = (3, self.domain.chain_id, block.number, certificate.round)
@@ -149,7 +150,7 @@ class Referee:
         ):
             raise Violation("chain", f"{name}: block {block.number} does not follow its parent")
         if block.number in self.council.overridden and block.transactions:
-            raise Violation("override", f"{name}: block {block.number} puts an override in place, and more")
+            raise Violation("override", f"{name}: block {block.number} applies an override, but is not empty")
         self.blocks.append(block)
         wrong = self.council.grow(block, receipts)
         if wrong or block.header.extra_data != self.council.committed(block.number + 1):
@@ -180,9 +181,9 @@ class Referee:
         here = (members.current_validators(state), members.next_validators(state), ledger.validators(height))
         named = self.council.at(height + 1) if height + 1 not in self.council.overridden else here[1]
         if here != (self.council.at(height), named, self.council.at(height)):
-            raise Violation("set changes", f"{name} has other validators of heights {height} and {height + 1}")
+            raise Violation("set changes", f"{name} has wrong validators for height {height} or {height + 1}")
         if ledger.validators(height + 1) not in (here[1], self.council.at(height + 1)):
-            raise Violation("set changes", f"{name} expects others to decide height {height + 1} than were voted for")
+            raise Violation("set changes", f"{name} expects validators at height {height + 1} that were not elected")
 
     # -- signatures ----------------------------------------------------------------------------------------------
 
@@ -195,7 +196,7 @@ class Referee:
             self._headers[block.hash] = block.header
 
     def proposes(self, name: str, proposal: Statement, changes: tuple[SignedStatement, ...]) -> None:
-        """Check an honest proposer: it must repeat the block that was prepared in the highest round shown to it."""
+        """Check that an honest proposer re-proposes the block with the highest prepared round among `changes`."""
         claims = [each.statement for each in changes if each.statement.prepared_round is not None]
         highest = max((claim.prepared_round or 0 for claim in claims), default=0)
         blocks = {claim.block_hash for claim in claims if claim.prepared_round == highest}
@@ -205,10 +206,10 @@ class Referee:
         if header is not None and proposal.height in self.council.overridden:
             placed = (header.transactions_root, header.extra_data)
             if placed != (EMPTY_ROOT, self.council.committed(proposal.height)):
-                raise Violation("override", f"{name} proposes what does not put it in place, and nothing else")
+                raise Violation("override", f"{name} must propose an empty block that applies the override")
 
     def _have_said(self, kind: MessageKind, height: int, round_: int, block_hash: bytes | None = None) -> bool:
-        """Whether a quorum may have signed this. Faulty validators always count, since they may sign anything."""
+        """Whether a quorum may have signed this statement. Faulty validators are assumed to have signed everything."""
         validators = set(self.council.at(height))
         signers = (self._said.get((kind, height, round_, block_hash), set()) | self.faulty) & validators
         return 3 * len(signers) >= 2 * len(validators)
@@ -244,13 +245,13 @@ class Referee:
         if durable_height < statement.height - 1:
             raise Violation("durable before signed", f"{name} signs {statement}; its disk ends at {durable_height}")
         if signer not in self.council.at(statement.height):
-            raise Violation("only validators sign", f"{name} signs {statement}, and is none at that height")
+            raise Violation("only validators sign", f"{name} signs {statement}, but is not a validator there")
         heights = self._promises.setdefault(signer, {})
         promise = heights.setdefault(statement.height, Promise())
         step = (statement.kind, statement.round)
         first = promise.steps.get(step)
         if first == statement:
-            # A statement may be repeated, even by a node that has lost its guard: others may have sent it back.
+            # Repeating a statement is allowed even after the guard was lost, because a peer may have sent it back.
             return
         if statement.height <= self._forgotten.get(signer, 0):
             raise Violation("guard: nothing where promises are forgotten", f"{name}, its guard lost, signs {statement}")
@@ -292,26 +293,26 @@ class Referee:
     # -- after the run -------------------------------------------------------------------------------------------
 
     def audit(self, name: str, ledger: Ledger, image: Mapping[bytes, bytes]) -> None:
-        """Compare a node's whole database with the one chain. `image`: the database's keys and values."""
+        """Compare a node's whole database with the agreed chain. `image` holds the database's keys and values."""
         for height, block in enumerate(self.blocks[: ledger.head.number + 1]):
             found = ledger.header(height)
             if found is None or found.hash != block.hash:
                 raise Violation("agreement", f"{name}'s database has another block {height}")
         if ledger.head.number < self.height:
             return
-        stored = {key: value for key, value in image.items() if key[:1] not in OF_ITS_OWN}
+        stored = {key: value for key, value in image.items() if key[:1] not in NODE_SPECIFIC}
         self._stored = self._stored or stored
         if stored != self._stored:
             key = min(key for key in stored | self._stored if stored.get(key) != self._stored.get(key))
-            raise Violation("one chain, one database", f"{name} has something else under 0x{key.hex()} than others")
+            raise Violation("one chain, one database", f"{name} differs from other nodes at key 0x{key.hex()}")
         self._compare_tally(name, ledger)
         self._compare_sets(name, ledger)
         state = State(ledger, ledger.head.state_root)
         election = require_election(state, ELECTION)
         root = state.storage(ELECTIONS, election.base + LOG_ROOT).to_bytes(32, "big")
         if root != log_root(map(leaf_hash, self.box.leaves)):
-            raise Violation("tally", f"{name}'s log has another root than a recount")
+            raise Violation("tally", f"{name}'s log root differs from the recount")
         for nullifier, content in self.acknowledged.items():
             ballot = ballot_by_nullifier(state, election, nullifier)
             if ballot is None or ballot[4] != content:
-                raise Violation("acknowledged is on the chain", f"{name} has not ballot 0x{nullifier.hex()}")
+                raise Violation("acknowledged is on the chain", f"{name} lacks ballot 0x{nullifier.hex()}")

@@ -1,4 +1,4 @@
-"""A person who uses a contract while ballots are cast: each call adds one to its counter, and must count once."""
+"""Simulates a user who calls a counter contract while ballots are cast. Each call must be counted exactly once."""
 
 from chain.evm.calls import created_address
 from chain.signing import SigningKey
@@ -16,7 +16,7 @@ GAS = 200_000
 
 
 def send_next(process: Process) -> None:
-    """Submit the next transaction after this node's head. The first creates the contract; the others call it."""
+    """Submit a transaction with the user's next nonce. Nonce 0 creates the contract; later transactions call it."""
     nonce = process.runtime.intake.state().nonce(KEY.address)
     to, data = (CONTRACT, b"") if nonce else (b"", CREATION)
     transaction = sign_transaction(KEY, chain_id=CHAIN_ID, nonce=nonce, to=to, gas_limit=GAS, data=data)

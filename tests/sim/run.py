@@ -61,7 +61,7 @@ def run_plan(plan: Plan) -> Result:
 
 @contextmanager
 def _step_limit() -> Iterator[None]:
-    """Stop code that never returns. The limit is processor time, so that a busy machine does not matter."""
+    """Interrupt a run that never ends. The limit counts CPU time, so other load on the machine cannot trigger it."""
 
     def interrupt(_number: int, _frame: object) -> None:
         raise Violation("every step ends", f"the run has taken {RUN_S_MAX} s of processor time")

@@ -1,4 +1,4 @@
-"""Runs coroutines of real code without an event loop. Only a simulated port can suspend them, even for ever."""
+"""Runs the node's coroutines without an event loop. Only simulated I/O can suspend them, and it may never finish."""
 
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any, TypeAlias
@@ -7,7 +7,7 @@ Resume: TypeAlias = Callable[[BaseException | None], None]
 
 
 class Suspension:
-    """The awaitable of a simulated port. `begin` starts the work, and gets a function to call when it ends or fails."""
+    """An awaitable for simulated I/O. `begin(resume)` starts the work, and calls `resume` when it ends or fails."""
 
     def __init__(self, begin: Callable[[Resume], None]) -> None:
         self.begin = begin

@@ -26,12 +26,13 @@ GAS = 200_000_000
 WORK_US = 150_000
 OPTIONS = ["a", "b"]
 VOTERS = 3
-LIES_MAX = 2  # losses of a trustee's secrets: each restarts the ceremony, and more than three restarts need a vote
+# How often the faulty trustee may lose its secrets. Each loss restarts the key ceremony; a fourth restart needs a vote.
+LOSSES_MAX = 2
 DECRYPT = secrecy.ABI.encode_call("decrypt", ID, b"", b"")[:4]
 FALSE_COUNT = secrecy.ABI.encode_call("count", ID, [VOTERS + 1, 0])
 
 
-class Parish(Protocol):
+class Scene(Protocol):
     """The part of the simulated world that this module uses."""
 
     random: Random
@@ -51,13 +52,13 @@ class Teller:
     machine: Machine
     is_faulty: bool
     kept: Kept
-    lies_left: int = LIES_MAX
+    losses_left: int = LOSSES_MAX
 
 
 class SecretElection:
-    """Plays all roles of the election. Each step follows from the state of some node, and is repeated if it fails."""
+    """Plays every role in the election. It reads a node's state to choose the next step, and retries failed steps."""
 
-    def __init__(self, scene: Parish) -> None:
+    def __init__(self, scene: Scene) -> None:
         self._scene = scene
         self._random = random = Random(f"secret {scene.random.random()}")
         self._draw: group.Draw = lambda: random.randrange(group.ORDER)
@@ -66,7 +67,7 @@ class SecretElection:
         self._tellers = [Teller(key, random.choice(honest), key is faulty, Kept()) for key in TRUSTEE_KEYS]
         self._choices = [random.randrange(len(OPTIONS)) for _ in range(VOTERS)]
         self._ballots: list[bytes] = []
-        self._opened: set[bytes] = set()  # hashes of the sums that trustees have decrypted
+        self._opened: set[bytes] = set()  # the encrypted sums that trustees have decrypted
 
     def start(self) -> None:
         """Start voting and counting; this goes on until the end of the run."""
@@ -82,7 +83,7 @@ class SecretElection:
         if counts != tuple(self._choices.count(option) for option in range(len(OPTIONS))):
             raise Violation("secret count", f"{counts} are counted, and {self._choices} were cast")
         if self._opened - {_digest(state, secret)}:
-            raise Violation("one sum", "a trustee has opened a sum that was not the whole one")
+            raise Violation("one sum", "a trustee decrypted a sum other than the sum of all ballots")
         return True
 
     def _work(self) -> None:
@@ -162,8 +163,8 @@ class SecretElection:
         """Whether a faulty trustee does nothing this time. It may also lose its secrets."""
         if not teller.is_faulty:
             return False
-        if teller.lies_left and self._random.random() < 0.1:
-            teller.lies_left -= 1
+        if teller.losses_left and self._random.random() < 0.1:
+            teller.losses_left -= 1
             teller.kept = Kept()
         return self._random.random() < 0.3
 

@@ -1,4 +1,4 @@
-"""The model of a disk against real LevelDB: both give the same answers, and keep or lose the last batch as a whole."""
+"""Compares the simulated database with LevelDB: both must answer alike, and keep or lose the last batch as a whole."""
 
 import shutil
 import tempfile

@@ -24,7 +24,7 @@ def _code(function: FunctionType) -> tuple[object, ...]:
 
 
 def test_a_mutant_whose_code_is_gone_says_so() -> None:
-    with pytest.raises(StaleMutant, match="0 times 'no such line'"):
+    with pytest.raises(StaleMutant, match="'no such line' 0 times"):
         Change("chain.finality:quorum", "no such line", "pass").apply()
 
 

@@ -1,4 +1,4 @@
-"""After the longest outage, the next block comes within three base timeouts of the moment when all are connected."""
+"""Even after a very long outage, a block becomes final within three base timeouts once all nodes have reconnected."""
 
 import pytest
 
@@ -15,7 +15,7 @@ def _plan(nodes: int, kind: str) -> Plan:
         seed=nodes,
         nodes=nodes,
         faulty_ms=OUTAGE_MS,
-        faults=[Fault(kind, 1_500, side, 2 * OUTAGE_MS)],  # lasts until the calm part of the run
+        faults=[Fault(kind, 1_500, side, 2 * OUTAGE_MS)],  # lasts until the simulator ends all faults
         skews_s=[0.0] * nodes,
         rates=[1.0] * nodes,
         sync_us=[1_000] * nodes,

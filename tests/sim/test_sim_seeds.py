@@ -1,4 +1,4 @@
-"""Whole networks of real nodes under seeded faults: no fork, no lost acknowledged ballot, and progress afterwards."""
+"""Under seeded faults, a network of real nodes must not fork or lose an acknowledged ballot, and must recover."""
 
 import os
 import subprocess
@@ -15,8 +15,8 @@ SEEDS = 300
 SEEDS_A_TEST = 10
 REGRESSIONS = (
     18,  # the head had a timestamp from a fast clock, so no block could follow
-    53,  # a guard record was torn to zeros, and read as an empty record
-    74,  # a block was written just before a crash, and shown to nobody
+    53,  # a torn write left a guard record of all zeros, which was parsed as an empty record
+    74,  # a node wrote a block, and crashed before it could report the block as final
 )
 
 
@@ -28,7 +28,7 @@ def test_seeds_hold_every_invariant(first: int) -> None:
 
 @pytest.mark.parametrize("seed", REGRESSIONS)
 def test_seeds_that_once_failed(seed: int) -> None:
-    """These seeds failed before validators could change within a run, so such changes are left out here."""
+    """These seeds failed before the simulator could change validators, so the test leaves such changes out."""
     plan = draw_plan(seed)
     faults = [fault for fault in plan.faults if fault.kind not in CHANGES and max(fault.nodes) < plan.nodes]
     result = run_plan(replace(plan, candidates=0, faults=faults))

@@ -1,4 +1,4 @@
-"""Blocks without pauses: a slow validator still gets its turns, and a paused one costs little time."""
+"""Under constant load, a slow validator still gets to propose, and a paused validator delays the chain only briefly."""
 
 from itertools import pairwise
 
@@ -10,7 +10,7 @@ from tests.sim.network import Weather
 from tests.sim.world import World
 
 BUSY_MS = 4_000  # duration of the load; the nodes connect in its first second
-SHARE = 0.5  # the least share of its turns that a slow validator must get
+SHARE = 0.5  # a slow validator must produce a block in at least this fraction of its turns
 LOOK_US = 5_000
 
 

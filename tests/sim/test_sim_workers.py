@@ -23,7 +23,7 @@ def children(pid: int) -> list[int]:
 
 
 def at_work(pid: int) -> list[int]:
-    """The workers that already have a thread that waits for their parent's end."""
+    """The pids of the workers that have started the thread that watches their parent."""
     found = []
     for child in children(pid):
         try:
@@ -40,7 +40,7 @@ def runs(pid: int) -> bool:
         return False
 
 
-# Without that thread, a worker would notice its parent's death only when it returns a result, many minutes later.
+# A very long task. Without its watcher thread, a worker would notice the parent's death only after finishing the task.
 LONG = """
 import os, time
 from tests.sim.workers import workers

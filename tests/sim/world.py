@@ -1,4 +1,4 @@
-"""One run: a network of whole nodes, the plan's faults, and a final check that all nodes agree and go on."""
+"""Runs one simulation: starts the nodes, injects the plan's faults, then checks that all agree and make progress."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -32,11 +32,13 @@ from tests.sim.referee import Referee, Violation
 from tests.sim.scheduler import Scheduler
 from tests.sim.tellers import SecretElection
 
-TOGETHER_US = 60_000_000  # after the faults, all heads must be equal and advancing within this time
-QUORUM_BACK_US = 8_000_000 + 3_500_000  # the longest timer that may still run after the faults, and one round
+RECOVERY_US = 60_000_000  # time after the faults within which all heads must be equal and advancing
+QUORUM_BACK_US = 8_000_000 + 3_500_000  # deadline for a block after reconnection: the longest timeout plus one round
 RESEARCH_US = 350_000  # time between two calls of a contract
 LOOK_US = 50_000
-WORK_WAITS_US = 2_500_000  # half the interval of empty blocks, plus rounds of missing proposers
+# The longest that a transaction may wait for a block: half the interval between empty blocks, plus the rounds whose
+# proposer is absent.
+WORK_WAITS_US = 2_500_000
 OVERHEARD_MAX = 200
 EVENTS_MAX = 600_000
 CALM = Weather(delay_us=300)
@@ -48,7 +50,7 @@ def _recover(digest: bytes, signature: bytes) -> bytes:
 
 
 def recover(digest: bytes, signature: bytes) -> bytes:
-    """`node.chain.signing.recover`, with a cache for all nodes and runs."""
+    """`chain.signing.recover`, with a cache that all nodes and runs share."""
     return _recover(digest, signature)
 
 
@@ -84,7 +86,7 @@ class World:
         self.recover: Recover = recover
         self.senders: dict[bytes, bytes] = {}
         self.overheard: list[tuple[bytes, bytes]] = []  # (signer, payload), for liars that replay messages
-        self.round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]] = {}  # (height, round) → by signer
+        self.round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]] = {}  # keys: (height, round), signer
         self.foundation: Foundation = foundation(plan.nodes, plan.candidates, is_secret=plan.is_secret)
         self.proposed: dict[bytes, Block] = {}
         self._has_replayer = "replay" in plan.liars.values()
@@ -103,8 +105,9 @@ class World:
         self.contract_calls = 0
         self.is_calm = False
         self.secret_election = SecretElection(self) if plan.is_secret else None
-        self.together = False
-        self._waits: tuple[int, int] | None = None  # (time since which every node has work, height at that time)
+        self.has_recovered = False
+        # The time and the chain's height at which every node began to hold an executable transaction.
+        self._waits: tuple[int, int] | None = None
         self._all_sign = False
         self._calm_us = 0
         self._calm_height = 0
@@ -153,7 +156,10 @@ class World:
         return peers if lie is None or "twin" in lie else Liar(self, process, peers, lie)
 
     def overhear(self, payload: bytes, signer: bytes, message: Message) -> None:
-        """Record a consensus message for liars. ROUND-CHANGEs without a prepared block can justify any new block."""
+        """Save a consensus message for liars to reuse.
+
+        Liars collect the ROUND-CHANGEs that name no prepared block, because these can justify any new block.
+        """
         signed, block = message.signed, message.attachments.block
         if block is not None:
             self.proposed[block.hash] = block
@@ -190,7 +196,7 @@ class World:
                 self.secret_election.start()
             self.scheduler.after(self.plan.faulty_ms * 1000, self._calm_down)
             for _ in range(EVENTS_MAX):
-                if not self.scheduler.run_next() or self.together:
+                if not self.scheduler.run_next() or self.has_recovered:
                     break
             else:
                 raise Violation("liveness", f"no end after {EVENTS_MAX} events, {self._describe()}")
@@ -199,7 +205,7 @@ class World:
             self.referee.audit(process.machine.name, process.ledger, process.machine.platter.database.image())
 
     def _research(self) -> None:
-        """Use a contract now and then, while there are faults."""
+        """Call the counter contract at regular intervals until the faults end."""
         if not self.is_calm:
             self.scheduler.after(RESEARCH_US, self._research)
             if processes := self.honest_processes():
@@ -222,10 +228,10 @@ class World:
         self.scheduler.after(LOOK_US, self._look)
 
     def _look(self) -> None:
-        """Check the recovery; set `together` when it is complete."""
+        """Check periodically how the network recovers from the faults, and set `has_recovered` once it has."""
         now_us, height = self.scheduler.now_us, self.referee.height
-        if now_us - self._calm_us > TOGETHER_US:
-            raise Violation("liveness", f"not together after {TOGETHER_US // 1_000_000} s: {self._describe()}")
+        if now_us - self._calm_us > RECOVERY_US:
+            raise Violation("liveness", f"not recovered after {RECOVERY_US // 1_000_000} s: {self._describe()}")
         processes = self.honest_processes()
         everyone = sum(machine.honest and not machine.is_gone for machine in self.machines)
         if self.next_block_us is None and height > self._calm_height:
@@ -238,9 +244,9 @@ class World:
         waited_us = 0 if self.whole_us is None or height > self._whole_height else now_us - self.whole_us
         if waited_us > QUORUM_BACK_US and self._all_sign:
             raise Violation(
-                "recovery", f"no block {QUORUM_BACK_US // 1_000_000} s after all is whole: {self._describe()}"
+                "recovery", f"no block {QUORUM_BACK_US // 1_000_000} s after all reconnected: {self._describe()}"
             )
-        if not self._is_together(processes, everyone):
+        if not self._is_recovered(processes, everyone):
             self.scheduler.after(LOOK_US, self._look)
 
     def _check_work(self, processes: list[Process], now_us: int, height: int) -> None:
@@ -250,11 +256,11 @@ class World:
         if self._waits is None or not waits or self._waits[1] != height:
             self._waits = (now_us, height) if waits else None
         elif now_us - self._waits[0] > WORK_WAITS_US:
-            raise Violation("work is done at once", f"it waited {WORK_WAITS_US // 1000} ms: {self._describe()}")
+            raise Violation("work is done at once", f"no block for {WORK_WAITS_US // 1000} ms: {self._describe()}")
 
-    def _is_together(self, processes: list[Process], everyone: int) -> bool:
+    def _is_recovered(self, processes: list[Process], everyone: int) -> bool:
         height = self.referee.height
-        self.together = (
+        self.has_recovered = (
             self.whole_us is not None
             and len(processes) == everyone
             and height > self._calm_height + 1
@@ -264,7 +270,7 @@ class World:
             and self.governor.is_done
             and (self.secret_election is None or self.secret_election.is_done(processes[0]))
         )
-        return self.together
+        return self.has_recovered
 
     def _do_all_sign(self, processes: list[Process]) -> bool:
         members = [process for process in processes if process.address in self.referee.validators]

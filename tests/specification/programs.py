@@ -1,4 +1,4 @@
-"""Generates random contracts and a transaction in the format of state tests. Most code runs; some is invalid."""
+"""Generates state tests, each with random contracts and one transaction. Most of the code is valid, but not all."""
 
 from random import Random
 from typing import Any
@@ -23,7 +23,9 @@ NUMBERS = (0, 1, 2, 3, 31, 32, 33, 255, 256, 2**31, 2**64 - 1, 2**128, 2**255, 2
 OPCODES = {
     instruction.name: code for code, instruction in enumerate(INSTRUCTIONS) if "not defined" not in instruction.name
 }
-PLACES = {  # operands (0 is the stack's top) that are offsets or sizes: large ones would only end the contract
+# For each instruction, the stack positions (0 is the top) of operands such as offsets and sizes. These operands are
+# kept small, because a large value would just abort the contract.
+PLACES = {
     **dict.fromkeys(("MLOAD", "MSTORE", "MSTORE8", "SLOAD", "SSTORE", "TLOAD", "TSTORE", "CALLDATALOAD"), (0,)),
     **dict.fromkeys(("KECCAK256", "RETURN", "REVERT", "LOG0", "LOG1", "LOG2", "LOG3", "LOG4"), (0, 1)),
     **dict.fromkeys(("CALLDATACOPY", "CODECOPY", "RETURNDATACOPY", "MCOPY"), (0, 1, 2)),
@@ -33,7 +35,7 @@ PLACES = {  # operands (0 is the stack's top) that are offsets or sizes: large o
     "CREATE": (0, 1, 2),
     "CREATE2": (0, 1, 2, 3),
 }
-ACCOUNTS = {  # the operand that is an account
+ACCOUNTS = {  # instruction → stack position of its address operand
     **dict.fromkeys(("BALANCE", "EXTCODESIZE", "EXTCODEHASH", "EXTCODECOPY", "SELFDESTRUCT"), 0),
     **dict.fromkeys(("CALL", "CALLCODE", "DELEGATECALL", "STATICCALL"), 1),
 }

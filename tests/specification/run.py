@@ -1,4 +1,4 @@
-"""`make test-evm`: compares random contracts here and in Ethereum's executable specification, up to the state root."""
+"""`make test-evm`: compares our EVM with Ethereum's executable specification by running random contracts on both."""
 
 import argparse
 import json
@@ -27,7 +27,7 @@ def install() -> str:
 
 
 def main() -> int:
-    """Run the comparison; return 1 if a contract leads to another state or other event logs."""
+    """Run the comparison; return 1 if the resulting state or event logs differ for any contract."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=500, help="how many (default: 500)")
     parser.add_argument("--from", type=int, default=0, dest="first", help="the first one (default: 0)")

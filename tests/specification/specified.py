@@ -1,5 +1,6 @@
-"""Runs state tests by Ethereum's executable specification: reads a test per line as JSON, and writes a line of roots.
+"""Runs state tests on Ethereum's executable specification.
 
+For each test (one line of JSON on stdin), it prints one line of JSON with the result.
 It runs in a separate environment, without any code of this project.
 """
 
@@ -42,7 +43,7 @@ def state_before(accounts: dict[str, Any]) -> State:
 
 
 def expected(test: dict[str, Any]) -> dict[str, str]:
-    """The roots of state and logs, or the reason why no block may contain the transaction."""
+    """Run a test, and return the state root and the hash of the logs, or the reason why the transaction is invalid."""
     environment, state = test["env"], state_before(test["pre"])
     height = number(environment["currentNumber"])
     block = vm.BlockEnvironment(

@@ -9,7 +9,7 @@ def assemble(text: str) -> bytes:
     """Assemble EVM code. Numbers are pushed; `name:` marks a jump destination, and `@name` pushes its position."""
     places: dict[str, int] = {}
     code = b""
-    for _ in range(2):  # the second pass knows all positions; each takes two bytes in both passes
+    for _ in range(2):  # the first pass finds the labels; a pushed position always takes two bytes
         code = b""
         for word in text.split():
             if word.endswith(":"):

@@ -1,4 +1,4 @@
-"""Asks `belenios-tool`, an independent program, for its verdict on an archive. Does nothing if it is not installed."""
+"""Verifies an election archive with the independent program `belenios-tool`, if that is installed."""
 
 import os
 import shutil
@@ -10,7 +10,7 @@ TOOL = os.environ.get("BELENIOS_TOOL") or shutil.which("belenios-tool")
 
 
 def ask_belenios(archive: Path) -> None:
-    """Fail if belenios-tool refuses the archive (reliable with 2.5.1). Without the tool, nothing is checked."""
+    """Fail if belenios-tool rejects the archive. The check is reliable with version 2.5.1 of the tool."""
     if TOOL is None:
         return
     with tempfile.TemporaryDirectory() as folder:  # the tool wants a folder with a single archive

@@ -10,7 +10,7 @@ WITHIN_MS = 20_000  # long enough for a busy machine
 PHONE = {"width": 360, "height": 740}
 
 OpenPage = Callable[..., Page]
-"""Opens an address in a window of its own, with the settings that Playwright gives to a new context."""
+"""Opens a URL in a new browser window. Keyword arguments are passed to Playwright's `new_context`."""
 
 
 def chromium() -> str | None:

@@ -50,7 +50,7 @@ class Chain:
         self.now = genesis.timestamp
         self.validators = genesis.validators  # the validators of the next height
         self.dropped: list[tuple[Transaction, InvalidTransaction]] = []
-        self.known = Values({}, {})  # a cache, as the ledger has one
+        self.known = Values({}, {})  # a cache like the ledger's
 
     @property
     def head(self) -> Header:

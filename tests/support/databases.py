@@ -1,4 +1,4 @@
-"""A database that a mirror writes to, with access for tests."""
+"""A database for mirror tests: the mirror writes to it, and the test queries it."""
 
 import sqlite3
 from contextlib import closing

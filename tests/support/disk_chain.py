@@ -1,4 +1,4 @@
-"""A chain on LevelDB that a test extends block by block, and its node's folder."""
+"""A chain on LevelDB, in a node's folder. A test extends it block by block."""
 
 import json
 from collections.abc import Iterable

@@ -61,7 +61,7 @@ RECOVER = memoised_recover()
 
 
 def make_header(parent: Header | None, miner: bytes, *, salt: int = 0) -> Header:
-    """The header of a full block: consensus waits for the whole block interval before it makes the next one."""
+    """Make the header of a full block. After a full block, consensus waits the whole block interval."""
     return Header(
         parent_hash=parent.hash if parent else bytes(32),
         miner=miner,
@@ -81,7 +81,7 @@ GENESIS = make_header(None, bytes(20))
 
 
 class Council:
-    """The validators of one height, with short methods for their statements."""
+    """The validators of one height, with helper methods that create their statements."""
 
     def __init__(self, count: int, parent: Header = GENESIS) -> None:
         self.keys = make_keys(count)
@@ -169,7 +169,7 @@ class Node:
         self.step(WorkChanged(network.has_work))
 
     def step(self, event: Event) -> None:
-        """Process an event, and all events that follow from it at once."""
+        """Process an event, and then every event that it triggers immediately."""
         inbox = [event]
         while inbox and self.engine is not None:
             ready = self.engine.step(inbox.pop(0), now_ms=self.network.now_ms)
@@ -181,7 +181,7 @@ class Node:
         network = self.network
         for record in ready.guard:
             if network.crashes_now():
-                self.disk.guard += record[: network.random.randrange(len(record))]  # torn
+                self.disk.guard += record[: network.random.randrange(len(record))]  # a torn write
                 network.crash(self)
                 return []
             self.disk.guard += record
@@ -225,7 +225,7 @@ class Node:
 
 
 class Network:
-    """Engines on simulated time, with seeded faults. Every step checks that there is no fork, and the guard's rules."""
+    """Runs engines on simulated time with seeded faults. Each step checks for forks and for sign guard violations."""
 
     def __init__(self, count: int, seed: int, policy: Policy | None = None) -> None:
         self.random = random.Random(seed)
@@ -337,7 +337,7 @@ class Network:
                 self.meet(node, other)
 
     def meet(self, a: Node, b: Node) -> None:
-        """Connect two nodes. Each learns which of its signatures the other node holds, and the other's head."""
+        """Connect two nodes. Each learns its peer's head, and which of its own signatures the peer holds."""
         for here, there in ((a, b), (b, a)):
             if here.engine is not None and there.engine is not None:
                 here.step(PeerConnected(there.key.address))
@@ -356,7 +356,7 @@ class Network:
                     self.meet(a, b)
 
     def watch(self, node: Node, message: Message) -> None:
-        """Check the guard's rules from outside: across restarts, no signed message breaks an earlier promise."""
+        """Check, independently of the guard, that a message conflicts with none that the node has ever signed."""
         statement, address = message.statement, node.key.address
         step = (address, statement.kind, statement.height, statement.round)
         assert self.signed.setdefault(step, statement) == statement, "two statements at one step"

@@ -1,4 +1,4 @@
-"""A mempool, account data in two dicts, and transactions for both."""
+"""Helpers for mempool tests: a mempool, fake account state, and signed transactions."""
 
 from typing import Any
 

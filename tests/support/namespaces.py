@@ -44,7 +44,7 @@ def missing() -> str:
 
 
 class SpacedTable(ProcessTable):
-    """Starts each process in the network namespace with its name."""
+    """Starts each process in its own network namespace, which is named after the process."""
 
     def command(self, process: Process, config: Path) -> list[str]:
         """The usual command, run in the process's namespace."""
@@ -62,7 +62,7 @@ def cable(number: int) -> str:
 
 
 class Spaces:
-    """A bridge, and one namespace for each process, linked by a virtual cable. `addresses` are by process name."""
+    """One namespace per process, each linked to a bridge by a virtual cable. `addresses` maps process names to IPs."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self.addresses = {name: f"{SUBNET}.{number}" for number, name in enumerate(names, 1)}
@@ -87,7 +87,8 @@ class Spaces:
         """Remove everything that `build` has created."""
         cables = [["link", "del", cable(number)] for number in range(1, len(self.addresses) + 1)]
         rooms = [["netns", "del", space(name)] for name in self._made]
-        for what in (*cables, *rooms, ["link", "del", HUB]):  # deleting a namespace deletes its cable only later
+        # Delete the cables explicitly, because deleting a namespace removes its cable only after a delay.
+        for what in (*cables, *rooms, ["link", "del", HUB]):
             subprocess.run(["ip", *what], capture_output=True, timeout=30, check=False)
 
     def cut(self, sender: str, receiver: str, *, share: float = 1.0) -> None:

@@ -1,4 +1,4 @@
-"""Runs the pages' checker, and the checkers in docs/verify, which import none of our code."""
+"""Runs the receipt checkers that import none of our code: the one in the web pages, and those in docs/verify."""
 
 import contextlib
 import fcntl
@@ -24,8 +24,8 @@ PAGES = ROOT / "gateway" / "web"
 Case = tuple[str, ...]
 Verdict = tuple[bool, str]  # (is valid, output)
 
-# One process checks all cases, since Node.js starts slowly. Node.js runs a module only when its name is first imported,
-# so each import adds a number to the name.
+# One process checks all cases, since Node.js starts slowly. Node.js runs a module only on its first import, so the
+# driver appends a different number to the module's name for each case.
 DRIVER = """
 import { readFileSync } from 'node:fs'
 const cases = JSON.parse(readFileSync(0, 'utf8'))
@@ -66,7 +66,7 @@ console.log(JSON.stringify(answers))
 
 
 def ask_pages(cases: Iterable[Case]) -> dict[Case, Verdict]:
-    """The verdicts of the page /check. Skips the test without Node.js."""
+    """Return the verdict of the web page /check for each case. Skips the test if Node.js is missing."""
     node, asked = shutil.which("node"), list(cases)
     if node is None:
         pytest.skip("there is no Node.js here")
@@ -76,7 +76,7 @@ def ask_pages(cases: Iterable[Case]) -> dict[Case, Verdict]:
 
 
 def ask_javascript(cases: Iterable[Case]) -> dict[Case, Verdict]:
-    """The verdicts of docs/verify/javascript, whose packages are installed if needed. Skips without Node.js."""
+    """Run docs/verify/javascript on each case, installing its packages if needed. Skips if Node.js is missing."""
     folder, asked = FOLDER / "javascript", list(cases)
     node, npm = shutil.which("node"), shutil.which("npm")
     if node is None or npm is None:

@@ -77,7 +77,7 @@ class Node:
 
 
 class Crowd:
-    """Starts networks that know each other as members, and stops all of them."""
+    """Starts and stops the peer-to-peer layers of several nodes, which accept each other as members."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -96,7 +96,7 @@ class Crowd:
         remembers: bool = True,
         on_event: Callable[[PeerEvent], None] | None = None,
     ) -> Node:
-        """Start a network with the key `number`. `knows` are endpoints from an earlier run."""
+        """Start a node with key `number`. `knows` lists the peers that it remembers from an earlier run."""
         key = key_of(number)
         events: list[PeerEvent] = []
         peers_file = self.folder / f"peers-{number}.json" if remembers else None
@@ -181,7 +181,7 @@ class HandMadePeer:
         self._socket.sendall(data)
 
     def read_to_end(self) -> bytes:
-        """Read until the server ends the connection, by whatever means."""
+        """Read until the server ends the connection, whether cleanly or with an error."""
         said = b""
         try:
             while True:

@@ -15,7 +15,7 @@ from typing import Any
 import httpx
 
 ROOT = Path(__file__).resolve().parents[2]
-PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # documents call `psephos` without a path
+PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # lets commands from the documents find `psephos`
 ENVIRONMENT = {**os.environ, "PYTHONPATH": str(ROOT), "COLUMNS": "200", "PATH": PATH}
 
 
@@ -44,7 +44,7 @@ def _is_free(port: int) -> bool:
 
 def free_ports(count: int) -> int:
     """The first of `count` consecutive free ports, below the range from which the system assigns ports."""
-    dice = random.Random(os.urandom(8))  # the global one has pytest's seed: parallel runs would choose the same ports
+    dice = random.Random(os.urandom(8))  # with pytest's global seed, parallel runs would choose the same ports
     while True:
         first = dice.randrange(10_000, 30_000)
         if all(_is_free(port) for port in range(first, first + count)):
@@ -144,7 +144,7 @@ class Cluster:
 
 
 def on(cluster: Cluster, text: str) -> str:
-    """The text with the test network's ports in place of the default ports."""
+    """Replace the default ports in `text` with the ports of this test network."""
     for default in range(8003, 7999, -1):
         text = text.replace(f"127.0.0.1:{default}", f"127.0.0.1:{cluster.first_port + default - 8000}")
     return text

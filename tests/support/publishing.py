@@ -1,4 +1,4 @@
-"""For tests of publications: a publisher with a clock and blocks that the test chooses."""
+"""A publisher for tests. The test controls its clock and the blocks that it sees."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,7 +18,7 @@ DOMAIN = Domain(7770, keccak256(b"genesis"))
 
 
 class Trial:
-    """A publisher in a folder; `height` is the height of the network's last block."""
+    """A publisher that keeps its files in `folder`. `height` is the height of the fake network's last block."""
 
     def __init__(self, folder: Path, urls: Sequence[str], key: SigningKey = KEY, **settings: Any) -> None:
         defaults = {"chain_id": 137, "interval_s": 1.0, "raise_after_s": 100.0, "fee_max_gwei": 500.0}

@@ -11,7 +11,7 @@ import orjson
 from gateway.api.fast_records import SUBMIT
 from tests.support.gateway_network import Caller
 
-ROUTED = SUBMIT.replace("m", "%6d")  # the same path in another spelling, which only the router knows
+ROUTED = SUBMIT.replace("m", "%6d")  # percent-encoded, so the request bypasses the fast lane and reaches the router
 
 
 JSON = {"content-type": "application/json"}

@@ -38,7 +38,7 @@ def make_anchor(number: int) -> Anchor:
 
 
 class World:
-    """A chain with its headers and certificates by height; `sets` are the changes of validators, as in a receipt."""
+    """A chain's headers and certificates, indexed by height. `sets` lists its validator sets in receipt format."""
 
     def __init__(self, genesis: Genesis = GENESIS) -> None:
         self.genesis = genesis
@@ -114,7 +114,7 @@ class World:
         self.block(self.call(ANCHORS, "anchor", one.batch_id, one.merkle_root, one.leaf_count, one.algorithm))
 
     def head(self, election: int | None, height: int = -1) -> LogHead:
-        """The head of an election's log, or of the anchors' log (None), after a block."""
+        """The head of an election's log at block `height`. If `election` is None, use the anchor log."""
         header, certificate = self.headers[height], self.certificates[height]
         assert certificate is not None
         contract, slots = log_contract(election)
@@ -144,7 +144,7 @@ class World:
         )
 
     def receipt(self, record: Ballot | Anchor, index: int, height: int = -1) -> Receipt:
-        """The receipt for entry `index` of the record's log, after a block."""
+        """The receipt for entry `index` of the record's log, as of block `height`."""
         election = record.election if isinstance(record, Ballot) else None
         head = self.head(election, height)
         state = self.state()
@@ -155,7 +155,7 @@ class World:
 
 
 def small_world() -> World:
-    """A chain with two elections, some anchors, and two changes of validators: 3 become 4, then 3 others decide."""
+    """A chain with two elections and some anchors. Its validator set grows from 3 to 4, then changes to another 3."""
     world = World()
     world.create(1)
     world.create(1 << 200)
@@ -172,7 +172,7 @@ def small_world() -> World:
 
 
 class OneValidator:
-    """A validator that serves a chain with two changes of validators to the follower."""
+    """A fake validator for the follower to query. It serves a chain whose validator set changes twice."""
 
     def __init__(self, world: World) -> None:
         self.world = world

@@ -1,4 +1,4 @@
-"""A disk that loses unsynced data, and ballots to write on it."""
+"""Test helpers: a disk that loses unsynced data when the power fails, and sample ballots."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ DOMAIN = Domain(7770, bytes(range(32)))
 
 
 class PowerLoss(Exception):
-    """The power failed during an operation. This is no OSError, so that no handler catches it."""
+    """The power failed during an operation. This is not an OSError, so that I/O error handlers do not catch it."""
 
 
 @dataclass
@@ -30,8 +30,8 @@ class _File:
 class FragileDisk(Disk):
     """A disk in memory. At a power loss, unsynced data may be lost completely or in part.
 
-    `refuse(operation, count, path)` returns whether an operation fails with an I/O error; `off_at` is the number of the
-    operation at which the power fails.
+    An operation fails with an I/O error if `refuse(operation, count, path)` returns True. The power fails during
+    operation number `off_at`.
     """
 
     files: dict[Path, _File] = field(default_factory=dict)

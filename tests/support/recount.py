@@ -1,4 +1,4 @@
-"""Reads a network with independent codecs: checks header hashes, reads ballots from a log, and recounts from blocks."""
+"""Audits a running network without our own decoders: checks header hashes, reads ballot logs, and recounts votes."""
 
 import json
 from collections import Counter
@@ -98,8 +98,8 @@ def recount(
 ) -> tuple[dict[bytes, Record], list[int], list[str]]:
     """Recount an election from the transactions of all blocks; also check each header's hash and parent hash.
 
-    Returns the counted ballots by nullifier, the votes for each option, and the hash of each block. Written from the
-    rules alone: the first valid ballot of a nullifier counts, and a record id belongs to one nullifier.
+    Returns the counted ballots by nullifier, the votes for each option, and the hash of each block. It reimplements
+    the rules independently: the first valid ballot of a nullifier counts, and a record id belongs to one nullifier.
     """
     by_nullifier: dict[bytes, Record] = {}
     record_ids: set[bytes] = set()

@@ -1,4 +1,4 @@
-"""Writes docs/RPC.md: every method with its parameters, from the models that read them, and an example from a node.
+"""Generates docs/RPC.md. Each method's parameters come from its model, and its example comes from a real node.
 
 `python -m tests.support.rpc_document` writes the file, and a test checks that it is up to date.
 """
@@ -38,8 +38,8 @@ FIXED: dict[str, tuple[list[Any], Any]] = {
     "eth_getFilterLogs": ([FILTER_ID], []),
 }
 GROUPS = {
-    "eth": "Ethereum's own methods.",
-    "net": "The network.",
+    "eth": "The standard Ethereum methods.",
+    "net": "The network id and this node's peer connections.",
     "web3": "The node's software.",
     "personal": "Signatures for wallets. Only on nodes that sign for their callers (`dev_accounts`).",
     "rpc": "Descriptions of this JSON-RPC interface.",
@@ -68,24 +68,25 @@ OpenRPC document, with the methods of the listener that you call.
 The operators' listener is off unless its `bind` is set. `psephos init` and `up` bind it to a free port of 127.0.0.1,
 and the file `operators.url` beside node.toml holds its address.
 
-Each request to the operators' listener needs a token, as on geth's authenticated port; on a WebSocket, the handshake
-needs one. The token is a JWT in the header `Authorization: Bearer <JWT>`, signed with HS256. Its `iat` may differ from
-the node's clock by at most 60 s. The key is the 32 bytes that the file `jwt_secret` holds as hex (`jwt.hex` beside
-node.toml, mode 0600, made at the first start). The public listener refuses operators' methods with the error -32601.
+Each HTTP request and WebSocket handshake on the operators' listener needs a token, as on geth's authenticated port. The
+token is a JWT in the header `Authorization: Bearer <JWT>`, signed with HS256. Its `iat` may differ from the node's
+clock by at most 60 s. The 32-byte signing key is stored as hex in the file that the setting `jwt_secret` names
+(`jwt.hex` beside node.toml, created with mode 0600 at the first start). The public listener refuses operators' methods
+with the error -32601.
 
 `cast` makes the token itself: `ETH_RPC_JWT_SECRET=$(cat data/validator-1/jwt.hex) cast rpc --rpc-url
 $(cat data/validator-1/operators.url) txpool_status`. Do not pass the secret as an argument: every user of the machine
 could read it.
 
-Both listeners have the same protection:
+Both listeners are protected against:
 
-- **DNS rebinding**: the Host header must hold an IP address, `localhost` or a name from the setting `hosts`; else the
-  answer is 403.
+- **DNS rebinding**: the Host header must hold an IP address, `localhost` or a name from the setting `hosts`. Any other
+  request gets status 403.
 - **Web pages of other sites**: CORS is off, so a page cannot post `application/json`. A page that opens a WebSocket
   needs an origin from the setting `origins`.
-- **Overload**: the size and depth of messages, the length and time of batches, and the number of connections are
-  limited, in total and for each IP address. The node closes a connection that takes longer than `sender_timeout_s` to
-  send a request or to read an answer.
+- **Overload**: the node limits the size and nesting depth of messages, and the length and duration of batches. It also
+  limits the number of connections, both in total and per IP address. The node closes a connection that takes longer
+  than `sender_timeout_s` to send a request or to read an answer.
 
 ## Conventions
 
@@ -94,9 +95,9 @@ Both listeners have the same protection:
 - Every block is final, so `latest`, `safe` and `finalized` are the same block. `pending` means the head's state, with
   two exceptions: `eth_getTransactionCount` includes transactions in the mempool, and `eth_getBlockByNumber` returns the
   empty block that this node would build now.
-- A block is named by height, tag, hash, or an object (EIP-1898). The node keeps the state at every height, unless
-  `keep_states` of `[chain]` is set. In that case, a request for a deleted state gets the error `-32000 historical state
-  of block … is not available`.
+- A block parameter is a height, a tag, a hash or an EIP-1898 object. The node keeps the state at every height, unless
+  `keep_states` of `[chain]` is set. In that case, a request for a deleted state gets the error
+  `-32000 historical state of block … is not available`.
 - The answer for a block, transaction or receipt that does not exist is `null`. A request for the state of a block
   that does not exist gets the error `-32000 header not found`.
 - The suggested gas price is 0, and transactions with price 0 are accepted. `eth_estimateGas` is exact for
@@ -122,10 +123,10 @@ Both listeners have the same protection:
 
 ## Limits
 
-These are settings of the table `[rpc.limits]` in node.toml. IP addresses share filters, WebSockets and waiting polls
-evenly: when a limit is reached, an address that has less than an equal share still gets one more, although this exceeds
-the limit. Other addresses are refused. Long reads of different addresses are served in turns. Reads that cannot pause
-(`eth_call` with much gas, `eth_getProof` of many slots) run in a thread, one at a time.
+These are settings of the table `[rpc.limits]` in node.toml. The limits on filters, WebSockets and waiting polls are
+shared fairly among IP addresses. Once such a limit is reached, only an address that holds less than an equal share can
+still exceed it. Long reads from different addresses take turns. Reads that cannot pause (`eth_call` with much gas,
+`eth_getProof` of many slots) run in a thread, one at a time.
 
 | setting | default | |
 |---|---|---|
@@ -160,7 +161,7 @@ def kind_text(schema: JsonSchema) -> str:
 
 
 def shortened(value: Any) -> Any:
-    """An example's value without long lists and without long bytes, which change whenever the chain's rules do."""
+    """Abbreviate an example's long lists, texts and hex values. The hex values would change with every rule change."""
     if isinstance(value, str) and value.startswith("0x") and len(value) >= 66:
         return "0x… (32 bytes)" if len(value) == 66 else "0x… (bytes)"
     if isinstance(value, str) and len(value) > TEXT_CHARS_MAX:
@@ -182,7 +183,7 @@ def section(method: Method, params: list[Any], result: Any) -> str:
             name = f"`{param.name}`" + ("" if param.required else " (optional)")
             lines.append(f"| {name} | {kind_text(param.kind.schema)} | {param.description} |")
         lines.append("")
-    lines += [f"Answers: {kind_text(method.result.schema)}.", "", "```"]
+    lines += [f"Result type: {kind_text(method.result.schema)}.", "", "```"]
     lines.append("> " + json.dumps({"method": method.name, "params": shortened(params)}, ensure_ascii=False))
     shown = json.dumps(shortened(result), ensure_ascii=False)
     if len(shown) > 110:

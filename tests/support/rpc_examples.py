@@ -1,4 +1,4 @@
-"""A call of every method with parameters, on a chain made for it, for the test of schemas and for docs/RPC.md."""
+"""Example calls of every RPC method, and the chain that they need. The schema test and docs/RPC.md use them."""
 
 import json
 from typing import Any

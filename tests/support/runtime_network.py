@@ -1,4 +1,4 @@
-"""Whole nodes in one process: real runtimes, ledgers and guards, on dictionaries and one simulated clock."""
+"""Runs nodes in one process, with real runtimes, ledgers and guards, in-memory storage and a simulated clock."""
 
 import asyncio
 from collections import deque

@@ -51,7 +51,7 @@ def reason_to_skip(case: Case) -> str:
 
 
 def check(case: Case) -> str:
-    """Run a case. Returns the fault, "" if there is none, or "skipped: " and the reason if a feature is missing."""
+    """Run a case. Return "" if it passes, "skipped: <reason>" if it needs a missing feature, or else the error."""
     state = _state_before(case.test["pre"])
     try:
         outcome = _transact(state, case)

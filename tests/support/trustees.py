@@ -51,7 +51,7 @@ class Trustees:
         return next_duty(state, self.chain.domain, head.timestamp, address, kept, open_, self.draw)
 
     def work(self, *present: bytes) -> list[str]:
-        """Let the trustees `present` (default: all) do their duties until none is left; return descriptions of them."""
+        """Run the duties of the trustees in `present` (default: all) until none is left; return the duties' texts."""
         done = []
         while duties := [(each, duty) for each in present or VALIDATORS if (duty := self.duty(each))]:
             address, duty = duties[0]

@@ -11,7 +11,7 @@ ELECTION = 5
 
 
 class Voters(threading.Thread):
-    """Casts one voter's ballot after another until it is stopped. `acknowledged` has the accepted voters' numbers."""
+    """Casts ballots, each for a new voter, until stopped. `acknowledged` lists the accepted voters by number."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__(daemon=True)

@@ -1,4 +1,4 @@
-"""A node for web3.py's module tests. It runs in a thread, and makes a block when no transactions came for a while."""
+"""A node for web3.py's module tests. It runs in a thread, and makes a block once transactions stop arriving."""
 
 import asyncio
 import contextlib
@@ -34,7 +34,7 @@ LOG_DOUBLE_WITH_INDEX = 9  # index of the event in the emitter contract
 
 
 class QuietNode(LoneNode):
-    """A node that makes a block when its clients have sent nothing for `quiet_s`, so they can replace transactions."""
+    """Makes a block `quiet_s` seconds after the last submission. The delay lets clients replace transactions."""
 
     client_version = "psephos/test/python"
 

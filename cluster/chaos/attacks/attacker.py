@@ -16,8 +16,8 @@ from serving.connections import raise_file_limit
 
 NICE = 19  # the lowest priority, since attackers share the cores with the attacked network
 TELL_S = 0.1  # how often an attacker reports its message counts
-START_S_MAX = 20.0  # the time limit for the first message: on a busy machine, attackers get little CPU time
-# An alarm signal ends an attacker this many seconds after its time limit, in case its parent has died.
+START_S_MAX = 20.0  # how long an attacker may take to send its first message; a busy machine delays it
+# In case the parent process dies, each attacker kills itself by SIGALRM this many seconds after its time limit.
 LATE_S = 5
 
 
@@ -85,7 +85,7 @@ class Attackers:
             raise ClusterError(f"the attack {name} failed: see above") from None
         finally:
             if process.pid is not None:
-                process.kill()  # the system closes its thousands of connections faster than the attacker would
+                process.kill()  # faster than letting the attacker close its thousands of connections
                 await asyncio.to_thread(process.join)
             reader.close()
         return sent

@@ -46,12 +46,12 @@ ATTACKS: Mapping[str, Attack] = MappingProxyType(
 
 
 def parse_attacks(text: str) -> tuple[str, ...]:
-    """Parse a list of attacks such as `logs,gas`, ALL or TOGETHER. Raises ClusterError that lists the valid names."""
+    """Parse a list of attacks such as `logs,gas`, or ALL or TOGETHER. Raises ClusterError for an unknown name."""
     names = tuple(dict.fromkeys(part.strip() for part in text.split(",") if part.strip()))
     if names in ((ALL,), (TOGETHER,)):
         return tuple(ATTACKS)
     if not names or not set(names) <= set(ATTACKS):
         raise ClusterError(
-            f"--attack {text}: expected {ALL}, {TOGETHER}, or some of {', '.join(ATTACKS)}, with commas between them"
+            f"--attack {text}: expected {ALL}, {TOGETHER}, or a comma-separated list of {', '.join(ATTACKS)}"
         )
     return names

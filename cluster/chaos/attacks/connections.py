@@ -12,7 +12,7 @@ BYTE_EVERY_S = 0.5
 _HEAD = (
     b"POST /api/votes/submit HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 1000\r\n"
 )
-_CLIENT_HELLO = bytes.fromhex("16030100fe010000fa0303")  # the first bytes of a record of 254 bytes (RFC 8446, 5.1)
+_CLIENT_HELLO = bytes.fromhex("16030100fe010000fa0303")  # the start of a 254-byte TLS record (RFC 8446, 5.1)
 
 Stay = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 

@@ -33,7 +33,7 @@ PROGRAMS = tuple(bytes.fromhex("5b" + body * times + "5f56") for body, times in 
 
 
 async def send_endless_contracts(ground: Ground) -> None:
-    """Send contract creations from new accounts. Each creation uses all the gas that a block has for contracts."""
+    """Send contract creations from new accounts. Each one uses up a block's whole gas allowance for contracts."""
     numbers = count()
 
     def make() -> bytes:

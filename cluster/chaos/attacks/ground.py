@@ -1,4 +1,4 @@
-"""The target of an attack: the open ports ("doors") of a network on this machine, and ways to connect to them."""
+"""The target of an attack: the listening ports of a network on this machine, and helpers to connect to them."""
 
 import asyncio
 import contextlib
@@ -39,9 +39,9 @@ class Door(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Ground:
-    """One network on this machine. `observer` is the private key of an account that may connect as an observer.
+    """The local network under attack. `observer` is the private key of an account that may connect as an observer.
 
-    Raises ClusterError for an address that is not loopback, before anything is sent.
+    The constructor raises ClusterError if any address is not a loopback address.
     """
 
     nodes: tuple[Door, ...]
@@ -74,7 +74,7 @@ class Ground:
 
     @contextlib.asynccontextmanager
     async def session(self, connections: int) -> AsyncIterator[aiohttp.ClientSession]:
-        """An HTTP client that never leaves this machine: it uses no proxies and, in `post`, follows no redirects."""
+        """Open an HTTP session. To keep traffic on this machine, it ignores proxies, and `post` ignores redirects."""
         connector = aiohttp.TCPConnector(limit=connections, local_addr=stranger())
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
         async with aiohttp.ClientSession(connector=connector, timeout=timeout, trust_env=False) as session:

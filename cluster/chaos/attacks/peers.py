@@ -27,7 +27,7 @@ AHEAD = 1_000_000  # the height that the observer claims to have
 
 
 def _flood(ground: Ground) -> bytes:
-    """One round of messages: requests for blocks, random transaction hashes, transactions, and a false height."""
+    """Build one burst of messages: block requests, random transaction hashes, transactions, and a false height."""
     transactions = []
     for _ in range(GOSSIP_BATCH // 4):
         key = SigningKey(os.urandom(32))

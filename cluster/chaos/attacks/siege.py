@@ -14,7 +14,7 @@ QUIET = "none"  # the name of the control phase, in which only honest clients ru
 CONTROL_SHARE = 0.1  # the control phase's share of the total duration
 TOGETHER_SHARE = 0.2
 SECONDS_MIN = 1.0  # the minimum duration of an attack, even if the run has less time left
-WELL_S = 1.0  # the network has recovered once it has worked as usual for this time
+WELL_S = 1.0  # the network counts as recovered after this many seconds of normal service
 WAIT_S_MAX = 1.0  # limit on the 99th percentile of the time until a ballot is final
 RECOVERY_S_MAX = 10.0
 _USUAL_SHARE = 0.5  # recovery requires at least this share of the control phase's throughput
@@ -36,9 +36,9 @@ class Bout:
 
 
 def ballot_waits(requests: Iterable[BallotRequest], from_s: float, to_s: float) -> list[float]:
-    """For each ballot first sent between `from_s` and `to_s`, the seconds until its client knew that it was final.
+    """Return the sorted latencies, in seconds, of the ballots that were first sent between `from_s` and `to_s`.
 
-    The time is infinite if the ballot was never confirmed. The refusal of a voter's second ballot also ends the wait.
+    A latency ends when the client learns that the ballot is final or refused. Without such an answer, it is infinite.
     """
     first: dict[bytes, float] = {}
     told: dict[bytes, float] = {}
@@ -58,8 +58,8 @@ def ballot_waits(requests: Iterable[BallotRequest], from_s: float, to_s: float) 
 class Siege:
     """Runs the attacks `names` within `duration_s` seconds.
 
-    If `alone` is set, each attack first runs by itself. Finally, all attacks run together. A slow recovery shortens the
-    attacks that follow.
+    If `alone` is set, each attack first runs by itself. In the last phase, all attacks run at once. Time spent waiting
+    for the network to recover is deducted from the remaining attacks.
     """
 
     attackers: Attackers
@@ -70,7 +70,7 @@ class Siege:
     bouts: list[Bout] = field(default_factory=list)
 
     async def run(self, load: Load) -> None:
-        """Run the control (no attack), then all attacks, while the honest clients of `load` continue."""
+        """Run a control phase without attacks, then the attacks. The honest clients of `load` send throughout."""
         began_s = load.now_s()
         await asyncio.sleep(max(SECONDS_MIN, self.duration_s * CONTROL_SHARE))
         self.bouts.append(Bout(QUIET, began_s, load.now_s(), 0.0, {}))
@@ -96,7 +96,7 @@ class Siege:
         self.bouts.append(Bout(title, began_s, ended_s, await self._recover(load, ended_s), dict(sent)))
 
     async def _recover(self, load: Load, ended_s: float) -> float | None:
-        """Wait until the network has worked as usual for WELL_S. Returns the time to recovery; None after a timeout."""
+        """Wait until service has been normal for WELL_S seconds. Return the recovery time, or None on a timeout."""
         control = self.bouts[0]
         waits = ballot_waits(load.requests, control.began_s, control.ended_s)
         usual = _USUAL_SHARE * WELL_S * len(waits) / (control.ended_s - control.began_s)

@@ -55,7 +55,7 @@ async def send_from_new_accounts(ground: Ground) -> None:
 
 
 async def send_large_calldata(ground: Ground) -> None:
-    """Transactions of the largest size, whose calldata is a batch of ballots that the sender may not cast."""
+    """Send transactions of the maximum size. Each holds a batch of ballots that its sender has no right to cast."""
     data = cast_batch(1, [os.urandom(CALLDATA_BYTES - 256)])
     gas = min(ground.gas_max, 2 * intrinsic_gas_of(data))
 

@@ -14,8 +14,8 @@ from cluster.chaos.sampler import Usage
 MEMORY_MAX = 1 << 30  # limit on the resident memory of each process, in bytes
 MIB = 1 << 20
 BOUND = (
-    f"99 of 100 honest ballots final within {WAIT_S_MAX:g} s, none lost, each process below {MEMORY_MAX // MIB} MiB, "
-    f"normal service {RECOVERY_S_MAX:g} s after the attack"
+    f"99% of honest ballots are final within {WAIT_S_MAX:g} s, none is lost, each process uses less than "
+    f"{MEMORY_MAX // MIB} MiB, and the network recovers within {RECOVERY_S_MAX:g} s after the attack"
 )
 Row = dict[str, Any]
 
@@ -27,7 +27,7 @@ def judge(
     usages: Sequence[Usage],
     disks: Sequence[DiskContents],
 ) -> list[Row]:
-    """A JSON-ready row for each attack phase (`Bout`). A row's `breaches` lists the limits that were exceeded."""
+    """Return one report row for each attack phase. A row's `breaches` lists the limits that were exceeded."""
     return [_row(bout, requests, anchors, usages, disks) for bout in bouts]
 
 
@@ -88,19 +88,19 @@ def violations(rows: Sequence[Row]) -> list[Violation]:
 
 
 RULES = {
-    "idle": "each attack begins",
-    "slow": f"99 of 100 honest ballots are final within {WAIT_S_MAX:g} s",
+    "idle": "each attacker sends at least one message",
+    "slow": f"99% of honest ballots are final within {WAIT_S_MAX:g} s",
     "lost": "nothing acknowledged is lost",
     "memory": f"each process stays below {MEMORY_MAX // MIB} MiB",
-    "recovery": f"service is normal {RECOVERY_S_MAX:g} s after an attack's end",
+    "recovery": f"the network recovers within {RECOVERY_S_MAX:g} s after each attack",
 }
 _REMEDIES = {
-    "idle": "other programs left the attackers no time to begin: repeat on a quiet machine",
-    "slow": "repeat the attack alone on a quiet machine (`--attack NAME`). If ballots are slow again, send public "
+    "idle": "the attackers got too little CPU time to start: repeat the run on an idle machine",
+    "slow": "repeat the attack alone on an idle machine (`--attack NAME`). If ballots are slow again, send public "
     "traffic to an observer instead of the validators, and lower the observer's `[rpc.limits]`",
-    "lost": "keep the data folder and report it with history.jsonl: this must never happen",
-    "memory": "lower `[rpc.limits]` and `[mempool]` for the processes that used too much memory, or give them more",
-    "recovery": "`psephos status` and the logs in D/logs show which process is still busy",
+    "lost": "this must never happen. Keep the data folder, and send a bug report with history.jsonl",
+    "memory": "lower `[rpc.limits]` and `[mempool]` for the processes over the limit, or give them more memory",
+    "recovery": "`psephos status` and the logs in DATA_DIR/logs show which process is still busy",
 }
 
 
@@ -108,7 +108,7 @@ def _describe_breach(row: Row, breach: str) -> str:
     if breach == "idle":
         return f"nothing was sent within {START_S_MAX:g} s"
     if breach == "slow":
-        return f"99 of 100 ballots: {_seconds(row['p99_ms'])}; the slowest ballot: {_seconds(row['slowest_ms'])}"
+        return f"time to finality: 99th percentile {_seconds(row['p99_ms'])}, maximum {_seconds(row['slowest_ms'])}"
     if breach == "lost":
         return f"{row['lost']} acknowledged records are missing from a disk or stored twice"
     if breach == "memory":
@@ -124,7 +124,7 @@ def show(console: Console, rows: Sequence[Row]) -> None:
     """Print a table with a row for each attack, and a remedy for each broken limit."""
     if not rows:
         return
-    lines = [("attack", "p50", "p99", "slowest", "lost", "peak memory", "well after", "verdict", "sent")]
+    lines = [("attack", "p50", "p99", "slowest", "lost", "peak memory", "recovery", "verdict", "sent")]
     for row in rows:
         name, peak = max(row["peak_mib"].items(), key=lambda item: item[1], default=("", 0))
         lines.append(
@@ -146,8 +146,8 @@ def show(console: Console, rows: Sequence[Row]) -> None:
     console.print(f"\nThe limits for each attack: {BOUND}.", soft_wrap=True)
     if rows[0]["breaches"]:
         console.print(
-            "The control (first row, no attack) broke the limits, too: this machine is too busy to judge the "
-            "attacks. Stop other programs, and repeat.",
+            "The limits were exceeded even without an attack (first row), so this machine is too busy for a valid "
+            "result. Stop other programs, and repeat the run.",
             soft_wrap=True,
         )
     for breach, remedy in _REMEDIES.items():

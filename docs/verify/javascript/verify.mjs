@@ -52,7 +52,7 @@ function formOf(document) {
 }
 function checkForm(value, form, name) {
   if (form.orNull) return value === null || checkForm(value, form.orNull, name)
-  if (form === Number) return must(Number.isSafeInteger(value) && value >= 0, `${name} is no whole number`)
+  if (form === Number) return must(Number.isSafeInteger(value) && value >= 0, `${name} is not a whole number`)
   if (form instanceof RegExp) return must(typeof value === 'string' && form.test(value), `${name} has the wrong form`)
   must(value !== null && typeof value === 'object' && Array.isArray(value) === Array.isArray(form), `${name} has the wrong form`)
   if (Array.isArray(form)) return value.forEach((item, at) => checkForm(item, form[0], `${name}[${at}]`))
@@ -74,7 +74,7 @@ function read(bytes) {
   return document
 }
 
-// A London header: its hash is the keccak of all sixteen fields, and extraData commits to the next validators.
+// Decode a block header (London format). Its hash covers all sixteen fields; extraData has the next validators' hash.
 function decodeHeader(rlp) {
   const fields = decodeRlp(rlp)
   must(fields.length === 16, 'a header must have sixteen fields')
@@ -93,7 +93,7 @@ function checkSeals(header, { round, seals }, validators, chainId) {
   })
   must(new Set(signers).size === signers.length, `a validator sealed block ${header.number} twice`)
   must(signers.every((signer) => validators.includes(signer)), `a non-validator sealed block ${header.number}`)
-  must(signers.length * 3 >= 2 * count, `block ${header.number} has ${signers.length} seals of ${count} validators`)
+  must(signers.length * 3 >= 2 * count, `only ${signers.length} of ${count} validators sealed block ${header.number}`)
   const turn = (validators.indexOf(header.miner) - (header.number % count) + count) % count
   must(validators.includes(header.miner) && turn <= round, `block ${header.number} was proposed out of turn`)
 }
@@ -125,11 +125,11 @@ function checkBlock(receipt) {
 
 // The value of a key in a secure trie, '0x' if it is missing. Fails if the proof has nodes off the key's path.
 async function proven(root, key, proof) {
-  proof.forEach((node, at) => must((proof[at - 1] ?? root).includes(keccak256(node).slice(2)), 'a node is out of place'))
+  proof.forEach((node, at) => must((proof[at - 1] ?? root).includes(keccak256(node).slice(2)), 'a proof node is out of order'))
   const get = (nodes) => verifyMerkleProof(getBytes(key), nodes.map((node) => getBytes(node)), { useKeyHashing: true, root: getBytes(root) })
   const value = await get(proof)
   const spare = proof.length > 0 && await get(proof.slice(0, -1)).then(() => true, () => false)
-  must(!spare, 'a node of a proof leads nowhere')
+  must(!spare, 'a proof has extra nodes')
   return value === null ? '0x' : hexlify(value)
 }
 
@@ -140,7 +140,7 @@ async function checkLog({ log, state }, block) {
   const base = anchors ? 0n : BigInt(keccak256(concat([word(BigInt(log.election)), word(1)])))
   const account = encodeRlp([integer(BigInt(state.nonce)), integer(BigInt(state.balance)), state.storageHash, state.codeHash])
   must(state.address === contract, "the state proof is for the wrong contract")
-  must(await proven(block.stateRoot, contract, state.accountProof) === account, 'the account is not what its proof shows')
+  must(await proven(block.stateRoot, contract, state.accountProof) === account, 'the account does not match its proof')
   must(state.storageProof.length === 2, "the log's state must have two slots")
   for (const [offset, expected] of [BigInt(log.size), BigInt(log.root)].entries()) {
     const { key, value, proof } = state.storageProof[offset]
@@ -167,7 +167,7 @@ function climb(index, size, leafHash, proof, join) {
 }
 const joinLog = (left, right) => sha256(concat(['0x01', left, right]))
 
-// Check that the entry is in the log, and that its leaf is the record.
+// Check that the entry is in the log, and that the receipt's record matches the entry's leaf hash.
 function checkEntry({ chainId, log, record }) {
   const root = climb(log.index, log.size, log.leafHash, log.inclusionProof, joinLog)
   must(root === log.root, 'the inclusion proof does not lead to the root')
@@ -198,7 +198,7 @@ const TREES = {
 function checkProduct({ algorithm, leaf, leaf_hash, index, tree_size: size, proof, root }) {
   must(Object.hasOwn(TREES, algorithm), `the algorithm ${algorithm} is unknown`)
   const [hashLeaf, join] = TREES[algorithm]
-  must(leaf === null || hashLeaf(toUtf8Bytes(leaf)) === `0x${leaf_hash}`, "the leaf's text does not have the leaf's hash")
+  must(leaf === null || hashLeaf(toUtf8Bytes(leaf)) === `0x${leaf_hash}`, "the leaf does not match its hash")
   const levels = size > 1 ? (size - 1).toString(2).length : 0
   // Some algorithms duplicate the last node of a level if it has no sibling.
   const repeats = !['rfc6962-sha256', 'sha256-sorted-pairs'].includes(algorithm)
@@ -224,4 +224,4 @@ async function check(document) {
 }
 
 await check(read(readFileSync(file)))
-console.log('the receipt holds')
+console.log('the receipt is valid')

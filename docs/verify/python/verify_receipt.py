@@ -69,7 +69,7 @@ TREE_PROOF = {
 
 def must(holds: object, what: str) -> None:
     if not holds:
-        sys.exit(f"the receipt does not hold: {what}")
+        sys.exit(f"the receipt is invalid: {what}")
 
 
 def raw(text: str) -> bytes:
@@ -86,7 +86,7 @@ def word(value: int) -> bytes:
 
 def form_of(document: Any) -> Any:
     """The expected form of the document. Exits if it is not a JSON object."""
-    must(isinstance(document, dict), "the document is no JSON object")
+    must(isinstance(document, dict), "the document is not a JSON object")
     if document.get("format") == "psephos-tree-proof":
         return TREE_PROOF
     if document.get("format") == "psephos-product-receipt":
@@ -109,7 +109,7 @@ def check_form(value: Any, form: Any, name: str) -> None:
         if value is not None:
             check_form(value, form[0], name)
     elif form is int:
-        must(type(value) is int and 0 <= value < 1 << 53, f"{name} is no whole number")
+        must(type(value) is int and 0 <= value < 1 << 53, f"{name} is not a whole number")
     elif isinstance(form, str):
         must(isinstance(value, str) and re.fullmatch(form, value), f"{name} has the wrong form")
     elif isinstance(form, list):
@@ -160,7 +160,7 @@ def check_seals(
         signers.add(raw(Account._recover_hash(digest, signature=seal[:64] + bytes([seal[64] + 27]))))
     must(len(signers) == len(certificate["seals"]), f"a validator sealed block {header.number} twice")
     must(signers <= set(validators), f"a non-validator sealed block {header.number}")
-    must(3 * len(signers) >= 2 * count, f"block {header.number} has {len(signers)} seals of {count} validators")
+    must(3 * len(signers) >= 2 * count, f"only {len(signers)} of {count} validators sealed block {header.number}")
     turn = (validators.index(header.miner) - header.number) % count if header.miner in validators else round_ + 1
     must(turn <= round_, f"block {header.number} was proposed out of turn")
 
@@ -226,7 +226,7 @@ def sha(data: bytes) -> bytes:
     return sha256(data).digest()
 
 
-# How each algorithm hashes a leaf and joins two nodes. All but the first are unsafe: see docs/RECEIPTS.md.
+# How each algorithm hashes a leaf and joins two nodes. Only SAFE is safe to use: see docs/RECEIPTS.md.
 SAFE = "rfc6962-sha256"
 TREES: dict[str, tuple[Callable[[bytes], bytes], Join]] = {
     SAFE: (lambda leaf: sha(b"\x00" + leaf), lambda left, right: sha(b"\x01" + left + right)),
@@ -278,7 +278,8 @@ def check_receipt(receipt: dict[str, Any], genesis: bytes, checkpoint: str | Non
     print(f"block {block.number} is final: 0x{block.hash.hex()}")
     check_log(receipt, block)
     log = receipt["log"]
-    print(f"the log of {log.get('election', 'anchors')} has {log['size']} entries, root {log['root']}")
+    subject = f"election {log['election']}" if "election" in log else "anchors"
+    print(f"the log of {subject} has {log['size']} entries, root {log['root']}")
     if receipt["format"] == "psephos-log-head":
         return
     root = climb(log["index"], log["size"], raw(log["leafHash"]), log["inclusionProof"], TREES[SAFE][1])
@@ -310,7 +311,7 @@ def main(file: str, genesis_hash: str, checkpoint: str | None = None) -> None:
         check_match(document["proof"], document["anchor"])
     else:
         check_receipt(document, raw(genesis_hash), checkpoint)
-    print("the receipt holds")
+    print("the receipt is valid")
 
 
 if __name__ == "__main__":

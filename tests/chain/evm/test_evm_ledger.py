@@ -1,4 +1,4 @@
-"""Tests contracts' code in the ledger: creation, calls, gas limits, and the accounts that may create them."""
+"""Tests EVM contracts in the ledger: deployment, calls, gas limits, and which accounts may deploy."""
 
 from dataclasses import replace
 
@@ -82,7 +82,7 @@ def test_without_the_field_nothing_is_there() -> None:
     assert "psephos up --evm" in refusal_of(plain, plain.sign(RICH, b"", creation_of(COUNTER)))
 
 
-def test_what_runs_longest_ends_with_the_gas_for_contracts() -> None:
+def test_an_endless_loop_stops_at_the_evm_gas_budget() -> None:
     """An endless loop gets only CONTRACT_GAS, even if the transaction's gas limit and the block's gas are higher."""
     chain = Chain(WITH_CODE)
     spinner = create(chain, SPINNER)
@@ -91,20 +91,20 @@ def test_what_runs_longest_ends_with_the_gas_for_contracts() -> None:
     assert receipt.cumulative_gas_used == 21_000 + terms.CONTRACT_GAS
 
 
-def test_a_block_has_that_gas_once_however_many_ask_for_it() -> None:
+def test_the_transactions_of_a_block_share_one_evm_gas_budget() -> None:
     chain = Chain(WITH_CODE)
     spinner = create(chain, SPINNER)
     sent = [chain.sign(key, spinner, gas_limit=GAS_LIMIT_MAX) for key in (RICH, POOR, STRANGER)]
     anchor = chain.sign(GATEWAY, ANCHORS, ABIS[ANCHORS].encode_call("anchor", word(1), word(2), 3, ""), gas_limit=10**6)
-    # The first call takes all the gas that a block has for contracts' code. The anchor needs none of it.
+    # The first call uses up the block's EVM gas budget. The anchor still fits, because it calls a native contract.
     assert len(chain.take([*sent, anchor])) == 2
     assert len(chain.take(sent[1:])) == 1
     assert len(chain.take(sent[2:])) == 1
     assert not chain.dropped
 
 
-def test_a_block_that_takes_more_is_not_valid() -> None:
-    """The block is valid except that its contract calls use more gas than a block has for them."""
+def test_a_block_over_the_evm_gas_budget_is_invalid() -> None:
+    """The block is valid except that its contract calls exceed the block's EVM gas budget."""
     chain, greedy = Chain(WITH_CODE), Chain(WITH_CODE)
     sent = [chain.sign(key, terms.DEPLOYER_PROXY, creation_of(SPINNER), gas_limit=2_000_000) for key in (RICH, POOR)]
     greedy.take(sent)
@@ -193,7 +193,7 @@ def test_calls_say_why_they_end_and_take_overrides() -> None:
 
 @pytest.mark.parametrize("code", [SPINNER, assemble("again: 0 0 0 0 0 99 GAS CALL POP @again JUMP")])
 def test_code_can_be_ended_from_outside(code: bytes) -> None:
-    """After a timeout, a call fails. A proposer drops a transaction that runs into the timeout."""
+    """If `on_tick` raises a timeout, a read-only call fails, and a proposer drops the running transaction."""
     chain = Chain(WITH_CODE)
     spinner = create(chain, code)
 
@@ -235,7 +235,7 @@ def test_the_genesis_document_says_it_and_block_0_holds_it() -> None:
 
 
 def test_contracts_read_native_ones_and_cannot_write_to_them() -> None:
-    """Contracts can even read an anchor of the same block, whose log is not written yet."""
+    """A contract can even read an anchor added earlier in the same block, before the anchor log has been written."""
     chain = Chain(WITH_CODE)
     code = assemble(
         "32 CALLDATASIZE SUB 32 0 CALLDATACOPY 0 0 32 CALLDATASIZE SUB 0 0 0 CALLDATALOAD GAS CALL @good JUMPI "

@@ -1,4 +1,4 @@
-"""Ethereum's public state tests for Osaka: a sample always, and all of them with `make test-evm`."""
+"""Runs Ethereum's public state tests for Osaka. The normal test run covers a sample; `make test-evm` runs them all."""
 
 from collections import Counter
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.state_tests import Case, cases, check, reason_to_skip
 
-SAMPLE = 23  # the sample has every 23rd test that is not SLOW
+SAMPLE = 23  # the sample skips the SLOW tests, and takes every 23rd of the others
 SLOW = ("LoopCalls", "Spam", "Return50000", "run_until_out_of_gas")
 
 

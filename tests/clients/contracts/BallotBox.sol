@@ -5,7 +5,7 @@ interface Elections {
     function tally(uint256 election) external view returns (uint256[] memory counts, uint256 sealedCount, uint256 total);
 }
 
-/// One vote for each account, and a look at an election of the network's own.
+/// Gives each account one vote. Can also read an election's total from the network's native Elections contract.
 contract BallotBox {
     Elections private constant ELECTIONS = Elections(0x70736570686F7300000000000000000000000001);
 

@@ -3,7 +3,7 @@ pragma solidity ^0.8.27;
 
 import {ERC20} from "@openzeppelin/contracts/token/ERC20/ERC20.sol";
 
-/// A token of OpenZeppelin's, all of which its deployer owns.
+/// An OpenZeppelin ERC-20 token. The deployer receives the whole supply.
 contract Token is ERC20 {
     constructor(uint256 supply) ERC20("Pebble", "PBL") {
         _mint(msg.sender, supply);

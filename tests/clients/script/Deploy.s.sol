@@ -9,7 +9,7 @@ interface Vm {
     function stopBroadcast() external;
 }
 
-/// What `forge script` runs: two creations, one of them with a salt, and a vote.
+/// A script for `forge script`. It deploys two contracts, one of them with a salt, and casts a vote.
 contract Deploy {
     Vm private constant VM = Vm(address(uint160(uint256(keccak256("hevm cheat code")))));
     bool public constant IS_SCRIPT = true;

@@ -1,4 +1,4 @@
-"""Follows web3.py's guide: deploys a contract, uses it, reads its events, and reads the reason of a refusal."""
+"""Follows web3.py's guide: deploys a contract, uses it, reads its events, and reads a revert reason."""
 
 import json
 import os
@@ -12,7 +12,7 @@ from web3.middleware import SignAndSendRawMiddlewareBuilder
 
 
 def main() -> None:
-    """Read two compiled contracts from standard input, and print the results."""
+    """Read two compiled contracts from standard input, deploy and call them, and print the results as JSON."""
     w3 = Web3(Web3.HTTPProvider(os.environ["PSEPHOS_RPC_URL"]))
     compiled = json.load(sys.stdin)
     account = Account.from_key(sys.argv[1])

@@ -103,7 +103,10 @@ def http(body: bytes, status: int = 200) -> bytes:
 
 @asynccontextmanager
 async def server(answer: Answer, *, piece: int = 1 << 20) -> AsyncIterator[tuple[HttpTarget, list[bytes]]]:
-    """An HTTP server that answers in pieces, and the bodies that it received. An empty answer closes the connection."""
+    """Run an HTTP server that sends its answers in pieces. Yields its endpoint and the list of received bodies.
+
+    If `answer` returns an empty response, the server closes the connection.
+    """
     bodies: list[bytes] = []
     tasks: set[asyncio.Task[None]] = set()
 
@@ -206,7 +209,7 @@ async def test_an_open_loop_counts_from_when_a_request_was_due() -> None:
     latencies = [end - due for end, due in zip(generator.answered, generator.due, strict=True)]
     assert generator.due[59] - generator.due[0] == pytest.approx(59 / 200)
     assert latencies[20] >= 0.3
-    assert latencies[40] >= 0.15  # due 0.1 s after the stall began, so 0.2 s before its end
+    assert latencies[40] >= 0.15  # request 40 was due 0.1 s into the stall, so it waited about 0.2 s
     assert sum(one > 0.1 for one in latencies) > 20
 
 

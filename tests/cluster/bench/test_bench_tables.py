@@ -1,4 +1,4 @@
-"""The benchmarks' tables: medians of alternating runs, comparisons in pairs, and profiles whose shares add up."""
+"""Tests the benchmarks' tables: the medians of runs, the comparison with anvil, and the totals of CPU profiles."""
 
 import json
 import os
@@ -43,21 +43,21 @@ def test_a_profiles_rows_add_up() -> None:
         (5.0, ["thread recover"]),
         (1.0, ["/usr/json/decoder.py:x"]),
     ]
-    whole = profile.rooms_us(rows, 80.0)
+    whole = profile.parts_us(rows, 80.0)
     assert sum(whole.values()) == pytest.approx(80.0)
-    assert (whole["trie and log"], whole["signatures"], whole[profile.LOOP_ROOM]) == (30.0, 5.0, 10.0)
-    assert (whole["store (LevelDB, guard, journal)"], whole[profile.NATIVE_ROOM]) == (20.0, 14.0)
-    assert sum(profile.rooms_us(rows, 60.0).values()) == pytest.approx(60.0)
+    assert (whole["trie and log"], whole["signatures"], whole[profile.LOOP_PART]) == (30.0, 5.0, 10.0)
+    assert (whole["store (LevelDB, guard, journal)"], whole[profile.NATIVE_PART]) == (20.0, 14.0)
+    assert sum(profile.parts_us(rows, 60.0).values()) == pytest.approx(60.0)
 
 
 def test_a_profiles_columns_add_up_to_what_proc_says(monkeypatch: pytest.MonkeyPatch) -> None:
     spent = {
-        "validator-1": {"signatures": 10.0, profile.LOOP_ROOM: 2.0},
+        "validator-1": {"signatures": 10.0, profile.LOOP_PART: 2.0},
         "validator-2": {"signatures": 20.0},
-        "gateway": {profile.OTHER_ROOM: 3.0},
+        "gateway": {profile.OTHER_PART: 3.0},
         "bootnode": {},
     }
-    taken_us = {name: sum(rooms.values()) for name, rooms in spent.items()} | {"generator": 7.0}
+    taken_us = {name: sum(parts.values()) for name, parts in spent.items()} | {"generator": 7.0}
     figures = {
         "kind": "votes", "mode": "batch", "final": 1e6, "records_a_request": 500, "clients": 16, "per_second": 1.0,
         "processes": {name: {"us_a_record": us} for name, us in taken_us.items()},
@@ -65,14 +65,14 @@ def test_a_profiles_columns_add_up_to_what_proc_says(monkeypatch: pytest.MonkeyP
     }  # fmt: skip
     run = Run(figures, [], 0.0, 1.0, [], [])
     validator, gateway, bootnode, whole = profile.columns_of(run, spent).values()
-    assert validator == {"signatures": 15.0, profile.LOOP_ROOM: 1.0}
+    assert validator == {"signatures": 15.0, profile.LOOP_PART: 1.0}
     assert (sum(gateway.values()), sum(bootnode.values()), sum(whole.values())) == (3.0, 0.0, 42.0)
     text = profile.table_of(run, spent)
     assert "| **sum** | **16.0** | **3.0** | **0.0** | **42.0** |" in text
     other = profile.table_of_catch_up(
         {"kind": "catch-up", "mode": "ballots", "records": 10, "blocks": 2, "us_a_record": 5.0, "seconds": 1.0}
         | {"server_us_a_record": 1.0, "per_second": 10.0},
-        {profile.START_ROOM: 4.0, "execution": 1.0},
+        {profile.START_PART: 4.0, "execution": 1.0},
     )
     assert "| **sum** | **5.0** |" in other
     assert profile.sections(f"{text}\n\n{other}\n") == {"votes, batch": text, "catch-up, ballots": other}
@@ -84,8 +84,8 @@ def test_time_of_imports_and_before_the_sampler_is_the_starts() -> None:
         "/x/node/chain/block.py:<module>",
         "<frozen importlib._bootstrap>:_load",
     ]
-    assert profile.room_of(imported) == profile.room_of([START]) == profile.START_ROOM
-    assert profile.room_of(imported[:2]) == "codec (RLP, msgpack, JSON models)"
+    assert profile.part_of(imported) == profile.part_of([START]) == profile.START_PART
+    assert profile.part_of(imported[:2]) == "codec (RLP, msgpack, JSON models)"
 
 
 SAMPLED = """
@@ -115,12 +115,12 @@ def test_a_sampler_from_the_start_tells_all_that_a_process_took(tmp_path: Path) 
     assert start_us + sum(rows.values()) == pytest.approx(float(done.stdout), rel=0.05)
 
 
-def test_a_profiles_rooms_are_places_of_the_code() -> None:
-    """ROOMS names files of each package. If a file was renamed, its time would count for another package."""
+def test_a_profile_names_only_files_that_exist() -> None:
+    """If a file in PARTS were renamed, the profile would silently charge its time to the wrong part of the code."""
     root = Path(profile.__file__).resolve().parents[2]
-    rooms = ("merkle", "chain", "serving", "light", "node", "gateway")
-    files = [path.as_posix() for room in rooms for path in (root / room).rglob("*.py")]
-    own = [mark for _, marks in profile.ROOMS for mark in marks if mark.startswith(tuple(f"{room}/" for room in rooms))]
+    packages = ("merkle/", "chain/", "serving/", "light/", "node/", "gateway/")
+    files = [path.as_posix() for package in packages for path in (root / package).rglob("*.py")]
+    own = [mark for _, marks in profile.PARTS for mark in marks if mark.startswith(packages)]
     assert own
     assert [mark for mark in own if not any(mark in file for file in files)] == []
 
@@ -206,8 +206,8 @@ def test_runs_take_turns_one_that_fails_is_tried_again_and_no_run_begins_too_lat
     monkeypatch.setattr(time, "monotonic", lambda: now_s)
     session = targets.RunSeries([one, two], 3, 84.0, lambda: told.append(len(begun)))
     session.run()
-    # These five runs take 60 s, and the third run of `two` ends after 75 s. Another run of `one`, in place of the one
-    # that failed, would end after 85 s, but the limit is 84 s.
+    # These five runs take 60 s, and the third run of `two` ends at 75 s. A retry of the failed run would end at 85 s,
+    # which is past the limit of 84 s.
     turns = [("one", 1), ("two", 1), ("one", 2), ("two", 2), ("one", 3)]
     assert begun == [*turns, ("two", 3)]
     assert told == list(range(1, 7))  # results are saved after each run, so that an interruption loses none

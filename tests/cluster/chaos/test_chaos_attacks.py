@@ -42,7 +42,7 @@ async def test_no_door_but_the_networks_own_is_opened() -> None:
 def test_attacks_go_by_name_and_are_documented() -> None:
     assert parse_attacks("all") == parse_attacks("together") == tuple(ATTACKS)
     assert parse_attacks("gas, logs,gas") == ("gas", "logs")
-    with pytest.raises(ClusterError, match="--attack meteor: expected all, together, or some of nonces, "):
+    with pytest.raises(ClusterError, match="--attack meteor: expected all, together, or a comma-separated list"):
         parse_attacks("meteor")
     text = DOCUMENT.read_text()
     for name, attack in ATTACKS.items():

@@ -1,4 +1,4 @@
-"""The checker of `psephos chaos` on histories made by hand: it finds each bad one, and names the broken rule."""
+"""Tests the checker of `psephos chaos` with handwritten histories. It must name the rule that each bad one breaks."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -117,11 +117,11 @@ SENT = "every ballot on a disk was sent by a client"
 COUNTED = "the tally matches the ballots in the log"
 REFUSED = "a refused ballot is on no disk"
 RECEIPT = "a receipt names the record's place on the chain"
-DENIED = "an acknowledged ballot is never denied"
-ORDER = "a ballot confirmed before another was sent is not in a later block"
+DENIED = "no answer contradicts an earlier acknowledgement"
+ORDER = "a new ballot never lands in an earlier block than a confirmed one"
 GROW = "tallies never fall"
 TOLD = "a reported tally matches the ballots up to its block"
-ONE = "validators hold one chain"
+ONE = "all validators have the same chain"
 
 
 def _drop_confirmed(run: Run) -> None:

@@ -50,7 +50,7 @@ def test_only_the_wanted_faults_come(network: Network) -> None:
     assert {fault.kind for fault in plan} == {"pause", "blackout"}
     blackout = next(fault for fault in plan if fault.kind == "blackout")
     assert blackout.targets == ("validator-1", "validator-2", "validator-3")
-    with pytest.raises(ClusterError, match="expected some of kill, pause"):
+    with pytest.raises(ClusterError, match="expected a comma-separated list of kill, pause"):
         parse_kinds("kill,meteor")
     without_bootnode = replace(network, processes=network.processes[1:])
     assert draw_plan(1, 50.0, ("bootnode",), without_bootnode, every_s=1.0) == []
@@ -100,7 +100,7 @@ def test_what_is_wrong_on_a_disk_is_told(tmp_path: Path) -> None:
     assert "block 0 is another network's" in read_disk("v", chain.folder, stranger, ELECTION).faults
 
 
-# -- the picture -----------------------------------------------------------------------------------------------------
+# -- the chart -------------------------------------------------------------------------------------------------------
 
 
 def count_pixels(picture: bytes, colour: str) -> int:
@@ -138,4 +138,4 @@ def test_chaos_says_what_it_needs(tmp_path: Path) -> None:
     assert idle.returncode == 1
     assert "bootnode does not run: `psephos up --detach" in idle.stderr
     assert "--duration 1: must be at least 5" in psephos("chaos", "--duration", "1").stderr
-    assert "--faults meteor: expected some of" in psephos("chaos", "--faults", "meteor").stderr
+    assert "--faults meteor: expected a comma-separated list" in psephos("chaos", "--faults", "meteor").stderr

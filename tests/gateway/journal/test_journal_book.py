@@ -1,4 +1,4 @@
-"""Callers that wait for final records: each waits as long as it should, and is forgotten afterwards."""
+"""Tests waiting for records to become final: each wait ends on time, and its waiter is removed afterwards."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ from gateway.journal.book import TICK_S, Book, Item, wait_for_outcomes
 from light.records import Place
 from tests.support.records import make_ballot
 
-SLACK_S = 2.0  # a busy machine may be this late
+SLACK_S = 2.0  # tolerance for timers that fire late on a busy machine
 
 
 def items_of(count: int) -> list[Item]:

@@ -1,4 +1,4 @@
-"""Group commits, the spool behind the journal, and the promise that acknowledged records survive."""
+"""Tests group commits, the fallback from the journal to the spool, and that acknowledged records are never lost."""
 
 import asyncio
 import contextlib
@@ -111,7 +111,7 @@ async def test_more_ends_than_fit_a_frame_go_into_several(monkeypatch: pytest.Mo
 
 
 async def test_a_group_is_not_encoded_as_a_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    """If the disk is slow, one group may hold all waiting records, so their bytes must not be in memory twice."""
+    """With a slow disk, one group may hold all pending records. Encoding it at once would double the memory use."""
     encode, write = encode_accepted, Journal.write
     counts, most = {"encoded": 0, "written": 0}, [0]
 
@@ -176,8 +176,8 @@ async def test_with_nothing_durable_left_nothing_is_promised_and_it_recovers(
         assert await accept(durability, [number]) == []
     assert durability.storage is Storage.NONE
     assert caplog.text.count("no disk can be written") == 1, "a log that grows with each refusal fills a full disk"
-    assert len(sent) == 3, "what is not durable is not sent"
-    # Records that became final meanwhile are written as soon as a disk works again.
+    assert len(sent) == 3, "only durable records are sent"
+    # If a record becomes final while both disks are down, its outcome is written as soon as one works again.
     first[0].outcome, first[0].place = Outcome.ACCEPTED, PLACE
     durability.settle(PLACE, first[:1])
     failing = False
@@ -244,7 +244,7 @@ def test_what_was_acknowledged_survives_failing_disks_and_power_loss(
 async def test_moving_in_several_groups_deletes_nothing_that_is_not_yet_written_anew(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """If the power fails, the old segments may hold the only copy of records that later groups were to write."""
+    """If the power fails partway through a rewrite, the old segments hold the only copy of the remaining records."""
     monkeypatch.setattr(module, "GROUP_BYTES_MAX", 1)  # so each record gets its own group and segment
     for step in range(1, 60):
         disk = FragileDisk()
@@ -258,7 +258,7 @@ async def test_moving_in_several_groups_deletes_nothing_that_is_not_yet_written_
         found = recovered(disk.after_power_loss(random.Random(step)))
         assert {n for n, item in found.items() if item.pending} == set(range(8)), step
         disk.off_at = None
-        if step == 59:  # no operation is left at which the power could fail
+        if step == 59:  # in the last run, the rewrite finishes before the power fails
             await accept(durability, [8])
-            assert len(disk.names(JOURNAL)) < 16, "what was written anew is deleted with the next group"
+            assert len(disk.names(JOURNAL)) < 16, "the next write deletes the old copies of rewritten records"
         await durability.stop()

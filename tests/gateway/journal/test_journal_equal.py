@@ -1,4 +1,4 @@
-"""A ballot equal to one on the chain counts as that ballot, even after a restart, and whichever record id it has."""
+"""Tests that a duplicate of a ballot on the chain resolves to that ballot, under any record id and after a restart."""
 
 from collections.abc import Callable, Sequence
 from copy import deepcopy
@@ -58,7 +58,7 @@ def recovered(disk: FragileDisk) -> tuple[Item, Book]:
 
 
 async def settle_as_standing(disk: FragileDisk) -> Durability:
-    """Accept one ballot, and settle it as a repetition of an equal ballot with another record id."""
+    """Accept the ballot OWN, then settle it as a duplicate of STANDING, which has a different record id."""
     durability = open_on(disk, [])
     await durability.start()
     book, item = Book(), Item(OWN, 1)

@@ -74,9 +74,9 @@ def test_what_was_synced_is_replayed_after_power_loss_at_any_operation(
 ) -> None:
     chance = random.Random(seed)
     disk = FragileDisk(off_at=off_at, refuse=lambda operation, count, path: count in refused and operation != "unlink")
-    written: dict[int, int] = {}  # number → sequence number of each acknowledged ballot
+    written: dict[int, int] = {}  # maps each acknowledged ballot's number to its sequence number
     tried: set[int] = set()
-    settled: set[int] = set()  # ballots whose outcome was handed to the disk
+    settled: set[int] = set()  # ballots whose outcome was passed to the journal, but may not be synced
     try:
         journal = Journal(FOLDER, DOMAIN, disk=disk, segment_bytes=segment_bytes, segments_kept=0, salt=lambda: 5)
         number = 0
@@ -105,7 +105,7 @@ def test_what_was_synced_is_replayed_after_power_loss_at_any_operation(
     assert set(written) - settled <= set(pending), "an acknowledged record is lost"
     assert set(pending) <= tried
     assert len(set(pending)) == len(pending)
-    # After a restart the journal goes on: the second run appends to the first, and the third run reads both.
+    # The journal stays usable after a restart: a replay finds both the old records and newly written ones.
     second = Journal(FOLDER, DOMAIN, disk=survivor, salt=lambda: 6)
     assert second.next_sequence == replayed.next_sequence
     write_ballots(second, range(1000, 1003))

@@ -1,4 +1,4 @@
-"""A validator learns of its own wrong clock from a majority; no minority makes a correct clock look wrong."""
+"""A validator detects that its clock is wrong if a majority disagrees with it. A minority cannot cause an alarm."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -11,7 +11,7 @@ ERRORS_S = st.one_of(st.integers(-TOLERANCE_S, TOLERANCE_S), st.integers(-(10**6
 
 
 def clocks(errors_s: list[int], known: int) -> tuple[Clocks, tuple[bytes, ...]]:
-    """Validator 0's view of clocks with these errors, after it has heard from the first `known` other validators."""
+    """Return validator 0's `Clocks` after observing `known` others. Validator i's clock is off by `errors_s[i]`."""
     validators = tuple(bytes([number]) * 20 for number in range(len(errors_s)))
     found = Clocks(validators[0], TOLERANCE_S)
     for number in range(1, known + 1):

@@ -1,4 +1,4 @@
-"""A single engine that hears exactly the messages of a test, to check rules that seldom matter in a healthy network."""
+"""Feeds scripted messages to a single engine, to test rules that seldom matter in a healthy network."""
 
 from collections.abc import Iterable
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""The signed bytes, the encoded messages, and the proof in a certificate."""
+"""Tests the bytes that validators sign, the encoding of messages, and the verification of certificates."""
 
 import contextlib
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""The sign guard: its rules, its file after any damage, and a lost or outdated guard in the engine."""
+"""Tests the sign guard's rules, the replay of damaged files, and how the engine handles a lost or outdated guard."""
 
 import zlib
 from collections.abc import Iterator
@@ -58,7 +58,7 @@ def wishes(draw: st.DrawFn) -> Step:
 
 
 def obey(guard: GuardState, steps: list[Step]) -> tuple[list[Step], bytes]:
-    """The statements that the guard allowed, and the bytes of its file."""
+    """Sign each step that the guard allows. Returns the allowed steps and the content of the guard file."""
     passed, data = [], create_records(COUNCIL.domain, ME)
     for statement, proof in steps:
         if guard.may_sign(statement, proof):
@@ -116,8 +116,8 @@ def test_a_torn_tail_is_cut_to_the_last_whole_record(steps: list[Step], data: st
     cut = data.draw(st.integers(ends[0], len(image)))
     torn = image[:cut]
     if cut not in ends:
-        torn += bytes(data.draw(st.integers(0, 30)))  # the file grew before the data was written
-    whole = max(end for end in ends if torn[:end] == image[:end])  # a record may end in zeros itself
+        torn += bytes(data.draw(st.integers(0, 30)))  # a crash can leave zeros in place of unwritten data
+    whole = max(end for end in ends if torn[:end] == image[:end])  # the added zeros may complete a record
     assert replay(torn, COUNCIL.domain, ME)[1] == whole
 
 
@@ -149,11 +149,12 @@ def test_nobodys_transaction_makes_a_torn_tail_look_corrupt() -> None:
     later = fresh_guard()
     later.sequence = 9
     later.note_lost()
-    forged = b"".join(later.flush())  # a complete record, later than all in the file
+    forged = b"".join(later.flush())  # a valid record with a higher sequence number than any in the file
     image, torn = torn_with(forged, MARK)
     assert forged in torn
     assert replay(torn, COUNCIL.domain, ME)[1] == len(image)
-    with pytest.raises(GuardCorrupt, match="not its end"):  # older files all have the same mark, so it can be forged
+    # Files of version 1 all use the same public mark, so a transaction can forge a record in them.
+    with pytest.raises(GuardCorrupt, match="a torn write cannot explain it"):
         replay(torn_with(forged, b"PSG1")[1], COUNCIL.domain, ME)
 
 
@@ -170,7 +171,7 @@ def test_damage_in_the_middle_is_found_by_the_files_own_mark() -> None:
     assert (again, again.mark) == (guard, MARK), "a compacted file keeps its mark"
     damaged = bytearray(image + b"".join(records))
     damaged[len(image) + 20] ^= 1
-    with pytest.raises(GuardCorrupt, match="not its end"):
+    with pytest.raises(GuardCorrupt, match="a torn write cannot explain it"):
         replay(bytes(damaged), COUNCIL.domain, ME)
 
 
@@ -264,7 +265,7 @@ def test_a_lost_guard_signs_only_above_two_more_than_the_others_heads() -> None:
 
 
 def test_a_floor_holds_for_the_set_that_was_asked_for_it() -> None:
-    """The old validators confirmed the height above which this one may sign. New validators must confirm it again."""
+    """The floor comes from the heads that the validators report. If the validators change, it must be found again."""
     guard = replay(create_records(COUNCIL.domain, ME, lost=True), COUNCIL.domain, ME)[0]
     engine, chain = engine_of(guard), list(heads(9))
     for i in (1, 2, 3):
@@ -273,7 +274,7 @@ def test_a_floor_holds_for_the_set_that_was_asked_for_it() -> None:
     assert (engine.status().guard_lost, engine.status().guard_floor) == (False, 5)
     newcomers = tuple(sorted((ME, *(bytes([number]) * 20 for number in (0xE0, 0xE1, 0xE2)))))
     renewed = [Head(head.header, newcomers) for head in chain]
-    assert engine.step(HeadAdvanced(renewed[3]), now_ms=3).guard, "that the floor is no floor any more is durable"
+    assert engine.step(HeadAdvanced(renewed[3]), now_ms=3).guard, "the loss of the floor must be written to disk"
     assert engine.status().guard_lost
     again = engine_of(replay(guard.snapshot_records(), COUNCIL.domain, ME)[0], renewed[3])
     for each in (engine, again):
@@ -385,12 +386,12 @@ def test_a_validator_with_a_stale_guard_rejoins_and_never_contradicts_itself() -
         assert not victim.engine.status().guard_lost
         network.crash(network.nodes[(seed + 1) % 4], down_ms=10**9)
         alive = [node for node in network.nodes if node.engine is not None]
-        assert network.run(20_000, lambda: min(n.head.number for n in alive) >= target + 8), "it is needed, and signs"  # noqa: B023
+        assert network.run(20_000, lambda: min(n.head.number for n in alive) >= target + 8), "the victim must sign"  # noqa: B023
 
 
 @pytest.mark.parametrize(("count", "at_once", "later"), [(1, 0, 0), (2, 1, 1), (3, 2, 1), (4, 3, 2), (7, 6, 4)])
 def test_after_a_start_nothing_is_signed_before_the_others_are_heard(count: int, at_once: int, later: int) -> None:
-    """A validator waits for all others or, after the length of a round, for enough of them to form a quorum with it."""
+    """A validator first waits for all others. After one round timeout, a quorum (counting itself) is enough."""
     council = Council(count)
     me, *others = council.validators
     for needed, now_ms in ((at_once, 999), (later, 1_000)):

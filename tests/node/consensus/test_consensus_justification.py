@@ -43,7 +43,7 @@ def test_round_zero_takes_a_fresh_block_of_its_proposer(council: Council) -> Non
     refused(council.proposal(0, council.block(0), (stray,)), council, "must not carry a justification")
     refused(Message(proposal.signed), council, "without its block")
     other = make_header(council.block(0).header, council.validators[2])
-    refused(council.proposal(0, Block(other)), council, "does not continue the head")
+    refused(council.proposal(0, Block(other)), council, "does not extend the head")
     refused(with_attachments(proposal, block=council.block(0, salt=9)), council, "statement about another")
 
 
@@ -66,7 +66,7 @@ def test_higher_rounds_need_a_quorum_of_round_changes(council: Council) -> None:
 
 
 def test_a_fresh_block_in_a_higher_round_is_its_own_proposers(council: Council) -> None:
-    refused(council.proposal(2, council.block(1), changes(council, 2, {})), council, "whose miner is not the proposer")
+    refused(council.proposal(2, council.block(1), changes(council, 2, {})), council, "is not the proposer of round 2")
 
 
 def test_a_fresh_block_may_not_come_where_anybody_has_prepared(council: Council) -> None:
@@ -127,7 +127,7 @@ def test_round_changes_prove_what_they_claim(council: Council) -> None:
     refused(Message(unprepared.signed, Attachments(block)), council, "claims to have prepared none")
     not_below = council.say(0, MessageKind.ROUND_CHANGE, 1, block.hash, 1)
     attached = Attachments(block, (), council.prepares(1, block))
-    refused(Message(not_below.signed, attached), council, "ROUND_CHANGE to 1 claims a block of round 1")
+    refused(Message(not_below.signed, attached), council, "to round 1 cannot claim a block prepared in round 1")
 
 
 def test_commits_do_not_pass_for_prepares(council: Council) -> None:
@@ -140,5 +140,5 @@ def test_a_body_must_be_the_one_that_the_header_names(council: Council) -> None:
     block = council.block(0)
     check_body(block)
     other = Block(replace(block.header, transactions_root=bytes(32)))
-    with pytest.raises(InvalidMessage, match="not those that its header names"):
+    with pytest.raises(InvalidMessage, match="do not match its header"):
         check_body(other)

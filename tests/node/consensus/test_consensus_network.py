@@ -1,4 +1,4 @@
-"""Networks of engines under seeded faults: always one block hash per height, and progress once the faults end."""
+"""Simulates networks with random faults. The engines must never fork, and must make progress once the faults end."""
 
 import itertools
 

@@ -1,4 +1,7 @@
-"""Overrides and changed validators in the guard, justification and engine: votes by lost validators bind nobody."""
+"""Tests how the guard, the justification rules and the engine handle overrides and changes of validators.
+
+After an override, votes cast under the old validator set are no longer binding.
+"""
 
 from dataclasses import replace
 
@@ -76,7 +79,7 @@ def test_an_override_is_noted_once() -> None:
     guard.flush()
     guard.note_override(1, OVERRIDE.digest)
     assert guard.flush() == ()
-    assert guard.prepared == committed, "what the chosen validators prepared is a promise as any other"
+    assert guard.prepared == committed, "a block prepared under the override must stay binding"
     guard.note_override(1, DIGESTS[0])  # a second override names other validators, so these votes are void
     assert [guard.prepared, guard.round] == [None, 4]
 
@@ -134,7 +137,7 @@ def test_only_an_empty_block_that_names_the_chosen_set_is_taken() -> None:
 
 
 def test_what_was_prepared_among_the_lost_justifies_nothing_even_with_enough_of_the_chosen() -> None:
-    """The override leaves so few validators that their old PREPAREs are a quorum now. A liar must not use them."""
+    """After the override, two old PREPAREs are enough for a quorum. They must still not justify a ROUND-CHANGE."""
     committee = Committee(OLD.domain, GENESIS, CHOSEN, RECOVER, OVERRIDE)
     block = Block(make_header(GENESIS, proposer(CHOSEN, 1, 0)))
     statement = Statement(MessageKind.ROUND_CHANGE, 1, 1, block.hash, 0)
@@ -183,7 +186,7 @@ def test_a_survivor_begins_with_a_round_change_above_all_that_it_signed() -> Non
     assert bench.engine.status().round == 3
     # The records also contain everything that `stuck_guard` noted, so a replay can begin with an empty guard.
     written, _ = replay(create_records(OLD.domain, ME) + b"".join(bench.records), OLD.domain, ME)
-    assert written.overridden == Overridden(1, 3, OVERRIDE.digest), "synced before that signature left"
+    assert written.overridden == Overridden(1, 3, OVERRIDE.digest), "the override must be recorded in the guard"
 
 
 def test_a_survivor_that_signed_nothing_there_begins_as_ever() -> None:

@@ -1,4 +1,4 @@
-"""Catching up: tests the planner of fetches with a simple model of honest and dishonest peers."""
+"""Tests how the `Syncer` catches up, using a simple model of honest and dishonest peers."""
 
 import random
 

@@ -59,7 +59,7 @@ def test_who_came_to_us_before_we_knew_where_to_dial_is_not_dialled() -> None:
 
 
 def test_sessions_that_do_not_last_count_as_failures() -> None:
-    """Two processes with one key replace each other's sessions; that must not happen a hundred times a second."""
+    """Short sessions increase the back-off. Otherwise, two processes with the same key could reconnect nonstop."""
     plan = plan_of()
     for now_ms in range(0, 700, 100):
         plan.opened(PEER, now_ms=now_ms)

@@ -50,12 +50,12 @@ async def test_found_through_the_bootnode_and_without_it_after_a_restart(crowd: 
         nodes = [await crowd.start(number, domain=domain, bootnodes=[url]) for number in (1, 2, 3)]
         everybody = {node.address for node in nodes}
         await until(lambda: all(node.connected_to() == everybody - {node.address} for node in nodes))
-    # The bootnode is dead now. The cluster goes on, while validator 3 stops and returns on another port.
+    # The bootnode is now down. Validator 3 restarts on another port, while the other two keep running.
     third = nodes.pop()
     await crowd.stop(third)
     await until(lambda: all(third.address not in node.connected_to() for node in nodes))
     assert all(len(node.connected_to()) == 1 for node in nodes)
-    # The others know only the old port of validator 3, which must use its own file of peers to reach them.
+    # The other nodes know only validator 3's old port, so validator 3 must dial them, using its peers file.
     again = await crowd.start(3, domain=domain, bootnodes=[url])
     assert again.port != third.port
     await until(lambda: again.connected_to() == everybody - {again.address})
@@ -63,7 +63,7 @@ async def test_found_through_the_bootnode_and_without_it_after_a_restart(crowd: 
 
 
 async def test_a_restart_with_a_clock_that_was_ahead_announces_itself(crowd: Crowd, tmp_path: Path) -> None:
-    """Sequence numbers are times, so our old record may have one from the future. The new record gets a higher one."""
+    """Sequence numbers are timestamps. A new record must replace an old one even if that is dated in the future."""
     bootnode, domain = real_bootnode(tmp_path)
     ahead = sign_record(
         key_of(1),
@@ -79,10 +79,10 @@ async def test_a_restart_with_a_clock_that_was_ahead_announces_itself(crowd: Cro
     assert bootnode._table.records()[0].sequence == ahead.sequence + 1
 
 
-async def test_a_record_from_a_clock_that_was_ahead_is_made_anew(
+async def test_a_record_from_a_clock_that_was_ahead_is_replaced(
     crowd: Crowd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The old record would be valid for 30 hours too long, so the bootnode refuses it, and a new one is made."""
+    """A bootnode would refuse a record signed while the clock was 30 hours ahead, so the node signs a new record."""
     bootnode, domain = real_bootnode(tmp_path)
     real_time = time.time
     monkeypatch.setattr("node.p2p.discovery.time.time", lambda: real_time() + 30 * 3600)
@@ -146,11 +146,11 @@ async def test_a_lying_bootnode_vouches_for_nobody(crowd: Crowd) -> None:
         records = [
             "nonsense",
             {},
-            record_document(replace(genuine, endpoints=(trap_endpoint,), sequence=99)),  # altered
-            record_document(replace(record(99, trap_endpoint), address=key_of(3).address)),  # another's name
+            record_document(replace(genuine, endpoints=(trap_endpoint,), sequence=99)),  # altered after signing
+            record_document(replace(record(99, trap_endpoint), address=key_of(3).address)),  # a forged address
             record_document(record(3, trap_endpoint, Domain(1, DOMAIN.genesis_hash))),  # another network
             record_document(record(99, trap_endpoint)),  # a stranger's genuine record
-            record_document(record(1, trap_endpoint)),  # seems to be our own record: the test knows our key
+            record_document(record(1, trap_endpoint)),  # signed with the key of the node under test
             record_document(genuine),
         ]
         return web.json_response({"records": records})
@@ -185,7 +185,7 @@ async def test_a_genuine_record_that_leads_to_somebody_else_gains_nothing(crowd:
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
 async def test_a_bootnode_cannot_send_us_elsewhere(crowd: Crowd, method: str) -> None:
-    """A redirect could make this node send requests to hosts that only it can reach."""
+    """The node does not follow redirects, since a bootnode could use them to reach hosts on the node's network."""
     elsewhere: list[str] = []
     redirected = 0
 
@@ -218,7 +218,7 @@ async def flood(_request: web.Request) -> web.StreamResponse:
 
 
 async def test_it_stops_though_a_peer_is_lost_in_that_moment(crowd: Crowd) -> None:
-    """The wake-up and the cancellation come in the same turn of the event loop; the cancellation must not get lost."""
+    """`stop` must cancel the discovery task even if `hurry` wakes that task in the same pass of the event loop."""
 
     async def answer(_request: web.Request) -> web.Response:
         return web.json_response({"records": []})
@@ -227,7 +227,7 @@ async def test_it_stops_though_a_peer_is_lost_in_that_moment(crowd: Crowd) -> No
         node = await crowd.start(1, bootnodes=[url], policy=replace(QUICK, announce_first_ms=60_000))
         discovery = node.network._discovery
         await until(lambda: discovery._record is not None)
-        await asyncio.sleep(0.1)  # the first round is over, and discovery waits for an event
+        await asyncio.sleep(0.1)  # lets the first poll finish, so that the discovery task is sleeping
         discovery.hurry()
         async with asyncio.timeout(5):
             await discovery.stop()

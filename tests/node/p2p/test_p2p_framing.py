@@ -1,4 +1,4 @@
-"""Frames and the send queue: however the stream is cut, it gives the same frames, and every limit holds."""
+"""Tests framing and the send queue: a stream gives the same frames however it is split, and all limits hold."""
 
 from collections import deque
 

@@ -1,4 +1,4 @@
-"""The identity that a TLS certificate proves, and its limits, tested without sockets."""
+"""Tests, without sockets, what a TLS certificate does and does not prove about a peer's identity."""
 
 import ssl
 import time
@@ -70,7 +70,7 @@ def test_any_bytes_prove_nothing(data: bytes) -> None:
 
 @given(st.integers(0, len(LEAF) * 8 - 1))
 def test_no_bit_of_a_claim_can_be_changed(bit: int) -> None:
-    """A changed certificate that still proves the address must have the same TLS key and expiry."""
+    """Flip one bit of a certificate. If it still proves the same address, its TLS key and expiry must be unchanged."""
     changed = bytearray(LEAF)
     changed[bit // 8] ^= 1 << bit % 8
     try:

@@ -113,7 +113,7 @@ async def test_a_handler_that_refuses_a_message_drops_the_peer(crowd: Crowd) -> 
 
 
 async def test_what_arrives_after_the_end_is_not_read(crowd: Crowd) -> None:
-    """After a session's end, both event loops may still deliver data that their TLS layers had read before."""
+    """asyncio and uvloop may both deliver buffered TLS data after a session has ended. That data is ignored."""
     first, second = await pair(crowd)
     connection = first.network._peers[second.address]
     first.network.drop(second.address, "enough")
@@ -169,14 +169,14 @@ async def test_a_peer_that_never_says_hello_is_dropped(crowd: Crowd) -> None:
 
 
 async def chatter(peer: HandMadePeer) -> None:
-    """Send pings without end, and never read."""
+    """Send pings forever, and never read."""
     while True:
         await asyncio.to_thread(peer.send, encode_frame(FrameKind.STATUS, b"here I am"))
         await asyncio.sleep(0.05)
 
 
 async def test_a_peer_that_reads_nothing_is_dropped(crowd: Crowd) -> None:
-    """The peer sends, so it is not dead, but it never reads. Meanwhile, bulk messages are refused, not buffered."""
+    """The peer keeps sending pings but never reads. Once its send queue is full, bulk messages are refused."""
     first = await crowd.start(1, policy=replace(QUICK, lane_bytes_max=8 * 1024 * 1024))
     peer = await hand_made(crowd, first)
     talking = asyncio.create_task(chatter(peer))
@@ -230,7 +230,7 @@ async def test_reconnects_after_a_restart(crowd: Crowd) -> None:
 
 
 async def test_a_restarted_peer_replaces_its_old_connection(crowd: Crowd) -> None:
-    """The old connection is dead, but this node has not noticed it yet, since the silence has just begun."""
+    """The old connection has missed a ping but has not timed out yet. The new connection replaces it anyway."""
     first = await crowd.start(1)
     old = await hand_made(crowd, first)
     await until(lambda: all(connection.is_silent() for connection in first.network._connections))
@@ -314,8 +314,8 @@ async def test_a_clock_that_was_ahead_and_is_set_right_strands_nobody(
     await until(lambda: third.connected_to() == {first.address, ahead.address})
 
 
-async def test_strangers_cannot_use_up_the_handshakes_for_good(crowd: Crowd) -> None:
-    """Connections without a handshake are limited in number and time, so members can connect afterwards."""
+async def test_strangers_cannot_use_up_the_handshakes_permanently(crowd: Crowd) -> None:
+    """Connections that never start a handshake are refused or time out, so members can still connect later."""
     first = await crowd.start(1, policy=replace(QUICK, handshakes_max=3, handshake_ms_max=300))
     idle = [await asyncio.open_connection("127.0.0.1", first.port) for _ in range(6)]
     for reader, writer in idle:

@@ -65,7 +65,7 @@ def test_both_sides_agree_on_a_version_or_both_refuse(first: list[int], second: 
 
 
 def test_a_hello_of_a_later_version_may_look_different() -> None:
-    """The first two fields of a hello give its versions. The others are read only if a known version is agreed on."""
+    """A hello starts with a version range. Its other fields are parsed only if both sides share a version."""
     frame = encode_frame(FrameKind.HELLO, msgpack.packb([2, 3, ["anything"], None]))
     with pytest.raises(WrongVersion, match="2 to 3"):
         session().receive(frame, now_ms=0)
@@ -190,14 +190,14 @@ def test_our_own_sleep_is_not_the_peers_silence() -> None:
     silent = opened()
     silent.tick(now_ms=60_000)
     for now_ms in range(60_250, 64_001, 250):
-        silent.tick(now_ms=now_ms)  # one second of the silence came before the sleep
+        silent.tick(now_ms=now_ms)  # the pause itself counted as only one second of silence
     with pytest.raises(PeerTimeout, match="silent"):
         silent.tick(now_ms=64_250)
 
 
 @given(st.lists(st.tuples(st.integers(1, 500), st.integers(0, 200)), min_size=1, max_size=50))
-def test_whoever_waits_as_told_keeps_the_rate(bursts: list[tuple[int, int]]) -> None:
-    """A peer may send one second's frames at once. It never waits longer than a burst takes at the permitted rate."""
+def test_pausing_for_wait_ms_enforces_the_rate_limit(bursts: list[tuple[int, int]]) -> None:
+    """Pausing for `wait_ms` keeps a peer within the rate limit. No pause is longer than the last burst requires."""
     ours = session(limits=SessionLimits(frames_per_s_max=100))
     ours.receive(session().opening(), now_ms=0)
     now_ms, frames_count = 0, 1

@@ -42,7 +42,7 @@ def good_leaf(session_key: Ed25519PrivateKey, *, number: int = MEMBER, life_s: i
 
 
 def reissued(leaf: bytes, *, issuer: Ed25519PrivateKey, session_key: Ed25519PublicKey) -> bytes:
-    """The certificate `leaf` with its claim, but with another TLS key, `session_key`, and signed by `issuer`."""
+    """Copy the identity claim of `leaf` into a new certificate for the TLS key `session_key`, signed by `issuer`."""
     old = x509.load_der_x509_certificate(leaf)
     builder = (
         x509.CertificateBuilder(issuer_name=old.issuer, subject_name=old.subject, public_key=session_key)
@@ -75,7 +75,7 @@ async def assert_refused(server: Node, context: ssl.SSLContext | None, data: byt
 
 
 async def test_a_member_is_heard(crowd: Crowd) -> None:
-    """The control: with a good certificate, the same attempt reaches the handler."""
+    """Control case for the tests below: with a valid certificate, the message reaches the handler."""
     server = await crowd.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
     context = leaf_context(good_leaf(session_key), session_key)
@@ -101,7 +101,7 @@ async def test_2_no_certificate(crowd: Crowd) -> None:
 
 
 async def test_3_another_issuer(crowd: Crowd) -> None:
-    """A member's certificate with its claim, but signed by another authority than the network's."""
+    """A member's certificate is refused if it was not issued by the network's certificate authority."""
     server = await crowd.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
     leaf = reissued(good_leaf(session_key), issuer=Ed25519PrivateKey.generate(), session_key=session_key.public_key())
@@ -109,7 +109,7 @@ async def test_3_another_issuer(crowd: Crowd) -> None:
 
 
 async def test_4_a_claim_for_anothers_key(crowd: Crowd) -> None:
-    """A member's claim, copied from its real certificate into a certificate for the thief's own TLS key."""
+    """An attacker copies a member's identity claim into a certificate for another TLS key, and is refused."""
     server = await crowd.start(SERVER)
     thief = Ed25519PrivateKey.generate()
     leaf = reissued(
@@ -132,7 +132,7 @@ async def test_5_expired(crowd: Crowd, life_s: int) -> None:
 
 
 async def test_5_not_valid_for_longer_than_was_claimed(crowd: Crowd) -> None:
-    """The authority's key is public, so anybody can sign a later expiry. The node key has signed the true one."""
+    """Anybody can reissue a certificate with a later expiry. It is refused, because the node key signs the expiry."""
     server = await crowd.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
     expired = x509.load_der_x509_certificate(good_leaf(session_key, life_s=-60))

@@ -115,7 +115,7 @@ async def test_traces_show_instructions_and_calls(rpc: Caller, operator: Caller,
         if before["depth"] == after["depth"] and not before["op"].endswith("CALL"):
             assert before["gas"] - before["gasCost"] == after["gas"]
     stored = next(step for step in steps if step["op"] == "SSTORE")
-    assert stored["storage"] == {"0".zfill(64): "2".zfill(64)}  # the block's first transaction has stored 1
+    assert stored["storage"] == {"0".zfill(64): "2".zfill(64)}  # an earlier call had set the counter to 1
 
     top = await operator("debug_traceTransaction", sent_hash, {"tracer": "callTracer"})
     assert (top["type"], top["to"], int(top["gasUsed"], 16)) == ("CALL", "0x" + caller.hex(), gas)

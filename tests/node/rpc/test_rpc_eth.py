@@ -1,4 +1,4 @@
-"""`eth_` methods over HTTP, on a chain made by the real ledger, against rlp, eth-account and the trie library."""
+"""Tests the `eth_` methods over HTTP on a real ledger. Results are checked with rlp, eth-account and trie."""
 
 from typing import Any
 
@@ -436,7 +436,7 @@ async def test_health_and_readiness(rpc: Caller, node: LoneNode) -> None:
     assert health.status_code == 200
     assert health.json() == {"status": "ok", "name": node.name, "height": 0, "head": hx(node.chain.head.hash)}
     assert (await rpc.http.get(rpc.url + "/ready")).status_code == 200
-    node.readiness = (False, "1 of 3 validators within reach, and a quorum is 2")
+    node.readiness = (False, "only 1 of 3 validators are reachable, but a quorum needs 2")
     ready = await rpc.http.get(rpc.url + "/ready")
     assert (ready.status_code, ready.json()) == (503, {"ready": False, "reason": node.readiness[1], "concerns": []})
     assert len(VALIDATOR_KEYS) == 3

@@ -35,7 +35,7 @@ async def test_a_search_gives_way(node: LoneNode) -> None:
         node.include()
     search = LogSearch(Blocks(node.chain, Limits()), Limits())
     everything = LogQuery(BlockRef(height=0), BlockRef(tag="latest"), frozenset(), ())
-    original, pacing.READ_SLICE_S = pacing.READ_SLICE_S, 0.0  # a slice of 0 s is always over
+    original, pacing.READ_SLICE_S = pacing.READ_SLICE_S, 0.0  # makes the search yield at every opportunity
     try:
         assert await turns_during(asyncio.create_task(search.all(everything))) >= 60
     finally:
@@ -210,7 +210,7 @@ async def test_the_cache_of_blocks_is_bounded_in_number_and_bytes(node: LoneNode
 async def test_a_batch_ends_when_its_caller_has_gone(
     server: RpcServer, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
-    """Callers must not keep a node busy by sending batches and leaving. Tests both HTTP and the fast lane."""
+    """A caller must not keep a node busy by sending a batch and disconnecting. Covers aiohttp and the fast lane."""
     calls, begun, over = list[object](), asyncio.Event(), asyncio.Event()
     called, answer = Dispatcher._call, Dispatcher.answer
 

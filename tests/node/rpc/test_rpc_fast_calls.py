@@ -1,4 +1,4 @@
-"""JSON-RPC calls in the fast lane are answered in order, in time, and to the end."""
+"""JSON-RPC calls in the fast lane: the order of answers, timeouts, disconnects, shutdown and limits."""
 
 import asyncio
 import contextlib
@@ -32,7 +32,7 @@ async def answer_of(reader: asyncio.StreamReader) -> Answer:
         return status, fields, orjson.loads(await reader.readexactly(int(fields["Content-Length"])))
 
 
-# -- in order ----------------------------------------------------------------------------------------------------
+# -- order of answers --------------------------------------------------------------------------------------------
 
 
 async def test_more_may_come_behind_a_call_that_waits_than_are_queued(fast_lane: list[bytes]) -> None:
@@ -42,8 +42,8 @@ async def test_more_may_come_behind_a_call_that_waits_than_are_queued(fast_lane:
         await until(lambda: fast_lane, "it is taken")
         writer.write(b"".join(post(call(id_=number)) for number in range(70)))
         assert [(await answer_of(reader))[2]["id"] for _ in range(71)] == ["first", *range(70)]
-        assert len(fast_lane) == 1, "what came early is aiohttp's"
-        for number in range(40):  # each call reuses one place in the parser's queue
+        assert len(fast_lane) == 1, "aiohttp handles the calls that arrived while the first was waiting"
+        for number in range(40):  # each call must free its slot in the HTTP parser's queue
             writer.write(post(call(id_=number)))
             assert (await answer_of(reader))[2]["id"] == number
         assert len(fast_lane) == 41
@@ -79,7 +79,7 @@ async def test_a_websocket_may_follow_calls(fast_lane: list[bytes]) -> None:
         writer.close()
 
 
-# -- in time -----------------------------------------------------------------------------------------------------
+# -- timeouts and idle connections -------------------------------------------------------------------------------
 
 
 async def test_a_call_that_waits_has_its_deadline(fast_lane: list[bytes]) -> None:
@@ -161,11 +161,11 @@ async def test_a_connection_that_is_used_is_not_idle(fast_lane: list[bytes]) -> 
         writer.close()
 
 
-# -- to the end --------------------------------------------------------------------------------------------------
+# -- disconnects, shutdown and errors ----------------------------------------------------------------------------
 
 
 async def test_a_call_goes_on_whose_caller_has_gone(fast_lane: list[bytes], caplog: pytest.LogCaptureFixture) -> None:
-    gc.collect()  # collect failed tasks of earlier tests, which log an error now
+    gc.collect()  # failed tasks of earlier tests log an error when collected, so collect them first
     caplog.clear()
     calls, node = Calls(), LoneNode()
     async with served(node=node, calls=calls) as server:
@@ -185,7 +185,7 @@ async def test_a_call_goes_on_whose_caller_has_gone(fast_lane: list[bytes], capl
 async def test_who_waits_while_the_node_stops_is_answered(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch, shutdown_s: float, wait_ms: int
 ) -> None:
-    """As in aiohttp, a stopping node waits twice for up to SHUTDOWN_S: for answers, then for open connections."""
+    """Like aiohttp, a stopping node waits up to SHUTDOWN_S for answers, and as long again for open connections."""
     monkeypatch.setattr("node.rpc.listener.SHUTDOWN_S", shutdown_s)
     node = LoneNode()
     async with served(node=node) as server:
@@ -291,7 +291,7 @@ async def test_a_mistake_of_ours_ends_one_connection_alone(
 async def test_a_connection_ends_whose_call_is_given_up(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As in aiohttp, the connection ends, since nobody would answer the call any more."""
+    """A cancelled call will never be answered, so the node closes the connection, as aiohttp does."""
 
     async def given_up(self: LoneNode, transactions: Any) -> Any:
         raise asyncio.CancelledError  # as if the awaited task was cancelled

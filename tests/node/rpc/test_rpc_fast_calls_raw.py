@@ -1,4 +1,4 @@
-"""JSON-RPC calls get the same answer in the fast lane as from aiohttp, whatever the bytes and however they are cut."""
+"""The fast lane and aiohttp give the same answer to any JSON-RPC request, however its bytes are split into pieces."""
 
 import gzip
 import re

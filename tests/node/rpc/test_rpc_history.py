@@ -75,7 +75,8 @@ async def test_evidence_can_be_checked_by_whoever_reads_it(node: LoneNode, rpc: 
     node.include()
     assert await rpc("poa_getEvidence", "0x0", "latest") == []
     node.chain.keep_evidence(equivocation(node, 1, MessageKind.PREPARE))
-    node.chain.keep_evidence(equivocation(node, 2, MessageKind.ROUND_CHANGE, prepared_round=0))  # not final yet
+    # Block 2 is not final yet, but evidence at its height is returned too.
+    node.chain.keep_evidence(equivocation(node, 2, MessageKind.ROUND_CHANGE, prepared_round=0))
     found = await rpc("poa_getEvidence", "0x0", "latest")
     assert [(one["height"], one["round"], one["step"]) for one in found] == [
         ("0x1", "0x2", "PREPARE"),

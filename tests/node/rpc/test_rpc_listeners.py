@@ -92,7 +92,7 @@ def test_the_secrets_file_is_made_once_and_is_its_owners_alone(tmp_path: Path) -
             read_or_make_secret(path, "the secret")
 
 
-# -- what is answered where --------------------------------------------------------------------------------------
+# -- which listener serves which methods -------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("method", OPERATORS_METHODS)
@@ -169,7 +169,7 @@ async def test_a_node_signs_for_callers_only_where_both_listeners_are_on_loopbac
     assert bool(accounts) == (private == "127.0.0.1")
 
 
-# -- names -------------------------------------------------------------------------------------------------------
+# -- host names --------------------------------------------------------------------------------------------------
 
 
 async def test_a_page_whose_name_was_turned_to_this_address_is_refused(server_url: str, operators_url: str) -> None:
@@ -281,14 +281,14 @@ async def test_connections_are_bounded_in_all_and_from_one_address(rpc: Caller, 
 
 @pytest.mark.parametrize("limits", [Limits(sender_timeout_s=0.4, connections_max=2, connections_per_address_max=2)])
 async def test_who_answers_are_being_made_for_is_not_put_out(node: LoneNode, server_url: str) -> None:
-    """Two waiting polls use up all places: a third connection is refused, and the polls go on."""
+    """Two long polls reach the connection limit. A third connection is refused, and the polls continue."""
     poll = {"jsonrpc": "2.0", "id": 1, "method": "poa_getBlocks", "params": [9, 1, 3_000]}
     async with httpx.AsyncClient(timeout=WITHIN_S) as one, httpx.AsyncClient(timeout=WITHIN_S) as two:
         polls = [asyncio.create_task(client.post(server_url, json=poll)) for client in (one, two)]
         async with asyncio.timeout(WITHIN_S):
             while node.polls < 2:  # noqa: ASYNC110 - the node tells nobody
                 await asyncio.sleep(0.01)
-        await asyncio.sleep(1)  # longer than the limit for senders, which does not apply to callers that wait
+        await asyncio.sleep(1)  # exceeds `sender_timeout_s`, which does not apply while a caller awaits its answer
         reader, writer = await open_raw(server_url)
         assert await is_closed(reader)
         writer.close()
@@ -357,7 +357,7 @@ async def test_unfinished_requests_are_bounded_in_bytes(rpc: Caller, server_url:
 
 
 def frame(content: bytes, *, length: int | None = None, is_final: bool = True, opcode: int = 1) -> bytes:
-    """A client's WebSocket frame, masked with zeros; `length` makes its header state another length."""
+    """A client's WebSocket frame, masked with zeros. If given, `length` replaces the true length in the header."""
     told = len(content) if length is None else length
     size = bytes((0x80 | told,)) if told < 126 else b"\xfe" + told.to_bytes(2, "big")
     return bytes((0x80 * is_final | opcode,)) + size + bytes(4) + content
@@ -382,9 +382,9 @@ HANDSHAKE = (
 async def test_who_drips_over_a_websocket_is_cut_off(
     server_url: str, at_once: bytes, again: bytes, is_early: bool
 ) -> None:
-    """For aiohttp, every byte counts as activity. So the node limits the time in which a whole message must arrive."""
+    """aiohttp treats every received byte as activity, so the node sets its own deadline for a complete message."""
     reader, writer = await open_raw(server_url)
-    writer.write(HANDSHAKE + at_once * is_early)  # early: together with the request for the upgrade
+    writer.write(HANDSHAKE + at_once * is_early)  # if `is_early`, send the frame along with the handshake
     async with asyncio.timeout(WITHIN_S):
         assert b" 101 " in await reader.readuntil(b"\r\n\r\n")
     writer.write(at_once * (not is_early))
@@ -410,7 +410,7 @@ async def test_who_drips_over_a_websocket_is_cut_off(
 async def test_who_waits_unread_behind_a_long_call_is_no_slow_sender(node: LoneNode, server_url: str) -> None:
     poll = {"jsonrpc": "2.0", "id": 0, "method": "poa_getBlocks", "params": [9, 1, 2_000]}
     call = {"jsonrpc": "2.0", "method": "web3_sha3", "params": ["0x" + os.urandom(60_000).hex()]}
-    count = 60  # these calls have seven megabytes, more than sockets and queues hold
+    count = 60  # 7 MB of calls in total, which is more than the sockets and queues can buffer
     async with aiohttp.ClientSession() as session, session.ws_connect(server_url) as socket_:
         await socket_.send_json(poll)
         sending = asyncio.create_task(_send_all(socket_, [call | {"id": number} for number in range(1, count)]))

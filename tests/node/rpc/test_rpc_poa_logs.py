@@ -1,4 +1,4 @@
-"""Logs over JSON-RPC: the answers after any block suffice to follow a log, and match the log's root."""
+"""Merkle logs over JSON-RPC: at any block, a client can fetch a log's leaves and proofs, and they match its root."""
 
 import pytest
 
@@ -81,7 +81,7 @@ async def test_inclusion_and_consistency_at_every_height(rpc: Caller, node: Lone
             answer = await rpc("poa_getLogConsistency", 7, size, new_size)
             proof = [raw(part) for part in answer["proof"]]
             verify_consistency(old_size=size, new_size=new_size, proof=proof, old_root=log_root, new_root=new_root)
-    for height, size in grown.items():  # a call without a size means the log's size after the block
+    for height, size in grown.items():  # the size defaults to the log's size at the given block
         if size:
             assert (await rpc("poa_getLogProof", 7, 0, None, hex(height)))["size"] == hex(size)
             assert (await rpc("poa_getLogConsistency", 7, 0, None, hex(height)))["to"] == hex(size)
@@ -172,7 +172,7 @@ async def test_changes_of_the_validators(rpc: Caller, node: LoneNode, monkeypatc
     for _ in range(4):
         node.include()
     sets = {3: VALIDATOR_KEYS[:2], 4: VALIDATOR_KEYS}
-    for height, keys in sets.items():  # as the store does when a block changes the validators
+    for height, keys in sets.items():  # write each validator set to the database directly, as the store would
         node.database.write({b"v" + (height + 1).to_bytes(8, "big"): b"".join(key.address for key in keys)})
     node.chain.next_validators = tuple(key.address for key in VALIDATOR_KEYS)
     changes = await rpc("poa_getValidatorChanges", 0)

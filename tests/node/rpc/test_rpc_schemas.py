@@ -29,7 +29,7 @@ DUE = {
 
 @pytest.fixture
 def methods(node: LoneNode) -> dict[str, Method]:
-    """All methods for operators of a development network."""
+    """All methods that the operators' listener offers on a development network."""
     return Api(node, Limits(), dev_accounts(node.chain.genesis)).operators
 
 
@@ -74,7 +74,7 @@ async def test_every_answer_fits_its_schema(operator: Caller, node: LoneNode, me
 async def test_progress_of_catching_up_fits_its_schema(
     operator: Caller, node: LoneNode, methods: dict[str, Method]
 ) -> None:
-    """Both False and a report of progress fit the schema. Reports with a wrong quantity or without a field do not."""
+    """The schema accepts False and a progress report. It rejects a report with a malformed or missing field."""
     schema = jsonschema_rs.validator_for(methods["eth_syncing"].result.schema)
     assert await operator("eth_syncing") is False
     node.progress = Syncing(0, 17, 300)

@@ -1,4 +1,4 @@
-"""However much a client asks for, other clients keep their share of connections, turns and time."""
+"""A greedy client cannot take other clients' share of connections, turns or time."""
 
 import asyncio
 import threading
@@ -49,14 +49,14 @@ async def test_a_lock_goes_from_client_to_client() -> None:
 
     tasks = [asyncio.create_task(use(client)) for client in "aaaaaabc"]
     await asyncio.sleep(0)
-    tasks[3].cancel()  # it waits
+    tasks[3].cancel()  # this task is still waiting for the lock
     await asyncio.gather(*tasks, return_exceptions=True)
     assert "".join(order) == "aabcaaa"
     assert not lock.locked()
 
 
 async def test_few_long_answers_of_a_client_are_in_the_making_at_a_time() -> None:
-    """Hundreds of unfinished answers for one client could fill the node's memory."""
+    """Only a few answers per client are built at a time, because hundreds could fill the node's memory."""
     turns, begun, counts = Turns(), set[int](), list[int]()
 
     async def read(number: int) -> None:
@@ -71,7 +71,7 @@ async def test_few_long_answers_of_a_client_are_in_the_making_at_a_time() -> Non
         begun.remove(number)
 
     await asyncio.gather(*map(read, range(20)))
-    # Unfinished answers: one in progress, one that waits, and at most AHEAD_MAX that may go before that one.
+    # One answer is being built, one has just been put back in the queue, and up to AHEAD_MAX are queued ahead of it.
     assert max(counts) <= AHEAD_MAX + 2
 
 
@@ -110,7 +110,7 @@ async def test_a_stranger_finds_a_place_beside_a_greedy_client(rpc: Caller, serv
     async with httpx.AsyncClient(transport=httpx.AsyncHTTPTransport(local_address=STRANGER)) as client:
         assert await Caller(client, server_url)("eth_newBlockFilter")
         polls = [await begin_poll(rpc, node) for _ in range(4)]
-        assert await rpc("poa_getBlocks", 1, 1, 20_000) == []  # at once
+        assert await rpc("poa_getBlocks", 1, 1, 20_000) == []  # returns at once: this client is at its limit of polls
         polls.append(await begin_poll(Caller(client, server_url), node))
         node.include()
         assert [len(blocks) for blocks in await asyncio.gather(*polls)] == [1] * 5

@@ -1,4 +1,4 @@
-"""Signing for callers: the mnemonic's keys, and signatures that eth-account can recover. It works only on loopback."""
+"""On loopback only, a node signs for callers with the mnemonic's keys. eth-account can recover the signatures."""
 
 import json
 
@@ -104,7 +104,7 @@ async def test_messages_and_typed_data(rpc: Caller) -> None:
     ("change", "expected"),
     [
         ({"to": [{"name": "Bob", "wallets": []}]}, "Expected 2 items for array type Person[2], got 1 items"),
-        ({"weight": 40_000}, "'message.weight': 40000 does not fit 16 bits"),
+        ({"weight": 40_000}, "'message.weight': 40000 does not fit in 16 bits"),
         ({"tag": "0x00"}, "'message.tag': hex string has length 2"),
         ({"urgent": 1}, "expected true or false"),
         ({"from": "Cow"}, "expected an object of type Person"),

@@ -16,7 +16,7 @@ async def test_a_browser_is_told_how_the_node_is(server: RpcServer, server_url: 
         assert answer.headers["content-type"].startswith("text/html")
         assert "script" not in answer.headers["content-security-policy"]
         assert "0x" + node.chain.domain.genesis_hash.hex() in answer.text
-        assert (await client.get(server_url)).status_code == 405  # other programs learn that this is JSON-RPC
+        assert (await client.get(server_url)).status_code == 405  # only browsers get the page
 
 
 async def test_names_of_peers_are_text(rpc: Caller) -> None:

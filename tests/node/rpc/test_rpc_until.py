@@ -1,4 +1,4 @@
-"""A deadline for work: it costs nothing if the work never waits, and ends the work if it waits too long."""
+"""Tests `run_until`: work that never waits needs no timer, and work that waits past its deadline is cancelled."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""web3.py, unmodified and without middleware, against a node: reads, sends, waits, filters. Warnings are errors."""
+"""Unmodified web3.py without middleware can read, send, wait and filter on a node. Any warning fails the test."""
 
 import asyncio
 from collections.abc import Callable

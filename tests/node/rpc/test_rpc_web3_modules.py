@@ -18,7 +18,7 @@ from tests.support.lone_node import DEV_KEYS
 from tests.support.web3_node import CONTRACTS, ThreadedNode
 
 pytestmark = [
-    pytest.mark.filterwarnings("ignore::UserWarning"),  # the tests cause web3.py's warnings
+    pytest.mark.filterwarnings("ignore::UserWarning"),  # web3.py's own tests trigger these warnings
     pytest.mark.filterwarnings("ignore::DeprecationWarning"),
 ]
 
@@ -230,7 +230,7 @@ class Version:
 
 
 def suite(*bases: type) -> Any:
-    """A class with the last base's tests, except the excluded ones, and the fixtures of the other bases."""
+    """Build a test class. The last base class provides the tests, minus the excluded ones; the others add fixtures."""
     return type("Suite", bases, runs(bases[-1]))
 
 

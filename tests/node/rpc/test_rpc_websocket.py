@@ -87,7 +87,7 @@ async def test_heads_come_once_and_in_order(node: LoneNode, client: Client) -> N
         assert (head["number"], head["hash"]) == (hex(block.number), "0x" + block.hash.hex())
     assert (await client.call("eth_unsubscribe", subscription))["result"] is True
     node.include()
-    # After the end of the subscription, a new block causes no notification before the answer.
+    # The client has unsubscribed, so no notification of the new block may arrive before this call's answer.
     assert (await client.call("eth_blockNumber"))["result"] == hex(52)
     assert client._notifications == []
 
@@ -184,7 +184,7 @@ async def test_who_lags_behind_the_head_is_dropped_with_the_reason(node: LoneNod
     message = await asyncio.wait_for(client.socket.receive(), WITHIN_S)
     assert message.type is aiohttp.WSMsgType.CLOSE
     assert message.data == aiohttp.WSCloseCode.POLICY_VIOLATION
-    assert "too slow: 12 blocks behind the head, at most 10" in str(message.extra)
+    assert "too slow: 12 blocks behind the head, but the limit is 10" in str(message.extra)
 
 
 @pytest.mark.parametrize("limits", [Limits(subscription_waiting_max=3)])

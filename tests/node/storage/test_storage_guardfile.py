@@ -95,7 +95,7 @@ def test_two_processes_cannot_share_it(path: Path) -> None:
 def test_what_is_read_is_synced_before_anything_is_signed_on_its_strength(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A record that was never synced could be lost in a power failure after a restarted validator had relied on it."""
+    """A restarted validator syncs the records that it reads. Otherwise, a power failure could still erase them."""
     guard = GuardFile(path, DOMAIN, ADDRESS)
     monkeypatch.setattr(os, "fsync", lambda _: None)
     sign(guard, 1)
@@ -192,7 +192,7 @@ def test_a_crash_during_compaction_leaves_a_whole_guard(path: Path, monkeypatch:
 
 
 def test_what_is_read_is_written_anew_and_synced_before_it_counts(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """After a failed sync, the system may take unwritten pages for synced ones, so a new file is written."""
+    """Opening the guard writes a new file, because after a failed sync the OS may treat unwritten pages as synced."""
     guard = GuardFile(path, DOMAIN, ADDRESS)
     sign(guard, 1)
     guard.close()

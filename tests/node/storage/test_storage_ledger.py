@@ -107,7 +107,7 @@ def test_who_executes_a_chain_and_never_asks_for_its_state_remembers_no_more_eit
     ledger = Ledger(database, genesis)
     for nonce in range(20):
         extend(ledger, database, [transfer(nonce, to=bytes([nonce + 1]) * 20)])
-        assert len(ledger._known.accounts) <= 13  # 10, and the three accounts that a block may add
+        assert len(ledger._known.accounts) <= 13  # KNOWN_MAX (10), plus three accounts that a block may add
     monkeypatch.setattr("node.storage.ledger.KNOWN_MAX", 1000)
     assert [ledger.state().balance(bytes([nonce + 1]) * 20) for nonce in range(20)] == [1] * 20
 

@@ -41,7 +41,10 @@ def nodes_of(database: Any) -> set[bytes]:
 
 
 def grow(node: LoneNode, steps: Iterable[int]) -> None:
-    """Add blocks: 0 empty, 1 a transfer, 2 a transfer back (it restores old trie nodes), 3 an anchor, 4 an election."""
+    """Add one block per step. The step's value selects the block's content.
+
+    0: nothing. 1: a transfer. 2: the reverse transfer, which restores old trie nodes. 3: an anchor. 4: an election.
+    """
     for number, step in enumerate(steps):
         if step == 0:
             node.include()
@@ -86,7 +89,7 @@ def reached_slowly(database: Mapping[bytes, bytes], root: bytes) -> set[bytes]:
         elif len(item) == 32 and NODE + item in database and NODE + item not in found:
             found.add(NODE + item)
             look(rlp.decode(database[NODE + item]))
-        elif len(item) > 32:  # an account (RLP inside RLP), or a path, which does not decode
+        elif len(item) > 32:  # either an account (nested RLP) or a trie path; decoding a path fails
             with contextlib.suppress(rlp.DecodingError):
                 look(rlp.decode(item))
 
@@ -140,7 +143,7 @@ class Mortal:
         self._database.write(puts)
 
     def delete(self, keys: Iterable[bytes]) -> None:
-        for key in keys:  # stricter than a real crash, which keeps a batch whole
+        for key in keys:  # may fail between keys, which is harsher than a real crash: real batches are atomic
             self._live()
             self._database.delete([key])
 

@@ -66,7 +66,7 @@ def is_of_id(key: bytes) -> bool:
     return len(key) == KEY_BYTES and key[:1] == keyspace.RECORD
 
 
-# Ids from few different halves, so that many share a beginning or an end, or are neighbours in a page.
+# Each id joins two of these six halves, so that many ids share a prefix or suffix, or are neighbours in a page.
 HALVES = (bytes(16), b"\xff" * 16, b"\1" * 16, bytes(15) + b"\1", b"\1" + bytes(15), bytes(12) + b"\1\0\0\0")
 IDS = st.lists(st.tuples(st.sampled_from(HALVES), st.sampled_from(HALVES)).map(b"".join), max_size=30)
 OTHERS = st.dictionaries(st.binary(min_size=1, max_size=3).map(lambda key: b"q" + key), st.binary(max_size=3))
@@ -130,12 +130,12 @@ def test_an_id_is_stored_once_in_its_entry() -> None:
 def test_new_ids_are_hardly_ever_searched_for() -> None:
     database = CountingDatabase()
     index = RecordIndex(database, run_keys=2_000)
-    for height in range(1, 101):  # 5 runs of at least 2,000 ids
+    for height in range(1, 101):  # makes 5 runs of at least 2,000 keys (each id has two keys)
         store(index, database, height, numbered(range(60 * height, 60 * height + 60)))
     database.searched = 0
     absent = [key for id_ in numbered(range(1_000_000, 1_005_000)) for key in keys_of(id_)]
     assert not any(map(index.get, absent))
-    # Each of the 10,000 ids is looked up in one filter, which is wrong about one id in a thousand.
+    # Each of the 10,000 keys is checked against one Bloom filter, whose false-positive rate is 0.1 %.
     assert database.searched < 20
 
 
@@ -143,7 +143,7 @@ def test_new_ids_are_hardly_ever_searched_for() -> None:
 def test_blocks_larger_than_a_run_make_no_search_either(again: bool) -> None:
     database = CountingDatabase()
     index = RecordIndex(database, run_keys=100)
-    for height in range(1, 12):  # 10 runs of 2,000 ids
+    for height in range(1, 12):  # makes 10 runs of 2,000 keys (each id has two keys)
         store(index, database, height, numbered(range(1_000 * height, 1_000 * height + 1_000)))
     if again:
         index = RecordIndex(database, run_keys=100)
@@ -152,7 +152,7 @@ def test_blocks_larger_than_a_run_make_no_search_either(again: bool) -> None:
     database.searched = 0
     absent = [key for id_ in numbered(range(1_000_000, 1_001_000)) for key in keys_of(id_)]
     assert not any(map(index.get, absent))
-    # The 2,000 ids are looked up in ten filters, each of which is wrong about one id in a thousand.
+    # The 2,000 keys are checked against ten Bloom filters, each with a false-positive rate of 0.1 %.
     assert database.searched < 100
 
 
@@ -184,10 +184,10 @@ def test_filling_gives_way() -> None:
 
 
 def test_ids_that_end_alike_are_told_apart_by_their_entries() -> None:
-    """A page stores only the ends of ids. Joined ends can look like another id, which must not be found."""
+    """A page stores only the last bytes of each id. An absent id must not be found just because those bytes match."""
     database = CountingDatabase()
     index = RecordIndex(database, run_keys=1)
-    # A page stores the end of each id, and then a number. These ends look like such numbers.
+    # In a page, each id's last bytes are followed by its position. These ids end in bytes that look like positions.
     ids = [bytes([number]) * 16 + bytes([number]) * 14 + b"\0\0" for number in range(1, 101)]
     ids += [bytes([number]) * 16 + b"the same end" + b"...." for number in range(101, 201)]
     expected = store(index, database, 1, ids)
@@ -210,7 +210,7 @@ def test_a_run_that_is_not_whole_is_told(lost: str) -> None:
     assert (len(pages), len(spans)) == (4, 1)
     for key in {"a page": pages[:1], "all pages": pages, "what it spans": spans}[lost]:
         del database.values[key]
-    with pytest.raises(LedgerError, match=r"run 1 \(of 3\) of the index of ids has .* damaged; move it away"):
+    with pytest.raises(LedgerError, match=r"run 1 of the id index \(3 runs\) holds .* damaged; move it away"):
         list(RecordIndex(database, run_keys=100).fill())
 
 
@@ -228,8 +228,8 @@ def test_misuse_is_refused() -> None:
     key = keys_of(bytes(32))[0]
     with pytest.raises(ValueError, match="must have 6 bytes"):
         index.pack(1, {key: b"12345"})
-    with pytest.raises(ValueError, match="block 2 was not packed last"):
+    with pytest.raises(ValueError, match="block 2 is not the block that was last passed"):
         index.add(2)
     index.pack(1, {key: b"123456"})
-    with pytest.raises(ValueError, match="block 2 was not packed last"):
+    with pytest.raises(ValueError, match="block 2 is not the block that was last passed"):
         index.add(2)

@@ -121,7 +121,7 @@ def _tear(manifest: Path) -> bytes:
 
 
 def test_a_manifest_is_not_cut_where_what_a_log_held_would_be_missing(flushed: tuple[Path, Path]) -> None:
-    """LevelDB deletes a log only after it has synced the manifest. So this damage is no torn tail, and is not cut."""
+    """LevelDB deletes a log only after syncing the manifest. With the log gone, the damage cannot be a torn write."""
     folder, _ = flushed
     (manifest,) = folder.glob("MANIFEST-*")
     torn = _tear(manifest)
@@ -142,7 +142,7 @@ def test_a_torn_manifest_is_cut_while_the_log_is_there(flushed: tuple[Path, Path
 
 
 async def test_damage_that_is_met_while_running_ends_the_node_and_says_what_to_do(flushed: tuple[Path, Path]) -> None:
-    """Damage that any reader meets ends the node, even if that reader's caller ignores the error."""
+    """The node stops when any read finds corruption, even if the code that made the read ignores the error."""
     (table, *_) = sorted(flushed[0].glob("*.ldb"))
     damaged = bytearray(table.read_bytes())
     damaged[5_000] ^= 1

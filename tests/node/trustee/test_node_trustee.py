@@ -1,4 +1,4 @@
-"""Trustees that follow `next_duty`: keys, counts, lost secrets, and the time at which each secret is erased."""
+"""Tests trustees that follow `next_duty`: making keys, counting ballots, losing secrets, and erasing them."""
 
 import asyncio
 from collections.abc import Sequence
@@ -62,7 +62,7 @@ def test_a_ceremony_waits_and_starts_anew_when_secrets_are_lost(network: Trustee
 
 
 def test_secrets_lost_between_making_and_committing_begin_it_anew_too(network: Trustees) -> None:
-    """The trustee loses its secrets after it has sent their public part. Its new secrets do not match that part."""
+    """The trustee loses its secrets after sending its commitment, so its new secrets do not match the commitment."""
     sent = network.duty(VALIDATORS[0])
     made = network.duty(VALIDATORS[0])
     assert sent is not None
@@ -111,14 +111,14 @@ def test_a_restored_back_up_outlives_the_blocks_that_do_not_know_its_key_yet(net
         while (duty := network.duty(restored, height)) is not None:
             write_kept(network.path(restored), duty.kept)
             if duty.to:
-                break  # not sent: a transaction for an old height would be refused now
+                break  # do not send it: the chain would refuse a transaction built on an old state
         assert network.kept(restored).shares[2] == share
     network.work(*VALIDATORS[:2])
     assert network.counts(7) == (1, 1)
 
 
 async def test_a_sum_is_opened_once_a_block_shows_that_no_ballot_comes(network: Trustees) -> None:
-    """By the clock, the election ended years ago, but the trustee is behind: only a block proves that it has ended."""
+    """By the wall clock, the election ended years ago. The trustee must still wait for a block that proves it."""
     network.work()
     network.cast(7, [0, 1])
     sent: asyncio.Queue[Transaction] = asyncio.Queue()

@@ -19,7 +19,7 @@ COUNTS = (2, 3)
 
 
 class Scene:
-    """One faulty trustee among three, and operators who can vote for a set of trustees without it."""
+    """Three trustees, one of them faulty. The operators can vote to remove the faulty one."""
 
     def __init__(self, folder: Path, seed: int) -> None:
         self.network, self.dice = Trustees(folder), random.Random(seed)
@@ -63,24 +63,24 @@ class Scene:
         return False
 
     def vote_without(self) -> None:
-        """Operators vote for a set without the faulty trustee, if it blocks a ceremony or restarts it repeatedly."""
+        """Vote to remove the faulty trustee, as operators would if it kept stalling or restarting a ceremony."""
         for key in KEYS[:2]:
             assert self.network.chain.send(key, TRUSTEES, "propose", list(self.honest), 2).succeeded
 
-    def run_until(self, is_done: str) -> None:
-        """Take steps until there is a key (`is_done` "key"), or until the election is counted ("counts")."""
+    def run_until(self, goal: str) -> None:
+        """Take steps until `goal` is reached: "key" means that a key exists, "counts" that the election is counted."""
         for _ in range(STEPS_MAX):
             state = self.network.chain.state()
-            if is_done == "key" and trustees.key_in_force(state):
+            if goal == "key" and trustees.key_in_force(state):
                 return
-            if is_done == "counts" and self.network.counts(7) is not None:
+            if goal == "counts" and self.network.counts(7) is not None:
                 return
             self.misbehave()
-            if is_done == "counts":  # false counts must be refused, even if they come first
+            if goal == "counts":  # wrong counts must be refused, even if they arrive before the right ones
                 self.send(self.faulty, SECRET_ELECTIONS, secrecy.ABI.encode_call("count", 7, [0, 5]))
-            if not self.work() and is_done == "key" and self.dice.random() < 0.2:
+            if not self.work() and goal == "key" and self.dice.random() < 0.2:
                 self.vote_without()
-        raise AssertionError(f"no {is_done} after {STEPS_MAX} steps")
+        raise AssertionError(f"no {goal} after {STEPS_MAX} steps")
 
 
 @pytest.mark.parametrize("seed", range(5))
