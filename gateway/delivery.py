@@ -140,9 +140,9 @@ class Delivery:
 
     async def _run(self, sender: Sender) -> None:
         while True:
-            if not sender.has_room:
-                sender.roomier.clear()
-                await sender.roomier.wait()
+            if not sender.has_capacity:
+                sender.capacity_freed.clear()
+                await sender.capacity_freed.wait()
                 continue
             parcel, due_s = self._next_parcel(sender.in_flight_count)
             if parcel is not None:
@@ -154,15 +154,15 @@ class Delivery:
                 async with asyncio.timeout(due_s):
                     await self._wake.wait()
 
-    def _next_parcel(self, flying: int = 0) -> tuple[Parcel | None, float | None]:
+    def _next_parcel(self, in_flight: int = 0) -> tuple[Parcel | None, float | None]:
         """Return (parcel, None) if a parcel is ready to send, else (None, seconds to wait).
 
         The seconds are None if nothing is due before a new record comes.
-        `flying`: how many transactions are sent and not final.
+        `in_flight`: how many transactions are sent and not final.
         """
         if self._again:
             return self._again.popleft(), None
-        election, wait_s = self._due_election(flying) if self._ballots else (None, None)
+        election, wait_s = self._due_election(in_flight) if self._ballots else (None, None)
         waits = {CallRecord: bool(self._calls), Anchor: bool(self._anchors_waiting), Ballot: election is not None}
         kind = next((one for one in self._turns if waits[one]), None)
         if kind is None:
@@ -173,14 +173,14 @@ class Delivery:
             return self._batch(election, self._ballots[election]), None
         return self._parcel_of((self._calls if kind is CallRecord else self._anchors_waiting).popleft()), None
 
-    def _due_election(self, flying: int) -> tuple[int | None, float | None]:
+    def _due_election(self, in_flight: int) -> tuple[int | None, float | None]:
         """Return (election, None) if an election's batch is due, else (None, seconds to wait)."""
         now, wait_s = asyncio.get_running_loop().time(), None
         waiting_count = sum(map(len, self._ballots.values()))
         for election, queue in list(self._ballots.items()):
-            if not self._secret_pace.has_room_for(queue[0].record):
+            if not self._secret_pace.has_capacity_for(queue[0].record):
                 continue  # too many secret ballots are in flight: wait until some are final
-            left_s = self._gathering.due_s(self._since_s[election], waiting_count, flying) - now
+            left_s = self._gathering.due_s(self._since_s[election], waiting_count, in_flight) - now
             if left_s > 0 and len(queue) < self._ballots_max:
                 wait_s = left_s if wait_s is None else min(wait_s, left_s)
             elif self._may_cast(election):

@@ -25,15 +25,15 @@ class Gathering:
         """Remember whether the batch that is being sent has several ballots."""
         self._last_had_several = ballots_count > 1
 
-    def due_s(self, since_s: float, waiting_count: int, flying: int) -> float:
-        """When to send ballots that have waited since `since_s`. `flying` counts the transactions in flight.
+    def due_s(self, since_s: float, waiting_count: int, in_flight: int) -> float:
+        """When to send ballots that have waited since `since_s`. `in_flight` counts the transactions in flight.
 
         While a transaction is in flight, sending the next one early gains little, so the delay is longer. With none in
         flight, there is a delay only if the last batch had several ballots.
         """
-        if not flying and waiting_count >= self._expected:
+        if not in_flight and waiting_count >= self._expected:
             return since_s
-        gather_s = self._gather_s * (DELAY_FACTOR if flying else self._last_had_several)
+        gather_s = self._gather_s * (DELAY_FACTOR if in_flight else self._last_had_several)
         return max(since_s + gather_s, self._expected_until_s)
 
     def answered(self, items: list[Item], waiting: Mapping[int, Sized], last_ms: int, now_s: float) -> None:

@@ -33,14 +33,14 @@ class _Signed(Protocol):
     def raw(self) -> bytes: ...
 
 
-class Flying(Protocol):
+class InFlight(Protocol):
     """A signed transaction that is not final."""
 
     @property
     def transaction(self) -> _Signed: ...
 
 
-F = TypeVar("F", bound=Flying)
+F = TypeVar("F", bound=InFlight)
 
 
 class SendQueue(Generic[F]):
@@ -77,7 +77,7 @@ class SendQueue(Generic[F]):
         """Remove and return the next batch of due transactions, sorted by nonce.
 
         If any transaction is due, the batch has at least one, even if it exceeds `bytes_max`.
-        After sending the batch, the caller must pass each transaction to `sent_at`, or else call `restart`.
+        After sending the batch, the caller must pass each transaction to `schedule_resend`, or else call `restart`.
         """
         while self._times_s and self._times_s[0] <= now_s:
             for nonce, hash_ in self._again.pop(heappop(self._times_s)):
@@ -98,7 +98,7 @@ class SendQueue(Generic[F]):
         portion.sort(key=_NONCE)
         return portion
 
-    def sent_at(self, group: Iterable[F], now_s: float, pause_s: float | None = None) -> None:
+    def schedule_resend(self, group: Iterable[F], now_s: float, pause_s: float | None = None) -> None:
         """Schedule a resend of these transactions after `pause_s`. The default is each one's current back-off."""
         for sent in group:
             transaction, interval_s = sent.transaction, pause_s
@@ -129,7 +129,7 @@ GATHER_S = 0.01
 GATHER_BUSY_S = 0.025  # the longer wait that applies if BUSY_COUNT or more transactions are in flight
 BUSY_COUNT = 256
 # A lone transaction is first sent only to the next proposer. The other validators get it after this delay.
-ALONE_S = 0.1
+BROADCAST_DELAY_S = 0.1
 STALLED_S = 5.0
 _TRANSIENT_CODES = (-32603, -32005, -32029)  # -32603: internal error; the others: a limit was exceeded
 
@@ -214,16 +214,16 @@ class Sender:
         self._floor = 0  # lower bound for the next nonce: our highest nonce seen in a block, plus 1
         self._holes: list[int] = []  # unused nonces below `_next_nonce`
         self._moved_at = 0.0  # when a transaction of ours was last seen in a block
-        self._alone: _Sent | None = None  # the transaction that only the next proposer has
+        self._proposer_only: _Sent | None = None  # the transaction that only the next proposer has
         self._resync = asyncio.Event()
         self._resync_at_next_block = False
         self._wakes = {validator: asyncio.Event() for validator in pool.validators}
-        self._lanes: dict[Validator, SendQueue[_Sent]] = {
+        self._queues: dict[Validator, SendQueue[_Sent]] = {
             validator: SendQueue(resend_s) for validator in pool.validators
         }
-        self._supplies = [(self._lanes[validator], self._wakes[validator]) for validator in pool.validators]
+        self._queues_and_wakes = [(self._queues[validator], self._wakes[validator]) for validator in pool.validators]
         self._tasks: list[asyncio.Task[None]] = []
-        self.roomier = asyncio.Event()  # set when a transaction is no longer in flight
+        self.capacity_freed = asyncio.Event()  # set when a transaction is no longer in flight
 
     async def start(self) -> None:
         self._resync.set()
@@ -236,10 +236,10 @@ class Sender:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether another parcel may be sent now."""
-        flying = len(self._in_flight)
-        return self._next_nonce is not None and flying < self._in_flight_max and self._bytes < self._bytes_max
+        count = len(self._in_flight)
+        return self._next_nonce is not None and count < self._in_flight_max and self._bytes < self._bytes_max
 
     @property
     def in_flight_count(self) -> int:
@@ -257,10 +257,10 @@ class Sender:
         return moved_s > STALLED_S and self.oldest_age_s() > STALLED_S  # called often: the slower test is last
 
     def submit(self, parcel: Parcel) -> None:
-        """Sign a parcel with the next nonce, and send it to every validator. Call this only if `has_room` is true.
+        """Sign a parcel with the next nonce, and send it to every validator. Call this only if `has_capacity` is true.
 
         If no other transaction is in flight, the new transaction is first sent only to the next proposer.
-        The other validators get it after ALONE_S.
+        The other validators get it after BROADCAST_DELAY_S.
         """
         if self._next_nonce is None:
             raise RuntimeError("the account's nonce is not known yet")
@@ -285,20 +285,20 @@ class Sender:
         if first is None:
             self._broadcast(sent)
         else:
-            self._alone = sent
-            self._lanes[first].put(sent)
+            self._proposer_only = sent
+            self._queues[first].put(sent)
             self._wakes[first].set()
-            asyncio.get_running_loop().call_later(ALONE_S, self._broadcast_lone, sent)
+            asyncio.get_running_loop().call_later(BROADCAST_DELAY_S, self._broadcast_lone, sent)
 
     def _broadcast(self, sent: _Sent) -> None:
-        for lane, wake in self._supplies:
-            lane.put(sent)
+        for queue, wake in self._queues_and_wakes:
+            queue.put(sent)
             wake.set()
 
     def _broadcast_lone(self, sent: _Sent) -> None:
         """Broadcast a transaction that was sent only to the proposer, if it is still in flight."""
-        if self._alone is sent:
-            self._alone = None
+        if self._proposer_only is sent:
+            self._proposer_only = None
             self._broadcast(sent)
 
     def _next_proposer(self) -> Validator | None:
@@ -324,8 +324,8 @@ class Sender:
             self._floor = max(self._floor, sent.transaction.nonce + 1)
             if sent.parcel.items:
                 self._on_included(Included(sent.parcel, sent.transaction, block, position))
-        if self._alone is not None:  # the proposer's turn is over, and its block lacks the transaction
-            self._broadcast_lone(self._alone)
+        if self._proposer_only is not None:  # the proposer's turn is over, and its block lacks the transaction
+            self._broadcast_lone(self._proposer_only)
         if self._resync_at_next_block or self.oldest_age_s() > STALLED_S:
             self._resync_at_next_block = False
             self._resync.set()
@@ -338,11 +338,11 @@ class Sender:
         del self._in_flight[sent.transaction.nonce]
         del self._by_raw[sent.transaction.raw]
         self._bytes -= len(sent.transaction.raw)
-        if self._alone is sent:
-            self._alone = None
-        for lane, _ in self._supplies:
-            lane.forget(sent)
-        self.roomier.set()
+        if self._proposer_only is sent:
+            self._proposer_only = None
+        for queue, _ in self._queues_and_wakes:
+            queue.forget(sent)
+        self.capacity_freed.set()
 
     async def _resync_nonces(self) -> None:
         """When `_resync` is set, read the account's proven nonce, and re-sign transactions whose nonces are taken."""
@@ -383,7 +383,7 @@ class Sender:
             self.submit(sent.parcel)
         self._fill_holes()
         if first:
-            self.roomier.set()
+            self.capacity_freed.set()
 
     def _fill_holes(self) -> None:
         """Send an empty transfer to this account for each unused nonce, because a gap blocks later transactions."""
@@ -392,18 +392,18 @@ class Sender:
 
     async def _push(self, validator: Validator) -> None:
         """Send and resend all in-flight transactions to one validator, until cancelled."""
-        wake, lane, loop = self._wakes[validator], self._lanes[validator], asyncio.get_running_loop()
+        wake, queue, loop = self._wakes[validator], self._queues[validator], asyncio.get_running_loop()
         while True:
             if validator.probed and not validator.reachable:
-                lane.restart(self._in_flight.values())
+                queue.restart(self._in_flight.values())
                 await self._pool.changed()
                 continue
             now = loop.time()
-            due = lane.due(self._in_flight, now, count_max=POST_COUNT_MAX, bytes_max=POST_BYTES_MAX)
+            due = queue.due(self._in_flight, now, count_max=POST_COUNT_MAX, bytes_max=POST_BYTES_MAX)
             if not due:
                 wake.clear()
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(max(lane.next_s(now) - now, 0.01)):
+                    async with asyncio.timeout(max(queue.next_s(now) - now, 0.01)):
                         await wake.wait()
                 continue
             try:
@@ -411,7 +411,7 @@ class Sender:
                 answers = await self._pool.batch(validator, calls)
             except RpcFailure as failure:
                 log.debug("%s: %s", validator.node.node_id, failure)
-                lane.restart(self._in_flight.values())
+                queue.restart(self._in_flight.values())
                 await asyncio.sleep(BUSY_PAUSE_S)
                 continue
             self._note_answers(validator, due, answers)
@@ -434,7 +434,7 @@ class Sender:
                 again.append(sent)
             else:
                 self._note_refusal(validator, sent, refusal, now)
-        self._lanes[validator].sent_at(again, now)
+        self._queues[validator].schedule_resend(again, now)
 
     def _note_refusal(self, validator: Validator, sent: _Sent, refusal: ValidatorRefusal, now: float) -> None:
         pause_s: float | None = None
@@ -450,7 +450,7 @@ class Sender:
             if len(sent.refused) >= quorum(self._pool.set_size):
                 self._refuse(sent, refusal.message)
                 return
-        self._lanes[validator].sent_at((sent,), now, pause_s)
+        self._queues[validator].schedule_resend((sent,), now, pause_s)
 
     def _refuse(self, sent: _Sent, reason: str) -> None:
         self._forget(sent)

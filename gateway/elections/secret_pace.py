@@ -9,24 +9,24 @@ from gateway.sender import Parcel
 from light.records import Ballot, Record
 
 # The limit on secret-ballot transactions in flight. Validators can check the second while finalising the first.
-FLYING_MAX = 2
-# The target time for such a transaction to become final. An open vote waits for at most FLYING_MAX such transactions.
+IN_FLIGHT_MAX = 2
+# The target time for such a transaction to become final. An open vote waits for at most IN_FLIGHT_MAX of them.
 FINAL_S = 0.7
-FIRST = 32  # the initial limit on ballots per transaction
-LEAST = 8  # the lowest limit: if even 8 ballots are slow, the batch size is not the cause
-MOST = 160  # the highest limit: larger batches save almost no time per ballot
+BATCH_SIZE_INITIAL = 32  # the initial limit on ballots per transaction
+BATCH_SIZE_MIN = 8  # the lowest limit: if even 8 ballots are slow, the batch size is not the cause
+BATCH_SIZE_MAX = 160  # the highest limit: larger batches save almost no time per ballot
 
 
 class SecretPace:
     """Adapts the number of secret ballots in a transaction to the speed of the validators."""
 
     def __init__(self) -> None:
-        self.ballots_max = FIRST  # the most secret ballots that the next transaction may have
+        self.ballots_max = BATCH_SIZE_INITIAL  # the most secret ballots that the next transaction may have
         self._sent: dict[int, float] = {}  # when each transaction in flight was sent, by `id(parcel)`
 
-    def has_room_for(self, record: Record) -> bool:
+    def has_capacity_for(self, record: Record) -> bool:
         """Whether `record` may be sent now. Only secret ballots are ever held back."""
-        return len(self._sent) < FLYING_MAX or not _is_secret(record)
+        return len(self._sent) < IN_FLIGHT_MAX or not _is_secret(record)
 
     def sent(self, parcel: Parcel, now_s: float) -> None:
         """Record when a transaction (`parcel`) was sent, if it carries secret ballots."""
@@ -41,9 +41,9 @@ class SecretPace:
         if now_s - sent_s > FINAL_S:
             # Too slow, so halve the limit. If the transaction exceeds the limit, the limit was already lowered.
             if len(parcel.items) <= self.ballots_max:
-                self.ballots_max = max(self.ballots_max // 2, LEAST)
+                self.ballots_max = max(self.ballots_max // 2, BATCH_SIZE_MIN)
         elif now_s - sent_s < 0.7 * FINAL_S and len(parcel.items) >= self.ballots_max:
-            self.ballots_max = min(self.ballots_max * 2, MOST)
+            self.ballots_max = min(self.ballots_max * 2, BATCH_SIZE_MAX)
 
 
 def _is_secret(record: Record) -> bool:

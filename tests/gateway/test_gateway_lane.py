@@ -60,48 +60,48 @@ ROUND = [("post", 1), ("answer", None), ("wait", 2.0)]
 @example([("sign", 0), *ROUND, *ROUND, ("post", 1)])  # the resend delay doubles each time
 @example([("sign", 0), *ROUND, *ROUND, ("fail", None), *ROUND, ("post", 1)])
 def test_what_is_due_is_what_a_look_at_everything_finds(steps: list[tuple[str, Any]]) -> None:
-    lane: SendQueue[Sent] = SendQueue(RESEND_S)
+    queue: SendQueue[Sent] = SendQueue(RESEND_S)
     oracle = Oracle()
-    flying: dict[int, Sent] = {}
+    in_flight: dict[int, Sent] = {}
     now, signed = 100.0, 0
     for step, value in steps:
-        if step in ("sign", "final") and (old := flying.pop(value, None)) is not None:
-            lane.forget(old)
+        if step in ("sign", "final") and (old := in_flight.pop(value, None)) is not None:
+            queue.forget(old)
             oracle.at.pop(old, None)
         if step == "sign":
             signed += 1
-            flying[value] = sent = Sent(Signed(value, signed.to_bytes(4, "big"), bytes(10)))
-            lane.put(sent)
+            in_flight[value] = sent = Sent(Signed(value, signed.to_bytes(4, "big"), bytes(10)))
+            queue.put(sent)
             oracle.at[sent] = now
         elif step == "post" and not oracle.air:
             expected = oracle.due(now)
-            portion = lane.due(flying, now, count_max=value, bytes_max=30)
+            portion = queue.due(in_flight, now, count_max=value, bytes_max=30)
             assert len(portion) == min(len(expected), value, 3)
             assert set(portion) <= expected
             assert [sent.transaction.nonce for sent in portion] == sorted(sent.transaction.nonce for sent in portion)
             oracle.air = portion
         elif step == "answer":
             for sent in oracle.air:
-                if flying.get(sent.transaction.nonce) is sent:
-                    lane.sent_at((sent,), now, value)
+                if in_flight.get(sent.transaction.nonce) is sent:
+                    queue.schedule_resend((sent,), now, value)
                     oracle.answered(sent, now, value)
             oracle.air = []
         elif step == "fail":
-            lane.restart(flying.values())
-            oracle.at = dict.fromkeys(flying.values(), now)
+            queue.restart(in_flight.values())
+            oracle.at = dict.fromkeys(in_flight.values(), now)
             oracle.interval.clear()
             oracle.air = []
         elif step == "wait":
             now += value
         if not oracle.air:
             soonest = min(oracle.at.values(), default=now + 60)
-            assert lane.next_s(now) <= max(soonest, now), "nothing is overslept"
+            assert queue.next_s(now) <= max(soonest, now), "nothing is overslept"
 
 
 def test_one_that_is_larger_than_a_post_is_sent_alone() -> None:
-    lane: SendQueue[Sent] = SendQueue(RESEND_S)
-    flying = {number: Sent(Signed(number, bytes([number]), bytes(100))) for number in (1, 2)}
-    lane.restart(flying.values())
-    assert lane.due(flying, 0, count_max=10, bytes_max=50) == [flying[1]]
-    assert lane.due(flying, 0, count_max=10, bytes_max=50) == [flying[2]]
-    assert lane.due(flying, 0, count_max=10, bytes_max=50) == []
+    queue: SendQueue[Sent] = SendQueue(RESEND_S)
+    in_flight = {number: Sent(Signed(number, bytes([number]), bytes(100))) for number in (1, 2)}
+    queue.restart(in_flight.values())
+    assert queue.due(in_flight, 0, count_max=10, bytes_max=50) == [in_flight[1]]
+    assert queue.due(in_flight, 0, count_max=10, bytes_max=50) == [in_flight[2]]
+    assert queue.due(in_flight, 0, count_max=10, bytes_max=50) == []

@@ -3,7 +3,14 @@
 from typing import Any
 
 from chain.contracts.elections import KIND_OPEN, KIND_SECRET
-from gateway.elections.secret_pace import FINAL_S, FIRST, FLYING_MAX, LEAST, MOST, SecretPace
+from gateway.elections.secret_pace import (
+    BATCH_SIZE_INITIAL,
+    BATCH_SIZE_MAX,
+    BATCH_SIZE_MIN,
+    FINAL_S,
+    IN_FLIGHT_MAX,
+    SecretPace,
+)
 from gateway.journal.book import Item
 from gateway.sender import Parcel
 from light.records import Ballot
@@ -25,29 +32,29 @@ def final_after(pace: SecretPace, seconds: float) -> int:
 
 def test_open_ballots_never_wait_and_secret_ones_for_those_before() -> None:
     pace = SecretPace()
-    sent = [parcel(1) for _ in range(FLYING_MAX)]
+    sent = [parcel(1) for _ in range(IN_FLIGHT_MAX)]
     for one in sent:
-        assert pace.has_room_for(SECRET)
+        assert pace.has_capacity_for(SECRET)
         pace.sent(one, 0.0)
         pace.sent(parcel(1, OPEN), 0.0)
-    assert (pace.has_room_for(SECRET), pace.has_room_for(OPEN)) == (False, True)
+    assert (pace.has_capacity_for(SECRET), pace.has_capacity_for(OPEN)) == (False, True)
     pace.ended(sent[0], 1.0)
-    assert pace.has_room_for(SECRET)
+    assert pace.has_capacity_for(SECRET)
 
 
 def test_transactions_grow_with_quick_validators_and_shrink_with_slow_ones() -> None:
     pace = SecretPace()
-    assert pace.ballots_max == FIRST
-    assert [final_after(pace, FINAL_S / 4) for _ in range(4)][-1] == MOST
-    assert final_after(pace, FINAL_S) == MOST
-    assert [final_after(pace, 2 * FINAL_S) for _ in range(9)][-1] == LEAST
+    assert pace.ballots_max == BATCH_SIZE_INITIAL
+    assert [final_after(pace, FINAL_S / 4) for _ in range(4)][-1] == BATCH_SIZE_MAX
+    assert final_after(pace, FINAL_S) == BATCH_SIZE_MAX
+    assert [final_after(pace, 2 * FINAL_S) for _ in range(9)][-1] == BATCH_SIZE_MIN
 
 
 def test_all_in_flight_are_late_together_and_shrink_the_next_ones_once() -> None:
     pace = SecretPace()
-    flying = [parcel(FIRST) for _ in range(FLYING_MAX)]
-    for one in flying:
+    in_flight = [parcel(BATCH_SIZE_INITIAL) for _ in range(IN_FLIGHT_MAX)]
+    for one in in_flight:
         pace.sent(one, 0.0)
-    for one in flying:
+    for one in in_flight:
         pace.ended(one, 2 * FINAL_S)
-    assert pace.ballots_max == FIRST // 2
+    assert pace.ballots_max == BATCH_SIZE_INITIAL // 2

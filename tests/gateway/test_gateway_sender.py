@@ -39,8 +39,8 @@ async def test_a_lone_transaction_goes_to_the_next_proposer_and_to_all_where_its
     sender = make_sender(pool, at_height(3, [one.address for one in validators]))
 
     def told() -> list[int]:
-        lanes = sender._lanes.values()
-        return [len(lane.due(sender._in_flight, 0, count_max=9, bytes_max=999)) for lane in lanes]
+        queues = sender._queues.values()
+        return [len(queue.due(sender._in_flight, 0, count_max=9, bytes_max=999)) for queue in queues]
 
     sender._apply_nonce(0)
     sender.submit(Parcel(bytes(20), b"", 21_000))
