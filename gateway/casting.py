@@ -81,12 +81,12 @@ async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
     known = core.book.ballot(ballot.nullifier)
     if known is not None and known.reason is None:
         return await core.cast(ballot)
-    standing = await _find_on_chain(core, ballot)
-    if standing is None:
+    on_chain = await _find_on_chain(core, ballot)
+    if on_chain is None:
         raise late
-    item = Item(standing.record, standing.timestamp * 1000)
-    item.place, item.index = standing.place, standing.index
-    if not same_ballot(standing.record, ballot):
+    item = Item(on_chain.record, on_chain.timestamp * 1000)
+    item.place, item.index = on_chain.place, on_chain.index
+    if not same_ballot(on_chain.record, ballot):
         raise conflict(item)
     return item
 
@@ -334,15 +334,15 @@ async def refused(core: Core, item: Item, shown: dict[str, Any]) -> Problem:
     """Build the Problem for a rejected ballot. If the voter has already voted, it points to the earlier ballot."""
     reason = item.reason or ""
     if reason.startswith("NULLIFIER_USED") and isinstance(item.record, Ballot):
-        standing: ChainRecord | None = None
+        on_chain: ChainRecord | None = None
         try:
-            standing = await core.chain.ballot(item.record.election, nullifier=item.record.nullifier)
+            on_chain = await core.chain.ballot(item.record.election, nullifier=item.record.nullifier)
         except NoValidator as error:
             shown["warning"] = f"The voter's earlier ballot counts, but cannot be shown now: {error}."
-        if standing is not None:
+        if on_chain is not None:
             shown["standing"] = {
                 "status": "confirmed",
-                **record_view(standing.record, standing.place, standing.index),
+                **record_view(on_chain.record, on_chain.place, on_chain.index),
             }
         detail = "This voter has already cast a different ballot in this election; only the first counts."
         return Problem(409, "already-cast", detail, **shown)

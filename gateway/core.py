@@ -241,12 +241,12 @@ class Core:
         Raises Problem 503 or Conflict. Pass a Conflict to `confirm_conflict` before reporting it.
         """
         self.touched.add(ballot.election)
-        standing = self.book.ballot(ballot.nullifier)
-        if standing is not None and standing.reason is None:
-            if not same_ballot(standing.record, ballot):
-                raise conflict(standing)
-            self.book.alias(ballot.record_id, standing)
-            return standing
+        existing = self.book.ballot(ballot.nullifier)
+        if existing is not None and existing.reason is None:
+            if not same_ballot(existing.record, ballot):
+                raise conflict(existing)
+            self.book.alias(ballot.record_id, existing)
+            return existing
         other = self.book.ballot_by_record_id(ballot.record_id)
         if other is not None and other.reason is None:
             raise Conflict(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
@@ -277,19 +277,19 @@ class Core:
 
         Raises Problem 409 if the batch already has a different anchor.
         """
-        standing = self.book.anchor(anchor.batch_id)
-        if standing is not None and standing.reason is None:
-            await self.durable(standing)
-            if anchor_difference(standing.record, anchor) is not None:
-                raise anchor_exists(standing.record, anchor, standing.place)
-            return standing, False
+        existing = self.book.anchor(anchor.batch_id)
+        if existing is not None and existing.reason is None:
+            await self.durable(existing)
+            if anchor_difference(existing.record, anchor) is not None:
+                raise anchor_exists(existing.record, anchor, existing.place)
+            return existing, False
         return await self.accept(anchor), True
 
     async def call(self, call: CallRecord) -> Item:
         """Store a contract call durably, unless the same call is already pending. Returns the call's item."""
-        standing = self.book.find(("call", call.to, call.data))
-        if standing is not None and standing.pending:
-            return await self.durable(standing)
+        existing = self.book.find(("call", call.to, call.data))
+        if existing is not None and existing.pending:
+            return await self.durable(existing)
         return await self.accept(call)
 
     async def accept(self, record: Record) -> Item:
@@ -363,18 +363,18 @@ class Conflict(Problem):
         self.item = item
 
 
-def conflict(standing: Item) -> Conflict:
+def conflict(existing: Item) -> Conflict:
     """Build the error for a voter's second, different ballot. It locates the first ballot, but omits its choice."""
-    record = standing.record
-    shown: dict[str, object] = {"status": "pending" if standing.place is None else "confirmed"}
+    record = existing.record
+    shown: dict[str, object] = {"status": "pending" if existing.place is None else "confirmed"}
     if isinstance(record, Ballot):
         shown["record_id"] = "0x" + record.record_id.hex()
-    if standing.place is not None:
+    if existing.place is not None:
         shown |= {
-            "transaction_hash": "0x" + standing.place.transaction_hash.hex(),
-            "block_number": standing.place.block_number,
-            "block_hash": "0x" + standing.place.block_hash.hex(),
-            "ballot_index": standing.index,
+            "transaction_hash": "0x" + existing.place.transaction_hash.hex(),
+            "block_number": existing.place.block_number,
+            "block_hash": "0x" + existing.place.block_hash.hex(),
+            "ballot_index": existing.index,
         }
     detail = "This voter has already cast a different ballot in this election; only the first counts."
-    return Conflict(standing, "already-cast", detail, standing=shown)
+    return Conflict(existing, "already-cast", detail, standing=shown)

@@ -363,25 +363,25 @@ class Delivery:
         """Settle a ballot that is on the chain already, from an earlier attempt or another gateway."""
 
         async def ask() -> ChainRecord:
-            standing = await self._chain.ballot(ballot.election, nullifier=ballot.nullifier)
-            if standing is None:
+            on_chain = await self._chain.ballot(ballot.election, nullifier=ballot.nullifier)
+            if on_chain is None:
                 raise NoValidator("the ballot is in a final block, but no reachable validator has it")
-            return standing
+            return on_chain
 
-        standing = await self._keep_asking(ask)
-        if isinstance(standing.record, Ballot):
-            self._book.adopt_recorded(item, standing.record)
-        self._settle(standing.place, [item], Outcome.REPEATED, standing.index)
+        on_chain = await self._keep_asking(ask)
+        if isinstance(on_chain.record, Ballot):
+            self._book.adopt_recorded(item, on_chain.record)
+        self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
 
     async def _find_anchor(self, item: Item, anchor: Anchor) -> None:
         """Check a validator's claim that a batch is anchored already; then settle, reject or retry the anchor."""
-        standing = await self._keep_asking(lambda: self._chain.anchor(anchor.batch_id, sure=True))
-        if standing is None:
+        on_chain = await self._keep_asking(lambda: self._chain.anchor(anchor.batch_id, sure=True))
+        if on_chain is None:
             self._back_off(item, "one validator says that the batch is anchored, but a quorum says that it is not")
-        elif (difference := anchor_difference(standing.record, anchor)) is not None:
+        elif (difference := anchor_difference(on_chain.record, anchor)) is not None:
             self._reject(item, f"AnchorExists: the batch is anchored with {difference}")
         else:
-            self._settle(standing.place, [item], Outcome.REPEATED, standing.index)
+            self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
 
     async def _wait_for_opening(self, parcel: Parcel, election: int, now_s: int, reason: str) -> None:
         """Retry ballots that came too early if their election opens within OPENING_S of `now_s`; else reject them.
@@ -404,12 +404,12 @@ class Delivery:
     async def _settle_or_reject(self, item: Item, ballot: Ballot, reason: str) -> None:
         """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
         ask = partial(self._chain.ballot, ballot.election, nullifier=ballot.nullifier, sure=True)
-        standing = await self._keep_asking(ask)
-        if standing is None or not isinstance(standing.record, Ballot):
+        on_chain = await self._keep_asking(ask)
+        if on_chain is None or not isinstance(on_chain.record, Ballot):
             self._reject(item, reason)
-        elif same_ballot(standing.record, ballot):
-            self._book.adopt_recorded(item, standing.record)
-            self._settle(standing.place, [item], Outcome.REPEATED, standing.index)
+        elif same_ballot(on_chain.record, ballot):
+            self._book.adopt_recorded(item, on_chain.record)
+            self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
         else:
             used = Outcome.NULLIFIER_USED
             self._reject(item, f"{used.name}: {records.OUTCOME_REASONS[used]}", used)

@@ -84,20 +84,20 @@ def key_mismatch() -> Problem:
     return Problem(409, "key-mismatch", detail)
 
 
-def election_exists(id_: int, standing: dict[str, Any] | None = None) -> Problem:
-    """The answer if a new election's id is taken. `standing` describes the election that has the id, if known."""
-    shown = {} if standing is None else {"standing": standing}
+def election_exists(id_: int, existing: dict[str, Any] | None = None) -> Problem:
+    """The answer if a new election's id is taken. `existing` describes the election that has the id, if known."""
+    shown = {} if existing is None else {"standing": existing}
     return Problem(409, "election-exists", f"There is another election with the id {id_}.", **shown)
 
 
-def anchor_exists(standing: Record, anchor: Anchor, place: Place | None) -> Problem:
+def anchor_exists(existing: Record, anchor: Anchor, place: Place | None) -> Problem:
     """Build the error for a batch that already has a different anchor. It shows that anchor and how it differs."""
     shown: dict[str, object] = {"status": "pending" if place is None else "completed"}
-    if isinstance(standing, Anchor):
-        shown |= anchor_fields(standing)
+    if isinstance(existing, Anchor):
+        shown |= anchor_fields(existing)
     if place is not None:
         shown |= {"transaction_id": "0x" + place.transaction_hash.hex(), "block_number": place.block_number}
-    detail = f"This batch is anchored with {anchor_difference(standing, anchor)}."
+    detail = f"This batch is anchored with {anchor_difference(existing, anchor)}."
     return Problem(409, "anchor-exists", detail, standing=shown)
 
 

@@ -54,11 +54,11 @@ class Publications:
         height = found.named.height
         if height < 1 or (await chain.block(height)).header.hash != found.named.block_hash:
             raise Problem(422, "not-valid", f"The published hash does not match block {height} of this network.")
-        for standing in self._of(found.network):
-            if standing.named.height == height:
-                if standing.block_hash != found.block_hash:
+        for existing in self._of(found.network):
+            if existing.named.height == height:
+                if existing.block_hash != found.block_hash:
                     detail = (
-                        f"Block {height} is already published in the public block 0x{standing.block_hash.hex()}, not "
+                        f"Block {height} is already published in the public block 0x{existing.block_hash.hex()}, not "
                         f"in 0x{found.block_hash.hex()}. docs/PUBLISH.md says what to do if that publication is false."
                     )
                     raise Problem(409, "published-elsewhere", detail)

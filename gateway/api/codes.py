@@ -158,5 +158,5 @@ async def ballot(request: web.Request) -> web.Response:
 async def _receipt(request: web.Request, election: int, shown: dict[str, Any]) -> dict[str, Any] | None:
     """The receipt of a ballot that its voter has just cast, including the ballot's content."""
     logs, transaction = request.app[LOGS], parse_hash(shown["transaction_hash"])
-    standing = await logs.ballot_at(election, transaction, shown["ballot_index"])
-    return None if standing is None else receipt_document(await logs.receipt(standing))
+    on_chain = await logs.ballot_at(election, transaction, shown["ballot_index"])
+    return None if on_chain is None else receipt_document(await logs.receipt(on_chain))

@@ -149,12 +149,12 @@ async def ballot_receipt(request: web.Request) -> web.Response:
     checkpoint = _checkpoint(request)
     place = hash_in(request, "transaction_hash"), number_of(request, _BALLOT_INDEX, None)
     if "transaction_id" in request.query:
-        standing = await _by_transaction_id(request, gateway, election)
+        on_chain = await _by_transaction_id(request, gateway, election)
     else:
-        standing = await _by_place(request, election, *place)
-    if isinstance(standing, web.Response):
-        return standing
-    receipt = await _receipt(request, standing, checkpoint)
+        on_chain = await _by_place(request, election, *place)
+    if isinstance(on_chain, web.Response):
+        return on_chain
+    receipt = await _receipt(request, on_chain, checkpoint)
     return answer(receipt_document(await _redact_receipt(request, gateway, receipt)))
 
 
@@ -168,10 +168,10 @@ async def anchor_receipt(request: web.Request) -> web.Response:
     item = gateway.book.anchor(batch_id)
     if item is not None and item.durable and item.pending:
         return _pending({"batch_id": show_batch_id(batch_id)})
-    standing = await gateway.chain.anchor(batch_id, sure=True)
-    if standing is None:
+    on_chain = await gateway.chain.anchor(batch_id, sure=True)
+    if on_chain is None:
         raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
-    return answer(receipt_document(await _receipt(request, standing, checkpoint)))
+    return answer(receipt_document(await _receipt(request, on_chain, checkpoint)))
 
 
 async def _by_transaction_id(request: web.Request, gateway: Gateway, election: int) -> ChainRecord | web.Response:
@@ -185,17 +185,17 @@ async def _by_transaction_id(request: web.Request, gateway: Gateway, election: i
         if item.pending:
             return _pending({"transaction_id": transaction_id, "election_id": show_election_id(election)})
         if item.place is not None:  # search by nullifier: the chain may have the ballot under another record id
-            standing = await gateway.chain.ballot(election, nullifier=item.record.nullifier, sure=True)
-            if standing is not None:
-                return standing
+            on_chain = await gateway.chain.ballot(election, nullifier=item.record.nullifier, sure=True)
+            if on_chain is not None:
+                return on_chain
     else:
         definition = await gateway.elections.get(election)
         if definition is not None and not gateway.elections.key_fits(definition):
             raise key_mismatch()
-    standing = await gateway.chain.ballot(election, record_id=record_id, sure=True)
-    if standing is None:
+    on_chain = await gateway.chain.ballot(election, record_id=record_id, sure=True)
+    if on_chain is None:
         raise Problem(404, "unknown-ballot", "No ballot of this election has this transaction_id.")
-    return standing
+    return on_chain
 
 
 async def _by_place(
@@ -204,10 +204,10 @@ async def _by_place(
     if transaction_hash is None or index is None:
         detail = "Give 'transaction_id', or 'transaction_hash' and 'ballot_index'."
         raise Problem(400, "missing-parameter", detail)
-    standing = await request.app[LOGS].ballot_at(election, transaction_hash, index)
-    if standing is None:
+    on_chain = await request.app[LOGS].ballot_at(election, transaction_hash, index)
+    if on_chain is None:
         raise Problem(404, "unknown-ballot", "No final ballot has this transaction_hash and this ballot_index.")
-    return standing
+    return on_chain
 
 
 async def _redact_receipt(request: web.Request, gateway: Gateway, receipt: Receipt) -> Receipt:
@@ -242,14 +242,14 @@ def _checkpoint(request: web.Request) -> bytes | None:
     return PUBLISHED if request.query.get("checkpoint") == "published" else hash_in(request, "checkpoint")
 
 
-async def _receipt(request: web.Request, standing: ChainRecord, checkpoint: bytes | None) -> Receipt:
+async def _receipt(request: web.Request, on_chain: ChainRecord, checkpoint: bytes | None) -> Receipt:
     """Build a record's receipt, verifiable from the `checkpoint` block if one is given. Raises Problem 404."""
     if checkpoint == PUBLISHED:
-        published = request.app[GATEWAY].publications.covering(standing.place.block_number)
+        published = request.app[GATEWAY].publications.covering(on_chain.place.block_number)
         if published is None:
             raise Problem(404, "not-published", "No block that covers this record is published on a public chain yet.")
         checkpoint = published.named.block_hash
-    return await request.app[LOGS].receipt(standing, checkpoint=checkpoint)
+    return await request.app[LOGS].receipt(on_chain, checkpoint=checkpoint)
 
 
 def _hex(value: bytes) -> str:

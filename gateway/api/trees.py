@@ -249,13 +249,13 @@ async def _anchors(body: ProofBody, gateway: Gateway) -> list[_Anchored]:
         found.append(_Anchored(receipt.record, words, {"block_number": number}))
     if body.batch_id is not None:
         batch_id = parse_batch_id(body.batch_id)
-        standing = await gateway.chain.anchor(batch_id, sure=True)
-        if standing is None or not isinstance(standing.record, Anchor):
+        on_chain = await gateway.chain.anchor(batch_id, sure=True)
+        if on_chain is None or not isinstance(on_chain.record, Anchor):
             raise InvalidProof(f"there is no anchor of batch {show_batch_id(batch_id)}")
-        number = standing.place.block_number
+        number = on_chain.place.block_number
         words = f"the anchor of batch {show_batch_id(batch_id)}, final in block {number}"
-        place = {"block_number": number, "transaction_id": "0x" + standing.place.transaction_hash.hex()}
-        found.append(_Anchored(standing.record, words, place))
+        place = {"block_number": number, "transaction_id": "0x" + on_chain.place.transaction_hash.hex()}
+        found.append(_Anchored(on_chain.record, words, place))
     return found
 
 

@@ -116,29 +116,29 @@ async def verify_anchor(request: web.Request) -> web.Response:
     wanted = hash_in(request, "merkle_root")
     waits = item is not None and item.durable and item.pending
     # Look up refused anchors, too: the chain then has a different anchor for the batch, and the roots can be compared.
-    standing = None if waits else await gateway.chain.anchor(batch_id, sure=True)
-    if standing is None or not isinstance(standing.record, Anchor):
+    on_chain = None if waits else await gateway.chain.anchor(batch_id, sure=True)
+    if on_chain is None or not isinstance(on_chain.record, Anchor):
         if item is not None and item.durable and recorded is not None:
             shown = gateway.anchorage.view(recorded, item, None)
             return answer(shown | _verdict(None, f"The anchor is {shown['status']}: it is in no final block."))
         raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
     logs = Logs(gateway.pool, gateway.follower, gateway.chain, gateway.domain)
-    receipt = await logs.receipt(standing)  # raises if any part of the receipt is invalid
-    root = standing.record.merkle_root
+    receipt = await logs.receipt(on_chain)  # raises if any part of the receipt is invalid
+    root = on_chain.record.merkle_root
     compared = [other for other in (None if recorded is None else recorded.merkle_root, wanted) if other is not None]
     fits = all(other == root for other in compared) if compared else None
     reason = "The chain has a different Merkle root." if fits is False else None
     if fits is not False and recorded is not None:
-        difference = anchor_difference(standing.record, recorded)
+        difference = anchor_difference(on_chain.record, recorded)
         reason = None if difference is None else f"The anchor on the chain has {difference}."
     verdict = _verdict(fits, reason) | {
-        "block_hash": "0x" + standing.place.block_hash.hex(),
+        "block_hash": "0x" + on_chain.place.block_hash.hex(),
         "log_index": receipt.index,
         "log_size": receipt.head.size,
     }
     verdict["valid"] = reason is None
     verdict["checks"] |= {"certificate": True, "proof": True}
-    return answer(gateway.anchorage.view(standing.record, item, standing) | verdict)
+    return answer(gateway.anchorage.view(on_chain.record, item, on_chain) | verdict)
 
 
 def _verdict(root_fits: bool | None, reason: str | None) -> dict[str, Any]:

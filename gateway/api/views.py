@@ -101,10 +101,10 @@ async def chain_status(core: Core, election: int, transaction_id: str, shown: di
     fits = definition is None or core.elections.key_fits(definition)
     record_ids = _record_ids(core, election, transaction_id)
     for record_id in record_ids if fits else record_ids[1:]:
-        standing = await core.chain.ballot(election, record_id=record_id, sure=True)
-        if standing is not None:
-            shown |= record_view(standing.record, standing.place, standing.index)
-            since = confirmations(core, standing.place.block_number)
+        on_chain = await core.chain.ballot(election, record_id=record_id, sure=True)
+        if on_chain is not None:
+            shown |= record_view(on_chain.record, on_chain.place, on_chain.index)
+            since = confirmations(core, on_chain.place.block_number)
             return {"status": "confirmed", **shown, "source": "poa", "confirmations": since}
     if not fits:
         raise key_mismatch()

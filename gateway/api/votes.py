@@ -152,8 +152,8 @@ async def _outcomes(gateway: Gateway, castings: Sequence[Casting]) -> list[dict[
         if item is not None and item.reason is None and casting.transaction_id is not None:
             shown = vote_view(item, casting.vote.election_id, casting.transaction_id)
             if casting.repeats:
-                standing = {"status": shown["status"], **record_view(item.record, item.place, item.index)}
-                shown |= {"status": "repeated", "standing": standing}
+                existing = {"status": shown["status"], **record_view(item.record, item.place, item.index)}
+                shown |= {"status": "repeated", "standing": existing}
             results.append(shown)
         else:
             result: dict[str, Any] = {

@@ -60,8 +60,8 @@ async def _by_hash(core: Core, logs: Logs, text: str) -> AsyncIterator[dict[str,
 
 
 async def _batch(core: Core, batch_id: bytes) -> AsyncIterator[dict[str, Any]]:
-    standing = await core.chain.anchor(batch_id)
-    if standing is not None and isinstance(standing.record, Anchor):
+    on_chain = await core.chain.anchor(batch_id)
+    if on_chain is not None and isinstance(on_chain.record, Anchor):
         name = batch_text(batch_id)
         yield _hit("batch", f"/anchors/{name}", f"Batch {name}")
 
@@ -71,7 +71,7 @@ async def _ballots(core: Core, record_id_in: Callable[[int], bytes]) -> AsyncIte
     _, elections = await core.chain.election_ids(lambda total: range(max(total - ELECTIONS_SEARCHED, 0), total))
     wanted = {election: record_id_in(election) for election in elections}
     for election in await core.chain.elections_with(wanted):
-        standing = await core.chain.ballot(election, record_id=wanted[election])
-        if standing is not None:
-            path = f"/tx/0x{standing.place.transaction_hash.hex()}"
-            yield _hit("ballot", path, f"Ballot {standing.index + 1} in election {show_election_id(election)}")
+        on_chain = await core.chain.ballot(election, record_id=wanted[election])
+        if on_chain is not None:
+            path = f"/tx/0x{on_chain.place.transaction_hash.hex()}"
+            yield _hit("ballot", path, f"Ballot {on_chain.index + 1} in election {show_election_id(election)}")
