@@ -39,7 +39,7 @@ from gateway.client.types import (
     VoteReceipt,
 )
 from gateway.config import AnchorsConfig, BatchConfig, ValidatorCallsConfig
-from gateway.core import LEVELS, Core, Plan
+from gateway.core import LEVELS, Core, CoreSettings
 from gateway.elections.nullifier import InvalidId
 from gateway.journal.book import Commit, Item
 from gateway.problems import Problem, invalid_body
@@ -117,7 +117,7 @@ class _Core(Core):
 
     levels = LEVELS | {3: NO_QUORUM}
 
-    def __init__(self, plan: Plan, state: VerifiedState) -> None:
+    def __init__(self, plan: CoreSettings, state: VerifiedState) -> None:
         super().__init__(plan, state, _Memory)
         self.auditor = Auditor(self.pool, self.follower, self.domain)
 
@@ -181,7 +181,7 @@ class BlockchainClient:
         domain = domain_of(genesis)
         self.validators = tuple(validators) if validators is not None else settings.validators
         self._submit_wait_s, self._deadline_s = submit_wait_s, deadline_s
-        plan = Plan(
+        plan = CoreSettings(
             domain,
             load_key(settings.key, settings.key_password_file, what="the client's key"),
             read_secret(settings.master_secret, "the master secret"),

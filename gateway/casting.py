@@ -35,14 +35,16 @@ async def ballot_of(core: Core, vote: VoteRequest, admit: Callable[[bytes], None
     that error to `find_recorded_ballot`.
     """
     id_ = vote.election_id
-    return await _ballot(core, _Booth(core, id_, await _election(core, id_)), vote, admit)
+    return await _ballot(core, _BallotBuilder(core, id_, await _election(core, id_)), vote, admit)
 
 
-async def _ballot(core: Core, booth: "_Booth", vote: VoteRequest, admit: Callable[[bytes], None]) -> tuple[Ballot, str]:
+async def _ballot(
+    core: Core, builder: "_BallotBuilder", vote: VoteRequest, admit: Callable[[bytes], None]
+) -> tuple[Ballot, str]:
     """Like `ballot_of`. Encrypting or checking a secret ballot takes milliseconds, so it is done in a thread."""
-    election = booth.election
+    election = builder.election
     if election is None or election.secret is None:
-        return booth.ballot(vote, admit)
+        return builder.ballot(vote, admit)
     state, key = _check_election(core, election, KIND_SECRET), core.elections.key(election.id)
     voters, checks = core.elections.voters, core.elections.packed_checks
     ballot, transaction_id = await secret_ballot(key, voters, checks, election, election.secret, vote, admit)
@@ -59,7 +61,7 @@ def ballot_from_cache(core: Core, vote: VoteRequest) -> tuple[Ballot, str] | Non
     election = core.elections.cached(vote.election_id)
     if election is None or election.secret is not None or not (core.is_gateway or election.registrars):
         return None
-    return _Booth(core, vote.election_id, election).ballot(vote, _admit_all)
+    return _BallotBuilder(core, vote.election_id, election).ballot(vote, _admit_all)
 
 
 class ElectionOver(Problem):
@@ -93,7 +95,7 @@ async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
 
 async def _find_on_chain(core: Core, ballot: Ballot) -> ChainRecord | None:
     try:
-        async with core.looking_late:
+        async with core.late_lookup_slots:
             return await core.chain.ballot(ballot.election, nullifier=ballot.nullifier, sure=True)
     except NoValidator as error:
         detail = f"The election has ended, and no validator can confirm whether this ballot was recorded: {error}."
@@ -117,11 +119,12 @@ async def cast_votes(
     """Make the ballots of many votes durable together, and wait up to `wait_s` for their outcomes."""
     ids = list({vote.election_id: None for vote in votes})
     found = await asyncio.gather(*(_election_or_problem(core, id_) for id_ in ids))
-    # Do not `await` anything while creating the `_Booth` objects: an election's key could change during the wait.
-    booths = {
-        id_: one if isinstance(one, Problem) else _Booth(core, id_, one) for id_, one in zip(ids, found, strict=True)
+    # Do not `await` anything while creating the builders: an election's key could change during the wait.
+    builders = {
+        id_: one if isinstance(one, Problem) else _BallotBuilder(core, id_, one)
+        for id_, one in zip(ids, found, strict=True)
     }
-    castings = await _keep_all(core, [(booths[vote.election_id], vote) for vote in votes], admit)
+    castings = await _keep_all(core, [(builders[vote.election_id], vote) for vote in votes], admit)
     await _find_late(core, castings)
     await wait_for_outcomes([casting.item for casting in castings if casting.item is not None], wait_s)
     for casting in castings:
@@ -141,7 +144,7 @@ async def cast_votes(
 
 
 async def _keep_all(
-    core: Core, votes: Sequence[tuple["_Booth | Problem", VoteRequest]], admit: Callable[[bytes], None]
+    core: Core, votes: Sequence[tuple["_BallotBuilder | Problem", VoteRequest]], admit: Callable[[bytes], None]
 ) -> list[Casting]:
     """Store the ballots in request order, so that if a voter has several, the first one is counted.
 
@@ -150,17 +153,17 @@ async def _keep_all(
     castings = []
     async with asyncio.TaskGroup() as tasks:
         secret = {
-            place: tasks.create_task(_ballot_or_problem(core, booth, vote, admit))
-            for place, (booth, vote) in enumerate(votes)
-            if isinstance(booth, _Booth) and booth.is_secret
+            place: tasks.create_task(_ballot_or_problem(core, builder, vote, admit))
+            for place, (builder, vote) in enumerate(votes)
+            if isinstance(builder, _BallotBuilder) and builder.is_secret
         }
-        for place, (booth, vote) in enumerate(votes):
+        for place, (builder, vote) in enumerate(votes):
             transaction_id = vote.transaction_id
             try:
-                if isinstance(booth, Problem):
-                    raise booth
+                if isinstance(builder, Problem):
+                    raise builder
                 if place not in secret:
-                    ballot, transaction_id = booth.ballot(vote, admit)
+                    ballot, transaction_id = builder.ballot(vote, admit)
                 elif isinstance(made := await secret[place], Problem):
                     raise made
                 else:
@@ -172,10 +175,10 @@ async def _keep_all(
 
 
 async def _ballot_or_problem(
-    core: Core, booth: "_Booth", vote: VoteRequest, admit: Callable[[bytes], None]
+    core: Core, builder: "_BallotBuilder", vote: VoteRequest, admit: Callable[[bytes], None]
 ) -> tuple[Ballot, str] | Problem:
     try:
-        return await _ballot(core, booth, vote, admit)
+        return await _ballot(core, builder, vote, admit)
     except Problem as problem:
         return problem
 
@@ -209,7 +212,7 @@ async def _election_or_problem(core: Core, id_: int) -> ElectionDefinition | Pro
         return problem
 
 
-class _Booth:
+class _BallotBuilder:
     """Builds a request's ballots for one election. Checks the election once per kind of ballot, not for each vote."""
 
     __slots__ = ("_core", "_id", "_key", "_open_to", "election", "is_secret")

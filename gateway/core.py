@@ -36,7 +36,7 @@ FIRST_PROBE_S = 1.0
 CHECK_S = 0.1  # how long a request waits for the chain lookup in `check_gateway`
 CHECK_AGAIN_S = 30.0
 CONNECTIONS_MAX = 256
-LOOKED_FOR_AT_ONCE = 16  # limit on concurrent lookups of ballots that arrive after their election has ended
+LATE_LOOKUPS_MAX = 16  # limit on concurrent lookups of ballots that arrive after their election has ended
 LEVELS = {
     1: "all validators",
     2: "a quorum of validators",
@@ -62,7 +62,7 @@ class Keeper(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class CoreSettings:
     """The settings of a `Core`, such as its keys and the validators that it connects to.
 
     `pending_max` and `pending_bytes_max` limit the number and total size of records that are not final yet.
@@ -87,41 +87,45 @@ class Core:
 
     levels: Mapping[int, str] = LEVELS  # a description of each degradation level
 
-    def __init__(self, plan: Plan, state: VerifiedState, keeper: Callable[[Callable[[Sequence[Item]], None]], Keeper]):
+    def __init__(
+        self, settings: CoreSettings, state: VerifiedState, keeper: Callable[[Callable[[Sequence[Item]], None]], Keeper]
+    ):
         """`keeper(on_durable)` must return a Keeper that calls `on_durable` with the items that it has stored."""
-        self._plan = plan
+        self._settings = settings
         self._state = state
-        self.domain = plan.domain
-        self.address = plan.key.address
-        self.book = Book(charge_min=plan.pending_bytes_max // plan.pending_max)
+        self.domain = settings.domain
+        self.address = settings.key.address
+        self.book = Book(charge_min=settings.pending_bytes_max // settings.pending_max)
         self.keeper = keeper(self._on_durable)
-        self._rpc = RpcClient(connections_max=CONNECTIONS_MAX, hosts=len(plan.nodes))
+        self._rpc = RpcClient(connections_max=CONNECTIONS_MAX, hosts=len(settings.nodes))
         self.pool = Pool(
-            plan.nodes,
+            settings.nodes,
             self._rpc,
-            plan.domain,
-            timeout_s=plan.rpc.timeout_ms / 1000,
-            probe_interval_s=plan.rpc.probe_interval_ms / 1000,
+            settings.domain,
+            timeout_s=settings.rpc.timeout_ms / 1000,
+            probe_interval_s=settings.rpc.probe_interval_ms / 1000,
         )
         self.follower = Follower(
             self.pool,
-            plan.domain,
+            settings.domain,
             state.head,
             state.sets,
             state.first_header,
-            poll_s=plan.rpc.poll_ms / 1000,
+            poll_s=settings.rpc.poll_ms / 1000,
             on_block=self._on_block,
             on_jump=self._on_jump,
             wants_blocks=lambda: self._sender.wants_blocks,
         )
         self.chain = ChainReader(self.pool, self.follower)
-        keys = ElectionKeys(plan.secret, plan.domain, plan.election_keys)
-        self.elections = Elections(self.chain, state, keys, self.book, self.accept, plan.elections, plan.ballots_min)
+        keys = ElectionKeys(settings.secret, settings.domain, settings.election_keys)
+        self.elections = Elections(
+            self.chain, state, keys, self.book, self.accept, settings.elections, settings.ballots_min
+        )
         self.delivery = self._make_delivery()
         self._sender = self._make_sender()
         self.touched: set[int] = set()  # elections with new ballots since their tallies were last read
         # Without this limit, many late ballots would take all connections, and validators would seem unreachable.
-        self.looking_late = asyncio.Semaphore(LOOKED_FOR_AT_ONCE)
+        self.late_lookup_slots = asyncio.Semaphore(LATE_LOOKUPS_MAX)
         self._watcher: asyncio.Task[None] | None = None
         self._logged_level = 0
         self._gateway_until_s = 0.0
@@ -133,23 +137,23 @@ class Core:
             self.book,
             self.keeper,
             self.chain,
-            self._plan.batch,
-            self._plan.anchors,
+            self._settings.batch,
+            self._settings.anchors,
             make_election=self.elections.ensure,
             refusal_of=self.elections.refusal_of,
             secret_gas=lambda count, bytes_count: self.elections.rules.secret_gas(count, bytes_count),
         )
 
     def _make_sender(self) -> Sender:
-        plan = self._plan
+        settings = self._settings
         return Sender(
-            plan.key,
-            plan.domain,
+            settings.key,
+            settings.domain,
             self.pool,
             self.follower,
-            resend_s=plan.rpc.resend_ms / 1000,
-            in_flight_max=plan.batch.in_flight_max,
-            in_flight_bytes_max=plan.batch.in_flight_bytes_max,
+            resend_s=settings.rpc.resend_ms / 1000,
+            in_flight_max=settings.batch.in_flight_max,
+            in_flight_bytes_max=settings.batch.in_flight_bytes_max,
             on_included=self.delivery.on_included,
             on_refused=self.delivery.on_refused,
         )
@@ -297,11 +301,11 @@ class Core:
         return await self.durable(self._take(record))
 
     def _take(self, record: Record) -> Item:
-        plan = self._plan
-        if self.book.pending_count >= plan.pending_max or self.book.pending_bytes >= plan.pending_bytes_max:
+        settings = self._settings
+        if self.book.pending_count >= settings.pending_max or self.book.pending_bytes >= settings.pending_bytes_max:
             raise Problem(503, "journal-full", "Too many records are pending; try again later.")
         item = Item(record, time.time_ns() // 1_000_000, CALLER.get())
-        if self.book.exceeds_quota(item, plan.pending_bytes_max):
+        if self.book.exceeds_quota(item, settings.pending_bytes_max):
             raise Problem(503, "journal-full", "This election or caller has too many pending records; try again later.")
         self.book.add(item)
         try:

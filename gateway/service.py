@@ -13,7 +13,7 @@ from gateway.access import Gatekeeper
 from gateway.anchors import Anchorage
 from gateway.callbacks import Callbacks
 from gateway.config import GatewayConfig, load_overrides
-from gateway.core import LEVELS, Core, Plan, conflict
+from gateway.core import LEVELS, Core, CoreSettings, conflict
 from gateway.journal.disk import Disk, FileLock, lock_folder
 from gateway.journal.durability import Durability, Storage
 from gateway.journal.segments import Journal
@@ -54,7 +54,7 @@ class Gateway(Core):
         disk = disk or Disk()
         self._locks = [lock_folder(config.journal), lock_folder(config.spool)]
         journal, spool = (Journal(folder, domain, disk=disk) for folder in (config.journal, config.spool))
-        plan = Plan(
+        plan = CoreSettings(
             domain,
             key,
             secret,

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from gateway.blockchain_client import BlockchainClient, Problem
-from gateway.core import LOOKED_FOR_AT_ONCE
+from gateway.core import LATE_LOOKUPS_MAX
 from tests.support.gateway_network import Caller, Network, client_settings, until
 
 ENDED = {"close": "The election has closed.", "cancel": "The election was cancelled."}
@@ -99,7 +99,7 @@ async def test_a_crowd_behind_the_end_leaves_connections_to_the_others(
         )
         assert {one["code"] for one in batch.json()["results"]} == {"election-not-open"}
         assert {(one.status_code, one.json()["code"]) for one in alone} == {(409, "election-not-open")}
-        assert 1 < most <= LOOKED_FOR_AT_ONCE
+        assert 1 < most <= LATE_LOOKUPS_MAX
         assert looking == 0
 
 
