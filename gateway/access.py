@@ -39,7 +39,7 @@ class Rate:
         self._buckets: OrderedDict[object, tuple[float, float]] = OrderedDict()  # key → (tokens, time of last use)
 
     @property
-    def bounds(self) -> bool:
+    def is_limited(self) -> bool:
         """Whether there is a limit."""
         return self._per_s > 0
 
@@ -67,17 +67,17 @@ class Gatekeeper:
         self._voters = Rate(rates.voter_per_minute / 60, rates.voter_burst)
 
     @property
-    def asks(self) -> bool:
+    def can_refuse(self) -> bool:
         """Whether `admit` can refuse a request."""
-        return bool(self._keys) or self._clients.bounds
+        return bool(self._keys) or self._clients.is_limited
 
     @property
     def has_rate_limits(self) -> bool:
         """Whether clients or voters have a rate limit."""
-        return self._clients.bounds or self._voters.bounds
+        return self._clients.is_limited or self._voters.is_limited
 
     @property
-    def asks_for_keys(self) -> bool:
+    def requires_keys(self) -> bool:
         """Whether callers must have an API key."""
         return bool(self._keys)
 

@@ -144,13 +144,13 @@ def presented(headers: CIMultiDictProxy[str]) -> str | None:
 def _admit(request: web.Request) -> None:
     """Admit a request, or raise Problem 401, 403, 415 or 429. Unknown paths pass: the router refuses them."""
     gatekeeper = request.app[GATEWAY].gatekeeper
-    if not gatekeeper.asks_for_keys:
+    if not gatekeeper.requires_keys:
         refuse_pages(request)
     if request.match_info.http_exception is None:
         operation = request.app[OPERATIONS].get(request.match_info.handler)
         if operation is None:  # a static file of the web pages, which anybody may read
             return
-        if gatekeeper.asks:
+        if gatekeeper.can_refuse:
             # Only reading is public: a POST to the same path may create records.
             public = operation.need == "read" and operation.path in request.app[GATEWAY].config.pages.public
             gatekeeper.admit(presented(request.headers), request.remote or "", operation.need, public=public)

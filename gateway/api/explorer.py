@@ -28,8 +28,8 @@ from light.proofs import FinalBlock
 
 CONTENTS_MAX = 100
 HEIGHT_MAX = 999_999_999
-KEPT = 2_000  # blocks in the cache: final blocks never change
-AT_ONCE = 4
+CACHED_BLOCKS_MAX = 2_000  # blocks in the cache: final blocks never change
+LOOKUPS_MAX = 4
 # Lookups are rate-limited, because each block takes this gateway about a millisecond and searches put load on the
 # validators. Each caller has a token bucket that gains PRICE_PER_S tokens per second.
 PRICE_PER_S = 100.0
@@ -53,7 +53,7 @@ class ExplorerState:
 
     def __init__(self) -> None:
         self.lines: OrderedDict[int, dict[str, Any]] = OrderedDict()
-        self.turns = asyncio.Semaphore(AT_ONCE)
+        self.lookup_slots = asyncio.Semaphore(LOOKUPS_MAX)
         self._prices = Rate(PRICE_PER_S, PRICE_BURST)
 
     def charge(self, request: web.Request, price: int) -> None:
@@ -66,44 +66,44 @@ class ExplorerState:
         """The heights from `first` to `last` whose blocks have no summary in the cache."""
         return [height for height in range(first, last + 1) if height not in self.lines]
 
-    def keep(self, height: int, line: dict[str, Any]) -> None:
+    def cache(self, height: int, line: dict[str, Any]) -> None:
         """Add a block's summary to the cache."""
         self.lines[height] = line
-        while len(self.lines) > KEPT:
+        while len(self.lines) > CACHED_BLOCKS_MAX:
             self.lines.popitem(last=False)
 
 
-DESK: web.AppKey[ExplorerState] = web.AppKey("desk", ExplorerState)
+EXPLORER: web.AppKey[ExplorerState] = web.AppKey("explorer", ExplorerState)
 
 
 @operation("GET /api/blocks", "read", "network", answers.BlockPage, _BEFORE, _LIMIT, problems=(503,))
 async def blocks(request: web.Request) -> web.Response:
     """Final blocks, newest first, each with a summary of its contents."""
-    gateway, desk = request.app[GATEWAY], request.app[DESK]
+    gateway, explorer = request.app[GATEWAY], request.app[EXPLORER]
     head = gateway.follower.head.header.number
     before = number_of(request, _BEFORE, min(head + 1, HEIGHT_MAX))
     limit = number_of(request, _LIMIT, 25)
     last = min(before - 1, head)
     first = max(last - limit + 1, 1)
-    if desk.missing(first, last):
+    if explorer.missing(first, last):
         # Many browsers request a new block at the same time. Check the cache again after waiting, because another
         # request may have fetched the block in the meantime.
-        async with desk.turns:
-            if missing := desk.missing(first, last):
-                desk.charge(request, missing[-1] - missing[0] + 1)
+        async with explorer.lookup_slots:
+            if missing := explorer.missing(first, last):
+                explorer.charge(request, missing[-1] - missing[0] + 1)
                 for block in await gateway.chain.blocks(missing[0], missing[-1]):
-                    desk.keep(block.header.number, await summarise_block(gateway, block))
-    lines = [desk.lines[height] for height in range(last, first - 1, -1)]
+                    explorer.cache(block.header.number, await summarise_block(gateway, block))
+    lines = [explorer.lines[height] for height in range(last, first - 1, -1)]
     return answer({"blocks": lines, "next_before": first if first > 1 else None, "height": head})
 
 
 @operation("GET /api/blocks/{block}", "read", "network", answers.ShownBlock, _BLOCK, _FIRST, problems=(404, 503))
 async def block(request: web.Request) -> web.Response:
     """Get a final block by height or hash, with its header, certificate, and up to 100 transaction summaries."""
-    gateway, desk = request.app[GATEWAY], request.app[DESK]
+    gateway, explorer = request.app[GATEWAY], request.app[EXPLORER]
     first = number_of(request, _FIRST, 0)
-    desk.charge(request, TRANSACTION_PRICE)
-    async with desk.turns:
+    explorer.charge(request, TRANSACTION_PRICE)
+    async with explorer.lookup_slots:
         found = await _block(request, request.match_info["block"])
         titles = Titles(gateway)
         part = range(first, min(first + CONTENTS_MAX, len(found.transactions)))
@@ -130,10 +130,10 @@ async def _block(request: web.Request, name: str) -> FinalBlock:
 @operation("GET /api/transactions/{hash}", "read", "network", answers.ShownTransaction, _HASH, problems=(404, 503))
 async def transaction(request: web.Request) -> web.Response:
     """Get a transaction of a final block, with a summary of its effect, its events and its raw bytes."""
-    gateway, desk = request.app[GATEWAY], request.app[DESK]
+    gateway, explorer = request.app[GATEWAY], request.app[EXPLORER]
     hash_ = hash_of(request.match_info["hash"], "hash")
-    desk.charge(request, TRANSACTION_PRICE)
-    async with desk.turns:
+    explorer.charge(request, TRANSACTION_PRICE)
+    async with explorer.lookup_slots:
         located = await gateway.chain.located(hash_)
         if located is None:
             raise Problem(
@@ -155,12 +155,12 @@ async def find(request: web.Request) -> web.Response:
     text = request.query.get("q", "").strip()
     if not 1 <= len(text) <= 256:
         raise not_valid("q", text, "1 to 256 characters")
-    desk = request.app[DESK]
-    desk.charge(request, SEARCH_PRICE)
-    async with desk.turns:
+    explorer = request.app[EXPLORER]
+    explorer.charge(request, SEARCH_PRICE)
+    async with explorer.lookup_slots:
         return answer({"found": await search(request.app[GATEWAY], request.app[LOGS], text)})
 
 
 def setup(app: web.Application) -> None:
     """Add the explorer's state to the application."""
-    app[DESK] = ExplorerState()
+    app[EXPLORER] = ExplorerState()

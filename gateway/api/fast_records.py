@@ -55,7 +55,7 @@ class FastRecords:
         # Rate limits disable the fast lane, because a request that falls back to `submit` would be counted twice.
         if keeper.has_rate_limits:
             return False
-        if keeper.asks_for_keys:
+        if keeper.requires_keys:
             try:
                 keeper.admit(presented(headers), "", need)
             except Problem:

@@ -41,15 +41,15 @@ async def live(request: web.Request) -> web.StreamResponse:
     if not socket.can_prepare(request):
         raise Problem(426, "websocket-only", "Connect to this address by WebSocket (RFC 6455).")
     refuse_foreign(request, "may not subscribe to this gateway's live updates", request.app[GATEWAY].config.pages.url)
-    places, client = request.app[LIVE].places, request.remote or ""
-    if not places.take(client):
+    slots, client = request.app[LIVE].viewer_slots, request.remote or ""
+    if not slots.take(client):
         raise Problem(503, "too-many-viewers", "Too many viewers are receiving live updates. Reload this page later.")
     try:
         request.app[GUARD].upgraded(request)
         await socket.prepare(request)
         await _serve(socket, request.app)
     finally:
-        places.give_back(client)
+        slots.give_back(client)
     return socket
 
 

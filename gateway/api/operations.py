@@ -47,11 +47,11 @@ def number(name: str, bounds: tuple[int, int], example: int, text: str, *, requi
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """One possible answer of a call. `text` describes it, and `instead` overrides fields of the model's example."""
+    """One possible answer of a call. `text` describes it, and `overrides` replaces fields of the model's example."""
 
     model: type[BaseModel] | Mapping[str, Any]
     text: str
-    instead: Mapping[str, Any] = field(default_factory=dict)
+    overrides: Mapping[str, Any] = field(default_factory=dict)
     media_type: str = "application/json"
     example: Any = None
 
@@ -60,7 +60,7 @@ class Reply:
         """The example that the documentation shows."""
         if self.example is not None or isinstance(self.model, Mapping):
             return self.example
-        return example_of(self.model, **self.instead)
+        return example_of(self.model, **self.overrides)
 
 
 @dataclass(frozen=True, slots=True)

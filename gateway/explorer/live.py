@@ -120,7 +120,7 @@ class Live:
         self._network = b""
         self._beat = asyncio.Event()
         self._beating: asyncio.Task[None] | None = None  # sends updates while there are viewers
-        self.places = Shares(VIEWERS_MAX)  # limits how many viewers are connected
+        self.viewer_slots = Shares(VIEWERS_MAX)  # limits how many viewers are connected
         self._viewers = 0
         # The cache of `_message`: (viewer's state before, message, viewer's state after).
         self._last = (_Seen(-1, b""), b"", _Seen(-1, b""))

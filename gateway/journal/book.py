@@ -235,7 +235,7 @@ class Book:
     def __init__(self, recent_max: int = RECENT_MAX, charge_min: int = 0) -> None:
         self._charge_min = charge_min
         self._charged: dict[object, int] = {}  # bytes charged to each election, kind of record and caller
-        self.room = 0  # the total bytes charged for all pending items
+        self.charged_bytes = 0  # the total bytes charged for all pending items
         self._items: dict[RecordKey, Item] = {}
         self._by_record_id: dict[bytes, Item] = {}
         self._anchors: dict[bytes, Item] = {}  # anchors that are not on the chain, by batch id
@@ -283,7 +283,7 @@ class Book:
 
     def exceeds_quota(self, item: Item, capacity: int) -> bool:
         """Whether the item's caller or election is over its quota. `capacity` is the total capacity in bytes."""
-        free = capacity - self.room
+        free = capacity - self.charged_bytes
         if item.caller and self._charged.get(item.caller, 0) > CALLER_SHARE * free:
             return True
         return self._charged.get(_group(item.record), 0) > GROUP_SHARE * free
@@ -294,7 +294,7 @@ class Book:
         self.pending_count += by
         self.pending_bytes += by * weight
         charge = by * (weight if weight > self._charge_min else self._charge_min)
-        self.room += charge
+        self.charged_bytes += charge
         _add(self._charged, _group(record), charge)
         if item.caller:
             _add(self._charged, item.caller, charge)

@@ -33,7 +33,7 @@ async def test_one_election_and_one_caller_leave_room_in_the_journal(network: Ne
         assert await cast("modest", 9, 5) == 5
         network.mining = True
         await until(lambda: gateway.book.pending_count == 0, "all of it is delivered", 60)
-        assert gateway.book.room == 0
+        assert gateway.book.charged_bytes == 0
 
 
 async def test_a_dead_host_holds_up_no_other_callback(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
