@@ -307,7 +307,7 @@ class Anchorage:
                 "block_hash": None
             }
         may_change = isinstance(known, Item) and known.failed is not None
-        await self._callbacks.tell(anchor.batch_id, body, ended=not may_change)
+        await self._callbacks.notify(anchor.batch_id, body, ended=not may_change)
 
     async def _notify_from_chain(self, batch_id: bytes) -> None:
         denials = 0

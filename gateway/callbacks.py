@@ -141,7 +141,7 @@ class Callbacks:
                 self._by_host[entry.host] -= 1
                 await asyncio.to_thread(self._path(entry).unlink, missing_ok=True)
 
-    async def tell(self, batch_id: bytes, body: dict[str, Any], *, ended: bool) -> None:
+    async def notify(self, batch_id: bytes, body: dict[str, Any], *, ended: bool) -> None:
         """Start to send a message about a batch. `ended`: whether this is the last message."""
         entry = self._entries.get(batch_id)
         if entry is None or entry.ended:

@@ -29,7 +29,7 @@ _CAST = {
     200: Reply(answers.CodedVoteAnswer, "The ballot is in a final block, which the gateway has verified."),
     202: Reply(answers.CodedVoteAnswer, "The ballot is stored but not final. Resend it to get its outcome.", PENDING),
 }
-AGAIN_S = 3_600  # for this long, a retried request gets the same codes again
+RETRY_WINDOW_S = 3_600  # for this long, a retried request gets the same codes again
 # An attempt to issue codes fails if another gateway has just issued the same codes, so it is retried.
 TRIES = 5
 
@@ -120,12 +120,12 @@ async def issue(request: web.Request) -> web.Response:
 
 
 def _issued_lately(gateway: Gateway, call: CallRecord) -> Item | None:
-    """Find an identical call that became final in the last AGAIN_S seconds, or return None.
+    """Find an identical call that became final in the last RETRY_WINDOW_S seconds, or return None.
 
     During that time, a caller that missed the answer can fetch the same codes again.
     """
     item = gateway.book.find(record_key(call))
-    if item is None or item.place is None or item.updated_at_ms < (time.time() - AGAIN_S) * 1000:
+    if item is None or item.place is None or item.updated_at_ms < (time.time() - RETRY_WINDOW_S) * 1000:
         return None
     return item
 

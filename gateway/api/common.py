@@ -14,7 +14,7 @@ from multidict import CIMultiDictProxy
 from pydantic import BaseModel, ValidationError
 
 from gateway.api.operations import Handler, Operation, Parameter
-from gateway.api.pages import refuse_other_types, refuse_pages
+from gateway.api.pages import refuse_cross_site, require_json
 from gateway.problems import SHOWN_MAX, Problem, invalid_body, not_valid, unknown_name
 from gateway.service import Gateway
 from light.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
@@ -135,7 +135,7 @@ def number_of(request: web.Request, parameter: Parameter, default: Default) -> i
     return int(text)
 
 
-def presented(headers: CIMultiDictProxy[str]) -> str | None:
+def api_key_of(headers: CIMultiDictProxy[str]) -> str | None:
     """The API key that came with a request."""
     scheme, _, key = headers.get("Authorization", "").partition(" ")
     return key.strip() if scheme.lower() == "bearer" else headers.get("X-API-Key")
@@ -145,7 +145,7 @@ def _admit(request: web.Request) -> None:
     """Admit a request, or raise Problem 401, 403, 415 or 429. Unknown paths pass: the router refuses them."""
     gatekeeper = request.app[GATEWAY].gatekeeper
     if not gatekeeper.requires_keys:
-        refuse_pages(request)
+        refuse_cross_site(request)
     if request.match_info.http_exception is None:
         operation = request.app[OPERATIONS].get(request.match_info.handler)
         if operation is None:  # a static file of the web pages, which anybody may read
@@ -153,9 +153,9 @@ def _admit(request: web.Request) -> None:
         if gatekeeper.can_refuse:
             # Only reading is public: a POST to the same path may create records.
             public = operation.need == "read" and operation.path in request.app[GATEWAY].config.pages.public
-            gatekeeper.admit(presented(request.headers), request.remote or "", operation.need, public=public)
+            gatekeeper.admit(api_key_of(request.headers), request.remote or "", operation.need, public=public)
         if request.method == hdrs.METH_POST:
-            refuse_other_types(request)
+            require_json(request)
         if request.query_string:
             _refuse_unknown(request, operation)
 

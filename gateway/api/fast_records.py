@@ -18,7 +18,7 @@ from pydantic import ValidationError
 
 from gateway.access import Need
 from gateway.api import anchors
-from gateway.api.common import CALLS, GATEWAY, GUARD, answer, presented, problems, waiting_s
+from gateway.api.common import CALLS, GATEWAY, GUARD, answer, api_key_of, problems, waiting_s
 from gateway.api.operations import Handler
 from gateway.api.pages import HOSTS, is_from_web_page
 from gateway.api.requests import AnchorBody, VoteRequest, read_plain_vote
@@ -57,7 +57,7 @@ class FastRecords:
             return False
         if keeper.requires_keys:
             try:
-                keeper.admit(presented(headers), "", need)
+                keeper.admit(api_key_of(headers), "", need)
             except Problem:
                 return False
             return True

@@ -8,7 +8,7 @@ from aiohttp import WSCloseCode, WSMsgType, web
 from gateway.api import chain_answers as answers
 from gateway.api.common import GATEWAY, GUARD, answer
 from gateway.api.operations import Reply, operation
-from gateway.api.pages import refuse_foreign
+from gateway.api.pages import refuse_cross_origin
 from gateway.explorer.live import Live, network_view
 from gateway.problems import Problem
 
@@ -40,7 +40,9 @@ async def live(request: web.Request) -> web.StreamResponse:
     )
     if not socket.can_prepare(request):
         raise Problem(426, "websocket-only", "Connect to this address by WebSocket (RFC 6455).")
-    refuse_foreign(request, "may not subscribe to this gateway's live updates", request.app[GATEWAY].config.pages.url)
+    refuse_cross_origin(
+        request, "may not subscribe to this gateway's live updates", request.app[GATEWAY].config.pages.url
+    )
     slots, client = request.app[LIVE].viewer_slots, request.remote or ""
     if not slots.take(client):
         raise Problem(503, "too-many-viewers", "Too many viewers are receiving live updates. Reload this page later.")

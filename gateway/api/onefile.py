@@ -9,7 +9,7 @@ _IMPORT = re.compile(r"^import \{ ([^}]*) \} from '\./(\w+)\.js'\n", re.MULTILIN
 _EXPORT = re.compile(r"^export ((?:async )?(?:function\*?|const|class) (\w+))", re.MULTILINE)
 
 
-def one_script(name: str, sources: Mapping[str, str]) -> str:
+def bundle_script(name: str, sources: Mapping[str, str]) -> str:
     """Bundle a module and its imports into one script, in which each module is a function that returns its exports."""
     done: dict[str, str] = {}
 
@@ -27,7 +27,7 @@ def one_script(name: str, sources: Mapping[str, str]) -> str:
     return "".join(done.values())
 
 
-def one_file(title: str, content: str, style: str, script: str, facts: Mapping[str, str]) -> tuple[str, str]:
+def bundle_page(title: str, content: str, style: str, script: str, facts: Mapping[str, str]) -> tuple[str, str]:
     """Return the page's HTML and its Content-Security-Policy. The policy allows only the inline style and script."""
     policy = (
         f"default-src 'none'; script-src {_digest(script)}; style-src {_digest(style)}; img-src data:; "

@@ -23,7 +23,7 @@ _FETCH_SITE = istr("Sec-Fetch-Site")
 _OWN = ("same-origin", "none")  # none: the user typed the address or opened a bookmark
 
 
-def refuse_pages(request: web.Request) -> None:
+def refuse_cross_site(request: web.Request) -> None:
     """Raise Problem 403 for a request that a foreign web page may have sent.
 
     This covers an unlisted Host header (possible DNS rebinding), and a POST from another origin.
@@ -34,10 +34,10 @@ def refuse_pages(request: web.Request) -> None:
         detail = f"The setting 'hosts' does not list the name in the Host header, {(host or '')[:SHOWN_MAX]!r}."
         raise Problem(403, "host-not-listed", detail)
     if request.method == hdrs.METH_POST:
-        refuse_foreign(request, "may not post to a gateway that asks for no API keys")
+        refuse_cross_origin(request, "may not post to a gateway that asks for no API keys")
 
 
-def refuse_foreign(request: web.Request, why: str, url: str = "") -> None:
+def refuse_cross_origin(request: web.Request, why: str, url: str = "") -> None:
     """Raise Problem 403 for a cross-origin request. `url` is the gateway's public origin, which is always allowed."""
     # Browsers send Sec-Fetch-Site only over HTTPS or to localhost. They send Origin with every POST and WebSocket.
     site, origin = request.headers.get(_FETCH_SITE), request.headers.get(hdrs.ORIGIN)
@@ -60,7 +60,7 @@ def _is_own(site: str | None, origin: str | None, host: str | None) -> bool:
     return origin is not None and origin.partition("://")[2].lower() == (host or "").lower()
 
 
-def refuse_other_types(request: web.Request) -> None:
+def require_json(request: web.Request) -> None:
     """Raise Problem 415 if the Content-Type is not JSON, or if it is missing although there is a body."""
     found = request.headers.get(hdrs.CONTENT_TYPE)
     if found is None:

@@ -10,7 +10,7 @@ from aiohttp import hdrs, web
 
 from chain.domain import Domain
 from gateway.api.common import GATEWAY
-from gateway.api.onefile import one_file, one_script
+from gateway.api.onefile import bundle_page, bundle_script
 
 # The pages, by path. Page NAME is `gateway/web/NAME.html`; its script is `NAME.js`.
 PAGES = {
@@ -66,7 +66,7 @@ def file(body: bytes, content_type: str, policy: str = POLICY) -> File:
     return File(body, gzip.compress(body, mtime=0), headers)
 
 
-def framed(name: str, frame: str, page: str) -> str:
+def frame_page(name: str, frame: str, page: str) -> str:
     """Insert a page into the shared HTML `frame`. The first line of `page` is its title; the rest is its content."""
     title, _, content = page.partition("\n")
     whole = frame.replace("{title}", title).replace("{name}", name).replace("{content}", content)
@@ -82,7 +82,7 @@ def setup(app: web.Application) -> None:
             app.router.add_get(f"/web/{name}", file(body, content_type).serve)
     frame = sources["frame.html"].decode()
     for path, name in PAGES.items():
-        page = framed(name, frame, sources[f"{name}.html"].decode())
+        page = frame_page(name, frame, sources[f"{name}.html"].decode())
         app.router.add_get(path, file(page.encode(), "text/html").serve)
     whole, policy = checker(app[GATEWAY].domain)
     app.router.add_get("/check.html", file(whole, "text/html", policy).serve)
@@ -97,7 +97,7 @@ def checker(domain: Domain) -> tuple[bytes, str]:
     title, _, content = sources["check.html"].partition("\n")
     content = re.sub(r'\n<p id="offline">.*</p>', "", content)
     facts = {"genesis": "0x" + domain.genesis_hash.hex()}
-    page, policy = one_file(title, content, sources["base.css"], one_script("check", sources), facts)
+    page, policy = bundle_page(title, content, sources["base.css"], bundle_script("check", sources), facts)
     return page.encode(), policy
 
 

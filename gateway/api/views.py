@@ -24,7 +24,7 @@ UNKNOWN = (
     "No ballot of this election has this id. If the voter sent the same ballot earlier under another id, only the "
     "earlier id was recorded. To get that record, send the ballot again."
 )
-_NOWHERE = dict.fromkeys(("transaction_hash", "block_number", "block_hash", "ballot_index"))
+_NO_PLACE = dict.fromkeys(("transaction_hash", "block_number", "block_hash", "ballot_index"))
 _SEALED_ONLY = 2
 
 
@@ -32,7 +32,7 @@ def record_view(record: object, place: Place | None, index: int) -> dict[str, An
     """A ballot's record id and location on the chain, without its content."""
     record_id = "0x" + record.record_id.hex() if isinstance(record, Ballot) else None
     if place is None:
-        return {"record_id": record_id, **_NOWHERE}
+        return {"record_id": record_id, **_NO_PLACE}
     return {
         "record_id": record_id,
         "transaction_hash": "0x" + place.transaction_hash.hex(),

@@ -55,7 +55,7 @@ class ElectionKeys:
         """The ids of the elections for which this gateway has a random key."""
         return list(self._random)
 
-    def fitting(self, id_: int, check: bytes | None) -> ElectionKey:
+    def matching(self, id_: int, check: bytes | None) -> ElectionKey:
         """Return the random key if it matches the check value, otherwise the derived key.
 
         `check` is None if the election has not been read from the chain yet. A random key then counts as a match.

@@ -24,7 +24,7 @@ _ISSUED_TAG = b"psephos:issued-code:1"
 _HOLDER_TAG = b"psephos:code-holder:1"
 _NUMBER_BYTES, _CODE_BYTES = 3, 10  # a code has 10 bytes: a 3-byte serial number and a truncated MAC
 # Corrects a typed code: drops hyphens, and replaces digits that Base32 lacks with the letters that they resemble.
-_MISREAD = str.maketrans({"0": "O", "1": "I", "8": "B", "-": None})
+_TYPO_CORRECTIONS = str.maketrans({"0": "O", "1": "I", "8": "B", "-": None})
 
 
 class InvalidId(ValueError):
@@ -102,7 +102,7 @@ class ElectionKey:
 
         Case, spaces and hyphens do not matter. The digits 0, 1 and 8 never occur in codes, and are read as O, I and B.
         """
-        symbols = "".join(code.upper().translate(_MISREAD).split())
+        symbols = "".join(code.upper().translate(_TYPO_CORRECTIONS).split())
         try:
             data = base64.b32decode(symbols)[:_NUMBER_BYTES]
         except ValueError:

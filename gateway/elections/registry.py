@@ -93,7 +93,7 @@ class Elections:
     def key(self, id_: int) -> ElectionKey:
         """Return the election's key. Falls back to the derived key if this gateway has no matching random key."""
         known = self._state.elections.get(id_)
-        return self.keys.fitting(id_, None if known is None else known.key_check)
+        return self.keys.matching(id_, None if known is None else known.key_check)
 
     @property
     def rules(self) -> Rules:
@@ -157,7 +157,7 @@ class Elections:
                 self._read_at.pop(oldest, None)
             self._state.elections[id_] = election
             self._read_at[id_] = asyncio.get_running_loop().time()
-            await self._erase_useless(election)
+            await self._erase_mismatched_key(election)
         return election
 
     async def random_key(self, id_: int) -> ElectionKey:
@@ -185,7 +185,7 @@ class Elections:
         detail = "This election cannot have a random key: ballots accepted with the shared key are still pending."
         raise Problem(409, "ballots-wait", detail)
 
-    async def _erase_useless(self, election: ElectionDefinition) -> None:
+    async def _erase_mismatched_key(self, election: ElectionDefinition) -> None:
         """Erase the random key if the election was created with a different key and has no pending ballots."""
         key = self.keys.random(election.id)
         if key is not None and key.check != election.key_check and not self._book.pending_ballots(election.id):
@@ -197,7 +197,7 @@ class Elections:
         """Whether this gateway's key matches the election's check value. A zero value matches the derived key."""
         random = self.keys.random(election.id)
         if random is not None and random.check != election.key_check:
-            return False  # `_erase_useless` erases this key once the election has no pending ballots
+            return False  # `_erase_mismatched_key` erases this key once the election has no pending ballots
         return election.key_check in (bytes(32), self.key(election.id).check)
 
     def refusal_of(self, ballot: Ballot) -> str | None:

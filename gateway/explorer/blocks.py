@@ -35,7 +35,7 @@ _ELECTIONS = {
     "Counted": "{} was counted",
 }
 # Texts for events that are not about elections.
-_OTHERS = {
+_OTHER_EVENT_TEXTS = {
     "Proposed": "A change to the network was proposed",
     "Voted": "A validator voted on a change to the network",
     "Decided": "A change to the network was decided",
@@ -44,7 +44,7 @@ _OTHERS = {
     "KeyConfirmed": "The trustees' key was confirmed",
 }
 # Texts for calls without events, by contract and function.
-_SILENT = {
+_CALL_TEXTS = {
     ("Trustees", "commit"): "A trustee began to make its part of a key",
     ("Trustees", "deal"): "A trustee gave the other trustees shares of its part of a key",
     ("Trustees", "confirm"): "A trustee confirmed a key",
@@ -152,7 +152,7 @@ async def _describe(transaction: Transaction, receipt: TransactionReceipt, title
             return f"Anchor of batch {batch_text(arguments[0])}: {_counted(arguments[3], 'product')}"
         if name in _ELECTIONS:
             return _ELECTIONS[name].format(await titles.of(arguments[0]))
-        return _OTHERS.get(name, name)
+        return _OTHER_EVENT_TEXTS.get(name, name)
     if transaction.value:
         return f"A transfer of {transaction.value / COINS:g} coins"
     return _describe_call(transaction)
@@ -168,7 +168,7 @@ def _describe_call(transaction: Transaction) -> str:
     if contract is None:
         return "A call of a contract"
     called = {function.id: name for name, function in contract.abi.functions.items()}[transaction.data[:4]]
-    return _SILENT.get((contract.name, called), f"A call of {contract.name}.{called}")
+    return _CALL_TEXTS.get((contract.name, called), f"A call of {contract.name}.{called}")
 
 
 def _event_view(log: EventLog) -> dict[str, Any] | None:

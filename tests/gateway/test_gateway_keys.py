@@ -136,12 +136,12 @@ async def test_a_random_key_is_durable_before_it_is_used(tmp_path: Path, monkeyp
     made = await keys.make(7)
     assert (await keys.make(7)) is made
     assert made.check != keys.derived(7).check
-    assert keys.fitting(7, None) is keys.fitting(7, made.check) is made
-    assert keys.fitting(7, keys.derived(7).check) is keys.fitting(7, bytes(32)) is keys.derived(7)
+    assert keys.matching(7, None) is keys.matching(7, made.check) is made
+    assert keys.matching(7, keys.derived(7).check) is keys.matching(7, bytes(32)) is keys.derived(7)
     (folder / "8.new").write_text("torn")  # the gateway stopped while it wrote the next key
     again = ElectionKeys(SECRET, DOMAIN, folder)
     assert again.random_ids() == [7]
-    assert again.fitting(7, None).check == made.check
+    assert again.matching(7, None).check == made.check
     await again.make(8)
     await again.erase(7)
     assert ElectionKeys(SECRET, DOMAIN, folder).random_ids() == [8]
