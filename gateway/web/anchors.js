@@ -2,7 +2,7 @@
 
 import { ask } from './api.js'
 import { byId, count, h, link, moment, onPress, say, show } from './dom.js'
-import { follow, seldom } from './live.js'
+import { follow, throttle } from './live.js'
 
 /** How an anchor's status is shown: the colour and the word. @type {Record<string, [string, string]>} */
 export const STATES = { pending: ['warn', 'waiting'], processing: ['warn', 'on its way'], completed: ['good', 'final'], failed: ['bad', 'failed'] }
@@ -34,16 +34,16 @@ async function facts() {
   show('facts', Object.entries(shown).map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, typeof value === 'number' ? count(value) : value))))
 }
 
-const told = (/** @type {Error} */ error) => say('notice', error.message)
-const renew = seldom(async () => {
+const showError = (/** @type {Error} */ error) => say('notice', error.message)
+const renew = throttle(async () => {
   await facts().catch(() => { byId('facts').hidden = true })
   // Do not reload the list while the user is reading it, since its rows would move.
   const isRead = isPaged || byId('anchors').contains(document.activeElement)
-  if (!isRead) await load().catch(told)
+  if (!isRead) await load().catch(showError)
 })
 onPress('older', () => {
   isPaged = true
-  return load(cursor ?? '').catch(told)
+  return load(cursor ?? '').catch(showError)
 })
 renew()
 follow({ network: renew, away: () => say('notice', 'This gateway does not answer. This page goes on trying.') })

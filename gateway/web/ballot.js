@@ -11,7 +11,7 @@
  */
 
 import { BASE, GENERATOR, ORDER, add, draw as drawn, fingerprint, hashToScalar, hexDigest, isValid, modulo, multiply,
-  pointTexts, proofDocument, readPoint, tableOf } from './group.js'
+  pointTexts, proofDocument, readPoint, precomputeTable } from './group.js'
 
 const SUM = -1 // a special index for the sum of the options' ciphertexts, excluding the "blank" ciphertext
 
@@ -26,7 +26,7 @@ export function readElection(text) {
   if (version !== 1 || group !== 'Ed25519' || questions.length !== 1 || 'type' in questions[0]) {
     throw new Error('this page cannot encrypt ballots for this kind of election')
   }
-  const key = tableOf(readPoint(point))
+  const key = precomputeTable(readPoint(point))
   if (!isValid(key)) throw new Error('the key of the election is no key')
   return { uuid, fingerprint: fingerprint(text), key, question: questions[0] }
 }

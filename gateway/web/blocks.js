@@ -2,7 +2,7 @@
 
 import { ask } from './api.js'
 import { byId, counted, h, link, moment, onPress, say } from './dom.js'
-import { follow, seldom } from './live.js'
+import { follow, throttle } from './live.js'
 import { validatorNames } from './names.js'
 
 const PAGE = 60
@@ -79,4 +79,4 @@ async function newer() {
 const go = () => older().catch((error) => say('notice', error.message))
 onPress('older', go)
 await go()
-follow({ blocks: seldom(() => newer().catch((error) => say('notice', error.message))) })
+follow({ blocks: throttle(() => newer().catch((error) => say('notice', error.message))) })

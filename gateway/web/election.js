@@ -2,7 +2,7 @@
 
 import { Refusal, ask, useApiKey } from './api.js'
 import { byId, copyable, count, counted, h, moment, s, say, show } from './dom.js'
-import { follow, seldom } from './live.js'
+import { follow, throttle } from './live.js'
 import { recount } from './recount.js'
 import { stateTag, turnoutOf } from './turnout.js'
 
@@ -38,12 +38,12 @@ function showResult(election, results) {
     isHidden ? null : s('svg', { viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': 'true' }, s('rect', { width: (100 * votes) / most, height: 1 })))))
   say('heading', isHidden ? 'What can be chosen' : results.preliminary ? 'Result so far' : 'Result')
   const proven = `Proven at block ${count(results.as_of_block)}${results.stale ? ', before this gateway lost the network' : ''}.`
-  say('about', isHidden ? hiddenWords(election, results) : isSecret ? `The trustees have opened the sum of ${counted(results.total, 'ballot')}, and no single one.`
+  say('about', isHidden ? whyCountsAreHidden(election, results) : isSecret ? `The trustees have opened the sum of ${counted(results.total, 'ballot')}, and no single one.`
     : `${proven}${results.preliminary ? ' Choices in this election are public, and anybody can read them on the chain.' : ''}`)
 }
 
 /** The reason why no counts are shown, in words. @param {any} election @param {any} results */
-function hiddenWords({ kinds, state, ballots_min: least, takes_ballots: isReady, encryption, trustees, trustees_needed: needed, trustees_done: done }, { total }) {
+function whyCountsAreHidden({ kinds, state, ballots_min: least, takes_ballots: isReady, encryption, trustees, trustees_needed: needed, trustees_done: done }, { total }) {
   if (kinds === 'sealed') return 'The ballots are sealed: only the organiser’s own service can open and count them.'
   if (state === 'cancelled') return 'The election was cancelled. Its ballots are never opened.'
   if (state === 'open' || state === 'scheduled') {
@@ -131,7 +131,7 @@ async function load() {
   }
 }
 
-const again = seldom(load)
+const again = throttle(load)
 again()
 // Reload on new blocks. All open pages then ask at the same time, so the gateway reads the chain only once.
 follow({ blocks: again })

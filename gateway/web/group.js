@@ -89,7 +89,7 @@ export function readPoint(text) {
 }
 
 /** The table for fast multiplication of a point. @param {Point} point @returns {Table} */
-export function tableOf(point) {
+export function precomputeTable(point) {
   /** @type {Point[]} */
   const multiples = []
   for (let row = 0; row < 64; row++) {
@@ -105,7 +105,7 @@ export function tableOf(point) {
   return Array.from({ length: 64 }, (_, row) => ready.slice(15 * row, 15 * row + 15))
 }
 
-/** Multiply a point by a scalar. `table` is `tableOf(point)`. @param {Table} table @param {bigint} scalar */
+/** Multiply a point by a scalar. `table` is `precomputeTable(point)`. @param {Table} table @param {bigint} scalar */
 export const multiply = (table, scalar) => sumOf(table, modulo(scalar, ORDER))
 
 /** @param {Table} table @param {bigint} scalar from 0 to 2^256 - 1 */
@@ -119,14 +119,14 @@ function sumOf(table, scalar) {
   return sum
 }
 
-/** Whether a point is in the group and is not the identity. `table` is `tableOf(point)`. @param {Table} table */
+/** Whether a point is in the group and is not the identity. `table` is `precomputeTable(point)`. @param {Table} table */
 export const isValid = (table) => !isIdentity(sumOf(table, 1n)) && isIdentity(sumOf(table, ORDER))
 
 /** @param {Point} point */
 const isIdentity = ([x, y, z]) => x % PRIME === 0n && (y - z) % PRIME === 0n
 
 export const GENERATOR = readPoint('58'.padStart(64, '6')) // y is 4/5
-export const BASE = tableOf(GENERATOR)
+export const BASE = precomputeTable(GENERATOR)
 
 /** A fresh random scalar, from the browser's random number generator. */
 export function draw() {

@@ -2,12 +2,12 @@
 
 import { ask } from './api.js'
 import { byId, h, link, moment, show } from './dom.js'
-import { follow, seldom } from './live.js'
-import { showAway, showState } from './state.js'
+import { follow, throttle } from './live.js'
+import { showUnreachable, showState } from './state.js'
 
 const ELECTIONS_SHOWN = 6
 const LINES_SHOWN = 6
-const LOOKED_AT = 40 // the latest records are taken from this many blocks
+const BLOCKS_SCANNED = 40 // the latest records are taken from this many blocks
 
 async function elections() {
   const { total } = await ask('/api/elections?limit=1')
@@ -18,7 +18,7 @@ async function elections() {
 }
 
 async function latest() {
-  const page = await ask(`/api/blocks?limit=${LOOKED_AT}`)
+  const page = await ask(`/api/blocks?limit=${BLOCKS_SCANNED}`)
   const rows = page.blocks.filter((one) => !one.empty).slice(0, LINES_SHOWN).map((one) =>
     h('li', {}, link(`/blocks/${one.height}`, one.says.length > 1 ? `${one.says[0]}, and more` : one.says[0]), h('span', { class: 'soft' }, moment(one.time))))
   show('latest', rows.length ? rows : h('li', { class: 'soft' }, 'None in the last blocks.'))
@@ -40,13 +40,13 @@ async function find(event) {
 
 /** @param {string} id @param {() => Promise<void>} load */
 const fill = (id, load) => load().catch((error) => { show(id, h('li', { class: 'bad' }, error.message)) })
-const newRecords = seldom(() => fill('latest', latest))
+const newRecords = throttle(() => fill('latest', latest))
 
 byId('search').addEventListener('submit', find)
 fill('elections', elections)
 follow({
   network: (network) => showState('state', network),
-  away: () => showAway('state'),
+  away: () => showUnreachable('state'),
   blocks(news) {
     if (news.some((one) => !one.empty) || news.length > 1) newRecords()
   },

@@ -2,7 +2,7 @@
 
 const AGAIN_MS = 1000
 const AGAIN_MS_MAX = 15000
-const SELDOM_MS = 4000 // minimum time between reloads, so that many open pages do not overload the gateway
+const THROTTLE_MS = 4000 // minimum time between reloads, so that many open pages do not overload the gateway
 
 /** @typedef {import('./api.js').Got<'/api/transactions/hash'>['block']} LiveBlock */
 
@@ -55,7 +55,7 @@ export function follow({ blocks, network, away }) {
 
 /** Throttles a function that loads something: it runs at once, and then at most every four seconds.
  * @param {() => Promise<void>} load must not reject */
-export function seldom(load) {
+export function throttle(load) {
   let isResting = false, isDue = false
   return async function run() {
     isDue = isResting
@@ -65,6 +65,6 @@ export function seldom(load) {
     setTimeout(() => {
       isResting = false
       if (isDue) run()
-    }, SELDOM_MS)
+    }, THROTTLE_MS)
   }
 }

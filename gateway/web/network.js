@@ -2,7 +2,7 @@
 
 import { byId, copyable, count, h, moment, s, show } from './dom.js'
 import { follow } from './live.js'
-import { showAway, showState } from './state.js'
+import { showUnreachable, showState } from './state.js'
 
 const CELL = 14 // the width of one block in a validator's row of recent blocks, in pixels
 const BLOCKS_MAX = 120
@@ -31,7 +31,7 @@ function strip(address, shown) {
 }
 
 /** @param {import('./api.js').Validator} one */
-function standing(one) {
+function statusTag(one) {
   if (one.status === 'unreachable') return h('span', { class: 'tag bad' }, 'away', one.silent_since && [' since ', moment(one.silent_since)])
   if (one.status === 'unknown') return h('span', { class: 'tag' }, 'not asked by this gateway')
   if (one.why) return h('span', { class: 'tag warn' }, one.why)
@@ -44,7 +44,7 @@ function draw() {
   const room = Math.max(Math.floor(byId('validators').clientWidth / CELL), 10)
   const shown = blocks.slice(-Math.min(room, BLOCKS_MAX))
   show('validators', network.validators.map((one) =>
-    h('li', {}, h('strong', {}, one.name ?? one.address), standing(one), one.address && one.decides && strip(one.address, shown))))
+    h('li', {}, h('strong', {}, one.name ?? one.address), statusTag(one), one.address && one.decides && strip(one.address, shown))))
   const last = blocks.at(-1)
   const late = shown.filter((one) => one.round).length
   const facts = { 'last final block': count(Math.max(network.height, last?.height ?? 0)), 'validators needed': `${network.quorum} of ${network.deciding}`,
@@ -53,7 +53,7 @@ function draw() {
 }
 
 /** @param {import('./api.js').Network} news */
-function told(news) {
+function onNetwork(news) {
   if (!network) {
     show('identity', h('dt', {}, 'Chain'), h('dd', {}, news.chain_id), h('dt', {}, 'Genesis'), h('dd', {}, copyable(news.genesis_hash)))
   }
@@ -63,8 +63,8 @@ function told(news) {
 }
 
 follow({
-  network: told,
-  away: () => showAway('state'),
+  network: onNetwork,
+  away: () => showUnreachable('state'),
   blocks(news) {
     blocks = [...blocks, ...news].slice(-BLOCKS_MAX)
     draw()

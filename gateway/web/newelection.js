@@ -7,7 +7,7 @@ import { newCode } from './codes.js'
 import { byId, count, counted, h, say, show } from './dom.js'
 import { joined, bytesOf, hexOf } from './bytes.js'
 import { sha256 } from './hashes.js'
-import { showSlips, tableOf } from './slips.js'
+import { showSlips, codesCsv } from './slips.js'
 import { ENGLISH } from './texts.js'
 
 const OPTIONS_MAX = 64
@@ -111,7 +111,7 @@ async function codesOf(election, wanted) {
 /** Show the codes, and how to hand them out. @param {any} election @param {string[]} codes @param {any} network */
 async function handOut(election, codes, network) {
   const site = network.pages_url || location.origin, id = election.election_id, isHere = /\/\/(localhost|127\.)/.test(site)
-  const save = h('a', { class: 'button quiet', download: `codes-${id}.csv`, href: URL.createObjectURL(new Blob([tableOf(site, id, codes)], { type: 'text/csv' })) }, 'Save as a table (CSV)')
+  const save = h('a', { class: 'button quiet', download: `codes-${id}.csv`, href: URL.createObjectURL(new Blob([codesCsv(site, id, codes)], { type: 'text/csv' })) }, 'Save as a table (CSV)')
   const print = h('button', { type: 'button', disabled: true }, 'Print the slips')
   const leaving = (/** @type {Event} */ event) => event.preventDefault()
   for (const one of [save, print]) one.addEventListener('click', () => removeEventListener('beforeunload', leaving))

@@ -5,7 +5,7 @@ import { readFragment } from './batch.js'
 import { hexOf, textBytes } from './bytes.js'
 import { h, link, moment, show } from './dom.js'
 import { steps } from './receipt.js'
-import { climb, leafHash } from './tree.js'
+import { rootFromProof, leafHash } from './tree.js'
 
 const batch = location.pathname.split('/')[2]
 
@@ -24,7 +24,7 @@ async function judge() {
   for (const _ of steps(receipt, network.genesis_hash)); // throws if the receipt is invalid
   const { batchId, merkleRoot, leafCount } = receipt.record
   if (batchId !== `0x${batch.replaceAll('-', '').toLowerCase().padEnd(64, '0')}`) throw new Error('The gateway shows another batch than the label names.')
-  const root = hexOf(climb(index, Number(leafCount), leafHash(textBytes(product)), proof))
+  const root = hexOf(rootFromProof(index, Number(leafCount), leafHash(textBytes(product)), proof))
   if (root !== merkleRoot) throw new Error('No product with this number is in the batch that the label names.')
   const anchor = await ask(`/v1/anchor/${batch}`)
   return say('good', 'GENUINE', h('strong', { class: 'serial' }, product), 'Compare this with the number on the product: a label can be copied.',

@@ -6,7 +6,7 @@ import { must } from './form.js'
 import { keccak256 } from './keccak.js'
 import { steps } from './receipt.js'
 import { signer } from './secp256k1.js'
-import { reached } from './trie.js'
+import { verifyTrieProof } from './trie.js'
 
 const LATE_S_MAX = 2 * 86400 // maximum publication delay; a longer delay would leave time to forge the block
 /** @type {Record<number, [string, string]>} name and explorer URL by chain id, as in light/publication.py */
@@ -25,7 +25,7 @@ const NETWORKS = {
 /** The data and the signer of the public transaction, which is of type EIP-1559 or legacy.
  * @param {any} publication @param {Uint8Array} root of the public block's transactions */
 function transactionOf({ network, index, proof }, root) {
-  const raw = reached(root, encode(integer(index)), proof)
+  const raw = verifyTrieProof(root, encode(integer(index)), proof)
   must(raw !== null, 'the public block has no such transaction')
   const typed = /** @type {Uint8Array} */ (raw)[0] === 2
   const fields = /** @type {Uint8Array[]} */ (decode(/** @type {Uint8Array} */ (raw).subarray(typed ? 1 : 0)))

@@ -139,7 +139,7 @@ function filled(bytes, version, mask) {
 }
 
 /** Count the single-colour 2×2 squares. Fewer squares make a code easier to scan. @param {boolean[][]} rows */
-const lumps = (rows) => rows.slice(1).reduce((sum, row, y) =>
+const countSolidSquares = (rows) => rows.slice(1).reduce((sum, row, y) =>
   sum + row.filter((one, x) => x && one === row[x - 1] && one === rows[y][x] && one === rows[y][x - 1]).length, 0)
 
 /** The modules of a text's QR code, true for dark ones. Throws an Error if the text is too long. @param {string} text @param {number} [mask] for tests */
@@ -149,7 +149,7 @@ export function modulesOf(text, mask) {
   if (!version) throw new Error(`a text of ${data.length} bytes is too long for a QR code`)
   const bytes = codewords(data, version)
   if (mask !== undefined) return filled(bytes, version, mask)
-  const pictures = MASKS.map((_, i) => filled(bytes, version, i)), weights = pictures.map(lumps)
+  const pictures = MASKS.map((_, i) => filled(bytes, version, i)), weights = pictures.map(countSolidSquares)
   return pictures[weights.indexOf(Math.min(...weights))]
 }
 

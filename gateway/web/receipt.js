@@ -4,8 +4,8 @@ import { bytesOf, decode, encode, hexOf, integer, joined, numberOf, same, textBy
 import { must } from './form.js'
 import { keccak256 } from './keccak.js'
 import { signer } from './secp256k1.js'
-import { checkProduct, climb, isKnown, leafHash, SAFE } from './tree.js'
-import { proven } from './trie.js'
+import { checkProduct, rootFromProof, isKnown, leafHash, SAFE } from './tree.js'
+import { verifyStateProof } from './trie.js'
 
 const COMMIT = 3 // the kind of the messages by which validators seal a block
 const KINDS = ['open', 'sealed', 'secret']
@@ -62,13 +62,13 @@ function checkState({ log, state }, block) {
   const contract = joined(textBytes('psephos'), new Uint8Array(12), Uint8Array.of(anchors ? 2 : 1))
   const base = anchors ? 0n : numberOf(keccak256(joined(word(log.election), word(1))))
   const account = encode([integer(state.nonce), integer(state.balance), bytesOf(state.storageHash), bytesOf(state.codeHash)])
-  const found = proven(block.stateRoot, contract, state.accountProof)
+  const found = verifyStateProof(block.stateRoot, contract, state.accountProof)
   must(state.address === hexOf(contract) && found !== null && same(found, account), 'the block’s state does not show this list')
   must(state.storageProof.length === 2, 'a list has a size and a root')
   for (const [offset, expected] of [BigInt(log.size), BigInt(log.root)].entries()) {
     const { key, value, proof } = state.storageProof[offset]
     const slot = word((base + BigInt(offset)) % 2n ** 256n)
-    const stored = proven(bytesOf(state.storageHash), slot, proof)
+    const stored = verifyStateProof(bytesOf(state.storageHash), slot, proof)
     const shown = stored === null ? 0n : numberOf(/** @type {Uint8Array} */ (decode(stored)))
     must(key === hexOf(slot) && BigInt(value) === expected && shown === expected, 'the block’s state shows another list')
   }
@@ -122,7 +122,7 @@ export function* steps(document, genesisHash) {
   const { log } = document
   yield `The block says that the list of ${log.of === 'anchors' ? 'anchors' : `ballots of election ${log.election}`} has ${log.size} entries.`
   if (document.format === 'psephos-log-head') return
-  must(hexOf(climb(log.index, log.size, bytesOf(log.leafHash), log.inclusionProof.map(bytesOf))) === log.root, 'it is not in the list')
+  must(hexOf(rootFromProof(log.index, log.size, bytesOf(log.leafHash), log.inclusionProof.map(bytesOf))) === log.root, 'it is not in the list')
   yield `This record is number ${log.index + 1} of them.`
   if (document.record === null) return
   must(same(leafHash(leafOf(document)), bytesOf(log.leafHash)), 'the record is not the one in the list')

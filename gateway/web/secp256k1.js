@@ -10,7 +10,7 @@ const N = 0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141n
 const G = [0x79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798n,
   0x483ada7726a3c4655da4fbfc0e1108a8fd17b448a68554199c47d08ffb10d4b8n, 1n]
 /** @type {Point} */
-const NOWHERE = [0n, 1n, 0n]
+const POINT_AT_INFINITY = [0n, 1n, 0n]
 
 /** @param {bigint} value */
 const mod = (value, by = P) => ((value % by) + by) % by
@@ -31,7 +31,7 @@ function inverse(value, by) {
 
 /** @param {Point} point @returns {Point} */
 function double([x, y, z]) {
-  if (!z) return NOWHERE
+  if (!z) return POINT_AT_INFINITY
   const square = (y * y) % P, s = (4n * x * square) % P, m = (3n * x * x) % P
   const x3 = mod(m * m - 2n * s)
   return [x3, mod(m * (s - x3) - 8n * square * square), (2n * y * z) % P]
@@ -44,7 +44,7 @@ function add(one, other) {
   const zz1 = (one[2] * one[2]) % P, zz2 = (other[2] * other[2]) % P
   const u1 = (one[0] * zz2) % P, u2 = (other[0] * zz1) % P
   const s1 = (one[1] * zz2 * other[2]) % P, s2 = (other[1] * zz1 * one[2]) % P
-  if (u1 === u2) return s1 === s2 ? double(one) : NOWHERE
+  if (u1 === u2) return s1 === s2 ? double(one) : POINT_AT_INFINITY
   const h = mod(u2 - u1), r = mod(s2 - s1), hh = (h * h) % P, hhh = (h * hh) % P, v = (u1 * hh) % P
   const x = mod(r * r - hhh - 2n * v)
   return [x, mod(r * (v - x) - s1 * hhh), (h * one[2] * other[2]) % P]
@@ -52,8 +52,8 @@ function add(one, other) {
 
 /** Compute a·G + b·R in a single pass. @param {bigint} a @param {bigint} b @param {Point} R */
 function combined(a, b, R) {
-  const choices = [NOWHERE, G, R, add(G, R)]
-  let sum = NOWHERE
+  const choices = [POINT_AT_INFINITY, G, R, add(G, R)]
+  let sum = POINT_AT_INFINITY
   for (let bit = 255n; bit >= 0n; bit--) sum = add(double(sum), choices[Number(((a >> bit) & 1n) + 2n * ((b >> bit) & 1n))])
   return sum
 }

@@ -34,5 +34,5 @@ export async function showSlips(place, { election_id: id, title }, site, codes, 
 
 /** A CSV table for a mail merge, with the columns number, code and link.
  * @param {string} site @param {number | string} id @param {string[]} codes */
-export const tableOf = (site, id, codes) =>
+export const codesCsv = (site, id, codes) =>
   ['number,code,link', ...codes.map((code, i) => `${i + 1},${code},${addressOf(site, id, code)}`)].join('\r\n')

@@ -51,6 +51,6 @@ export function showState(id, network, commands = false) {
 }
 
 /** Say that the gateway does not answer. @param {string} id */
-export function showAway(id) {
+export function showUnreachable(id) {
   show(id, h('strong', {}, 'This gateway does not answer.'), h('p', {}, 'This page goes on trying. What the gateway has confirmed is safe with the validators.')).className = 'notice bad'
 }

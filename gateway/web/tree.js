@@ -12,7 +12,7 @@ export const leafHash = (leaf) => sha256(joined(Uint8Array.of(0), leaf))
 export const node = (left, right) => sha256(joined(Uint8Array.of(1), left, right))
 
 /** @param {Uint8Array} data */
-const twice = (data) => sha256(sha256(data))
+const doubleSha256 = (data) => sha256(sha256(data))
 /**
  * The Merkle tree algorithms, by name. Only the first is safe; the others exist to check old batches.
  * If `repeats` is true, a node without a sibling is paired with itself.
@@ -23,7 +23,7 @@ const TREES = {
   'sha256-sorted-pairs': { leaf: sha256, join: (a, b) => sha256(hexOf(a) < hexOf(b) ? joined(a, b) : joined(b, a)), repeats: false },
   'sha256-hex-pipe': { leaf: sha256, join: (a, b) => sha256(textBytes(`${hexOf(a).slice(2)}|${hexOf(b).slice(2)}`)), repeats: true },
   'sha256-doubled-last': { leaf: sha256, join: (a, b) => sha256(joined(a, b)), repeats: true },
-  'bitcoin-sha256d': { leaf: twice, join: (a, b) => twice(joined(a, b)), repeats: true },
+  'bitcoin-sha256d': { leaf: doubleSha256, join: (a, b) => doubleSha256(joined(a, b)), repeats: true },
 }
 export const SAFE = 'rfc6962-sha256'
 
@@ -32,7 +32,7 @@ export const isKnown = (algorithm) => Object.hasOwn(TREES, algorithm)
 
 /** Compute the root from a leaf's inclusion proof (RFC 9162, 2.1.3.2).
  * @param {number} index @param {number} size @param {Uint8Array} leaf @param {Uint8Array[]} proof @param {Join} [join] */
-export function climb(index, size, leaf, proof, join = node) {
+export function rootFromProof(index, size, leaf, proof, join = node) {
   let fn = BigInt(index), sn = BigInt(size) - 1n, hash = leaf
   must(fn <= sn, 'the place is outside the list')
   for (const sibling of proof) {
@@ -53,6 +53,6 @@ export function checkProduct({ algorithm, leaf, leaf_hash: hash, index, tree_siz
   must(leaf === null || same(how.leaf(textBytes(leaf)), bytesOf(hash)), 'the product’s text is not the one that was anchored')
   const levels = size > 1 ? BigInt(size - 1).toString(2).length : 0
   must(!how.repeats || (index < size && proof.length === levels), 'the proof has another length')
-  const found = climb(index, how.repeats ? 2 ** levels : size, bytesOf(hash), proof.map(bytesOf), how.join)
+  const found = rootFromProof(index, how.repeats ? 2 ** levels : size, bytesOf(hash), proof.map(bytesOf), how.join)
   must(same(found, bytesOf(root)), 'the proof does not lead to the root of the batch')
 }

@@ -26,16 +26,16 @@ function enter(node, path) {
   return { value: path.length ? null : node[1] }
 }
 
-/** Like `reached`, but hashes the key first, as state and storage tries do.
+/** Like `verifyTrieProof`, but hashes the key first, as state and storage tries do.
  * @param {Uint8Array} root @param {Uint8Array} key @param {string[]} proof */
-export const proven = (root, key, proof) => reached(root, keccak256(key), proof)
+export const verifyStateProof = (root, key, proof) => verifyTrieProof(root, keccak256(key), proof)
 
-/** Verify a proof, and return the value at the key `way`, or null if the key is absent.
+/** Verify a proof, and return the value at the key `key`, or null if the key is absent.
  * Throws an Error if the proof is invalid or has extra nodes.
- * @param {Uint8Array} root @param {Uint8Array} way @param {string[]} proof @returns {Uint8Array | null} */
-export function reached(root, way, proof) {
+ * @param {Uint8Array} root @param {Uint8Array} key @param {string[]} proof @returns {Uint8Array | null} */
+export function verifyTrieProof(root, key, proof) {
   if (!proof.length && same(root, bytesOf(EMPTY_ROOT))) return null
-  const path = nibbles(way)
+  const path = nibbles(key)
   /** @type {any} */
   let wanted = root
   for (const [at, hex] of proof.entries()) {

@@ -158,7 +158,7 @@ async function showCounted(ballot, found) {
 }
 
 /** Tell the voter that their code was already used, and where that ballot is. @param {any} standing */
-function tellUsed(standing) {
+function showCodeUsed(standing) {
   tell('warn', text('used'), text('used_help'), standing?.block_number == null ? '' : ` (${placeOf(standing)})`)
 }
 
@@ -188,7 +188,7 @@ async function main() {
     } catch (error) {
       if (!(error instanceof Refusal)) throw error
       sessionStorage.removeItem(kept)
-      if (error.code === 'already-cast') return tellUsed(error.problem.standing)
+      if (error.code === 'already-cast') return showCodeUsed(error.problem.standing)
       if (error.code === 'election-not-open') return tell('warn', text('over'), text('late'))
       if (!['unknown-code', 'unlisted-code'].includes(error.code)) return tell('bad', text('not_taken'), h('span', { lang: 'en' }, error.message))
       fault = text('code_unknown')
