@@ -25,7 +25,7 @@ def receipt(network: Cluster) -> dict[str, Any]:
     return found
 
 
-def judged(page: Page, content: bytes) -> str:
+def verdict_on(page: Page, content: bytes) -> str:
     """The page's verdict on a file with this content."""
     page.locator("input[type=file]").set_input_files(
         {"name": "receipt.json", "mimeType": "application/json", "buffer": content}
@@ -37,22 +37,22 @@ def judged(page: Page, content: bytes) -> str:
 def check_all(page: Page, receipt: dict[str, Any]) -> None:
     """A good receipt is valid, and the page describes its ballot. Every wrong file is refused."""
     text = json.dumps(receipt)
-    assert judged(page, text.encode()) == "Valid"
+    assert verdict_on(page, text.encode()) == "Valid"
     expect(page.get_by_text("It is a ballot for option 2.")).to_be_visible()
     page.reload()
     root = receipt["log"]["root"]
-    assert judged(page, text.replace(root, root[:-1] + ("0" if root[-1] != "0" else "1")).encode()) == "Not valid"
+    assert verdict_on(page, text.replace(root, root[:-1] + ("0" if root[-1] != "0" else "1")).encode()) == "Not valid"
     for content, words in (
         (text.replace(receipt["genesisHash"], "0x" + "ab" * 32).encode(), "another network"),
         (b"<html>", "no receipt"),
         (b" " * (16 * MEBIBYTE + 1), "too large"),
     ):
         page.reload()
-        assert judged(page, content) == "Not valid"
+        assert verdict_on(page, content) == "Not valid"
         expect(page.locator("#verdict")).to_contain_text(words)
 
 
-def test_the_page_tells_good_receipts_from_others(
+def test_checker_accepts_valid_receipts_and_rejects_invalid_ones(
     network: Cluster, open_page: OpenPage, receipt: dict[str, Any]
 ) -> None:
     page = open_page(f"{network.gateway_url}/check")
@@ -60,7 +60,7 @@ def test_the_page_tells_good_receipts_from_others(
     check_all(page, receipt)
 
 
-def test_the_saved_checker_works_with_the_network_off(
+def test_saved_checker_works_offline(
     network: Cluster, open_page: OpenPage, receipt: dict[str, Any], tmp_path: Path
 ) -> None:
     saved = tmp_path / "check.html"

@@ -54,9 +54,7 @@ def vote(page: Page, option: str) -> None:
     page.get_by_role("button", name=re.compile("^Cast")).click()
 
 
-def test_a_secret_election_from_the_question_to_the_counts(
-    network: Cluster, open_page: OpenPage, tmp_path: Path
-) -> None:
+def test_secret_election_works_from_creation_to_tally(network: Cluster, open_page: OpenPage, tmp_path: Path) -> None:
     organiser = open_page(f"{network.gateway_url}/elections/new")
     links = create(organiser, TITLE, ["Ada", "Grace", "Emmy"], 50, secret=True)
     phone = {"viewport": PHONE, "color_scheme": "dark"}
@@ -99,7 +97,7 @@ def test_a_secret_election_from_the_question_to_the_counts(
     network.psephos("election", "verify", str(archive))
 
 
-def test_an_open_election_with_typed_codes_and_its_recount(network: Cluster, open_page: OpenPage) -> None:
+def test_open_election_accepts_typed_codes_and_can_be_recounted(network: Cluster, open_page: OpenPage) -> None:
     organiser = open_page(f"{network.gateway_url}/elections/new")
     organiser.get_by_text("Texts in another language").click()
     organiser.get_by_label("The language").fill("ar")
@@ -131,7 +129,7 @@ def test_an_open_election_with_typed_codes_and_its_recount(network: Cluster, ope
     expect(shown.get_by_text("matches the root that this gateway reports")).to_contain_text("نخلة 1")
 
 
-def test_voters_read_nothing_but_their_own_language(network: Cluster, open_page: OpenPage) -> None:
+def test_voting_page_shows_no_untranslated_text(network: Cluster, open_page: OpenPage) -> None:
     """The election's texts are all Greek here, so a Latin word on the page would be one that nobody can translate."""
     texts = {name: re.sub(r"\{\w+\}|\w", lambda one: one[0] if one[0][1:] else "ω", ENGLISH[name]) for name in ENGLISH}
     api, headers = f"{network.gateway_url}/api/elections", {"Prefer": "wait=20"}
@@ -186,7 +184,7 @@ def test_each_of_1500_codes_casts_one_ballot(network: Cluster, open_page: OpenPa
     expect(shown.get_by_role("listitem").filter(has_text="Friday")).to_contain_text("1,500 (100 %)")
 
 
-def test_the_page_waits_for_the_beginning_and_says_when_voting_is_over(network: Cluster, open_page: OpenPage) -> None:
+def test_voting_page_follows_the_opening_and_closing_of_the_election(network: Cluster, open_page: OpenPage) -> None:
     api = f"{network.gateway_url}/api/elections"
     wanted = {"election_id": 9_000, "title": "Soup?", "options": ["yes", "no"], "opens_at": int(time.time()) + 15}
     headers = {"Prefer": "wait=20"}
@@ -220,7 +218,7 @@ def api_key(network: Cluster) -> Iterator[str]:
         network.verb("start", "gateway")
 
 
-def test_voters_need_no_api_key_and_outlast_a_gateway_that_is_away(
+def test_vote_needs_no_api_key_and_survives_a_gateway_restart(
     network: Cluster, open_page: OpenPage, api_key: str
 ) -> None:
     organiser = open_page(f"{network.gateway_url}/elections/new")
@@ -237,7 +235,7 @@ def test_voters_need_no_api_key_and_outlast_a_gateway_that_is_away(
     expect(voter.get_by_text(COUNTED)).to_be_visible()
 
 
-def test_a_ballot_below_a_quorum_is_kept_and_counted_later(network: Cluster, open_page: OpenPage) -> None:
+def test_ballot_cast_without_a_quorum_is_counted_later(network: Cluster, open_page: OpenPage) -> None:
     links = create(open_page(f"{network.gateway_url}/elections/new"), "Tea?", ["yes", "no"], 1, secret=True)
     voter = open_page(links[0], viewport=PHONE)
     expect(voter.get_by_role("radio", name="yes")).to_be_visible()

@@ -11,7 +11,7 @@ from tests.support.processes import Cluster
 pytestmark = pytest.mark.pages
 
 
-def test_the_front_page_says_how_the_network_is_and_what_is_new(network: Cluster, open_page: OpenPage) -> None:
+def test_front_page_shows_network_status_and_new_records(network: Cluster, open_page: OpenPage) -> None:
     page = open_page(network.gateway_url)
     expect(page.get_by_role("status").first).to_contain_text("All 3 validators take part")
     expect(page.locator("#elections").get_by_role("link").first).to_be_visible()
@@ -22,13 +22,13 @@ def test_the_front_page_says_how_the_network_is_and_what_is_new(network: Cluster
 
 
 @pytest.mark.parametrize("path", ["/", "/network", "/blocks", "/blocks/1", "/check", "/docs"])
-def test_a_phone_scrolls_no_page_sideways(network: Cluster, open_page: OpenPage, path: str) -> None:
+def test_pages_fit_the_width_of_a_phone(network: Cluster, open_page: OpenPage, path: str) -> None:
     page = open_page(network.gateway_url + path, viewport=PHONE, color_scheme="dark")
     expect(page.get_by_text("Asking the gateway")).to_have_count(0)
     assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
 
 
-def test_any_id_leads_to_the_page_of_its_record(network: Cluster, open_page: OpenPage) -> None:
+def test_search_by_id_opens_the_page_of_the_record(network: Cluster, open_page: OpenPage) -> None:
     vote = {"voter_id": "bob", "election_id": 1, "choice": 0, "transaction_id": "order 4711/ö"}
     cast = network.http.post(f"{network.gateway_url}/api/votes/submit", json=vote, headers={"Prefer": "wait=20"}).json()
     page = open_page(network.gateway_url)
@@ -65,7 +65,7 @@ def test_the_chain_can_be_read_back_to_its_first_block(network: Cluster, open_pa
     expect(page.get_by_text('"header": "0x')).to_be_visible()
 
 
-def test_the_keyboard_alone_leads_to_a_record(network: Cluster, open_page: OpenPage) -> None:
+def test_search_works_with_the_keyboard_alone(network: Cluster, open_page: OpenPage) -> None:
     page = open_page(network.gateway_url)
     page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="To the content")).to_be_focused()

@@ -57,7 +57,7 @@ def vote(lan: Cluster) -> dict[str, Any]:
     return found
 
 
-def findings(page: Page) -> list[str]:
+def accessibility_faults(page: Page) -> list[str]:
     """The accessibility faults that axe-core finds on a page. Skips the test if axe-core is not installed."""
     if not AXE.exists():
         pytest.skip("NOT RUN: `make test-clients` installs axe-core")
@@ -66,13 +66,13 @@ def findings(page: Page) -> list[str]:
     return found
 
 
-def check_readable(page: Page) -> None:
+def check_accessible(page: Page) -> None:
     """The page has no accessibility faults, and is not wider than a phone."""
     assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"], page.url
-    assert findings(page) == [], page.url
+    assert accessibility_faults(page) == [], page.url
 
 
-def test_every_page_is_readable_by_everybody(
+def test_pages_pass_the_accessibility_check(
     site: str, lan: Cluster, batch: str, vote: dict[str, Any], open_page: OpenPage
 ) -> None:
     paths = ["/", "/network", "/blocks", f"/blocks/{vote['block_number']}", f"/tx/{vote['transaction_hash']}"]
@@ -83,16 +83,16 @@ def test_every_page_is_readable_by_everybody(
         expect(page.get_by_text("Asking the gateway")).to_have_count(0)
         expect(page.get_by_role("heading", level=1)).not_to_have_text("Checking …")
         expect(page.locator(".notice.bad, .notice.warn")).to_have_count(0)
-        check_readable(page)
+        check_accessible(page)
 
 
-def test_an_election_is_readable_from_its_form_to_the_counted_ballot(
+def test_election_pages_pass_the_accessibility_check_at_every_step(
     site: str, lan: Cluster, open_page: OpenPage
 ) -> None:
     phone: dict[str, Any] = {"viewport": PHONE, "color_scheme": "dark", "bypass_csp": True}
     organiser = open_page(f"{site}/elections/new", **phone)
     organiser.get_by_text("Texts in another language").click()
-    check_readable(organiser)
+    check_accessible(organiser)
     for label, text in (("Question", "Which day?"), ("Option 1", "Monday"), ("Option 2", "Friday"), ("Codes", "2")):
         organiser.get_by_label(label, exact=True).fill(text)
     organiser.get_by_label("Secret").uncheck()
@@ -100,25 +100,25 @@ def test_an_election_is_readable_from_its_form_to_the_counted_ballot(
     organiser.get_by_label("API key").fill(str(lan.http.headers["Authorization"]).removeprefix("Bearer "))
     organiser.get_by_role("button", name="Create").click()
     expect(organiser.locator(".slip")).to_have_count(2)
-    check_readable(organiser)
+    check_accessible(organiser)
     code = organiser.locator(".slip .code").first.inner_text()
     voter = open_page(f"{site}/v/{organiser.locator('.slip code').first.inner_text().rpartition('/')[2]}", **phone)
     voter.get_by_label("Your code").fill("nonsense")
     voter.keyboard.press("Enter")
     expect(voter.get_by_text("has a wrong letter")).to_be_visible()
-    check_readable(voter)
+    check_accessible(voter)
     voter.get_by_label("Your code").fill(code)
     voter.keyboard.press("Enter")
     expect(voter.get_by_role("radio")).to_have_count(2)
-    check_readable(voter)
+    check_accessible(voter)
     voter.keyboard.press("Tab")  # keyboard only from here on
     voter.keyboard.press("ArrowDown")
     voter.keyboard.press("Enter")
     expect(voter.get_by_role("heading", name="Your ballot is counted")).to_be_focused()
-    check_readable(voter)
+    check_accessible(voter)
 
 
-def test_a_node_says_how_it_is_without_a_gateway(lan: Cluster, open_page: OpenPage) -> None:
+def test_node_serves_its_own_status_page(lan: Cluster, open_page: OpenPage) -> None:
     page = open_page(lan.rpc_url(1), viewport=PHONE, color_scheme="dark", bypass_csp=True)
     expect(page.get_by_text("This node is running. From here, 1 of 1 validators can be reached.")).to_be_visible()
     assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
@@ -131,10 +131,10 @@ def test_a_node_says_how_it_is_without_a_gateway(lan: Cluster, open_page: OpenPa
 
     page.route("**/*", still)
     page.reload()
-    assert findings(page) == []
+    assert accessibility_faults(page) == []
 
 
-def test_a_phone_without_a_key_reads_and_changes_nothing(
+def test_viewing_an_anchor_needs_no_api_key_but_retrying_it_does(
     site: str, lan: Cluster, batch: str, open_page: OpenPage
 ) -> None:
     anchor = lan.http.get(f"{lan.gateway_url}/v1/anchor/{batch}").json()

@@ -9,7 +9,7 @@ from tests.support.processes import Cluster
 pytestmark = pytest.mark.pages
 
 
-def test_the_page_says_who_is_away_what_is_lost_and_what_to_type(network: Cluster, open_page: OpenPage) -> None:
+def test_network_page_shows_stopped_validators_and_how_to_start_them(network: Cluster, open_page: OpenPage) -> None:
     page = open_page(f"{network.gateway_url}/network")
     state = page.get_by_role("status")
     start = {number: page.get_by_text(f"psephos start validator-{number}", exact=True) for number in (2, 3)}
@@ -34,7 +34,7 @@ def test_the_page_says_who_is_away_what_is_lost_and_what_to_type(network: Cluste
     expect(start[2]).to_have_count(0)
 
 
-def test_a_gateway_that_is_gone_is_said_to_be_gone(network: Cluster, open_page: OpenPage) -> None:
+def test_network_page_reports_an_unreachable_gateway(network: Cluster, open_page: OpenPage) -> None:
     page = open_page(f"{network.gateway_url}/network")
     expect(page.get_by_role("status")).to_contain_text("All 3 validators take part")
     try:

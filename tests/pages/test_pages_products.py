@@ -49,7 +49,7 @@ def test_a_label_shows_whether_its_product_is_genuine(
     expect(wrong.get_by_role("heading", name="NOT GENUINE")).to_be_visible()
 
 
-def test_nothing_is_called_genuine_while_the_network_is_away(network: Cluster, open_page: OpenPage) -> None:
+def test_product_page_gives_no_verdict_while_the_gateway_is_unreachable(network: Cluster, open_page: OpenPage) -> None:
     page = open_page(network.gateway_url, viewport=PHONE)
     page.route("**/v1/anchor/**", lambda route: route.abort())
     page.goto(f"{network.gateway_url}/p/{uuid.uuid4()}#0..SN-1")
