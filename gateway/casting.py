@@ -124,7 +124,7 @@ async def cast_votes(
         id_: one if isinstance(one, Problem) else _BallotBuilder(core, id_, one)
         for id_, one in zip(ids, found, strict=True)
     }
-    castings = await _keep_all(core, [(builders[vote.election_id], vote) for vote in votes], admit)
+    castings = await _store_ballots(core, [(builders[vote.election_id], vote) for vote in votes], admit)
     await _find_late(core, castings)
     await wait_for_outcomes([casting.item for casting in castings if casting.item is not None], wait_s)
     for casting in castings:
@@ -143,7 +143,7 @@ async def cast_votes(
     return castings
 
 
-async def _keep_all(
+async def _store_ballots(
     core: Core, votes: Sequence[tuple["_BallotBuilder | Problem", VoteRequest]], admit: Callable[[bytes], None]
 ) -> list[Casting]:
     """Store the ballots in request order, so that if a voter has several, the first one is counted.
@@ -168,7 +168,7 @@ async def _keep_all(
                     raise made
                 else:
                     ballot, transaction_id = made
-                castings.append(Casting(vote, transaction_id, core.keep(ballot)))
+                castings.append(Casting(vote, transaction_id, core.store_ballot(ballot)))
             except Problem as problem:
                 castings.append(Casting(vote, transaction_id, None, problem))
     return castings

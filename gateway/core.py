@@ -46,7 +46,7 @@ LEVELS = {
 }
 
 
-class Keeper(Protocol):
+class RecordStore(Protocol):
     """Stores accepted records until they are final. The gateway stores them in its journal, a client in memory."""
 
     async def start(self) -> None: ...
@@ -88,15 +88,18 @@ class Core:
     levels: Mapping[int, str] = LEVELS  # a description of each degradation level
 
     def __init__(
-        self, settings: CoreSettings, state: VerifiedState, keeper: Callable[[Callable[[Sequence[Item]], None]], Keeper]
+        self,
+        settings: CoreSettings,
+        state: VerifiedState,
+        make_store: Callable[[Callable[[Sequence[Item]], None]], RecordStore],
     ):
-        """`keeper(on_durable)` must return a Keeper that calls `on_durable` with the items that it has stored."""
+        """`make_store(on_durable)` must return a store that calls `on_durable` with the items that it has stored."""
         self._settings = settings
         self._state = state
         self.domain = settings.domain
         self.address = settings.key.address
         self.book = Book(charge_min=settings.pending_bytes_max // settings.pending_max)
-        self.keeper = keeper(self._on_durable)
+        self.store = make_store(self._on_durable)
         self._rpc = RpcClient(connections_max=CONNECTIONS_MAX, hosts=len(settings.nodes))
         self.pool = Pool(
             settings.nodes,
@@ -135,7 +138,7 @@ class Core:
         return Delivery(
             self.address,
             self.book,
-            self.keeper,
+            self.store,
             self.chain,
             self._settings.batch,
             self._settings.anchors,
@@ -172,7 +175,7 @@ class Core:
         self._watcher = asyncio.create_task(self._watch_level(), name="level")
 
     async def end(self) -> None:
-        """Stop everything but the keeper."""
+        """Stop everything but the record store."""
         if self._watcher is not None:
             self._watcher.cancel()
             await asyncio.gather(self._watcher, return_exceptions=True)
@@ -235,11 +238,11 @@ class Core:
     async def cast(self, ballot: Ballot) -> Item:
         """Store a ballot durably, unless it is known. Raises Problem 409 if the voter has cast another ballot."""
         try:
-            return await self.durable(self.keep(ballot))
+            return await self.durable(self.store_ballot(ballot))
         except Conflict as found:
             raise await self.confirm_conflict(found) from None
 
-    def keep(self, ballot: Ballot) -> Item:
+    def store_ballot(self, ballot: Ballot) -> Item:
         """Like `cast`, but return before the item is durable. Await `durable` before answering the client.
 
         Raises Problem 503 or Conflict. Pass a Conflict to `confirm_conflict` before reporting it.
@@ -256,7 +259,7 @@ class Core:
             raise Conflict(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
         return self._take(ballot)
 
-    def keep_new(self, ballot: Ballot) -> Item | None:
+    def store_new_ballot(self, ballot: Ballot) -> Item | None:
         """Start to store a new ballot, and return its item without waiting for the disk. Raises Problem 503.
 
         Returns None, and stores nothing, if the ballot's nullifier or record id is already known.
@@ -309,7 +312,7 @@ class Core:
             raise Problem(503, "journal-full", "This election or caller has too many pending records; try again later.")
         self.book.add(item)
         try:
-            item.commit = self.keeper.accept(item)
+            item.commit = self.store.accept(item)
         except NotDurable as error:
             self.book.remove(item)
             raise Problem(503, "not-durable", f"The record was not accepted: {error}.") from None

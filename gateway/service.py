@@ -74,8 +74,8 @@ class Gateway(Core):
         except OverrideError as error:
             raise ConfigError(f"{error}") from None
         super().__init__(plan, state, lambda on_durable: Durability(journal, spool, on_durable))
-        assert isinstance(self.keeper, Durability)
-        self._durability = self.keeper
+        assert isinstance(self.store, Durability)
+        self._durability = self.store
         self._http = httpx.AsyncClient(
             trust_env=False, limits=httpx.Limits(max_connections=None)
         )  # for callbacks; no connection limit, so that one slow server does not delay callbacks to others

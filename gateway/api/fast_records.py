@@ -68,7 +68,7 @@ class FastRecords:
         try:
             vote = read_plain_vote(orjson.loads(raw))
             made = None if vote is None else ballot_from_cache(self.gateway, vote)
-            if vote is None or made is None or (item := self.gateway.keep_new(made[0])) is None:
+            if vote is None or made is None or (item := self.gateway.store_new_ballot(made[0])) is None:
                 return None
             return item, vote, made[1]
         except (orjson.JSONDecodeError, Problem):

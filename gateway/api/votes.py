@@ -72,7 +72,7 @@ async def cast(request: web.Request, body: VoteRequest) -> tuple[dict[str, Any],
     repeats = False
     try:
         ballot, transaction_id = await ballot_of(gateway, body, gateway.gatekeeper.admit_voter)
-        item = gateway.keep(ballot)
+        item = gateway.store_ballot(ballot)
         repeats = ballot.kind == KIND_SECRET and item.record is not ballot
     except ElectionOver as late:
         item, transaction_id = await find_recorded_ballot(gateway, late), late.transaction_id

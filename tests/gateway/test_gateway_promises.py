@@ -39,13 +39,13 @@ async def test_nobody_has_to_give_way_to_a_ballot_that_is_not_kept(
     async with network.gateway(disk=disk) as (gateway, api):
         assert (await api.vote("early", wait=20)).status_code == 200
         await until(lambda: gateway.durability.oldest_received_at_ms() is None, "the disk has nothing to do")
-        came, keep = list[Ballot](), gateway.keep
+        came, keep = list[Ballot](), gateway.store_ballot
 
         def noted(ballot: Ballot) -> Item:
             came.append(ballot)
             return keep(ballot)
 
-        monkeypatch.setattr(gateway, "keep", noted)
+        monkeypatch.setattr(gateway, "store_ballot", noted)
         disk.holds = True
         first = asyncio.create_task(api.vote("ann", 0, wait=0, transaction_id="t"))
         await until(lambda: len(came) == 1, "the first is on its way to the disk")
