@@ -49,7 +49,7 @@ class SimDatabase:
         return int.from_bytes(self.get(b"mhead") or b"", "big")
 
 
-class Platter:
+class MachineStorage:
     """A machine's disk, which outlives its processes. `guard` is None if there is no guard file.
 
     `guard` is the file as processes read it; only the first `synced_bytes` are certain to survive a power loss.
@@ -98,7 +98,7 @@ class SimDisk:
 
     def __init__(
         self,
-        platter: Platter,
+        storage: MachineStorage,
         scheduler: Scheduler,
         random: Random,
         *,
@@ -107,7 +107,7 @@ class SimDisk:
         die: Callable[[], None],
         guard_state: Callable[[], GuardState | None],
     ) -> None:
-        self.platter = platter
+        self.storage = storage
         self._scheduler = scheduler
         self._random = random
         self._sync_us = sync_us
@@ -125,7 +125,7 @@ class SimDisk:
     def crash(self) -> None:
         """End the process: the data that it was writing are complete, torn or missing."""
         if self._running is not None:
-            self._leave_rest(self._running)
+            self._write_partly(self._running)
             self._running = None
 
     def _begin(self, operation: Operation, resume: Resume) -> None:
@@ -133,43 +133,43 @@ class SimDisk:
         self._running = operation
         if self._on_operation():
             self._scheduler.after(0, self._die)
-        elif self.platter.is_full or self.platter.fails_next:
+        elif self.storage.is_full or self.storage.fails_next:
             self._scheduler.after(self._sync_us(), lambda: self._fail(operation, resume))
         else:
             self._scheduler.after(self._sync_us(), lambda: self._finish(operation, resume))
 
     def _fail(self, operation: Operation, resume: Resume) -> None:
         if self._running is operation:
-            self.platter.fails_next = False
+            self.storage.fails_next = False
             self.crash()
-            resume(DiskFailed("no space left on device" if self.platter.is_full else "input/output error"))
+            resume(DiskFailed("no space left on device" if self.storage.is_full else "input/output error"))
 
     def _finish(self, operation: Operation, resume: Resume) -> None:
         if self._running is not operation:
             return
         self._running = None
         record, writes = operation
-        self.platter.database.write(writes)
+        self.storage.database.write(writes)
         if record:
-            self.platter.guard = (self.platter.guard or b"") + record
-            self.platter.sync()
+            self.storage.guard = (self.storage.guard or b"") + record
+            self.storage.sync()
             self._compact()
         resume(None)
 
     def _compact(self) -> None:
         state = self._guard_state()
-        if state is not None and len(self.platter.guard or b"") > GUARD_COMPACT_BYTES:
-            self.platter.replace_guard(state.snapshot_records())
+        if state is not None and len(self.storage.guard or b"") > GUARD_COMPACT_BYTES:
+            self.storage.replace_guard(state.snapshot_records())
 
-    def _leave_rest(self, operation: Operation) -> None:
+    def _write_partly(self, operation: Operation) -> None:
         record, writes = operation
         kept = self._random.choice((0.0, self._random.random(), 1.0))
         if writes:
             if kept > 0.5:
-                self.platter.database.write(writes)
+                self.storage.database.write(writes)
             return
         torn = record[: int(kept * len(record))]
         if kept < 1.0:  # the file may grow before its data are written
             rest = len(record) - len(torn)
             torn += self._random.choice((b"", bytes(rest), GARBAGE[:rest]))
-        self.platter.guard = (self.platter.guard or b"") + torn
+        self.storage.guard = (self.storage.guard or b"") + torn

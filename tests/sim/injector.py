@@ -202,22 +202,22 @@ class Injector:
     # -- disks ---------------------------------------------------------------------------------------------------
 
     def _disk_full(self, fault: Fault, machine: Machine) -> None:
-        machine.platter.is_full = True
+        machine.storage.is_full = True
         machine.down_us = self._scene.random.randint(50_000, 500_000)
 
         def undo() -> None:
-            machine.platter.is_full = False
+            machine.storage.is_full = False
 
         self._until(fault, undo)
 
     def _failing_sync(self, _fault: Fault, machine: Machine) -> None:
-        machine.platter.fails_next = True
+        machine.storage.fails_next = True
         machine.down_us = self._scene.random.randint(50_000, 2_000_000)
 
     def _wipe(self, fault: Fault, machine: Machine) -> None:
         if self._scene.budget.may_lose(machine):
             self._kill(fault, machine)
-            machine.platter.database = SimDatabase()
+            machine.storage.database = SimDatabase()
 
     def _lose_guard(self, fault: Fault, machine: Machine) -> None:
         """Delete a node's guard, either now or just after its next signature.
@@ -240,9 +240,9 @@ class Injector:
         if is_borne:
             self._scene.referee.forgets(machine.key.address)
             self._kill(fault, machine)
-            machine.platter.replace_guard(None)
+            machine.storage.replace_guard(None)
             if fault.amount % 3 == 0:
-                machine.platter.database = SimDatabase()
+                machine.storage.database = SimDatabase()
         return is_borne
 
     def _stale_guard(self, fault: Fault, machine: Machine) -> None:
@@ -256,14 +256,14 @@ class Injector:
             scene.referee.faulty.add(machine.key.address)
             self._kill(fault, machine)
             machine.old_guard = scene.random.choice(old)
-            machine.platter.replace_guard(machine.old_guard)
+            machine.storage.replace_guard(machine.old_guard)
             scene.network.lags_us[machine.index] = LAG_US * (fault.amount % 4)
 
     def _snapshot(self) -> None:
         for machine in self._scene.machines:
             old = self._old_guards.setdefault(machine.index, [])
-            if machine.platter.guard is not None:
-                old.append(machine.platter.guard)
+            if machine.storage.guard is not None:
+                old.append(machine.storage.guard)
                 del old[:-SNAPSHOTS_MAX]
         if not self._stopped:
             self._scene.scheduler.after(SNAPSHOT_US, self._snapshot)

@@ -197,7 +197,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         Change(f"{ENGINE}._begin_override", "if guard is not None and override is not None:", "if False:"),
     ),
     "the guard is not synced when it is opened": (
-        Change("tests.sim.node:Process._open_guard", "    platter.sync()\n", ""),
+        Change("tests.sim.node:Process._open_guard", "    storage.sync()\n", ""),
     ),
     "acknowledged at the mempool": (
         Change(

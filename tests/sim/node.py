@@ -30,7 +30,7 @@ from node.ports import Peers
 from node.runtime import Runtime
 from node.storage.ledger import Ledger
 from tests.sim.clock import Clock
-from tests.sim.disk import DiskFailed, Platter, SimDisk
+from tests.sim.disk import DiskFailed, MachineStorage, SimDisk
 from tests.sim.foundation import RUN_KEYS, Foundation
 from tests.sim.network import SimNetwork, SimPeers
 from tests.sim.referee import Referee, Violation
@@ -76,13 +76,13 @@ class Machine:
     """The parts of a node that outlive its processes: key, disk, clocks. Only `honest` machines are checked."""
 
     def __init__(
-        self, world: Surroundings, index: int, name: str, key: SigningKey, platter: Platter, clock: Clock
+        self, world: Surroundings, index: int, name: str, key: SigningKey, storage: MachineStorage, clock: Clock
     ) -> None:
         self.world = world
         self.index = index
         self.name = name
         self.key = key
-        self.platter = platter
+        self.storage = storage
         self.clock = clock
         self.honest = True
         self.policy = consensus.Policy()
@@ -108,7 +108,7 @@ class Machine:
     def calm_down(self) -> None:
         """End all faults of this machine."""
         self.crash_in, self.cost_us, self.sync_us, self.down_us = 0, 100, 1_000, 1_000
-        self.platter.is_full = self.platter.fails_next = False
+        self.storage.is_full = self.storage.fails_next = False
         self.clock.skew_s = 0.0
 
     def kill(self, *, silently: bool = False) -> None:
@@ -119,7 +119,7 @@ class Machine:
             process.end()
             self.world.died(self)
         if silently:
-            self.platter.lose_power(self.world.random)
+            self.storage.lose_power(self.world.random)
 
 
 class Process:
@@ -140,7 +140,7 @@ class Process:
         self._alarm: Timer | None = None
         self._spins = (0, 0)  # (simulated second, number of wake-ups in that second)
         self._early: dict[int, list[tuple[bytes, Statement]]] = {}  # future height → [(sender, statement)]
-        database, genesis = machine.platter.database, world.foundation.genesis
+        database, genesis = machine.storage.database, world.foundation.genesis
         self.ledger = Ledger(database, genesis, machine.overrides, run_keys=RUN_KEYS)
         self._warming = self.ledger.warm()
         self._warm_every = (1, SLOW_TO_WARM)[machine.starts % 2]  # events between two steps of `Ledger.warm`
@@ -149,9 +149,9 @@ class Process:
             world.referee.booted(machine.name, self.ledger, database.head_height)
         guard = self._open_guard()
         self._noted, self._noted_bytes = self._replay_durable()
-        self._noted_file = machine.platter.guard_files
+        self._noted_file = machine.storage.guard_files
         self.disk = SimDisk(
-            machine.platter,
+            machine.storage,
             world.scheduler,
             world.random,
             sync_us=lambda: int(world.random.expovariate(1.0) * machine.sync_us) + 50,
@@ -183,21 +183,21 @@ class Process:
 
     def _open_guard(self) -> GuardState:
         """Open the guard as `GuardFile` does: treat a missing file as a lost guard, cut off a torn tail, and sync."""
-        platter, domain = self.machine.platter, self._world.foundation.domain
-        guard = platter.guard
+        storage, domain = self.machine.storage, self._world.foundation.domain
+        guard = storage.guard
         if guard is None:
             guard = create_records(domain, self.address, lost=True)
-            platter.replace_guard(guard)
+            storage.replace_guard(guard)
         try:
             state, whole_bytes = replay(guard, domain, self.address)
         except GuardCorrupt as error:
             raise Violation("the guard can be read", f"{self.machine.name}: {error}") from None
-        platter.guard = guard[:whole_bytes]
-        platter.sync()
+        storage.guard = guard[:whole_bytes]
+        storage.sync()
         return state
 
     def _replay_durable(self) -> tuple[GuardState, int]:
-        return replay(self.machine.platter.durable_guard, self._world.foundation.domain, self.address)
+        return replay(self.machine.storage.durable_guard, self._world.foundation.domain, self.address)
 
     # -- lifecycle -----------------------------------------------------------------------------------------------
 
@@ -347,7 +347,7 @@ class Process:
 
     def _watch(self, kind: FrameKind, payload: bytes) -> None:
         """Check each outgoing message before it leaves the node."""
-        database = self.machine.platter.database
+        database = self.machine.storage.database
         if kind is FrameKind.STATUS and self.machine.honest:
             height, _ = payloads.unpack_status(payload)
             if height > database.head_height:
@@ -376,7 +376,7 @@ class Process:
                 referee.proposes(self.machine.name, statement, message.attachments.round_changes)
             noted = self._noted_state()
             is_noted = noted.covers(statement) or noted.has_signed(statement)
-            durable_height = self.machine.platter.database.head_height
+            durable_height = self.machine.storage.database.head_height
             referee.signed(self.machine.name, signer, statement, durable_height, is_noted=is_noted)
             if self.machine.at_next_word is not None and statement.kind in (Step.PROPOSAL, Step.PREPARE):
                 self._world.scheduler.after(0, self.machine.at_next_word)
@@ -402,20 +402,20 @@ class Process:
 
     def _noted_state(self) -> GuardState:
         """The durable state of the guard: what a restart would find if the power failed now."""
-        platter = self.machine.platter
-        if self._noted_file != platter.guard_files:
-            self._noted_file = platter.guard_files
+        storage = self.machine.storage
+        if self._noted_file != storage.guard_files:
+            self._noted_file = storage.guard_files
             self._noted, self._noted_bytes = self._replay_durable()
-        elif platter.synced_bytes > self._noted_bytes:
-            news = platter.durable_guard[self._noted_bytes :]
+        elif storage.synced_bytes > self._noted_bytes:
+            news = storage.durable_guard[self._noted_bytes :]
             domain = self._world.foundation.domain
             self._noted, _ = replay(self._noted.snapshot_records() + news, domain, self.address)
-            self._noted_bytes = platter.synced_bytes
+            self._noted_bytes = storage.synced_bytes
         return self._noted
 
     def _on_final(self, executed: Executed, certificate: Certificate) -> None:
         if self.machine.honest:
-            durable_height = self.machine.platter.database.head_height
+            durable_height = self.machine.storage.database.head_height
             self._world.referee.final(
                 self.machine.name, self.ledger, durable_height, executed.block, executed.receipts, certificate
             )

@@ -107,9 +107,9 @@ class QuorumLoss:
             return []
         can_bear_liar = tolerance(most) > 0  # a survivor may lie only if the new set tolerates a liar
         size = most if scene.random.random() < (0.9 if can_bear_liar else 0.6) else scene.random.randint(1, most)
-        highest = max(machine.platter.database.head_height for machine in healthy)
+        highest = max(machine.storage.database.head_height for machine in healthy)
         draws = [scene.random.sample(healthy, size) for _ in range(DRAWS)]
-        draws = [draw for draw in draws if any(each.platter.database.head_height == highest for each in draw)]
+        draws = [draw for draw in draws if any(each.storage.database.head_height == highest for each in draw)]
         if not draws or highest < scene.referee.height:
             return []
         return next((draw for draw in draws if self._could_bind(draw)), draws[0])
@@ -144,7 +144,7 @@ class QuorumLoss:
         scene.referee.override(addresses)
 
     def _look_at(self, machine: Machine) -> Ledger:
-        scene, database = self._scene, machine.platter.database
+        scene, database = self._scene, machine.storage.database
         ledger = Ledger(database, scene.foundation.genesis, run_keys=RUN_KEYS)
         scene.referee.booted(machine.name, ledger, database.head_height)
         return ledger

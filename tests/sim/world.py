@@ -20,7 +20,7 @@ from tests.sim.budget import Budget
 from tests.sim.byzantine import Liar
 from tests.sim.client import Client
 from tests.sim.clock import Clock
-from tests.sim.disk import Platter, SimDatabase
+from tests.sim.disk import MachineStorage, SimDatabase
 from tests.sim.faults import Plan
 from tests.sim.foundation import GATEWAY_KEYS, Foundation, foundation
 from tests.sim.governor import Governor
@@ -120,8 +120,8 @@ class World:
         clock = Clock(self.scheduler, rate=plan.rates[of], skew_s=plan.skews_s[of])
         is_empty = index >= plan.nodes and of == index and plan.empty_candidates
         image = {} if is_empty else self.foundation.image
-        platter = Platter(SimDatabase(image), create_records(self.foundation.domain, key.address))
-        machine = Machine(self, index, name or f"node {index}", key, platter, clock)
+        storage = MachineStorage(SimDatabase(image), create_records(self.foundation.domain, key.address))
+        machine = Machine(self, index, name or f"node {index}", key, storage, clock)
         machine.sync_us = plan.sync_us[of]
         return machine
 
@@ -202,7 +202,7 @@ class World:
                 raise Violation("liveness", f"no end after {EVENTS_MAX} events, {self._describe()}")
         for process in self.honest_processes():
             self.contract_calls = researcher.check(process)
-            self.referee.audit(process.machine.name, process.ledger, process.machine.platter.database.image())
+            self.referee.audit(process.machine.name, process.ledger, process.machine.storage.database.image())
 
     def _research(self) -> None:
         """Call the counter contract at regular intervals until the faults end."""
