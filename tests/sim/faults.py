@@ -4,7 +4,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 
 from chain.finality import quorum, tolerance
-from tests.sim.network import Weather
+from tests.sim.network import LinkQuality
 
 NODES_WEIGHTS = {1: 1, 2: 1, 3: 4, 4: 5, 5: 2, 6: 2, 7: 2}
 LIES = ("twin", "forgetful twin", "equivocate", "bad justification", "replay", "foreign", "bad blocks")
@@ -43,7 +43,7 @@ class Plan:
     seed: int
     nodes: int
     faulty_ms: int
-    weather: Weather = field(default_factory=Weather)
+    link_quality: LinkQuality = field(default_factory=LinkQuality)
     liars: dict[int, str] = field(default_factory=dict)  # machine index → lie
     faults: list[Fault] = field(default_factory=list)
     skews_s: list[float] = field(default_factory=list)
@@ -75,7 +75,7 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
         drawn = NODES_MAX
     count = nodes or (max(4, drawn) if twins else drawn)
     plan = Plan(seed, count, faulty_ms=random.choice((4_000, 8_000, 12_000, 20_000)))
-    plan.weather = _weather(random, Random(f"steps {seed}"))
+    plan.link_quality = _draw_link_quality(random, Random(f"steps {seed}"))
     plan.skews_s = [random.choice((0.0, random.uniform(-3, 3), random.uniform(-40, 40))) for _ in range(count)]
     plan.rates = [random.choice((1.0, random.uniform(0.9, 1.1))) for _ in range(count)]
     plan.sync_us = [random.choice((500, 2_000, 20_000)) for _ in range(count)]
@@ -90,7 +90,7 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
             continue
         plan.faults.append(_fault(random, kind, plan))
     if any(fault.kind == "stale guard" for fault in plan.faults) and seed % 4:
-        plan.weather = replace(plan.weather, loss=0.0, prepare_loss=0.0, commit_loss=0.0, in_order=True)
+        plan.link_quality = replace(plan.link_quality, loss=0.0, prepare_loss=0.0, commit_loss=0.0, in_order=True)
     _draw_changes(changes, plan, loses_quorum=loses_quorum)
     if count >= 3 and (lonely := Random(f"lonely {seed}")).random() < 0.1:
         plan.faults.append(Fault(LONELY, lonely.randint(0, plan.faulty_ms // 2), (0,), lonely.randint(8_000, 16_000)))
@@ -119,8 +119,8 @@ def _draw_changes(random: Random, plan: Plan, *, loses_quorum: bool) -> None:
     plan.sync_us += [random.choice((500, 2_000, 20_000)) for _ in range(count)]
 
 
-def _weather(random: Random, by_step: Random) -> Weather:
-    return Weather(
+def _draw_link_quality(random: Random, by_step: Random) -> LinkQuality:
+    return LinkQuality(
         loss=random.choice((0.0, 0.0, 0.01, 0.1, 0.3)),
         duplication=random.choice((0.0, 0.05, 0.3)),
         delay_us=random.choice((300, 1_000, 5_000, 40_000)),

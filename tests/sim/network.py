@@ -19,7 +19,7 @@ Link = tuple[int, int]  # (index of the sending machine, index of the receiving 
 
 
 @dataclass
-class Weather:
+class LinkQuality:
     """The quality of the network. Probabilities are for each message; times are in microseconds."""
 
     loss: float = 0.0
@@ -74,8 +74,8 @@ class Session:
 class SimNetwork:
     """The network of all running processes. Links are between machines, and can be cut in one direction."""
 
-    def __init__(self, scheduler: Scheduler, random: Random, weather: Weather) -> None:
-        self.weather = weather
+    def __init__(self, scheduler: Scheduler, random: Random, link_quality: LinkQuality) -> None:
+        self.link_quality = link_quality
         self._scheduler = scheduler
         self._random = random
         self._processes: list[Endpoint] = []
@@ -261,10 +261,10 @@ class SimNetwork:
             side.held.append((kind, payload))
 
     def _transmit(self, session: Session, side: _Side, kind: FrameKind, payload: bytes) -> None:
-        random, weather = self._random, self.weather
-        loss = weather.loss
+        random, link_quality = self._random, self.link_quality
+        loss = link_quality.loss
         if kind is FrameKind.CONSENSUS:  # the payload is msgpack [[step, …], …], so byte 2 is the step
-            loss = max(loss, {2: weather.prepare_loss, 3: weather.commit_loss}.get(payload[2], 0.0))
+            loss = max(loss, {2: link_quality.prepare_loss, 3: link_quality.commit_loss}.get(payload[2], 0.0))
             ends = session.other(side.process).process.address, side.process.address
             if self.is_lost is not None and self.is_lost(*ends, payload):
                 return
@@ -272,12 +272,12 @@ class SimNetwork:
             return
         indexes = (side.process.machine_index, session.other(side.process).process.machine_index)
         lag_us = sum(self.lags_us.get(index, 0) for index in indexes)
-        copies = 2 if weather.duplication and random.random() < weather.duplication else 1
+        copies = 2 if link_quality.duplication and random.random() < link_quality.duplication else 1
         for _ in range(copies):
-            delay_us = 200 + lag_us + int(random.expovariate(1.0) * weather.delay_us)
-            if weather.spike and random.random() < weather.spike:
+            delay_us = 200 + lag_us + int(random.expovariate(1.0) * link_quality.delay_us)
+            if link_quality.spike and random.random() < link_quality.spike:
                 delay_us *= 100
-            if weather.in_order:
+            if link_quality.in_order:
                 lane = kind in URGENT_KINDS
                 arrival_us = max(self._scheduler.now_us + delay_us, side.last_us.get(lane, 0))
                 side.last_us[lane] = arrival_us

@@ -397,7 +397,7 @@ class Process:
         liars_count = len(world.referee.faulty.intersection(validators) - {self.address})
         enough = len(validators) - quorum(len(validators)) + 1 + liars_count
         is_safe = engine.guard is not None and all(each.height <= engine.guard.floor for each in unknown)
-        if len(unknown) >= enough and not is_safe and world.network.weather.keeps_order:
+        if len(unknown) >= enough and not is_safe and world.network.link_quality.keeps_order:
             raise Violation("an old guard is found out", f"{self.machine.name} signs {statement} after {unknown[0]}")
 
     def _noted_state(self) -> GuardState:

@@ -13,7 +13,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from tests.sim.faults import Fault, Plan, draw_plan
-from tests.sim.network import Weather
+from tests.sim.network import LinkQuality
 from tests.sim.referee import Violation
 from tests.sim.workers import workers
 from tests.sim.world import World
@@ -96,14 +96,14 @@ def shrink(plan: Plan, runs_max: int = SHRINK_RUNS_MAX) -> tuple[Plan, Result]:
         return False
 
     plan = replace(plan, faults=_fewest(plan, still_fails))
-    for simplify in (_fair_weather, _true_clocks, _no_lies):
+    for simplify in (_perfect_links, _true_clocks, _no_lies):
         if still_fails(simplify(plan)):
             plan = simplify(plan)
     return plan, failing
 
 
-def _fair_weather(plan: Plan) -> Plan:
-    return replace(plan, weather=Weather())
+def _perfect_links(plan: Plan) -> Plan:
+    return replace(plan, link_quality=LinkQuality())
 
 
 def _true_clocks(plan: Plan) -> Plan:
@@ -134,7 +134,7 @@ def _fewest(plan: Plan, still_fails: Callable[[Plan], bool]) -> list[Fault]:
 
 def describe(plan: Plan, result: Result) -> str:
     """The text for a failure: seed, invariant, and the remaining faults."""
-    lines = [f"seed {plan.seed}, {plan.nodes} nodes: {result.detail}", f"  {plan.weather}"]
+    lines = [f"seed {plan.seed}, {plan.nodes} nodes: {result.detail}", f"  {plan.link_quality}"]
     if any(plan.skews_s) or set(plan.rates) != {1.0}:
         lines.append(f"  clocks off by {[round(skew, 1) for skew in plan.skews_s]} s, rates {plan.rates}")
     lines += [f"  node {index} lies: {lie}" for index, lie in plan.liars.items()]

@@ -6,7 +6,7 @@ import pytest
 
 from node.consensus.events import Policy
 from tests.sim.faults import Fault, Plan
-from tests.sim.network import Weather
+from tests.sim.network import LinkQuality
 from tests.sim.world import World
 
 BUSY_MS = 4_000  # duration of the load; the nodes connect in its first second
@@ -16,7 +16,7 @@ LOOK_US = 5_000
 
 def _busy_world(nodes: int, *faults: Fault, first_sync_us: int = 1_000) -> World:
     """A network in which two gateways always have ballots to cast."""
-    plan = Plan(nodes, nodes, BUSY_MS, Weather(delay_us=100), faults=[*faults])
+    plan = Plan(nodes, nodes, BUSY_MS, LinkQuality(delay_us=100), faults=[*faults])
     plan.skews_s, plan.rates, plan.sync_us = [0.0] * nodes, [1.0] * nodes, [first_sync_us, *[1_000] * (nodes - 1)]
     plan.ballots_max = 400
     world = World(plan)

@@ -25,7 +25,7 @@ from tests.sim.faults import Plan
 from tests.sim.foundation import GATEWAY_KEYS, Foundation, foundation
 from tests.sim.governor import Governor
 from tests.sim.injector import Injector
-from tests.sim.network import SimNetwork, Weather
+from tests.sim.network import LinkQuality, SimNetwork
 from tests.sim.node import Machine, Process
 from tests.sim.override import QuorumLoss
 from tests.sim.referee import Referee, Violation
@@ -41,7 +41,7 @@ LOOK_US = 50_000
 WORK_WAITS_US = 2_500_000
 OVERHEARD_MAX = 200
 EVENTS_MAX = 600_000
-CALM = Weather(delay_us=300)
+FAULT_FREE_LINKS = LinkQuality(delay_us=300)
 
 
 @lru_cache(maxsize=200_000)
@@ -90,7 +90,7 @@ class World:
         self.foundation: Foundation = foundation(plan.nodes, plan.candidates, is_secret=plan.is_secret)
         self.proposed: dict[bytes, Block] = {}
         self._has_replayer = "replay" in plan.liars.values()
-        self.network = SimNetwork(self.scheduler, self.random, plan.weather)
+        self.network = SimNetwork(self.scheduler, self.random, plan.link_quality)
         validators = self.foundation.genesis.validators
         self.referee = Referee(self.foundation.domain, validators, self.foundation.blocks, recover)
         self.lies = dict(plan.liars)
@@ -215,7 +215,7 @@ class World:
         """End all faults, and stop the liars."""
         self.is_calm = True
         self._calm_us, self._calm_height = self.scheduler.now_us, self.referee.height
-        self.network.weather = CALM
+        self.network.link_quality = FAULT_FREE_LINKS
         self.network.lags_us.clear()
         self.injector.stop()
         self.network.reset()
