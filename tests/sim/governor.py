@@ -9,7 +9,7 @@ from chain.contracts.proposals import NOBODY
 from chain.contracts.validators import ABI
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
-from tests.sim.budget import Budget
+from tests.sim.budget import FaultBudget
 from tests.sim.faults import NODES_MAX
 from tests.sim.foundation import CHAIN_ID, Foundation
 from tests.sim.model import ADD, REMOVE, REPLACE
@@ -46,7 +46,7 @@ class Campaign:
 class Governor:
     """Proposes changes that the network can tolerate, and lets enough validators vote for them."""
 
-    def __init__(self, scene: Scene, budget: Budget) -> None:
+    def __init__(self, scene: Scene, budget: FaultBudget) -> None:
         self._scene = scene
         self._budget = budget
         self._campaign: Campaign | None = None
@@ -66,7 +66,7 @@ class Governor:
 
     def retire(self) -> None:
         """Propose no more changes, and give up the present one, since its votes may be lost."""
-        self._campaign, self._is_retired, self._budget.coming = None, True, None
+        self._campaign, self._is_retired, self._budget.proposed_set = None, True, None
 
     def ask(self) -> None:
         """Propose a change that the network can tolerate now, if there is one. Does nothing during another vote."""
@@ -78,7 +78,7 @@ class Governor:
         for change in changes:
             _, account, replacement = change
             target = members ^ ({account} if replacement == NOBODY else {account, replacement})
-            if 1 <= len(target) <= NODES_MAX and self._budget.bears(target):
+            if 1 <= len(target) <= NODES_MAX and self._budget.tolerates(target):
                 self._begin(change, tuple(sorted(target)))
                 return
 
@@ -95,7 +95,7 @@ class Governor:
         voters = self._scene.random.sample(list(members), len(members) // 2 + 1)
         keys = {key.address: key for key in self._scene.foundation.keys}
         self._campaign = Campaign(target, [self._vote(keys[voter], change) for voter in voters])
-        self._budget.coming = target
+        self._budget.proposed_set = target
         outsiders = [address for address in keys if address not in members]
         if outsiders and self._scene.random.random() < STRANGERS:  # a former member or a candidate votes, too
             self._strangers.append(self._vote(keys[self._scene.random.choice(outsiders)], change))
@@ -113,7 +113,7 @@ class Governor:
         if campaign is None:
             return
         if scene.referee.validators == campaign.target:
-            self._campaign, self._budget.coming = None, None
+            self._campaign, self._budget.proposed_set = None, None
             self.changes_count += 1
             return
         if scene.referee.are_final(campaign.votes):

@@ -8,7 +8,7 @@ from typing import Protocol
 from chain.finality import MessageKind as Step
 from chain.finality import proposer
 from node.consensus.codec import decode_message
-from tests.sim.budget import Budget
+from tests.sim.budget import FaultBudget
 from tests.sim.client import Client
 from tests.sim.disk import SimDatabase
 from tests.sim.faults import LONELY, Fault, Plan
@@ -37,7 +37,7 @@ class Scene(Protocol):
     referee: Referee
     machines: list[Machine]
     clients: list[Client]
-    budget: Budget
+    budget: FaultBudget
     governor: Governor
     quorum_loss: QuorumLoss
 
@@ -215,7 +215,7 @@ class Injector:
         machine.down_us = self._scene.random.randint(50_000, 2_000_000)
 
     def _wipe(self, fault: Fault, machine: Machine) -> None:
-        if self._scene.budget.may_lose(machine):
+        if self._scene.budget.allow_data_loss(machine):
             self._kill(fault, machine)
             machine.storage.database = SimDatabase()
 
@@ -236,14 +236,14 @@ class Injector:
                     self._storm_one(other.index)
 
     def _lose_guard_now(self, fault: Fault, machine: Machine) -> bool:
-        is_borne = self._scene.budget.may_lose(machine)
-        if is_borne:
+        is_tolerated = self._scene.budget.allow_data_loss(machine)
+        if is_tolerated:
             self._scene.referee.forgets(machine.key.address)
             self._kill(fault, machine)
             machine.storage.replace_guard(None)
             if fault.amount % 3 == 0:
                 machine.storage.database = SimDatabase()
-        return is_borne
+        return is_tolerated
 
     def _stale_guard(self, fault: Fault, machine: Machine) -> None:
         """Restore an old copy of a node's guard. The node may then act arbitrarily, so this hits at most f nodes.
@@ -251,7 +251,7 @@ class Injector:
         The node's links are slowed down, so that it has time to sign before peers tell it of its forgotten signatures.
         """
         scene, old = self._scene, self._old_guards.get(machine.index)
-        if old and scene.budget.may_be_stale(machine):
+        if old and scene.budget.allow_stale_guard(machine):
             scene.budget.stale.add(machine.index)
             scene.referee.faulty.add(machine.key.address)
             self._kill(fault, machine)

@@ -8,7 +8,7 @@ from chain.finality import MessageKind, proposed_by_round, quorum, tolerance
 from chain.override import Override
 from node.consensus.messages import SignedStatement
 from node.storage.ledger import Ledger
-from tests.sim.budget import Budget
+from tests.sim.budget import FaultBudget
 from tests.sim.faults import Fault
 from tests.sim.foundation import RUN_KEYS, Foundation
 from tests.sim.governor import Governor
@@ -31,7 +31,7 @@ class Scene(Protocol):
     referee: Referee
     foundation: Foundation
     machines: list[Machine]
-    budget: Budget
+    budget: FaultBudget
     governor: Governor
     lies: dict[int, str]
     proposed: dict[bytes, Block]
@@ -100,8 +100,8 @@ class QuorumLoss:
         The survivors must be too few for a quorum, and at least one of them must hold all final blocks.
         """
         scene = self._scene
-        sick = scene.budget.sick()
-        healthy = [machine for machine in members if machine.honest and machine.index not in sick]
+        unhealthy = scene.budget.unhealthy()
+        healthy = [machine for machine in members if machine.honest and machine.index not in unhealthy]
         most = min(len(healthy), quorum(len({each.key.address for each in members})) - 1)
         if most < 1:
             return []
@@ -131,7 +131,7 @@ class QuorumLoss:
         heads = {machine.index: self._look_at(machine) for machine in survivors}
         head = max(heads.values(), key=lambda ledger: ledger.head.number).head
         others = [machine for machine in scene.machines if not machine.is_gone and machine not in survivors]
-        others = [machine for machine in others if machine.index not in scene.budget.sick()]
+        others = [machine for machine in others if machine.index not in scene.budget.unhealthy()]
         if self._could_bind(survivors):
             others = []
         chosen = [*survivors, *others[: scene.random.randint(0, len(others))]]

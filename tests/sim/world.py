@@ -16,7 +16,7 @@ from node.consensus.guard import create_records
 from node.consensus.messages import Message, SignedStatement
 from node.ports import Peers
 from tests.sim import researcher
-from tests.sim.budget import Budget
+from tests.sim.budget import FaultBudget
 from tests.sim.byzantine import Liar
 from tests.sim.client import Client
 from tests.sim.clock import Clock
@@ -98,7 +98,7 @@ class World:
         for index, lie in sorted(plan.liars.items()):
             self._make_liar(self.machines[index], lie)
         self.clients = [self._client(number) for number in range(len(GATEWAY_KEYS))]
-        self.budget = Budget(self)
+        self.budget = FaultBudget(self)
         self.governor = Governor(self, self.budget)
         self.quorum_loss = QuorumLoss(self)
         self.injector = Injector(self)
