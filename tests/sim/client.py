@@ -100,7 +100,7 @@ class Client:
 
     def _new_ballot(self) -> Ballot:
         random = self._random
-        known = list(self._referee.box.ballots)
+        known = list(self._referee.election_model.ballots)
         if known and random.random() < 0.1:  # a voter votes twice
             return Ballot(random.choice(known), random.randbytes(32), bytes((random.randrange(OPTIONS),)))
         return Ballot(random.randbytes(32), random.randbytes(32), bytes((random.randrange(OPTIONS),)))

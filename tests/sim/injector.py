@@ -186,7 +186,7 @@ class Injector:
 
         def is_lost(sender: bytes, receiver: bytes, payload: bytes) -> bool:
             statement = decode_message(payload).statement
-            validators, round_ = scene.referee.council.at(statement.height), statement.round
+            validators, round_ = scene.referee.set_model.at(statement.height), statement.round
             if statement.kind is Step.PREPARE:
                 return receiver != proposer(validators, statement.height, round_)
             if statement.kind is Step.ROUND_CHANGE:

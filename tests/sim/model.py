@@ -14,7 +14,7 @@ PROPOSE = ABI.encode_call("propose", 0, bytes(20), bytes(20))[:4]
 ADD, REMOVE, REPLACE = 1, 2, 3
 
 
-class Box:
+class ElectionModel:
     """A model of an election that never closes and takes ballots only from gateways.
 
     `ballots` maps each nullifier to (record id, content).
@@ -49,7 +49,7 @@ class Box:
         self.leaves.append(self._prefix + record)
 
 
-class Council:
+class ValidatorSetModel:
     """Tracks the validators of each height. Adding or removing an account voids all pending votes by it or about it."""
 
     def __init__(self, validators: Iterable[bytes], heights: int) -> None:

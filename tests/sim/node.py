@@ -389,7 +389,7 @@ class Process:
         hold a forgotten signature that one of them must be among those peers.
         """
         world, engine = self._world, self.runtime.engine
-        validators = world.referee.council.at(statement.height)
+        validators = world.referee.set_model.at(statement.height)
         known, _ = replay(old_guard, world.foundation.domain, self.address)
         honest = [each for each in world.honest_processes() if each.address in {*validators} - world.referee.faulty]
         held = [each.runtime.engine.latest(self.address) for each in honest]

@@ -23,7 +23,7 @@ from merkle.patricia import EMPTY_ROOT
 from node.consensus.messages import SignedStatement
 from node.storage.ledger import Ledger
 from tests.sim.foundation import CAST_BATCH, ELECTION, OPTIONS
-from tests.sim.model import Box, Council
+from tests.sim.model import ElectionModel, ValidatorSetModel
 
 NODE_SPECIFIC = (keyspace.CERTIFICATE, keyspace.EVIDENCE)  # prefixes of entries that may differ between nodes
 
@@ -54,8 +54,8 @@ class Referee:
         self.domain = domain
         self._recover = recover
         self.blocks = list(first)
-        self.council = Council(validators, len(first) + 1)
-        self.box = Box(domain, ELECTION, OPTIONS)
+        self.set_model = ValidatorSetModel(validators, len(first) + 1)
+        self.election_model = ElectionModel(domain, ELECTION, OPTIONS)
         self.acknowledged: dict[bytes, bytes] = {}  # nullifier → content
         self.faulty: set[bytes] = set()  # validators that may behave arbitrarily
         self._promises: dict[bytes, dict[int, Promise]] = {}
@@ -75,7 +75,7 @@ class Referee:
     @property
     def validators(self) -> tuple[bytes, ...]:
         """The validators of the next height, sorted by address."""
-        return self.council.at(self.height + 1)
+        return self.set_model.at(self.height + 1)
 
     def are_final(self, transactions: Iterable[Transaction]) -> bool:
         """Whether all these transactions are on the chain."""
@@ -83,7 +83,7 @@ class Referee:
 
     def override(self, validators: Iterable[bytes]) -> None:
         """Replace the validators of the next height, as an override does. Statements for that height are void."""
-        self.council.override(validators)
+        self.set_model.override(validators)
         self._said = {key: signers for key, signers in self._said.items() if key[1] <= self.height}
         for promises in self._promises.values():
             if self.height + 1 in promises:
@@ -107,14 +107,14 @@ class Referee:
         """Check a block that an honest node reports as final."""
         if durable_height != block.number or ledger.head.hash != block.hash:
             raise Violation("durable before shown", f"{name} shows {block.number}; on disk is {durable_height}")
-        self._certified(name, block, certificate)
+        self._check_certificate(name, block, certificate)
         if block.number < len(self.blocks):
             if self.blocks[block.number].hash != block.hash:
                 raise Violation("agreement", f"{name} disagrees with other nodes on block {block.number}")
         elif block.number > len(self.blocks):
             raise Violation("agreement", f"{name} has block {block.number}, but no node has its parent")
         else:
-            self._grow(name, block, receipts)
+            self._append_block(name, block, receipts)
         if block.number == self.height:
             self._compare(name, ledger)
 
@@ -127,7 +127,7 @@ class Referee:
         elif height > self.height or ledger.head.hash != self.blocks[height].hash:
             raise Violation("agreement", f"{name} starts with a block {height} that differs from the other nodes'")
 
-    def _certified(self, name: str, block: Block, certificate: Certificate) -> None:
+    def _check_certificate(self, name: str, block: Block, certificate: Certificate) -> None:
         numbers = (3, self.domain.chain_id, block.number, certificate.round)
         kind, chain_id, height, round_ = map(rlp.encode_int, numbers)
         encoded = [kind, chain_id, self.domain.genesis_hash, height, round_, block.hash]
@@ -136,31 +136,31 @@ class Referee:
             signers = {self._recover(digest, seal) for seal in certificate.seals}
         except InvalidSignature as error:
             raise Violation("certificates", f"{name}, block {block.number}: {error}") from None
-        validators = self.council.at(block.number)
+        validators = self.set_model.at(block.number)
         if 3 * len(signers.intersection(validators)) < 2 * len(validators):
             raise Violation("certificates", f"{name}: block {block.number} has seals of {len(signers)} validators")
         turn = validators.index(block.header.miner) if block.header.miner in validators else None
         if turn is None or (turn - block.number) % len(validators) > certificate.round:
             raise Violation("proposers", f"{name}: the miner of block {block.number} was not its proposer")
 
-    def _grow(self, name: str, block: Block, receipts: tuple[TransactionReceipt, ...]) -> None:
+    def _append_block(self, name: str, block: Block, receipts: tuple[TransactionReceipt, ...]) -> None:
         if (
             block.header.parent_hash != self.blocks[-1].hash
             or block.header.timestamp < self.blocks[-1].header.timestamp
         ):
             raise Violation("chain", f"{name}: block {block.number} does not follow its parent")
-        if block.number in self.council.overridden and block.transactions:
+        if block.number in self.set_model.overridden and block.transactions:
             raise Violation("override", f"{name}: block {block.number} applies an override, but is not empty")
         self.blocks.append(block)
-        wrong = self.council.grow(block, receipts)
-        if wrong or block.header.extra_data != self.council.committed(block.number + 1):
+        wrong = self.set_model.grow(block, receipts)
+        if wrong or block.header.extra_data != self.set_model.committed(block.number + 1):
             raise Violation("set changes", f"{name}, block {block.number}: {wrong or 'it names other validators'}")
         for transaction, receipt in zip(block.transactions, receipts, strict=True):
             if transaction.hash in self._transactions:
                 raise Violation("once", f"transaction 0x{transaction.hash.hex()} is on the chain twice")
             self._transactions.add(transaction.hash)
             if transaction.to == ELECTIONS and transaction.data.startswith(CAST_BATCH) and receipt.succeeded:
-                self.box.cast(transaction.data)
+                self.election_model.cast(transaction.data)
 
     def _compare(self, name: str, ledger: Ledger) -> None:
         """Compare the newest state with the recounts, once for each state root. `audit` checks every database later."""
@@ -173,16 +173,18 @@ class Referee:
     def _compare_tally(self, name: str, ledger: Ledger) -> None:
         state = State(ledger, ledger.head.state_root)  # read from the database, not from the ledger's cache
         tally = read_tally(state, require_election(state, ELECTION))
-        if tally.counts != self.box.counts:
-            raise Violation("tally", f"{name} counts {tally.counts}, a recount of the chain {self.box.counts}")
+        if tally.counts != self.election_model.counts:
+            raise Violation(
+                "tally", f"{name} counts {tally.counts}, a recount of the chain {self.election_model.counts}"
+            )
 
     def _compare_sets(self, name: str, ledger: Ledger) -> None:
         height, state = ledger.head.number, State(ledger, ledger.head.state_root)
         here = (members.current_validators(state), members.next_validators(state), ledger.validators(height))
-        named = self.council.at(height + 1) if height + 1 not in self.council.overridden else here[1]
-        if here != (self.council.at(height), named, self.council.at(height)):
+        named = self.set_model.at(height + 1) if height + 1 not in self.set_model.overridden else here[1]
+        if here != (self.set_model.at(height), named, self.set_model.at(height)):
             raise Violation("set changes", f"{name} has wrong validators for height {height} or {height + 1}")
-        if ledger.validators(height + 1) not in (here[1], self.council.at(height + 1)):
+        if ledger.validators(height + 1) not in (here[1], self.set_model.at(height + 1)):
             raise Violation("set changes", f"{name} expects validators at height {height + 1} that were not elected")
 
     # -- signatures ----------------------------------------------------------------------------------------------
@@ -190,7 +192,7 @@ class Referee:
     def said(self, signer: bytes, statement: Statement, block: Block | None) -> None:
         """Record a statement that leaves any node, honest or not, and the block that it carries."""
         what = None if statement.kind is MessageKind.ROUND_CHANGE else statement.block_hash
-        if signer in self.council.at(statement.height):
+        if signer in self.set_model.at(statement.height):
             self._said.setdefault((statement.kind, statement.height, statement.round, what), set()).add(signer)
         if block is not None:
             self._headers[block.hash] = block.header
@@ -203,22 +205,24 @@ class Referee:
         if blocks and proposal.block_hash not in blocks:
             raise Violation("highest prepared", f"{name} signs {proposal}, and round {highest} prepared another block")
         header = self._headers.get(proposal.block_hash or b"")
-        if header is not None and proposal.height in self.council.overridden:
+        if header is not None and proposal.height in self.set_model.overridden:
             placed = (header.transactions_root, header.extra_data)
-            if placed != (EMPTY_ROOT, self.council.committed(proposal.height)):
+            if placed != (EMPTY_ROOT, self.set_model.committed(proposal.height)):
                 raise Violation("override", f"{name} must propose an empty block that applies the override")
 
-    def _have_said(self, kind: MessageKind, height: int, round_: int, block_hash: bytes | None = None) -> bool:
+    def _quorum_may_have_signed(
+        self, kind: MessageKind, height: int, round_: int, block_hash: bytes | None = None
+    ) -> bool:
         """Whether a quorum may have signed this statement. Faulty validators are assumed to have signed everything."""
-        validators = set(self.council.at(height))
+        validators = set(self.set_model.at(height))
         signers = (self._said.get((kind, height, round_, block_hash), set()) | self.faulty) & validators
         return 3 * len(signers) >= 2 * len(validators)
 
     def _proposer(self, statement: Statement) -> bytes:
-        validators = self.council.at(statement.height)
+        validators = self.set_model.at(statement.height)
         return validators[(statement.height + statement.round) % len(validators)]
 
-    def _justified(self, name: str, prepare: Statement) -> None:
+    def _check_justified(self, name: str, prepare: Statement) -> None:
         """Check a PREPARE: an honest validator prepares only a justified proposal of the round's proposer."""
         height, round_, block_hash = prepare.height, prepare.round, prepare.block_hash
         proposer = self._proposer(prepare)
@@ -226,16 +230,18 @@ class Referee:
             raise Violation("proposers", f"{name} signs {prepare}, which the proposer did not propose")
         if round_ == 0:
             return
-        if not self._have_said(MessageKind.ROUND_CHANGE, height, round_):
+        if not self._quorum_may_have_signed(MessageKind.ROUND_CHANGE, height, round_):
             raise Violation("justified rounds", f"{name} signs {prepare}, and no quorum has changed to that round")
         earlier = range(round_)
         header = self._headers.get(block_hash or b"")
         again = header is None or header.miner != proposer
-        if again and not any(self._have_said(MessageKind.PREPARE, height, each, block_hash) for each in earlier):
+        if again and not any(
+            self._quorum_may_have_signed(MessageKind.PREPARE, height, each, block_hash) for each in earlier
+        ):
             raise Violation("justified blocks", f"{name} signs {prepare}, which no quorum has prepared before")
         for (kind, of_height, of_round, other), signers in self._said.items():
             is_rival = (kind, of_height) == (MessageKind.COMMIT, height) and of_round < round_ and other != block_hash
-            if is_rival and 3 * len(signers - self.faulty) >= 2 * len(self.council.at(height)):
+            if is_rival and 3 * len(signers - self.faulty) >= 2 * len(self.set_model.at(height)):
                 raise Violation("locked blocks", f"{name} signs {prepare}; another is final since round {of_round}")
 
     def signed(self, name: str, signer: bytes, statement: Statement, durable_height: int, *, is_noted: bool) -> None:
@@ -244,7 +250,7 @@ class Referee:
             raise Violation("noted before signed", f"{name} signs {statement}, and its guard on disk does not know it")
         if durable_height < statement.height - 1:
             raise Violation("durable before signed", f"{name} signs {statement}; its disk ends at {durable_height}")
-        if signer not in self.council.at(statement.height):
+        if signer not in self.set_model.at(statement.height):
             raise Violation("only validators sign", f"{name} signs {statement}, but is not a validator there")
         heights = self._promises.setdefault(signer, {})
         promise = heights.setdefault(statement.height, Promise())
@@ -259,17 +265,17 @@ class Referee:
             raise Violation("guard: no two things at one step", f"{name} signs {statement} after {first}")
         promise.steps[step] = statement
         if statement.kind is MessageKind.ROUND_CHANGE:
-            self._carries(name, statement, promise)
+            self._check_carries_lock(name, statement, promise)
             promise.round = max(promise.round, statement.round)
         elif statement.round < promise.round:
             raise Violation("guard: nothing below a ROUND-CHANGE", f"{name} signs {statement} after {promise.round}")
         elif statement.kind is MessageKind.COMMIT:
             promise.committed = statement
         elif statement.kind is MessageKind.PREPARE and signer != self._proposer(statement):
-            self._justified(name, statement)
+            self._check_justified(name, statement)
 
     @staticmethod
-    def _carries(name: str, change: Statement, promise: Promise) -> None:
+    def _check_carries_lock(name: str, change: Statement, promise: Promise) -> None:
         locked = promise.committed
         if locked is None:
             return
@@ -286,7 +292,7 @@ class Referee:
 
     def acknowledge(self, nullifier: bytes, content: bytes) -> None:
         """Check a ballot that a client was told is final."""
-        if self.box.ballots.get(nullifier, (b"", b""))[1] != content:
+        if self.election_model.ballots.get(nullifier, (b"", b""))[1] != content:
             raise Violation("acknowledged is on the chain", f"ballot 0x{nullifier.hex()} is acknowledged and not there")
         self.acknowledged[nullifier] = content
 
@@ -310,7 +316,7 @@ class Referee:
         state = State(ledger, ledger.head.state_root)
         election = require_election(state, ELECTION)
         root = state.storage(ELECTIONS, election.base + LOG_ROOT).to_bytes(32, "big")
-        if root != log_root(map(leaf_hash, self.box.leaves)):
+        if root != log_root(map(leaf_hash, self.election_model.leaves)):
             raise Violation("tally", f"{name}'s log root differs from the recount")
         for nullifier, content in self.acknowledged.items():
             ballot = ballot_by_nullifier(state, election, nullifier)

@@ -60,7 +60,7 @@ def test_sets_change_and_quorums_are_lost_for_good(kind: str) -> None:
     happened = [world.governor.changes_count or world.quorum_loss.happened for world in worlds]
     assert sum(map(bool, happened)) >= 3
     assert sum(world.contract_calls for world in worlds) > 10
-    assert any(world.referee.council.at(0) != world.referee.validators for world in worlds)
+    assert any(world.referee.set_model.at(0) != world.referee.validators for world in worlds)
 
 
 def _hold(seed: int) -> None:
