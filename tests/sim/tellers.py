@@ -45,7 +45,7 @@ class Scene(Protocol):
 
 
 @dataclass
-class Teller:
+class SimTrustee:
     """A trustee with its node. `kept` is the trustee's file, which survives every crash."""
 
     key: SigningKey
@@ -64,7 +64,7 @@ class SecretElection:
         self._draw: group.Draw = lambda: random.randrange(group.ORDER)
         honest = [machine for machine in scene.machines if machine.honest]
         faulty = random.choice(TRUSTEE_KEYS)
-        self._tellers = [Teller(key, random.choice(honest), key is faulty, Kept()) for key in TRUSTEE_KEYS]
+        self._trustees = [SimTrustee(key, random.choice(honest), key is faulty, Kept()) for key in TRUSTEE_KEYS]
         self._choices = [random.randrange(len(OPTIONS)) for _ in range(VOTERS)]
         self._ballots: list[bytes] = []
         self._opened: set[bytes] = set()  # the encrypted sums that trustees have decrypted
@@ -91,8 +91,8 @@ class SecretElection:
         processes = self._scene.honest_processes()
         if processes:
             self._organise(self._random.choice(processes))
-        for teller in self._tellers:
-            self._serve(teller)
+        for trustee in self._trustees:
+            self._serve(trustee)
 
     # -- voters --------------------------------------------------------------------------------------------------
 
@@ -130,42 +130,44 @@ class SecretElection:
 
     # -- trustees ------------------------------------------------------------------------------------------------
 
-    def _serve(self, teller: Teller) -> None:
-        if teller.machine.is_gone or not teller.machine.honest:  # the trustee moves to another computer, with a backup
-            teller.machine = self._random.choice(
+    def _serve(self, trustee: SimTrustee) -> None:
+        if (
+            trustee.machine.is_gone or not trustee.machine.honest
+        ):  # the trustee moves to another computer, with a backup
+            trustee.machine = self._random.choice(
                 [one for one in self._scene.machines if one.honest and not one.is_gone]
             )
-            teller.kept = Kept(shares=teller.kept.shares)
-        process = teller.machine.process
+            trustee.kept = Kept(shares=trustee.kept.shares)
+        process = trustee.machine.process
         if process is None:
             return
-        ledger, address = process.ledger, teller.key.address
+        ledger, address = process.ledger, trustee.key.address
         state, timestamp = ledger.state(), ledger.head.timestamp
         nonce = state.nonce(address)
-        if process.runtime.mempool.pending_nonce(address, nonce) > nonce or self._fails(teller):
+        if process.runtime.mempool.pending_nonce(address, nonce) > nonce or self._fails(trustee):
             return
         secret = secrecy.read_secret(state, ID)
         watched = [ID] if secret is not None and not secrecy.is_finished(state, secret, timestamp) else []
-        duty = next_duty(state, ledger.domain, timestamp, address, teller.kept, watched, self._draw)
+        duty = next_duty(state, ledger.domain, timestamp, address, trustee.kept, watched, self._draw)
         if duty is None:
             return
-        teller.kept, data = duty.kept, duty.data
+        trustee.kept, data = duty.kept, duty.data
         if data[:4] == DECRYPT and secret is not None:
             self._opened.add(_digest(state, secret))
-        if teller.is_faulty and not self._scene.is_calm and self._random.random() < 0.3:
+        if trustee.is_faulty and not self._scene.is_calm and self._random.random() < 0.3:
             data = _garble(data, self._random)
-        if teller.is_faulty and data[:4] == FALSE_COUNT[:4]:
+        if trustee.is_faulty and data[:4] == FALSE_COUNT[:4]:
             data = FALSE_COUNT
         if duty.to:
-            self._send(process, teller.key, duty.to, data)
+            self._send(process, trustee.key, duty.to, data)
 
-    def _fails(self, teller: Teller) -> bool:
+    def _fails(self, trustee: SimTrustee) -> bool:
         """Whether a faulty trustee does nothing this time. It may also lose its secrets."""
-        if not teller.is_faulty:
+        if not trustee.is_faulty:
             return False
-        if teller.losses_left and self._random.random() < 0.1:
-            teller.losses_left -= 1
-            teller.kept = Kept()
+        if trustee.losses_left and self._random.random() < 0.1:
+            trustee.losses_left -= 1
+            trustee.kept = Kept()
         return self._random.random() < 0.3
 
     def _send(self, process: Process, key: SigningKey, to: bytes, data: bytes) -> None:
