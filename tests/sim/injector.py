@@ -225,7 +225,7 @@ class Injector:
         In the second case, all other nodes restart as well, so that they forget the signature.
         """
         if fault.amount % 2:
-            machine.at_next_word = lambda: self._lose_guard_unheard(fault, machine)
+            machine.on_next_prepare_or_proposal = lambda: self._lose_guard_unheard(fault, machine)
         else:
             self._lose_guard_now(fault, machine)
 

@@ -148,7 +148,7 @@ class SimNetwork:
         for session in list(self._sessions):
             self._end(session, 0)
 
-    def is_whole(self) -> bool:
+    def is_fully_connected(self) -> bool:
         """Whether every running process believes that it is connected to all the others."""
         count = len(self._processes)
         return sum(len(self.peers_of(process)) for process in self._processes) == count * (count - 1)

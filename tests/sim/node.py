@@ -41,8 +41,8 @@ CLOCK_DRIFT_MAX_S = 15
 SPINS_MAX = 2_000  # limit on wake-ups per simulated second; more than this means a busy loop
 # After it starts, a node rebuilds the filters of its record index step by step. On every other start, it handles this
 # many events between two steps, so that it joins the network long before the filters are complete.
-SLOW_TO_WARM = 200
-EARLY_FEW = 8  # a node must keep at least this many statements per sender for a future height
+SLOW_WARM_EVENTS = 200
+EARLY_KEPT_MIN = 8  # a node must keep at least this many statements per sender for a future height
 LIMITS = MempoolLimits(transactions_max=500)
 
 
@@ -90,7 +90,9 @@ class Machine:
         self.sync_us = 2_000  # mean duration of a sync
         self.overrides: tuple[Override, ...] = ()
         self.is_gone = False  # the machine is lost permanently, and never restarts
-        self.at_next_word: Callable[[], None] | None = None  # called when the node next proposes or prepares
+        self.on_next_prepare_or_proposal: Callable[[], None] | None = (
+            None  # called when the node next proposes or prepares
+        )
         self.old_guard: bytes | None = None  # the stale guard that was restored; reset at the node's next signature
         self.down_us = 500_000  # time until a process that has died is restarted
         self.crash_in = 0  # number of disk operations until the process crashes; 0 means never
@@ -105,7 +107,7 @@ class Machine:
             self.world.network.join(self.process)
             self.process.wake()
 
-    def calm_down(self) -> None:
+    def end_faults(self) -> None:
         """End all faults of this machine."""
         self.crash_in, self.cost_us, self.sync_us, self.down_us = 0, 100, 1_000, 1_000
         self.storage.is_full = self.storage.fails_next = False
@@ -143,7 +145,7 @@ class Process:
         database, genesis = machine.storage.database, world.foundation.genesis
         self.ledger = Ledger(database, genesis, machine.overrides, run_keys=RUN_KEYS)
         self._warming = self.ledger.warm()
-        self._warm_every = (1, SLOW_TO_WARM)[machine.starts % 2]  # events between two steps of `Ledger.warm`
+        self._warm_every = (1, SLOW_WARM_EVENTS)[machine.starts % 2]  # events between two steps of `Ledger.warm`
         self._events_count = 0
         if machine.honest:
             world.referee.booted(machine.name, self.ledger, database.head_height)
@@ -301,7 +303,7 @@ class Process:
             early = self._early.pop(height)
             validators = self.ledger.validators(height)
             for sender, statement in early if height == engine.height and not self.machine.overrides else ():
-                few = sum(each == sender for each, _ in early) <= EARLY_FEW
+                few = sum(each == sender for each, _ in early) <= EARLY_KEPT_MIN
                 if few and sender in validators and not engine.knows(statement, sender):
                     raise Violation("what comes early is kept", f"{self.machine.name} has forgotten {statement}")
 
@@ -378,9 +380,9 @@ class Process:
             is_noted = noted.covers(statement) or noted.has_signed(statement)
             durable_height = self.machine.storage.database.head_height
             referee.signed(self.machine.name, signer, statement, durable_height, is_noted=is_noted)
-            if self.machine.at_next_word is not None and statement.kind in (Step.PROPOSAL, Step.PREPARE):
-                self._world.scheduler.after(0, self.machine.at_next_word)
-                self.machine.at_next_word = None
+            if self.machine.on_next_prepare_or_proposal is not None and statement.kind in (Step.PROPOSAL, Step.PREPARE):
+                self._world.scheduler.after(0, self.machine.on_next_prepare_or_proposal)
+                self.machine.on_next_prepare_or_proposal = None
 
     def _check_stale_guard(self, statement: Statement, old_guard: bytes) -> None:
         """Check that a node with a stale guard signs only above the heights of the signatures that it has forgotten.

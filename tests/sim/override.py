@@ -35,7 +35,7 @@ class Scene(Protocol):
     governor: Governor
     lies: dict[int, str]
     proposed: dict[bytes, Block]
-    is_calm: bool
+    faults_ended: bool
 
 
 class QuorumLoss:
@@ -70,7 +70,7 @@ class QuorumLoss:
 
     def _strike(self, *, at_last: bool = False) -> None:
         scene, fault = self._scene, self._fault
-        if fault is None or scene.is_calm:
+        if fault is None or scene.faults_ended:
             return
         members = [each for each in scene.machines if each.key.address in scene.referee.validators]
         survivors = self._survivors(members)

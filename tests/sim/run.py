@@ -20,7 +20,7 @@ from tests.sim.world import World
 
 SHRINK_RUNS_MAX = 200
 SHOWN_MAX = 10
-SAID_EVERY = 100  # seeds between two progress lines, if there is no terminal
+PROGRESS_EVERY = 100  # seeds between two progress lines, if there is no terminal
 RUN_S_MAX = 30  # limit for one run, which usually takes a quarter of a second
 
 
@@ -181,7 +181,7 @@ def main(seeds: int, first: int = 0, nodes: int | None = None, twins: bool = Fal
             per_minute = done / (time.monotonic() - began) * 60
             figures = f"{per_minute:.0f} seeds/min, {len(failed)} failed"
             progress.update(task, advance=1, description=figures)
-            if not console.is_terminal and done % SAID_EVERY == 0:
+            if not console.is_terminal and done % PROGRESS_EVERY == 0:
                 print(f"{done} of {seeds} seeds, {figures}", flush=True)  # noqa: T201 - a bar is not for files
     console.print(
         f"{seeds} seeds in {time.monotonic() - began:.0f} s ({seeds / (time.monotonic() - began) * 60:.0f} seeds/min): "

@@ -39,7 +39,7 @@ class Scene(Protocol):
     scheduler: Scheduler
     foundation: Foundation
     machines: list[Machine]
-    is_calm: bool
+    faults_ended: bool
 
     def honest_processes(self) -> list[Process]: ...
 
@@ -117,7 +117,7 @@ class SecretElection:
             copied = pack_record(group.multiply_base(99), self._random.randbytes(32), KIND_SECRET, self._ballots[0])
             data = elections.ABI.encode_call("castBatch", ID, b"".join([*records, copied]))
             return self._send(process, ORGANISER_KEY, ELECTIONS, data)
-        if self._scene.is_calm:
+        if self._scene.faults_ended:
             return self._send(process, ORGANISER_KEY, ELECTIONS, elections.ABI.encode_call("close", ID))
         return None
 
@@ -154,7 +154,7 @@ class SecretElection:
         trustee.kept, data = duty.kept, duty.data
         if data[:4] == DECRYPT and secret is not None:
             self._opened.add(_digest(state, secret))
-        if trustee.is_faulty and not self._scene.is_calm and self._random.random() < 0.3:
+        if trustee.is_faulty and not self._scene.faults_ended and self._random.random() < 0.3:
             data = _garble(data, self._random)
         if trustee.is_faulty and data[:4] == FALSE_COUNT[:4]:
             data = FALSE_COUNT

@@ -28,6 +28,6 @@ def _plan(nodes: int, kind: str) -> Plan:
 def test_the_next_block_comes_soon_after_a_long_outage(nodes: int, kind: str) -> None:
     world = World(_plan(nodes, kind))
     world.run()
-    assert world.whole_us is not None
+    assert world.reconnected_us is not None
     assert world.next_block_us is not None
-    assert world.next_block_us - world.whole_us <= BASE_TIMEOUTS_US
+    assert world.next_block_us - world.reconnected_us <= BASE_TIMEOUTS_US

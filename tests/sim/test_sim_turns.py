@@ -47,7 +47,7 @@ def test_a_validator_that_hangs_costs_less_than_a_round() -> None:
 
     def look() -> None:
         seen.setdefault(world.referee.height, world.scheduler.now_us)
-        if not world.is_calm:
+        if not world.faults_ended:
             world.scheduler.after(LOOK_US, look)
 
     look()

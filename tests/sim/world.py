@@ -34,8 +34,8 @@ from tests.sim.tellers import SecretElection
 
 RECOVERY_US = 60_000_000  # time after the faults within which all heads must be equal and advancing
 QUORUM_BACK_US = 8_000_000 + 3_500_000  # deadline for a block after reconnection: the longest timeout plus one round
-RESEARCH_US = 350_000  # time between two calls of a contract
-LOOK_US = 50_000
+CONTRACT_CALL_US = 350_000  # time between two calls of a contract
+CHECK_INTERVAL_US = 50_000
 # The longest that a transaction may wait for a block: half the interval between empty blocks, plus the rounds whose
 # proposer is absent.
 WORK_WAITS_US = 2_500_000
@@ -66,7 +66,7 @@ def decode_node(data: bytes) -> Node:
 
 
 @contextmanager
-def _remembering() -> Iterator[None]:
+def _shared_caches() -> Iterator[None]:
     """Cache the results of expensive pure functions for all nodes."""
     with (
         patch.object(recoverer, "recover", recover),
@@ -103,16 +103,16 @@ class World:
         self.quorum_loss = QuorumLoss(self)
         self.injector = Injector(self)
         self.contract_calls = 0
-        self.is_calm = False
+        self.faults_ended = False
         self.secret_election = SecretElection(self) if plan.is_secret else None
         self.has_recovered = False
         # The time and the chain's height at which every node began to hold an executable transaction.
         self._waits: tuple[int, int] | None = None
         self._all_sign = False
-        self._calm_us = 0
-        self._calm_height = 0
-        self.whole_us: int | None = None  # when all nodes were connected after the faults
-        self._whole_height = 0
+        self._faults_ended_us = 0
+        self._faults_ended_height = 0
+        self.reconnected_us: int | None = None  # when all nodes were connected after the faults
+        self._reconnected_height = 0
         self.next_block_us: int | None = None  # when the first block after the faults came
 
     def _machine(self, index: int, *, of: int, name: str = "") -> Machine:
@@ -177,24 +177,24 @@ class World:
         self.scheduler.after(machine.down_us, lambda: self._start_again(machine))
 
     def _start_again(self, machine: Machine) -> None:
-        if machine.honest or not self.is_calm:
+        if machine.honest or not self.faults_ended:
             machine.start()
 
     # -- the run -------------------------------------------------------------------------------------------------
 
     def run(self) -> None:
         """Run the plan to its end. Raises Violation."""
-        with _remembering():
+        with _shared_caches():
             for machine in self.machines:
                 self.scheduler.after(self.random.randint(0, 300_000), machine.start)
             for client in self.clients:
                 client.start()
             self.injector.start()
             self.governor.start()
-            self.scheduler.after(RESEARCH_US, self._research)
+            self.scheduler.after(CONTRACT_CALL_US, self._call_contract)
             if self.secret_election is not None:
                 self.secret_election.start()
-            self.scheduler.after(self.plan.faulty_ms * 1000, self._calm_down)
+            self.scheduler.after(self.plan.faulty_ms * 1000, self._end_faults)
             for _ in range(EVENTS_MAX):
                 if not self.scheduler.run_next() or self.has_recovered:
                     break
@@ -204,54 +204,56 @@ class World:
             self.contract_calls = researcher.check(process)
             self.referee.audit(process.machine.name, process.ledger, process.machine.storage.database.image())
 
-    def _research(self) -> None:
+    def _call_contract(self) -> None:
         """Call the counter contract at regular intervals until the faults end."""
-        if not self.is_calm:
-            self.scheduler.after(RESEARCH_US, self._research)
+        if not self.faults_ended:
+            self.scheduler.after(CONTRACT_CALL_US, self._call_contract)
             if processes := self.honest_processes():
-                researcher.send_next(processes[self.scheduler.now_us // RESEARCH_US % len(processes)])
+                researcher.send_next(processes[self.scheduler.now_us // CONTRACT_CALL_US % len(processes)])
 
-    def _calm_down(self) -> None:
+    def _end_faults(self) -> None:
         """End all faults, and stop the liars."""
-        self.is_calm = True
-        self._calm_us, self._calm_height = self.scheduler.now_us, self.referee.height
+        self.faults_ended = True
+        self._faults_ended_us, self._faults_ended_height = self.scheduler.now_us, self.referee.height
         self.network.link_quality = FAULT_FREE_LINKS
         self.network.lags_us.clear()
         self.injector.stop()
         self.network.reset()
         for machine in self.machines:
-            machine.calm_down()
+            machine.end_faults()
             if machine.honest:
                 machine.start()
             else:
                 machine.kill()
-        self.scheduler.after(LOOK_US, self._look)
+        self.scheduler.after(CHECK_INTERVAL_US, self._check_recovery)
 
-    def _look(self) -> None:
+    def _check_recovery(self) -> None:
         """Check periodically how the network recovers from the faults, and set `has_recovered` once it has."""
         now_us, height = self.scheduler.now_us, self.referee.height
-        if now_us - self._calm_us > RECOVERY_US:
+        if now_us - self._faults_ended_us > RECOVERY_US:
             raise Violation("liveness", f"not recovered after {RECOVERY_US // 1_000_000} s: {self._describe()}")
         processes = self.honest_processes()
         everyone = sum(machine.honest and not machine.is_gone for machine in self.machines)
-        if self.next_block_us is None and height > self._calm_height:
+        if self.next_block_us is None and height > self._faults_ended_height:
             self.next_block_us = now_us
-        if self.whole_us is None and len(processes) == everyone and self.network.is_whole():
-            self.whole_us, self._whole_height = now_us, height
+        if self.reconnected_us is None and len(processes) == everyone and self.network.is_fully_connected():
+            self.reconnected_us, self._reconnected_height = now_us, height
             self._all_sign = self._do_all_sign(processes)
             self.clients[0].cast_another()
         self._check_work(processes, now_us, height)
-        waited_us = 0 if self.whole_us is None or height > self._whole_height else now_us - self.whole_us
+        waited_us = (
+            0 if self.reconnected_us is None or height > self._reconnected_height else now_us - self.reconnected_us
+        )
         if waited_us > QUORUM_BACK_US and self._all_sign:
             raise Violation(
                 "recovery", f"no block {QUORUM_BACK_US // 1_000_000} s after all reconnected: {self._describe()}"
             )
         if not self._is_recovered(processes, everyone):
-            self.scheduler.after(LOOK_US, self._look)
+            self.scheduler.after(CHECK_INTERVAL_US, self._check_recovery)
 
     def _check_work(self, processes: list[Process], now_us: int, height: int) -> None:
         """After the recovery, a transaction that every node holds must not wait for the next empty block."""
-        settled = self.whole_us is not None and self._all_sign and height > self._whole_height
+        settled = self.reconnected_us is not None and self._all_sign and height > self._reconnected_height
         waits = settled and all(_has_executable(process) for process in processes)
         if self._waits is None or not waits or self._waits[1] != height:
             self._waits = (now_us, height) if waits else None
@@ -261,9 +263,9 @@ class World:
     def _is_recovered(self, processes: list[Process], everyone: int) -> bool:
         height = self.referee.height
         self.has_recovered = (
-            self.whole_us is not None
+            self.reconnected_us is not None
             and len(processes) == everyone
-            and height > self._calm_height + 1
+            and height > self._faults_ended_height + 1
             and all(client.is_done for client in self.clients)
             and all(process.ledger.head.number == height for process in processes)
             and self._do_all_sign(processes)
