@@ -22,7 +22,7 @@ from node.ports import Peers
 from tests.sim.foundation import Foundation
 from tests.sim.network import SimNetwork
 from tests.sim.node import Process
-from tests.sim.override import CLINGS, QuorumLoss
+from tests.sim.override import OLD_PREPARES_LIE, QuorumLoss
 from tests.sim.scheduler import Scheduler
 
 REPLAY_US = 60_000
@@ -55,22 +55,22 @@ class Liar:
         self._speak: Callable[[Message, bytes], None] = {
             "equivocate": self._equivocate,
             "bad justification": self._justify_badly,
-            CLINGS: self._cling,
+            OLD_PREPARES_LIE: self._send_with_old_prepares,
         }.get(lie, self._say)
-        self._clings = lie == CLINGS
+        self._uses_old_prepares = lie == OLD_PREPARES_LIE
         self._is_bad_server = lie == "bad blocks"
         if lie == "replay":
             world.scheduler.after(REPLAY_US, self._replay)
         elif lie == "foreign":
-            world.scheduler.after(REPLAY_US, self._speak_foreign)
+            world.scheduler.after(REPLAY_US, self._send_for_other_networks)
 
     # -- the port ------------------------------------------------------------------------------------------------
 
     def send(self, peer: bytes, kind: FrameKind, payload: bytes) -> bool:
         if kind is FrameKind.BLOCKS and self._is_bad_server:
-            payload = self._spoil(payload)
-        if kind is FrameKind.CONSENSUS and self._clings:
-            payload = self._claim_the_lost(decode_message(payload).statement) or payload
+            payload = self._corrupt_blocks(payload)
+        if kind is FrameKind.CONSENSUS and self._uses_old_prepares:
+            payload = self._claim_old_prepares(decode_message(payload).statement) or payload
         return self._peers.send(peer, kind, payload)
 
     def broadcast(self, kind: FrameKind, payload: bytes) -> None:
@@ -100,12 +100,12 @@ class Liar:
             if other is not None:
                 self._others[at] = other
                 changed = Attachments(other, attached.round_changes)
-                self._halve(payload, self._sign(Statement(Step.PROPOSAL, *at, other.hash), changed))
+                self._send_to_halves(payload, self._sign(Statement(Step.PROPOSAL, *at, other.hash), changed))
                 for kind in (Step.PREPARE, Step.COMMIT):
                     self._peers.broadcast(FrameKind.CONSENSUS, self._sign(Statement(kind, *at, other.hash)))
                 return
         elif statement.kind in (Step.PREPARE, Step.COMMIT) and at in self._others:
-            self._halve(payload, self._sign(Statement(statement.kind, *at, self._others[at].hash)))
+            self._send_to_halves(payload, self._sign(Statement(statement.kind, *at, self._others[at].hash)))
             return
         self._say(message, payload)
 
@@ -119,7 +119,7 @@ class Liar:
             transactions, miner=block.header.miner, timestamp=block.header.timestamp + (not block.transactions)
         ).executed.block
 
-    def _halve(self, first: bytes, second: bytes) -> None:
+    def _send_to_halves(self, first: bytes, second: bytes) -> None:
         peers = sorted(self._world.network.peers_of(self._process))
         self._random.shuffle(peers)
         for position, peer in enumerate(peers):
@@ -136,10 +136,10 @@ class Liar:
                 lie = self._random.choice((self._proposal_in_a_stolen_turn, self._unjustified, self._claim))
                 self._peers.broadcast(FrameKind.CONSENSUS, self._sign(*lie(statement.height, round_)))
 
-    def _cling(self, message: Message, payload: bytes) -> None:
-        self._say(message, self._claim_the_lost(message.statement) or payload)
+    def _send_with_old_prepares(self, message: Message, payload: bytes) -> None:
+        self._say(message, self._claim_old_prepares(message.statement) or payload)
 
-    def _claim_the_lost(self, statement: Statement) -> bytes | None:
+    def _claim_old_prepares(self, statement: Statement) -> bytes | None:
         """Return a ROUND-CHANGE that claims a block was prepared before the quorum was lost, or None.
 
         As proof, it carries the survivors' old PREPAREs, which may form a quorum of the new validator set.
@@ -196,7 +196,7 @@ class Liar:
             ]
         )
 
-    def _spoil(self, payload: bytes) -> bytes:
+    def _corrupt_blocks(self, payload: bytes) -> bytes:
         """Replace served blocks by ones that were never final, or damage their certificates."""
         items: list[tuple[bytes, list[bytes], object]] = []
         for block, certificate in payloads.unpack_blocks(payload):
@@ -230,11 +230,11 @@ class Liar:
             else:
                 self._peers.send(signer, FrameKind.CONSENSUS, payload)
 
-    def _speak_foreign(self) -> None:
+    def _send_for_other_networks(self) -> None:
         """Send statements that the same keys signed for other networks, with another chain id or genesis."""
         if not self._process.is_running:
             return
-        self._world.scheduler.after(self._random.randint(1, 2 * REPLAY_US), self._speak_foreign)
+        self._world.scheduler.after(self._random.randint(1, 2 * REPLAY_US), self._send_for_other_networks)
         domains = (
             Domain(self._domain.chain_id + 1, self._domain.genesis_hash),
             Domain(self._domain.chain_id, bytes(32)),

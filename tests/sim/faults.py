@@ -10,9 +10,9 @@ NODES_WEIGHTS = {1: 1, 2: 1, 3: 4, 4: 5, 5: 2, 6: 2, 7: 2}
 LIES = ("twin", "forgetful twin", "equivocate", "bad justification", "replay", "foreign", "bad blocks")
 NODES_MAX = 7
 CHANGES = ("set change", "quorum lost")
-LONELY = "lonely proposers"
+ISOLATED_PROPOSERS = "lonely proposers"
 # Faults that destroy data. At most (n - quorum) nodes may be recovering from such faults at the same time.
-HEAVY = ("wipe", "lose guard", "stale guard")
+DATA_LOSS_FAULTS = ("wipe", "lose guard", "stale guard")
 
 
 @dataclass(frozen=True)
@@ -86,14 +86,16 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
     kinds = random.sample(sorted(_DRAW), random.randint(1, len(_DRAW)))  # each seed uses only some kinds
     for _ in range(random.choice((0, 2, 4, 8, 16))):
         kind = random.choice(kinds)
-        if count == quorum(count) and kind in HEAVY:
+        if count == quorum(count) and kind in DATA_LOSS_FAULTS:
             continue
         plan.faults.append(_fault(random, kind, plan))
     if any(fault.kind == "stale guard" for fault in plan.faults) and seed % 4:
         plan.link_quality = replace(plan.link_quality, loss=0.0, prepare_loss=0.0, commit_loss=0.0, in_order=True)
     _draw_changes(changes, plan, loses_quorum=loses_quorum)
     if count >= 3 and (lonely := Random(f"lonely {seed}")).random() < 0.1:
-        plan.faults.append(Fault(LONELY, lonely.randint(0, plan.faulty_ms // 2), (0,), lonely.randint(8_000, 16_000)))
+        plan.faults.append(
+            Fault(ISOLATED_PROPOSERS, lonely.randint(0, plan.faulty_ms // 2), (0,), lonely.randint(8_000, 16_000))
+        )
     plan.faults.sort(key=lambda fault: fault.at_ms)
     return plan
 

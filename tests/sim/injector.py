@@ -11,7 +11,7 @@ from node.consensus.codec import decode_message
 from tests.sim.budget import FaultBudget
 from tests.sim.client import Client
 from tests.sim.disk import SimDatabase
-from tests.sim.faults import LONELY, Fault, Plan
+from tests.sim.faults import ISOLATED_PROPOSERS, Fault, Plan
 from tests.sim.governor import Governor
 from tests.sim.network import Link, SimNetwork
 from tests.sim.node import Machine
@@ -43,14 +43,14 @@ class Scene(Protocol):
 
 
 class Injector:
-    """Injects the faults of one run. Skips a fault listed in HEAVY while too many nodes are still recovering."""
+    """Injects the faults of one run. Skips DATA_LOSS_FAULTS while too many nodes are still recovering."""
 
     def __init__(self, scene: Scene) -> None:
         self._scene = scene
         self._undo: list[Callable[[], None]] = []
         self._old_guards: dict[int, list[bytes]] = {}
         self._stopped = False
-        self._deeds: dict[str, Callable[[Fault, Machine], None]] = {
+        self._handlers: dict[str, Callable[[Fault, Machine], None]] = {
             "kill": self._kill,
             "power loss": self._kill,
             "all lose power": self._all_lose_power,
@@ -71,13 +71,13 @@ class Injector:
             "client crash": self._client_crash,
             "set change": self._change_set,
             "quorum lost": self._lose_quorum,
-            LONELY: self._isolate_proposers,
+            ISOLATED_PROPOSERS: self._isolate_proposers,
         }
 
     def start(self) -> None:
         """Schedule every fault of the plan."""
         for fault in self._scene.plan.faults:
-            self._scene.scheduler.after(fault.at_ms * 1000, lambda fault=fault: self._happen(fault))  # type: ignore[misc]
+            self._scene.scheduler.after(fault.at_ms * 1000, lambda fault=fault: self._inject(fault))  # type: ignore[misc]
         self._scene.scheduler.after(SNAPSHOT_US, self._snapshot)
 
     def stop(self) -> None:
@@ -86,9 +86,9 @@ class Injector:
         for undo in list(self._undo):
             undo()
 
-    def _happen(self, fault: Fault) -> None:
+    def _inject(self, fault: Fault) -> None:
         if not self._stopped:
-            self._deeds[fault.kind](fault, self._scene.machines[fault.nodes[0]])
+            self._handlers[fault.kind](fault, self._scene.machines[fault.nodes[0]])
 
     def _until(self, fault: Fault, undo: Callable[[], None]) -> None:
         """Call `undo` when the fault ends, or when all faults end."""

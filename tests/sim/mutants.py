@@ -8,7 +8,7 @@ from itertools import count, islice
 
 from rich.console import Console
 
-from tests.sim.faults import LONELY, draw_plan
+from tests.sim.faults import ISOLATED_PROPOSERS, draw_plan
 from tests.sim.mutation import Change
 from tests.sim.run import Result, run_plan
 from tests.sim.workers import workers
@@ -239,7 +239,7 @@ NEEDS = {
     "a lost guard counts as a new one": "lose guard",
     "a guard that is lost signs on without a floor": "lose guard",
     "a prepared certificate needs no signatures": "bad justification",
-    "the lowest prepared round is proposed again": LONELY,
+    "the lowest prepared round is proposed again": ISOLATED_PROPOSERS,
     "certificates of fetched blocks are not checked": "bad blocks",
     "messages of heights to come are kept of validators alone": "set change",
     "a node signs before it has heard the others": "stale guard",

@@ -19,7 +19,7 @@ from tests.sim.scheduler import Scheduler
 
 PATIENCE_US = 4_000_000  # if no block is being prepared within this time, the quorum is destroyed anyway
 DRAWS = 30  # number of random survivor sets to draw; the one most vulnerable to a liar is used
-CLINGS = "clings to what the lost prepared"
+OLD_PREPARES_LIE = "clings to what the lost prepared"
 
 
 class Scene(Protocol):
@@ -54,7 +54,7 @@ class QuorumLoss:
     def await_moment(self, fault: Fault) -> None:
         """Destroy the quorum soon, preferably while the PREPAREs for a block are in transit."""
         self._fault = fault
-        self._scene.scheduler.after(PATIENCE_US, lambda: self._strike(at_last=True))
+        self._scene.scheduler.after(PATIENCE_US, lambda: self._destroy_quorum(at_last=True))
 
     def overhear(self, signer: bytes, signed: SignedStatement) -> None:
         """Record a PREPARE for the next height, from any node."""
@@ -66,15 +66,15 @@ class QuorumLoss:
         signers = self.prepares.setdefault(statement.block_hash, {})
         signers[signer] = signed
         if len(signers) >= 2 and len(signers) > len(self._scene.referee.validators) // 2:
-            self._scene.scheduler.after(self._scene.random.randint(0, 3_000), self._strike)
+            self._scene.scheduler.after(self._scene.random.randint(0, 3_000), self._destroy_quorum)
 
-    def _strike(self, *, at_last: bool = False) -> None:
+    def _destroy_quorum(self, *, at_last: bool = False) -> None:
         scene, fault = self._scene, self._fault
         if fault is None or scene.faults_ended:
             return
         members = [each for each in scene.machines if each.key.address in scene.referee.validators]
         survivors = self._survivors(members)
-        if not survivors or not (at_last or tolerance(len(survivors)) == 0 or self._could_bind(survivors)):
+        if not survivors or not (at_last or tolerance(len(survivors)) == 0 or self._could_forge_quorum(survivors)):
             return
         self._fault, self.happened = None, True
         liar = None
@@ -92,7 +92,7 @@ class QuorumLoss:
         if liar is not None:
             liar.honest = False
             scene.referee.faulty.add(liar.key.address)
-            scene.lies[liar.index] = CLINGS
+            scene.lies[liar.index] = OLD_PREPARES_LIE
 
     def _survivors(self, members: list[Machine]) -> list[Machine]:
         """Choose the healthy machines that survive, or return [] if no choice is possible.
@@ -112,9 +112,9 @@ class QuorumLoss:
         draws = [draw for draw in draws if any(each.storage.database.head_height == highest for each in draw)]
         if not draws or highest < scene.referee.height:
             return []
-        return next((draw for draw in draws if self._could_bind(draw)), draws[0])
+        return next((draw for draw in draws if self._could_forge_quorum(draw)), draws[0])
 
-    def _could_bind(self, machines: list[Machine]) -> bool:
+    def _could_forge_quorum(self, machines: list[Machine]) -> bool:
         """Whether these machines' old PREPAREs for a block, plus one from a liar, would be a quorum of the new set."""
         validators = sorted(machine.key.address for machine in machines)
         for block_hash, votes in self.prepares.items():
@@ -132,7 +132,7 @@ class QuorumLoss:
         head = max(heads.values(), key=lambda ledger: ledger.head.number).head
         others = [machine for machine in scene.machines if not machine.is_gone and machine not in survivors]
         others = [machine for machine in others if machine.index not in scene.budget.unhealthy()]
-        if self._could_bind(survivors):
+        if self._could_forge_quorum(survivors):
             others = []
         chosen = [*survivors, *others[: scene.random.randint(0, len(others))]]
         addresses = tuple(sorted(machine.key.address for machine in chosen))

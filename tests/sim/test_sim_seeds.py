@@ -23,7 +23,7 @@ REGRESSIONS = (
 @pytest.mark.parametrize("first", range(1_000, 1_000 + SEEDS, SEEDS_A_TEST))
 def test_seeds_hold_every_invariant(first: int) -> None:
     for seed in range(first, first + SEEDS_A_TEST):
-        _hold(seed)
+        _check_seed(seed)
 
 
 @pytest.mark.parametrize("seed", REGRESSIONS)
@@ -63,7 +63,7 @@ def test_sets_change_and_quorums_are_lost_for_good(kind: str) -> None:
     assert any(world.referee.set_model.at(0) != world.referee.validators for world in worlds)
 
 
-def _hold(seed: int) -> None:
+def _check_seed(seed: int) -> None:
     result = run_seed(seed)
     if result.invariant:
         plan, smallest = shrink(draw_plan(seed), runs_max=60)
@@ -83,7 +83,7 @@ def test_a_failure_is_shrunk_to_the_faults_that_it_needs(monkeypatch: pytest.Mon
     from node.runtime import Runtime
 
     plan = next(plan for plan in map(draw_plan, range(100)) if len(plan.faults) >= 8 and plan.nodes >= 3)
-    monkeypatch.setattr(Runtime, "_status", lambda self: _boast(self))
+    monkeypatch.setattr(Runtime, "_status", lambda self: _false_status(self))
     result = run_plan(plan)
     assert result.invariant == "durable before shown"
     smallest, failing = shrink(plan)
@@ -92,7 +92,7 @@ def test_a_failure_is_shrunk_to_the_faults_that_it_needs(monkeypatch: pytest.Mon
     assert replace(smallest, faults=[]).liars == {}
 
 
-def _boast(runtime: object) -> bytes:
+def _false_status(runtime: object) -> bytes:
     from node import payloads
 
     return payloads.pack_status(1_000_000, bytes(32))
