@@ -8,7 +8,7 @@ from tests.sim.node import Machine
 from tests.sim.referee import Referee
 
 
-class Scene(Protocol):
+class WorldView(Protocol):
     """The part of the simulated world that this module uses."""
 
     referee: Referee
@@ -21,15 +21,15 @@ class FaultBudget:
     Liars and machines with a stale sign guard may behave arbitrarily. They count as faulty for the whole run.
     """
 
-    def __init__(self, scene: Scene) -> None:
-        self._scene = scene
+    def __init__(self, world: WorldView) -> None:
+        self._world = world
         self.recovering: dict[int, int] = {}
         self.stale: set[int] = set()
         self.proposed_set: tuple[bytes, ...] | None = None  # the proposed validator set, while a vote is under way
 
     def unhealthy(self) -> set[int]:
         """The indexes of all machines that count as faulty now."""
-        machines = self._scene.machines
+        machines = self._world.machines
         for index, height in list(self.recovering.items()):
             if self._has_recovered(machines[index], height):
                 del self.recovering[index]
@@ -37,7 +37,7 @@ class FaultBudget:
 
     def tolerates(self, validators: Iterable[bytes], *more: int) -> bool:
         """Whether this set has at most f liars, and keeps a quorum if the faulty machines and those in `more` fail."""
-        members, machines = set(validators), self._scene.machines
+        members, machines = set(validators), self._world.machines
 
         def count_members(indexes: Iterable[int]) -> int:
             return len({machines[index].key.address for index in indexes} & members)
@@ -52,7 +52,7 @@ class FaultBudget:
             return False
         if not all(self.tolerates(each, machine.index) for each in self._sets()):
             return False
-        self.recovering[machine.index] = self._scene.referee.height
+        self.recovering[machine.index] = self._world.referee.height
         return True
 
     def allow_stale_guard(self, machine: Machine) -> bool:
@@ -65,18 +65,18 @@ class FaultBudget:
         return self.allow_data_loss(machine)
 
     def _sets(self) -> list[tuple[bytes, ...]]:
-        return [self._scene.referee.validators, *([self.proposed_set] if self.proposed_set else [])]
+        return [self._world.referee.validators, *([self.proposed_set] if self.proposed_set else [])]
 
     def _machines(self, indexes: Iterable[int]) -> list[Machine]:
-        return [self._scene.machines[index] for index in indexes]
+        return [self._world.machines[index] for index in indexes]
 
     def _byzantine(self) -> set[int]:
-        return {machine.index for machine in self._scene.machines if not machine.honest} | self.stale
+        return {machine.index for machine in self._world.machines if not machine.honest} | self.stale
 
     def _has_recovered(self, machine: Machine, height: int) -> bool:
         process = machine.process
         if process is None or process.ledger.head.number < height:
             return False
         status = process.runtime.engine.status()
-        is_member = machine.key.address in self._scene.referee.validators
+        is_member = machine.key.address in self._world.referee.validators
         return status.signs or not (is_member or status.guard_lost)

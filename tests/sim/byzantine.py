@@ -28,7 +28,7 @@ from tests.sim.scheduler import Scheduler
 REPLAY_US = 60_000
 
 
-class Audience(Protocol):
+class WorldView(Protocol):
     """The parts of the simulated world that a liar knows."""
 
     random: Random
@@ -44,7 +44,7 @@ class Audience(Protocol):
 class Liar:
     """Wraps the `Peers` of a Byzantine node, and alters or adds outgoing messages. `lie` names the kind of attack."""
 
-    def __init__(self, world: Audience, process: Process, peers: Peers, lie: str) -> None:
+    def __init__(self, world: WorldView, process: Process, peers: Peers, lie: str) -> None:
         self._world = world
         self._process = process
         self._peers = peers

@@ -23,7 +23,7 @@ STRANGERS = 0.4  # the share of changes on which a non-member votes, too
 Change = tuple[int, bytes, bytes]  # arguments of `propose`: kind, account, replacement
 
 
-class Scene(Protocol):
+class WorldView(Protocol):
     """The part of the simulated world that this module uses."""
 
     random: Random
@@ -46,8 +46,8 @@ class Campaign:
 class Governor:
     """Proposes changes that the network can tolerate, and lets enough validators vote for them."""
 
-    def __init__(self, scene: Scene, budget: FaultBudget) -> None:
-        self._scene = scene
+    def __init__(self, world: WorldView, budget: FaultBudget) -> None:
+        self._world = world
         self._budget = budget
         self._campaign: Campaign | None = None
         self._is_retired = False
@@ -62,7 +62,7 @@ class Governor:
 
     def start(self) -> None:
         """Start sending votes; this goes on until the end of the run."""
-        self._scene.scheduler.after(self._scene.random.randint(1, WORK_US), self._work)
+        self._world.scheduler.after(self._world.random.randint(1, WORK_US), self._work)
 
     def retire(self) -> None:
         """Propose no more changes, and give up the present one, since its votes may be lost."""
@@ -72,7 +72,7 @@ class Governor:
         """Propose a change that the network can tolerate now, if there is one. Does nothing during another vote."""
         if self._campaign is not None or self._is_retired:
             return
-        random, members = self._scene.random, set(self._scene.referee.validators)
+        random, members = self._world.random, set(self._world.referee.validators)
         changes = self._changes(members)
         random.shuffle(changes)
         for change in changes:
@@ -83,22 +83,22 @@ class Governor:
                 return
 
     def _changes(self, members: set[bytes]) -> list[Change]:
-        there = [machine.key.address for machine in self._scene.machines if machine.honest and not machine.is_gone]
+        there = [machine.key.address for machine in self._world.machines if machine.honest and not machine.is_gone]
         outside = sorted(set(there) - members)
         adds = [(ADD, address, NOBODY) for address in outside]
         removals = [(REMOVE, address, NOBODY) for address in sorted(members)]
         swaps = [(REPLACE, old, new) for old in sorted(members) for new in outside]
-        return self._scene.random.choice(([*adds, *swaps], removals, [*adds, *removals, *swaps]))
+        return self._world.random.choice(([*adds, *swaps], removals, [*adds, *removals, *swaps]))
 
     def _begin(self, change: Change, target: tuple[bytes, ...]) -> None:
-        members = self._scene.referee.validators
-        voters = self._scene.random.sample(list(members), len(members) // 2 + 1)
-        keys = {key.address: key for key in self._scene.foundation.keys}
+        members = self._world.referee.validators
+        voters = self._world.random.sample(list(members), len(members) // 2 + 1)
+        keys = {key.address: key for key in self._world.foundation.keys}
         self._campaign = Campaign(target, [self._vote(keys[voter], change) for voter in voters])
         self._budget.proposed_set = target
         outsiders = [address for address in keys if address not in members]
-        if outsiders and self._scene.random.random() < STRANGERS:  # a former member or a candidate votes, too
-            self._strangers.append(self._vote(keys[self._scene.random.choice(outsiders)], change))
+        if outsiders and self._world.random.random() < STRANGERS:  # a former member or a candidate votes, too
+            self._strangers.append(self._vote(keys[self._world.random.choice(outsiders)], change))
         self._submit_all(self._campaign)
 
     def _vote(self, key: SigningKey, change: Change) -> Transaction:
@@ -108,26 +108,26 @@ class Governor:
         return sign_transaction(key, chain_id=CHAIN_ID, nonce=nonce, to=VALIDATORS, gas_limit=GAS, data=data)
 
     def _work(self) -> None:
-        scene, campaign = self._scene, self._campaign
-        scene.scheduler.after(scene.random.randint(WORK_US // 4, 2 * WORK_US), self._work)
+        world, campaign = self._world, self._campaign
+        world.scheduler.after(world.random.randint(WORK_US // 4, 2 * WORK_US), self._work)
         if campaign is None:
             return
-        if scene.referee.validators == campaign.target:
+        if world.referee.validators == campaign.target:
             self._campaign, self._budget.proposed_set = None, None
             self.changes_count += 1
             return
-        if scene.referee.are_final(campaign.votes):
+        if world.referee.are_final(campaign.votes):
             raise Violation("set changes", "a majority voted for a change, but the validator set does not match it")
         self._submit_all(campaign)
 
     def _submit_all(self, campaign: Campaign) -> None:
-        self._strangers = [vote for vote in self._strangers if not self._scene.referee.are_final([vote])]
+        self._strangers = [vote for vote in self._strangers if not self._world.referee.are_final([vote])]
         for vote in (*self._strangers, *campaign.votes):
             self._submit(vote)
 
     def _submit(self, vote: Transaction) -> None:
         """Send a vote to the voter's node if that is honest and running, else to another. A resent vote counts once."""
-        processes = self._scene.honest_processes()
+        processes = self._world.honest_processes()
         own = [process for process in processes if process.address == vote.sender]
         if processes:
-            self._scene.random.choice(own or processes).submit([vote.raw], lambda _outcomes: None)
+            self._world.random.choice(own or processes).submit([vote.raw], lambda _outcomes: None)

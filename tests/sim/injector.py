@@ -27,7 +27,7 @@ LAG_US = 400_000
 SLOW_CHANGE_MS = 3_000
 
 
-class Scene(Protocol):
+class WorldView(Protocol):
     """The part of the simulated world that this module uses."""
 
     plan: Plan
@@ -45,8 +45,8 @@ class Scene(Protocol):
 class Injector:
     """Injects the faults of one run. Skips DATA_LOSS_FAULTS while too many nodes are still recovering."""
 
-    def __init__(self, scene: Scene) -> None:
-        self._scene = scene
+    def __init__(self, world: WorldView) -> None:
+        self._world = world
         self._undo: list[Callable[[], None]] = []
         self._old_guards: dict[int, list[bytes]] = {}
         self._stopped = False
@@ -76,9 +76,9 @@ class Injector:
 
     def start(self) -> None:
         """Schedule every fault of the plan."""
-        for fault in self._scene.plan.faults:
-            self._scene.scheduler.after(fault.at_ms * 1000, lambda fault=fault: self._inject(fault))  # type: ignore[misc]
-        self._scene.scheduler.after(SNAPSHOT_US, self._snapshot)
+        for fault in self._world.plan.faults:
+            self._world.scheduler.after(fault.at_ms * 1000, lambda fault=fault: self._inject(fault))  # type: ignore[misc]
+        self._world.scheduler.after(SNAPSHOT_US, self._snapshot)
 
     def stop(self) -> None:
         """Cause no more faults, and end those that still last."""
@@ -88,7 +88,7 @@ class Injector:
 
     def _inject(self, fault: Fault) -> None:
         if not self._stopped:
-            self._handlers[fault.kind](fault, self._scene.machines[fault.nodes[0]])
+            self._handlers[fault.kind](fault, self._world.machines[fault.nodes[0]])
 
     def _until(self, fault: Fault, undo: Callable[[], None]) -> None:
         """Call `undo` when the fault ends, or when all faults end."""
@@ -99,7 +99,7 @@ class Injector:
                 undo()
 
         self._undo.append(once)
-        self._scene.scheduler.after(fault.for_ms * 1000, once)
+        self._world.scheduler.after(fault.for_ms * 1000, once)
 
     # -- processes -----------------------------------------------------------------------------------------------
 
@@ -108,8 +108,8 @@ class Injector:
         machine.kill(silently=fault.kind == "power loss")
 
     def _all_lose_power(self, fault: Fault, _machine: Machine) -> None:
-        for machine in self._scene.machines:
-            machine.down_us = int(fault.for_ms * 1000 * self._scene.random.uniform(0.5, 1.5))
+        for machine in self._world.machines:
+            machine.down_us = int(fault.for_ms * 1000 * self._world.random.uniform(0.5, 1.5))
             machine.kill(silently=True)
 
     def _crash_at_operation(self, fault: Fault, machine: Machine) -> None:
@@ -119,13 +119,13 @@ class Injector:
     def _storm(self, fault: Fault, _machine: Machine) -> None:
         for index in fault.nodes:
             for time in range(fault.amount):
-                delay_us = int(fault.for_ms * 1000 * (time + self._scene.random.random()))
-                self._scene.scheduler.after(delay_us, lambda index=index: self._storm_one(index))  # type: ignore[misc]
+                delay_us = int(fault.for_ms * 1000 * (time + self._world.random.random()))
+                self._world.scheduler.after(delay_us, lambda index=index: self._storm_one(index))  # type: ignore[misc]
 
     def _storm_one(self, index: int) -> None:
         if not self._stopped:
-            machine = self._scene.machines[index]
-            machine.down_us = self._scene.random.randint(1_000, 200_000)
+            machine = self._world.machines[index]
+            machine.down_us = self._world.random.randint(1_000, 200_000)
             machine.kill()
 
     def _pause(self, fault: Fault, machine: Machine) -> None:
@@ -144,49 +144,49 @@ class Injector:
         self._until(fault, undo)
 
     def _jump(self, fault: Fault, machine: Machine) -> None:
-        machine.clock.skew_s += self._scene.random.choice((-1, 1)) * fault.amount * self._scene.random.choice((1, 10))
+        machine.clock.skew_s += self._world.random.choice((-1, 1)) * fault.amount * self._world.random.choice((1, 10))
 
     def _client_crash(self, fault: Fault, _machine: Machine) -> None:
-        self._scene.clients[fault.amount % len(self._scene.clients)].crash()
+        self._world.clients[fault.amount % len(self._world.clients)].crash()
 
     def _change_set(self, fault: Fault, _machine: Machine) -> None:
         """Propose new validators. Sometimes slow a node down, so that it hears from them before it sees the change."""
-        self._scene.governor.ask()
+        self._world.governor.ask()
         if fault.amount % 3 == 0:
-            self._slow(replace(fault, for_ms=SLOW_CHANGE_MS), self._scene.random.choice(self._scene.machines))
+            self._slow(replace(fault, for_ms=SLOW_CHANGE_MS), self._world.random.choice(self._world.machines))
 
     def _lose_quorum(self, fault: Fault, _machine: Machine) -> None:
-        self._scene.quorum_loss.await_moment(fault)
+        self._world.quorum_loss.await_moment(fault)
 
     # -- links ---------------------------------------------------------------------------------------------------
 
     def _partition(self, fault: Fault, _machine: Machine) -> None:
-        indexes = [machine.index for machine in self._scene.machines]
+        indexes = [machine.index for machine in self._world.machines]
         inside = [index for index in indexes if index in fault.nodes]
         outside = [index for index in indexes if index not in fault.nodes]
         self._cut(fault, [pair for a in inside for b in outside for pair in ((a, b), (b, a))])
 
     def _shatter(self, fault: Fault, _machine: Machine) -> None:
-        indexes = [machine.index for machine in self._scene.machines]
+        indexes = [machine.index for machine in self._world.machines]
         self._cut(fault, [(a, b) for a in indexes for b in indexes if a != b])
 
     def _one_way(self, fault: Fault, _machine: Machine) -> None:
         self._cut(fault, [(fault.nodes[0], fault.nodes[-1])])
 
     def _cut(self, fault: Fault, links: list[Link]) -> None:
-        self._scene.network.cut(links)
-        self._until(fault, lambda: self._scene.network.heal(links))
+        self._world.network.cut(links)
+        self._until(fault, lambda: self._world.network.heal(links))
 
     def _isolate_proposers(self, fault: Fault, _machine: Machine) -> None:
         """Deliver each round's PREPAREs only to its proposer, and drop that proposer's next ROUND-CHANGE.
 
         The next proposer never learns of the prepared block, so it proposes a different one. No block becomes final.
         """
-        scene = self._scene
+        world = self._world
 
         def is_lost(sender: bytes, receiver: bytes, payload: bytes) -> bool:
             statement = decode_message(payload).statement
-            validators, round_ = scene.referee.set_model.at(statement.height), statement.round
+            validators, round_ = world.referee.set_model.at(statement.height), statement.round
             if statement.kind is Step.PREPARE:
                 return receiver != proposer(validators, statement.height, round_)
             if statement.kind is Step.ROUND_CHANGE:
@@ -194,16 +194,16 @@ class Injector:
             return statement.kind is Step.COMMIT
 
         def undo() -> None:
-            scene.network.is_lost = None
+            world.network.is_lost = None
 
-        scene.network.is_lost = is_lost
+        world.network.is_lost = is_lost
         self._until(fault, undo)
 
     # -- disks ---------------------------------------------------------------------------------------------------
 
     def _disk_full(self, fault: Fault, machine: Machine) -> None:
         machine.storage.is_full = True
-        machine.down_us = self._scene.random.randint(50_000, 500_000)
+        machine.down_us = self._world.random.randint(50_000, 500_000)
 
         def undo() -> None:
             machine.storage.is_full = False
@@ -212,10 +212,10 @@ class Injector:
 
     def _failing_sync(self, _fault: Fault, machine: Machine) -> None:
         machine.storage.fails_next = True
-        machine.down_us = self._scene.random.randint(50_000, 2_000_000)
+        machine.down_us = self._world.random.randint(50_000, 2_000_000)
 
     def _wipe(self, fault: Fault, machine: Machine) -> None:
-        if self._scene.budget.allow_data_loss(machine):
+        if self._world.budget.allow_data_loss(machine):
             self._kill(fault, machine)
             machine.storage.database = SimDatabase()
 
@@ -231,14 +231,14 @@ class Injector:
 
     def _lose_guard_unheard(self, fault: Fault, machine: Machine) -> None:
         if not self._stopped and self._lose_guard_now(fault, machine):
-            for other in self._scene.machines:
+            for other in self._world.machines:
                 if other is not machine:
                     self._storm_one(other.index)
 
     def _lose_guard_now(self, fault: Fault, machine: Machine) -> bool:
-        is_tolerated = self._scene.budget.allow_data_loss(machine)
+        is_tolerated = self._world.budget.allow_data_loss(machine)
         if is_tolerated:
-            self._scene.referee.forgets(machine.key.address)
+            self._world.referee.forgets(machine.key.address)
             self._kill(fault, machine)
             machine.storage.replace_guard(None)
             if fault.amount % 3 == 0:
@@ -250,20 +250,20 @@ class Injector:
 
         The node's links are slowed down, so that it has time to sign before peers tell it of its forgotten signatures.
         """
-        scene, old = self._scene, self._old_guards.get(machine.index)
-        if old and scene.budget.allow_stale_guard(machine):
-            scene.budget.stale.add(machine.index)
-            scene.referee.faulty.add(machine.key.address)
+        world, old = self._world, self._old_guards.get(machine.index)
+        if old and world.budget.allow_stale_guard(machine):
+            world.budget.stale.add(machine.index)
+            world.referee.faulty.add(machine.key.address)
             self._kill(fault, machine)
-            machine.old_guard = scene.random.choice(old)
+            machine.old_guard = world.random.choice(old)
             machine.storage.replace_guard(machine.old_guard)
-            scene.network.lags_us[machine.index] = LAG_US * (fault.amount % 4)
+            world.network.lags_us[machine.index] = LAG_US * (fault.amount % 4)
 
     def _snapshot(self) -> None:
-        for machine in self._scene.machines:
+        for machine in self._world.machines:
             old = self._old_guards.setdefault(machine.index, [])
             if machine.storage.guard is not None:
                 old.append(machine.storage.guard)
                 del old[:-SNAPSHOTS_MAX]
         if not self._stopped:
-            self._scene.scheduler.after(SNAPSHOT_US, self._snapshot)
+            self._world.scheduler.after(SNAPSHOT_US, self._snapshot)

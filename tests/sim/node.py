@@ -52,7 +52,7 @@ def read_height(payload: bytes) -> int:
     return first if first < 0x80 else payload[4] if first == 0xCC else int.from_bytes(payload[4:6], "big")
 
 
-class Surroundings(Protocol):
+class WorldView(Protocol):
     """The parts of the simulated world that all machines share."""
 
     scheduler: Scheduler
@@ -76,7 +76,7 @@ class Machine:
     """The parts of a node that outlive its processes: key, disk, clocks. Only `honest` machines are checked."""
 
     def __init__(
-        self, world: Surroundings, index: int, name: str, key: SigningKey, storage: MachineStorage, clock: Clock
+        self, world: WorldView, index: int, name: str, key: SigningKey, storage: MachineStorage, clock: Clock
     ) -> None:
         self.world = world
         self.index = index

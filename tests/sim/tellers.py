@@ -32,7 +32,7 @@ DECRYPT = secrecy.ABI.encode_call("decrypt", ID, b"", b"")[:4]
 FALSE_COUNT = secrecy.ABI.encode_call("count", ID, [VOTERS + 1, 0])
 
 
-class Scene(Protocol):
+class WorldView(Protocol):
     """The part of the simulated world that this module uses."""
 
     random: Random
@@ -58,11 +58,11 @@ class SimTrustee:
 class SecretElection:
     """Plays every role in the election. It reads a node's state to choose the next step, and retries failed steps."""
 
-    def __init__(self, scene: Scene) -> None:
-        self._scene = scene
-        self._random = random = Random(f"secret {scene.random.random()}")
+    def __init__(self, world: WorldView) -> None:
+        self._world = world
+        self._random = random = Random(f"secret {world.random.random()}")
         self._draw: group.Draw = lambda: random.randrange(group.ORDER)
-        honest = [machine for machine in scene.machines if machine.honest]
+        honest = [machine for machine in world.machines if machine.honest]
         faulty = random.choice(TRUSTEE_KEYS)
         self._trustees = [SimTrustee(key, random.choice(honest), key is faulty, Kept()) for key in TRUSTEE_KEYS]
         self._choices = [random.randrange(len(OPTIONS)) for _ in range(VOTERS)]
@@ -71,7 +71,7 @@ class SecretElection:
 
     def start(self) -> None:
         """Start voting and counting; this goes on until the end of the run."""
-        self._scene.scheduler.after(WORK_US, self._work)
+        self._world.scheduler.after(WORK_US, self._work)
 
     def is_done(self, process: Process) -> bool:
         """Whether the counts are on the chain. Raises Violation if they differ from the votes."""
@@ -87,8 +87,8 @@ class SecretElection:
         return True
 
     def _work(self) -> None:
-        self._scene.scheduler.after(self._random.randint(WORK_US // 2, 2 * WORK_US), self._work)
-        processes = self._scene.honest_processes()
+        self._world.scheduler.after(self._random.randint(WORK_US // 2, 2 * WORK_US), self._work)
+        processes = self._world.honest_processes()
         if processes:
             self._organise(self._random.choice(processes))
         for trustee in self._trustees:
@@ -99,7 +99,7 @@ class SecretElection:
     def _organise(self, process: Process) -> None:
         """Create the election, cast all ballots, and close the election when the faults are over."""
         state = process.ledger.state()
-        secret, domain = secrecy.read_secret(state, ID), self._scene.foundation.domain
+        secret, domain = secrecy.read_secret(state, ID), self._world.foundation.domain
         if secret is None:
             rules: tuple[object, ...] = (1, 1, False, False, 1, 0, WALL_START_S + 86_400, 0, [], bytes(32))
             data = secrecy.ABI.encode_call("create", ID, "secret", OPTIONS, *rules)
@@ -117,7 +117,7 @@ class SecretElection:
             copied = pack_record(group.multiply_base(99), self._random.randbytes(32), KIND_SECRET, self._ballots[0])
             data = elections.ABI.encode_call("castBatch", ID, b"".join([*records, copied]))
             return self._send(process, ORGANISER_KEY, ELECTIONS, data)
-        if self._scene.faults_ended:
+        if self._world.faults_ended:
             return self._send(process, ORGANISER_KEY, ELECTIONS, elections.ABI.encode_call("close", ID))
         return None
 
@@ -135,7 +135,7 @@ class SecretElection:
             trustee.machine.is_gone or not trustee.machine.honest
         ):  # the trustee moves to another computer, with a backup
             trustee.machine = self._random.choice(
-                [one for one in self._scene.machines if one.honest and not one.is_gone]
+                [one for one in self._world.machines if one.honest and not one.is_gone]
             )
             trustee.kept = Kept(shares=trustee.kept.shares)
         process = trustee.machine.process
@@ -154,7 +154,7 @@ class SecretElection:
         trustee.kept, data = duty.kept, duty.data
         if data[:4] == DECRYPT and secret is not None:
             self._opened.add(_digest(state, secret))
-        if trustee.is_faulty and not self._scene.faults_ended and self._random.random() < 0.3:
+        if trustee.is_faulty and not self._world.faults_ended and self._random.random() < 0.3:
             data = _garble(data, self._random)
         if trustee.is_faulty and data[:4] == FALSE_COUNT[:4]:
             data = FALSE_COUNT
