@@ -80,7 +80,7 @@ def make_header(parent: Header | None, miner: bytes, *, salt: int = 0) -> Header
 GENESIS = make_header(None, bytes(20))
 
 
-class Council:
+class Signers:
     """The validators of one height, with helper methods that create their statements."""
 
     def __init__(self, count: int, parent: Header = GENESIS) -> None:
@@ -141,8 +141,8 @@ class Node:
 
     def __init__(self, network: "Network", index: int) -> None:
         self.network, self.index = network, index
-        self.key = network.council.keys[index]
-        self.disk = Disk(create_records(network.council.domain, self.key.address), [(Block(GENESIS), None)])
+        self.key = network.signers.keys[index]
+        self.disk = Disk(create_records(network.signers.domain, self.key.address), [(Block(GENESIS), None)])
         self.engine: Engine | None = None
         self.tick_ms: int | None = None
         self.evidence: list[Evidence] = []
@@ -154,15 +154,15 @@ class Node:
 
     def start(self) -> None:
         network = self.network
-        guard, whole = replay(self.disk.guard, network.council.domain, self.key.address)
+        guard, whole = replay(self.disk.guard, network.signers.domain, self.key.address)
         self.disk.guard = self.disk.guard[:whole]
         self.boots += 1
         self.engine = Engine(
-            domain=network.council.domain,
+            domain=network.signers.domain,
             address=self.key.address,
             policy=network.policy,
             guard=guard,
-            head=Head(self.head, network.council.validators),
+            head=Head(self.head, network.signers.validators),
             now_ms=network.now_ms,
             recover=RECOVER,
         )
@@ -187,7 +187,7 @@ class Node:
             self.disk.guard += record
         answers: list[Event] = []
         for unsigned in ready.sign:
-            message = unsigned.signed(self.key.sign(unsigned.digest(network.council.domain)))
+            message = unsigned.signed(self.key.sign(unsigned.digest(network.signers.domain)))
             network.watch(self, message)
             network.broadcast(self, message)
             answers.append(MessageReceived(message, self.key.address))
@@ -214,14 +214,14 @@ class Node:
         if block.number != self.head.number + 1:
             return []
         assert block.header.parent_hash == self.head.hash
-        verify_certificate(certificate, block.header, network.council.validators, network.council.domain, RECOVER)
+        verify_certificate(certificate, block.header, network.signers.validators, network.signers.domain, RECOVER)
         network.check_final(block)
         if network.crashes_now():  # before the sync, so the block is lost
             network.crash(self)
             return []
         self.disk.chain.append((block, certificate))
         network.announce(self)
-        return [HeadAdvanced(Head(block.header, network.council.validators))]
+        return [HeadAdvanced(Head(block.header, network.signers.validators))]
 
 
 class Network:
@@ -229,7 +229,7 @@ class Network:
 
     def __init__(self, count: int, seed: int, policy: Policy | None = None) -> None:
         self.random = random.Random(seed)
-        self.council = Council(count)
+        self.signers = Signers(count)
         self.policy = policy or Policy(block_interval_empty_ms=500, round_timeout_ms=200, dead_proposer_timeout_ms=50)
         self.now_ms = 0
         self.has_work = True
@@ -290,7 +290,7 @@ class Network:
     def _deliver(self, sender: Node, node: Node, engine: Engine | None, data: bytes) -> None:
         if engine is not None and node.engine is engine and (sender.index, node.index) not in self.cuts:
             message = decode_message(data)
-            node.step(MessageReceived(message, authenticate(self.council.domain, message, RECOVER)))
+            node.step(MessageReceived(message, authenticate(self.signers.domain, message, RECOVER)))
 
     def announce(self, node: Node) -> None:
         height = node.head.number

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.support.engines import Council
+from tests.support.engines import Signers
 
 
 @pytest.fixture
-def council() -> Council:
-    return Council(4)
+def signers() -> Signers:
+    return Signers(4)

@@ -28,7 +28,7 @@ from node.consensus.events import (
 )
 from node.consensus.guard import create_records, replay
 from node.consensus.messages import Attachments, Message, SignedStatement
-from tests.support.engines import GENESIS, RECOVER, Council, assert_proves_equivocation, make_header
+from tests.support.engines import GENESIS, RECOVER, Signers, assert_proves_equivocation, make_header
 
 POLICY = Policy(block_interval_empty_ms=5_000)
 
@@ -36,26 +36,26 @@ POLICY = Policy(block_interval_empty_ms=5_000)
 class Bench:
     """Validator `me` at height 1, where the proposer of round r is validator (1 + r) % n."""
 
-    def __init__(self, council: Council, me: int, *, connected: Iterable[int] | None = None) -> None:
-        self.council, self.me = council, me
-        key = council.keys[me]
-        guard, _ = replay(create_records(council.domain, key.address), council.domain, key.address)
+    def __init__(self, signers: Signers, me: int, *, connected: Iterable[int] | None = None) -> None:
+        self.signers, self.me = signers, me
+        key = signers.keys[me]
+        guard, _ = replay(create_records(signers.domain, key.address), signers.domain, key.address)
         self.engine = Engine(
-            domain=council.domain,
+            domain=signers.domain,
             address=key.address,
             policy=POLICY,
             guard=guard,
-            head=council.head(),
+            head=signers.head(),
             now_ms=0,
             recover=RECOVER,
         )
         self.now_ms = 0
         self.signed: list[Statement] = []
         self.valid = True
-        for i in range(len(council.keys)) if connected is None else connected:
+        for i in range(len(signers.keys)) if connected is None else connected:
             if i != me:
-                self.step(PeerConnected(council.validators[i]))
-        for each in council.validators:
+                self.step(PeerConnected(signers.validators[i]))
+        for each in signers.validators:
             self.step(PeerStatus(each, 0))
 
     def step(self, event: Event) -> Ready:
@@ -67,8 +67,8 @@ class Bench:
             events: list[Event] = []
             for unsigned in ready.sign:
                 self.signed.append(unsigned.statement)
-                signature = self.council.keys[self.me].sign(unsigned.digest(self.council.domain))
-                events.append(MessageReceived(unsigned.signed(signature), self.council.validators[self.me]))
+                signature = self.signers.keys[self.me].sign(unsigned.digest(self.signers.domain))
+                events.append(MessageReceived(unsigned.signed(signature), self.signers.validators[self.me]))
             events.extend(Validated(each.block.hash, self.valid) for each in ready.validate)
             queue.extend(self.engine.step(each, now_ms=self.now_ms) for each in events)
             if ready.decided is not None and ready is not first:
@@ -76,7 +76,7 @@ class Bench:
         return first
 
     def hear(self, who: int, message: Message) -> Ready:
-        return self.step(MessageReceived(message, self.council.validators[who]))
+        return self.step(MessageReceived(message, self.signers.validators[who]))
 
     def wait(self, duration_ms: int) -> None:
         """Let time pass, ticking whenever the engine asks for it."""
@@ -98,142 +98,142 @@ class Bench:
         return self.engine.status().round
 
 
-def bare_changes(council: Council, round_: int, who: Iterable[int]) -> tuple[SignedStatement, ...]:
-    return tuple(council.round_change(i, round_).signed for i in who)
+def bare_changes(signers: Signers, round_: int, who: Iterable[int]) -> tuple[SignedStatement, ...]:
+    return tuple(signers.round_change(i, round_).signed for i in who)
 
 
-def test_one_round_from_proposal_to_certificate(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
-    bench.hear(1, council.proposal(0, block))
+def test_one_round_from_proposal_to_certificate(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
+    bench.hear(1, signers.proposal(0, block))
     assert bench.kinds() == [MessageKind.PREPARE]
-    bench.hear(1, council.say(1, MessageKind.PREPARE, 0, block.hash))
+    bench.hear(1, signers.say(1, MessageKind.PREPARE, 0, block.hash))
     assert bench.kinds() == [MessageKind.PREPARE], "two of four are no quorum"
-    bench.hear(2, council.say(2, MessageKind.PREPARE, 0, block.hash))
+    bench.hear(2, signers.say(2, MessageKind.PREPARE, 0, block.hash))
     assert bench.kinds() == [MessageKind.PREPARE, MessageKind.COMMIT]
-    assert bench.hear(1, council.say(1, MessageKind.COMMIT, 0, block.hash)).decided is None
-    decided = bench.hear(2, council.say(2, MessageKind.COMMIT, 0, block.hash)).decided
+    assert bench.hear(1, signers.say(1, MessageKind.COMMIT, 0, block.hash)).decided is None
+    decided = bench.hear(2, signers.say(2, MessageKind.COMMIT, 0, block.hash)).decided
     assert decided is not None
     assert len(decided.certificate.seals) == 3
     assert bench.engine.deadline_ms() is None, "waits for its disk"
 
 
-def test_commits_of_others_decide_without_an_own_one(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
-    bench.hear(1, council.proposal(0, block))
+def test_commits_of_others_decide_without_an_own_one(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
+    bench.hear(1, signers.proposal(0, block))
     for who in (1, 2):
-        assert bench.hear(who, council.say(who, MessageKind.COMMIT, 0, block.hash)).decided is None
-    assert bench.hear(3, council.say(3, MessageKind.COMMIT, 0, block.hash)).decided is not None
+        assert bench.hear(who, signers.say(who, MessageKind.COMMIT, 0, block.hash)).decided is None
+    assert bench.hear(3, signers.say(3, MessageKind.COMMIT, 0, block.hash)).decided is not None
     assert MessageKind.COMMIT not in bench.kinds()
 
 
-def test_commits_of_different_rounds_do_not_add_up_and_an_earlier_rounds_quorum_does(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
-    bench.hear(1, council.proposal(0, block))
+def test_commits_of_different_rounds_do_not_add_up_and_an_earlier_rounds_quorum_does(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
+    bench.hear(1, signers.proposal(0, block))
     bench.wait(POLICY.round_timeout_ms)
     assert bench.round == 1
-    assert bench.hear(1, council.say(1, MessageKind.COMMIT, 0, block.hash)).decided is None
-    assert bench.hear(2, council.say(2, MessageKind.COMMIT, 1, block.hash)).decided is None
-    assert bench.hear(3, council.say(3, MessageKind.COMMIT, 0, block.hash)).decided is None
-    decided = bench.hear(2, council.say(2, MessageKind.COMMIT, 0, block.hash)).decided
+    assert bench.hear(1, signers.say(1, MessageKind.COMMIT, 0, block.hash)).decided is None
+    assert bench.hear(2, signers.say(2, MessageKind.COMMIT, 1, block.hash)).decided is None
+    assert bench.hear(3, signers.say(3, MessageKind.COMMIT, 0, block.hash)).decided is None
+    decided = bench.hear(2, signers.say(2, MessageKind.COMMIT, 0, block.hash)).decided
     assert decided is not None
     assert decided.certificate.round == 0
 
 
-def test_a_proposal_that_comes_after_its_round_can_still_become_final(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
+def test_a_proposal_that_comes_after_its_round_can_still_become_final(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
     bench.step(WorkChanged(True))
     bench.wait(2 * POLICY.round_timeout_ms)
     assert bench.round == 1
     for who in (1, 2, 3):
-        ready = bench.hear(who, council.say(who, MessageKind.COMMIT, 0, block.hash))
-    assert ready.behind == Behind(council.validators[1], 2), "final elsewhere, and the block was never received"
-    assert bench.hear(1, council.proposal(0, block)).decided is not None
+        ready = bench.hear(who, signers.say(who, MessageKind.COMMIT, 0, block.hash))
+    assert ready.behind == Behind(signers.validators[1], 2), "final elsewhere, and the block was never received"
+    assert bench.hear(1, signers.proposal(0, block)).decided is not None
     assert MessageKind.PREPARE not in bench.kinds(), "nothing is prepared below one's own ROUND-CHANGE"
 
 
-def test_an_invalid_block_is_not_prepared(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
+def test_an_invalid_block_is_not_prepared(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
     bench.valid = False
-    bench.hear(1, council.proposal(0, block))
+    bench.hear(1, signers.proposal(0, block))
     for who in (1, 2, 3):
-        bench.hear(who, council.say(who, MessageKind.PREPARE, 0, block.hash))
+        bench.hear(who, signers.say(who, MessageKind.PREPARE, 0, block.hash))
     assert bench.kinds() == []
     bench.wait(POLICY.round_timeout_ms)
     assert bench.kinds() == [MessageKind.ROUND_CHANGE]
 
 
-def test_a_block_refused_as_fresh_is_committed_once_a_quorum_has_prepared_it(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
+def test_a_block_refused_as_fresh_is_committed_once_a_quorum_has_prepared_it(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
     bench.valid = False  # by this validator's slow clock, the block is from the future
-    assert [each.fresh for each in bench.hear(1, council.proposal(0, block)).validate] == [True]
+    assert [each.fresh for each in bench.hear(1, signers.proposal(0, block)).validate] == [True]
     bench.valid = True
     for who in (1, 2):
-        assert not bench.hear(who, council.say(who, MessageKind.PREPARE, 0, block.hash)).validate
+        assert not bench.hear(who, signers.say(who, MessageKind.PREPARE, 0, block.hash)).validate
     assert bench.signed == []
-    ready = bench.hear(3, council.say(3, MessageKind.PREPARE, 0, block.hash))
+    ready = bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash))
     assert [each.fresh for each in ready.validate] == [False]
     assert bench.kinds() == [MessageKind.PREPARE, MessageKind.COMMIT]
 
 
-def test_a_block_refused_as_fresh_is_executed_again_once_a_quorum_vouches_for_it(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
+def test_a_block_refused_as_fresh_is_executed_again_once_a_quorum_vouches_for_it(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
     bench.valid = False  # for example, its timestamp is too far in the future
-    ready = bench.hear(1, council.proposal(0, block))
+    ready = bench.hear(1, signers.proposal(0, block))
     assert [each.fresh for each in ready.validate] == [True]
     bench.valid = True
-    changes = tuple(council.round_change(i, 1, (0, block)).signed for i in (1, 2, 3))
-    ready = bench.hear(2, council.proposal(1, block, changes, council.prepares(0, block, [1, 2, 3])))
+    changes = tuple(signers.round_change(i, 1, (0, block)).signed for i in (1, 2, 3))
+    ready = bench.hear(2, signers.proposal(1, block, changes, signers.prepares(0, block, [1, 2, 3])))
     assert [each.fresh for each in ready.validate] == [False]
     assert bench.signed[-1] == Statement(MessageKind.PREPARE, 1, 1, block.hash)
 
 
 @pytest.mark.parametrize("sender", [0, 2, 3])
-def test_only_the_proposer_proposes(council: Council, sender: int) -> None:
+def test_only_the_proposer_proposes(signers: Signers, sender: int) -> None:
     me = 1 if sender != 1 else 0
-    bench = Bench(council, me)
-    block = council.block(0)
-    statement = council.say(sender, MessageKind.PROPOSAL, 0, block.hash)
+    bench = Bench(signers, me)
+    block = signers.block(0)
+    statement = signers.say(sender, MessageKind.PROPOSAL, 0, block.hash)
     ready = bench.hear(sender, Message(statement.signed, Attachments(block)))
     assert "a validator that is not its proposer" in ready.refused[0].reason
     assert bench.engine.status().step == "waiting"
 
 
-def test_a_justified_proposal_of_a_higher_round_is_followed_at_once(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(2)
-    bench.hear(3, council.proposal(2, block, bare_changes(council, 2, (1, 2, 3))))
+def test_a_justified_proposal_of_a_higher_round_is_followed_at_once(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(2)
+    bench.hear(3, signers.proposal(2, block, bare_changes(signers, 2, (1, 2, 3))))
     assert bench.round == 2
     assert bench.signed == [Statement(MessageKind.PREPARE, 1, 2, block.hash)]
 
 
-def test_f_plus_one_in_higher_rounds_draw_along_and_one_does_not(council: Council) -> None:
-    bench = Bench(council, 0)
-    bench.hear(1, council.round_change(1, 9))
+def test_f_plus_one_in_higher_rounds_draw_along_and_one_does_not(signers: Signers) -> None:
+    bench = Bench(signers, 0)
+    bench.hear(1, signers.round_change(1, 9))
     assert (bench.round, bench.signed) == (0, [])
-    bench.hear(2, council.round_change(2, 4))
+    bench.hear(2, signers.round_change(2, 4))
     assert bench.round == 4, "the highest round that f + 1 have reached"
     assert bench.signed == [Statement(MessageKind.ROUND_CHANGE, 1, 4, None)]
 
 
-def test_timers_above_round_zero_wait_for_a_quorum(council: Council) -> None:
-    bench = Bench(council, 0)
+def test_timers_above_round_zero_wait_for_a_quorum(signers: Signers) -> None:
+    bench = Bench(signers, 0)
     bench.step(WorkChanged(True))
     bench.wait(600_000)
     assert bench.round == 1, "alone it goes one round ahead and no further"
-    bench.hear(1, council.round_change(1, 1))
+    bench.hear(1, signers.round_change(1, 1))
     bench.wait(600_000)
     assert bench.round == 1
-    bench.hear(3, council.round_change(3, 5))
+    bench.hear(3, signers.round_change(3, 5))
     bench.wait(2 * POLICY.round_timeout_ms - 1)
     assert bench.round == 1
     bench.wait(1)
     assert bench.round == 2
 
 
-def test_the_proposer_of_a_higher_round_reproposes_the_highest_prepared_block(council: Council) -> None:
-    bench = Bench(council, 3)  # validator 3 proposes in round 2
-    old, new = council.block(0), council.block(1)
-    bench.hear(0, council.round_change(0, 2, (0, old)))
-    ready = bench.hear(1, council.round_change(1, 2, (1, new)))
+def test_the_proposer_of_a_higher_round_reproposes_the_highest_prepared_block(signers: Signers) -> None:
+    bench = Bench(signers, 3)  # validator 3 proposes in round 2
+    old, new = signers.block(0), signers.block(1)
+    bench.hear(0, signers.round_change(0, 2, (0, old)))
+    ready = bench.hear(1, signers.round_change(1, 2, (1, new)))
     assert ready.sign[0].statement.kind is MessageKind.ROUND_CHANGE, "drawn along; its own is the third"
     proposal = next(each for each in bench.signed if each.kind is MessageKind.PROPOSAL)
     assert proposal == Statement(MessageKind.PROPOSAL, 1, 2, new.hash)
@@ -242,42 +242,42 @@ def test_the_proposer_of_a_higher_round_reproposes_the_highest_prepared_block(co
     )
 
 
-def test_an_unjustified_claim_is_not_reproposed(council: Council) -> None:
-    bench, block = Bench(council, 3), council.block(0)
-    false = council.round_change(0, 2, (1, council.block(1)))
-    forged = Message(false.signed, Attachments(false.attachments.block, (), council.prepares(1, block)))
+def test_an_unjustified_claim_is_not_reproposed(signers: Signers) -> None:
+    bench, block = Bench(signers, 3), signers.block(0)
+    false = signers.round_change(0, 2, (1, signers.block(1)))
+    forged = Message(false.signed, Attachments(false.attachments.block, (), signers.prepares(1, block)))
     assert bench.hear(0, forged).refused
-    bench.hear(1, council.round_change(1, 2, (0, block)))
-    bench.hear(2, council.round_change(2, 2))
+    bench.hear(1, signers.round_change(1, 2, (0, block)))
+    bench.hear(2, signers.round_change(2, 2))
     assert next(each for each in bench.signed if each.kind is MessageKind.PROPOSAL).block_hash == block.hash
 
 
-def test_a_round_change_carries_what_was_prepared(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
-    bench.hear(1, council.proposal(0, block))
+def test_a_round_change_carries_what_was_prepared(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
+    bench.hear(1, signers.proposal(0, block))
     for who in (1, 2):
-        bench.hear(who, council.say(who, MessageKind.PREPARE, 0, block.hash))
+        bench.hear(who, signers.say(who, MessageKind.PREPARE, 0, block.hash))
     bench.wait(POLICY.round_timeout_ms)
     assert bench.signed[-1] == Statement(MessageKind.ROUND_CHANGE, 1, 1, block.hash, 0)
 
 
-def test_a_proposer_that_is_gone_or_has_left_the_round_gets_a_short_timer(council: Council) -> None:
-    for connected, event in (((2, 3), None), ((1, 2, 3), PeerGone(council.validators[1]))):
-        bench = Bench(council, 0, connected=connected)
+def test_a_proposer_that_is_gone_or_has_left_the_round_gets_a_short_timer(signers: Signers) -> None:
+    for connected, event in (((2, 3), None), ((1, 2, 3), PeerGone(signers.validators[1]))):
+        bench = Bench(signers, 0, connected=connected)
         bench.step(WorkChanged(True))
         bench.wait(POLICY.block_interval_min_ms)
         if event:
             bench.step(event)
         bench.wait(POLICY.dead_proposer_timeout_ms)
         assert bench.round == 1
-    bench = Bench(council, 0)
-    bench.hear(1, council.round_change(1, 1))
+    bench = Bench(signers, 0)
+    bench.hear(1, signers.round_change(1, 1))
     bench.wait(POLICY.dead_proposer_timeout_ms)
     assert bench.round == 1
 
 
-def test_a_proposer_has_four_times_as_long_as_others_took_lately(council: Council) -> None:
-    bench = Bench(council, 0)
+def test_a_proposer_has_four_times_as_long_as_others_took_lately(signers: Signers) -> None:
+    bench = Bench(signers, 0)
     peers = bench.engine._peers
     assert peers.patience_ms == POLICY.round_timeout_ms, "nothing is known yet"
     for _ in range(20):
@@ -293,8 +293,8 @@ def test_a_proposer_has_four_times_as_long_as_others_took_lately(council: Counci
     assert peers.patience_ms == POLICY.round_timeout_ms, "it may have been too soon"
 
 
-def test_a_proposer_without_a_block_asks_again(council: Council) -> None:
-    bench = Bench(council, 1)
+def test_a_proposer_without_a_block_asks_again(signers: Signers) -> None:
+    bench = Bench(signers, 1)
     assert bench.engine.deadline_ms() == POLICY.block_interval_empty_ms
     bench.step(WorkChanged(True))
     bench.now_ms = POLICY.block_interval_min_ms
@@ -303,108 +303,108 @@ def test_a_proposer_without_a_block_asks_again(council: Council) -> None:
     assert bench.step(Built(1, 0, None)).build is None
     bench.now_ms += POLICY.block_interval_min_ms
     assert bench.step(Tick()).build == Build(1, 0)
-    assert bench.step(Built(1, 1, council.block(0))).sign == ()
-    bench.step(Built(1, 0, council.block(0)))
+    assert bench.step(Built(1, 1, signers.block(0))).sign == ()
+    bench.step(Built(1, 0, signers.block(0)))
     assert bench.kinds() == [MessageKind.PROPOSAL, MessageKind.PREPARE]
 
 
 @pytest.mark.parametrize(("full", "due_ms"), [(0.25, 25), (1.0, 100), (9.0, 100)])
 def test_the_fuller_a_block_was_the_later_comes_the_next(full: float, due_ms: int) -> None:
-    bench = Bench(Council(4, replace(GENESIS, gas_used=int(POLICY.block_gas_full * full))), 1)
+    bench = Bench(Signers(4, replace(GENESIS, gas_used=int(POLICY.block_gas_full * full))), 1)
     assert bench.step(WorkChanged(True)).build is None
     assert bench.engine.deadline_ms() == due_ms
     bench.now_ms = due_ms
     assert bench.step(Tick()).build == Build(1, 0)
 
 
-def test_equivocation_is_kept_as_evidence_once_and_only_the_first_counts(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
-    bench.hear(1, council.proposal(0, block))
-    other = council.block(0, salt=1)
-    ready = bench.hear(1, council.proposal(0, other))
+def test_equivocation_is_kept_as_evidence_once_and_only_the_first_counts(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
+    bench.hear(1, signers.proposal(0, block))
+    other = signers.block(0, salt=1)
+    ready = bench.hear(1, signers.proposal(0, other))
     (evidence,) = ready.evidence
-    assert_proves_equivocation(evidence, council.domain)
-    assert evidence.validator == council.validators[1]
-    assert bench.hear(1, council.proposal(0, council.block(0, salt=2))).evidence == ()
-    bench.hear(3, council.say(3, MessageKind.PREPARE, 0, other.hash))
+    assert_proves_equivocation(evidence, signers.domain)
+    assert evidence.validator == signers.validators[1]
+    assert bench.hear(1, signers.proposal(0, signers.block(0, salt=2))).evidence == ()
+    bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, other.hash))
     assert (
-        bench.hear(3, council.say(3, MessageKind.PREPARE, 0, block.hash)).evidence[0].validator == council.validators[3]
+        bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash)).evidence[0].validator == signers.validators[3]
     )
-    bench.hear(2, council.say(2, MessageKind.PREPARE, 0, block.hash))
+    bench.hear(2, signers.say(2, MessageKind.PREPARE, 0, block.hash))
     assert bench.kinds() == [MessageKind.PREPARE], "an equivocator's second PREPARE completes no quorum"
 
 
-def test_a_body_under_a_right_header_does_not_stand_in_for_the_right_one(council: Council) -> None:
-    bench = Bench(council, 0)
-    wrong = Block(replace(council.block(0).header, transactions_root=bytes(32)))
-    ready = bench.hear(1, council.proposal(0, wrong))
+def test_a_body_under_a_right_header_does_not_stand_in_for_the_right_one(signers: Signers) -> None:
+    bench = Bench(signers, 0)
+    wrong = Block(replace(signers.block(0).header, transactions_root=bytes(32)))
+    ready = bench.hear(1, signers.proposal(0, wrong))
     assert "transactions" in ready.refused[0].reason
     assert ready.validate == ()
 
 
-def test_whoever_speaks_of_a_final_height_gets_it_and_late_commits_do_not_count_as_such(council: Council) -> None:
-    bench = Bench(council, 0)
-    block = council.block(0)
-    second = make_header(block.header, council.validators[2])
-    bench.step(HeadAdvanced(Head(block.header, council.validators)))
-    late = council.say(1, MessageKind.COMMIT, 0, block.hash)
+def test_whoever_speaks_of_a_final_height_gets_it_and_late_commits_do_not_count_as_such(signers: Signers) -> None:
+    bench = Bench(signers, 0)
+    block = signers.block(0)
+    second = make_header(block.header, signers.validators[2])
+    bench.step(HeadAdvanced(Head(block.header, signers.validators)))
+    late = signers.say(1, MessageKind.COMMIT, 0, block.hash)
     assert bench.hear(1, late).lagging == ()
-    assert bench.hear(2, council.round_change(2, 1)).lagging == (Lagging(council.validators[2], 1),)
-    assert bench.hear(2, council.round_change(2, 1)).lagging == (), "not too often"
+    assert bench.hear(2, signers.round_change(2, 1)).lagging == (Lagging(signers.validators[2], 1),)
+    assert bench.hear(2, signers.round_change(2, 1)).lagging == (), "not too often"
     bench.now_ms += POLICY.lagging_grace_ms
-    assert bench.hear(1, late).lagging == (Lagging(council.validators[1], 1),)
-    bench.step(HeadAdvanced(Head(second, council.validators)))
-    assert bench.hear(3, council.say(3, MessageKind.PREPARE, 0, block.hash)).lagging == (
-        Lagging(council.validators[3], 1),
+    assert bench.hear(1, late).lagging == (Lagging(signers.validators[1], 1),)
+    bench.step(HeadAdvanced(Head(second, signers.validators)))
+    assert bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash)).lagging == (
+        Lagging(signers.validators[3], 1),
     )
 
 
-def test_a_slower_validator_is_not_sent_blocks_that_it_is_about_to_finish(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
-    for header in (block.header, make_header(block.header, council.validators[2])):
-        bench.step(HeadAdvanced(Head(header, council.validators)))
-    assert bench.hear(3, council.say(3, MessageKind.PREPARE, 0, block.hash)).lagging == ()
+def test_a_slower_validator_is_not_sent_blocks_that_it_is_about_to_finish(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
+    for header in (block.header, make_header(block.header, signers.validators[2])):
+        bench.step(HeadAdvanced(Head(header, signers.validators)))
+    assert bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash)).lagging == ()
 
 
-def test_a_late_statement_need_not_be_checked_where_its_sender_has_signed_as_much(council: Council) -> None:
-    bench, block, slow = Bench(council, 0), council.block(0), council.validators[3]
-    commit = council.say(3, MessageKind.COMMIT, 0, block.hash)
+def test_a_late_statement_need_not_be_checked_where_its_sender_has_signed_as_much(signers: Signers) -> None:
+    bench, block, slow = Bench(signers, 0), signers.block(0), signers.validators[3]
+    commit = signers.say(3, MessageKind.COMMIT, 0, block.hash)
 
     def is_needless(message: Message) -> bool:
         return bench.engine.is_needless(message.statement, slow, now_ms=bench.now_ms)
 
-    bench.hear(3, council.say(3, MessageKind.PREPARE, 0, block.hash))
+    bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash))
     assert not is_needless(commit), "the height is still to be decided"
     bench.now_ms = 5
-    bench.step(HeadAdvanced(Head(block.header, council.validators)))
+    bench.step(HeadAdvanced(Head(block.header, signers.validators)))
     assert is_needless(commit)
     assert bench.engine.status().heard_ms[slow] == 5
-    assert not is_needless(council.round_change(3, 1)), "it has missed something"
+    assert not is_needless(signers.round_change(3, 1)), "it has missed something"
     bench.now_ms += POLICY.lagging_grace_ms
     assert not is_needless(commit), "it lags behind"
 
 
-def test_messages_of_the_next_height_wait_for_it_and_are_bounded(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
-    after = Council(4, block.header)
+def test_messages_of_the_next_height_wait_for_it_and_are_bounded(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
+    after = Signers(4, block.header)
     child = after.block(0)
     ready = bench.hear(2, after.proposal(0, child))
-    assert ready.behind == Behind(council.validators[2], 2)
+    assert ready.behind == Behind(signers.validators[2], 2)
     assert bench.hear(2, after.say(2, MessageKind.PREPARE, 0, child.hash)).behind is None, "said once"
     for round_ in range(1, 200):
         bench.hear(3, after.round_change(3, round_))
     assert bench.signed == []
     held = bench.engine._future._held
-    assert len(held[council.validators[3]]) == POLICY.future_messages_max
-    bench.step(HeadAdvanced(Head(block.header, council.validators)))
+    assert len(held[signers.validators[3]]) == POLICY.future_messages_max
+    bench.step(HeadAdvanced(Head(block.header, signers.validators)))
     assert bench.signed == [Statement(MessageKind.PREPARE, 2, 0, child.hash)]
     assert not held
 
 
-def test_strangers_are_not_heard(council: Council) -> None:
-    bench = Bench(council, 0)
-    seven = Council(7)
-    stranger = next(i for i in range(7) if seven.validators[i] not in council.validators)
+def test_strangers_are_not_heard(signers: Signers) -> None:
+    bench = Bench(signers, 0)
+    seven = Signers(7)
+    stranger = next(i for i in range(7) if seven.validators[i] not in signers.validators)
     message = seven.round_change(stranger, 9)
     before = bench.engine.status()
     ready = bench.step(MessageReceived(message, seven.validators[stranger]))
@@ -412,11 +412,11 @@ def test_strangers_are_not_heard(council: Council) -> None:
     assert bench.engine.status() == before
 
 
-def test_what_is_current_is_said_again_to_whom_can_be_reached_again_and_when_it_takes_long(council: Council) -> None:
-    bench, block = Bench(council, 0), council.block(0)
-    bench.hear(1, council.proposal(0, block))
-    sent = bench.step(PeerConnected(council.validators[2])).send
-    assert [(each.message.statement.kind, each.to) for each in sent] == [(MessageKind.PREPARE, council.validators[2])]
+def test_what_is_current_is_said_again_to_whom_can_be_reached_again_and_when_it_takes_long(signers: Signers) -> None:
+    bench, block = Bench(signers, 0), signers.block(0)
+    bench.hear(1, signers.proposal(0, block))
+    sent = bench.step(PeerConnected(signers.validators[2])).send
+    assert [(each.message.statement.kind, each.to) for each in sent] == [(MessageKind.PREPARE, signers.validators[2])]
     bench.now_ms = POLICY.round_timeout_ms
     ready = bench.step(Tick())
     assert ready.sign[0].statement.kind is MessageKind.ROUND_CHANGE
@@ -425,9 +425,9 @@ def test_what_is_current_is_said_again_to_whom_can_be_reached_again_and_when_it_
     assert [(each.message.statement.kind, each.to) for each in again] == [(MessageKind.ROUND_CHANGE, None)]
 
 
-def test_nothing_is_signed_by_who_is_no_validator(council: Council) -> None:
-    bench = Bench(council, 0)
-    others = Head(council.block(0).header, council.validators[1:])
+def test_nothing_is_signed_by_who_is_no_validator(signers: Signers) -> None:
+    bench = Bench(signers, 0)
+    others = Head(signers.block(0).header, signers.validators[1:])
     bench.step(HeadAdvanced(others))
     bench.step(WorkChanged(True))
     bench.wait(100_000)

@@ -30,7 +30,7 @@ from chain.finality import (
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.evidence import Evidence, pack_evidence, unpack_evidence
 from node.consensus.messages import InvalidMessage, Message, SignedStatement, Unsigned, authenticate
-from tests.support.engines import RECOVER, Council, assert_proves_equivocation, make_domain
+from tests.support.engines import RECOVER, Signers, assert_proves_equivocation, make_domain
 
 hashes = st.binary(min_size=32, max_size=32)
 heights = st.integers(1, 2**63 - 1)
@@ -53,13 +53,13 @@ def test_statements_survive_the_wire(statement: Statement, signature: bytes) -> 
     assert decode_message(encode_message(message)) == message
 
 
-def test_messages_with_attachments_survive_the_wire(council: Council) -> None:
-    block = council.block(0)
-    round_changes = tuple(council.round_change(i, 2, (1, block)).signed for i in range(3))
+def test_messages_with_attachments_survive_the_wire(signers: Signers) -> None:
+    block = signers.block(0)
+    round_changes = tuple(signers.round_change(i, 2, (1, block)).signed for i in range(3))
     for message in (
-        council.proposal(0, block),
-        council.proposal(2, block, round_changes, council.prepares(1, block)),
-        council.round_change(0, 2, (1, block)),
+        signers.proposal(0, block),
+        signers.proposal(2, block, round_changes, signers.prepares(1, block)),
+        signers.round_change(0, 2, (1, block)),
     ):
         assert decode_message(encode_message(message)) == message
         assert message.bytes_count > len(encode_message(message)) // 2
@@ -73,8 +73,8 @@ def test_any_bytes_are_a_message_or_a_peers_error(data: bytes) -> None:
 
 @given(st.data())
 def test_damaged_messages_are_a_message_or_a_peers_error(data: st.DataObject) -> None:
-    council = Council(4)
-    raw = bytearray(encode_message(council.round_change(0, 2, (1, council.block(0)))))
+    signers = Signers(4)
+    raw = bytearray(encode_message(signers.round_change(0, 2, (1, signers.block(0)))))
     for _ in range(data.draw(st.integers(1, 3))):
         raw[data.draw(st.integers(0, len(raw) - 1))] = data.draw(st.integers(0, 255))
     with contextlib.suppress(PeerError):
@@ -85,24 +85,24 @@ def test_damaged_messages_are_a_message_or_a_peers_error(data: st.DataObject) ->
     ("field", "value"),
     [(0, 0), (0, 5), (0, True), (1, 0), (1, 2**63), (1, -1), (2, 2**32), (2, 1.0), (3, b"x" * 31), (4, 1), (5, b"")],
 )
-def test_a_wrong_field_is_refused(council: Council, field: int, value: object) -> None:
-    packed: list[Any] = msgpack.unpackb(encode_message(council.say(0, MessageKind.PREPARE, 0, bytes(32))))
+def test_a_wrong_field_is_refused(signers: Signers, field: int, value: object) -> None:
+    packed: list[Any] = msgpack.unpackb(encode_message(signers.say(0, MessageKind.PREPARE, 0, bytes(32))))
     packed[0][field] = value
     with pytest.raises(InvalidMessage):
         decode_message(msgpack.packb(packed))
 
 
-def test_attachments_out_of_place_are_refused(council: Council) -> None:
-    block = council.block(0)
-    prepare = council.say(0, MessageKind.PREPARE, 0, block.hash)
-    proposal = council.proposal(0, block)
-    change = council.round_change(0, 2, (1, block))
+def test_attachments_out_of_place_are_refused(signers: Signers) -> None:
+    block = signers.block(0)
+    prepare = signers.say(0, MessageKind.PREPARE, 0, block.hash)
+    proposal = signers.proposal(0, block)
+    change = signers.round_change(0, 2, (1, block))
     for wrong in (
         Message(prepare.signed, proposal.attachments),
         Message(change.signed, replace(change.attachments, block=None)),
         Message(change.signed, replace(change.attachments, round_changes=(change.signed,))),
         Message(change.signed, replace(change.attachments, prepares=(change.signed,))),
-        Message(change.signed, replace(change.attachments, block=council.block(1))),
+        Message(change.signed, replace(change.attachments, block=signers.block(1))),
     ):
         with pytest.raises(InvalidMessage):
             decode_message(encode_message(wrong))
@@ -126,13 +126,13 @@ def test_different_statements_and_networks_have_different_digests(one: Statement
     assert one.digest(domain) != one.digest(Domain(domain.chain_id, bytes(32)))
 
 
-def test_a_signature_names_its_signer(council: Council) -> None:
+def test_a_signature_names_its_signer(signers: Signers) -> None:
     unsigned = Unsigned(Statement(MessageKind.COMMIT, 1, 0, bytes(32)))
-    message = unsigned.signed(council.keys[2].sign(unsigned.digest(council.domain)))
-    assert authenticate(council.domain, message) == council.validators[2]
+    message = unsigned.signed(signers.keys[2].sign(unsigned.digest(signers.domain)))
+    assert authenticate(signers.domain, message) == signers.validators[2]
     high_s = Message(SignedStatement(unsigned.statement, message.signed.signature[:32] + b"\xff" * 32 + b"\x00"))
     with pytest.raises(InvalidSignature):
-        authenticate(council.domain, high_s)
+        authenticate(signers.domain, high_s)
 
 
 @given(st.integers(1, 200))
@@ -158,24 +158,24 @@ def test_the_miner_was_a_proposer_of_some_round(count: int, height: int, round_:
     assert proposed_by_round(validators, miner, height, round_) == slow
 
 
-def certify(council: Council, round_: int, who: list[int]) -> Certificate:
-    block = council.block(0)
-    seals = tuple(council.say(i, MessageKind.COMMIT, round_, block.hash).signed.signature for i in who)
+def certify(signers: Signers, round_: int, who: list[int]) -> Certificate:
+    block = signers.block(0)
+    seals = tuple(signers.say(i, MessageKind.COMMIT, round_, block.hash).signed.signature for i in who)
     return Certificate(1, round_, block.hash, seals)
 
 
-def test_certificates(council: Council) -> None:
-    header = council.block(0).header
-    good = certify(council, 2, [3, 0, 1])
-    verify_certificate(good, header, council.validators, council.domain, RECOVER)
-    verify_certificate(certify(council, 0, [0, 1, 2, 3]), header, council.validators, council.domain)
+def test_certificates(signers: Signers) -> None:
+    header = signers.block(0).header
+    good = certify(signers, 2, [3, 0, 1])
+    verify_certificate(good, header, signers.validators, signers.domain, RECOVER)
+    verify_certificate(certify(signers, 0, [0, 1, 2, 3]), header, signers.validators, signers.domain)
     assert unpack_certificate(pack_certificate(good)) == good
-    stranger = next(i for i, each in enumerate(Council(7).validators) if each not in council.validators)
-    seal = Council(7).say(stranger, MessageKind.COMMIT, 2, header.hash).signed.signature
-    prepare = council.say(2, MessageKind.PREPARE, 2, header.hash).signed.signature
+    stranger = next(i for i, each in enumerate(Signers(7).validators) if each not in signers.validators)
+    seal = Signers(7).say(stranger, MessageKind.COMMIT, 2, header.hash).signed.signature
+    prepare = signers.say(2, MessageKind.PREPARE, 2, header.hash).signed.signature
     for bad, reason in (
-        (certify(council, 2, [0, 1]), "2 seals"),
-        (certify(council, 2, [0, 1, 1]), "twice"),
+        (certify(signers, 2, [0, 1]), "2 seals"),
+        (certify(signers, 2, [0, 1, 1]), "twice"),
         (replace(good, round=3), "not a validator"),
         (replace(good, height=2), "but the header is"),
         (replace(good, block_hash=bytes(32)), "but the header is"),
@@ -184,11 +184,11 @@ def test_certificates(council: Council) -> None:
         (replace(good, seals=(*good.seals[:2], bytes(65))), "a seal"),
     ):
         with pytest.raises(InvalidCertificate, match=reason):
-            verify_certificate(bad, header, council.validators, council.domain, RECOVER)
-    late = council.block(1).header
-    seals = tuple(council.say(i, MessageKind.COMMIT, 0, late.hash).signed.signature for i in range(3))
+            verify_certificate(bad, header, signers.validators, signers.domain, RECOVER)
+    late = signers.block(1).header
+    seals = tuple(signers.say(i, MessageKind.COMMIT, 0, late.hash).signed.signature for i in range(3))
     with pytest.raises(InvalidCertificate, match="not a proposer"):
-        verify_certificate(Certificate(1, 0, late.hash, seals), late, council.validators, council.domain, RECOVER)
+        verify_certificate(Certificate(1, 0, late.hash, seals), late, signers.validators, signers.domain, RECOVER)
 
 
 @pytest.mark.parametrize(
@@ -200,9 +200,9 @@ def test_malformed_certificates(packed: object) -> None:
         unpack_certificate(packed)
 
 
-def test_evidence_is_read_as_it_was_stored(council: Council) -> None:
-    first = council.say(1, MessageKind.PREPARE, 0, bytes(32)).signed
-    second = council.say(1, MessageKind.PREPARE, 0, b"\x01" * 32).signed
-    evidence = Evidence(council.validators[1], first, second)
-    assert_proves_equivocation(evidence, council.domain)
+def test_evidence_is_read_as_it_was_stored(signers: Signers) -> None:
+    first = signers.say(1, MessageKind.PREPARE, 0, bytes(32)).signed
+    second = signers.say(1, MessageKind.PREPARE, 0, b"\x01" * 32).signed
+    evidence = Evidence(signers.validators[1], first, second)
+    assert_proves_equivocation(evidence, signers.domain)
     assert unpack_evidence(pack_evidence(evidence)) == evidence

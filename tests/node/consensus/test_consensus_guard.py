@@ -26,22 +26,22 @@ from node.consensus.events import (
     WorkChanged,
 )
 from node.consensus.guard import GuardCorrupt, GuardState, Prepared, create_records, replay
-from tests.support.engines import RECOVER, Council, Network, make_header
+from tests.support.engines import RECOVER, Network, Signers, make_header
 
-COUNCIL = Council(4)
-ME = COUNCIL.validators[0]
-BLOCKS = [COUNCIL.block(0, salt=salt) for salt in range(3)]
+SIGNERS = Signers(4)
+ME = SIGNERS.validators[0]
+BLOCKS = [SIGNERS.block(0, salt=salt) for salt in range(3)]
 HASHES = [block.hash for block in BLOCKS]
 
 Step = tuple[Statement, Prepared | None]
 
 
 def fresh_guard() -> GuardState:
-    return replay(create_records(COUNCIL.domain, ME), COUNCIL.domain, ME)[0]
+    return replay(create_records(SIGNERS.domain, ME), SIGNERS.domain, ME)[0]
 
 
 def prepared(round_: int, which: int) -> Prepared:
-    return Prepared(round_, BLOCKS[which], COUNCIL.prepares(round_, BLOCKS[which]))
+    return Prepared(round_, BLOCKS[which], SIGNERS.prepares(round_, BLOCKS[which]))
 
 
 @st.composite
@@ -59,7 +59,7 @@ def wishes(draw: st.DrawFn) -> Step:
 
 def obey(guard: GuardState, steps: list[Step]) -> tuple[list[Step], bytes]:
     """Sign each step that the guard allows. Returns the allowed steps and the content of the guard file."""
-    passed, data = [], create_records(COUNCIL.domain, ME)
+    passed, data = [], create_records(SIGNERS.domain, ME)
     for statement, proof in steps:
         if guard.may_sign(statement, proof):
             if not guard.has_signed(statement):
@@ -95,18 +95,18 @@ def test_a_restart_or_a_compaction_anywhere_changes_nothing(steps: list[Step], a
     before, data = obey(guard, steps[:at])
     compacted = guard.snapshot_records()
     for image in (data, compacted):
-        reborn, whole = replay(image, COUNCIL.domain, ME)
+        reborn, whole = replay(image, SIGNERS.domain, ME)
         assert whole == len(image)
         assert reborn == guard
         after, more = obey(reborn, steps[at:])
         assert before + after == straight
-        again, _ = replay(image + more[len(create_records(COUNCIL.domain, ME)) :], COUNCIL.domain, ME)
+        again, _ = replay(image + more[len(create_records(SIGNERS.domain, ME)) :], SIGNERS.domain, ME)
         assert again == reborn
 
 
 @given(st.lists(wishes(), min_size=8, max_size=20), st.data())
 def test_a_torn_tail_is_cut_to_the_last_whole_record(steps: list[Step], data: st.DataObject) -> None:
-    image = create_records(COUNCIL.domain, ME)
+    image = create_records(SIGNERS.domain, ME)
     ends, guard = [len(image)], fresh_guard()
     for statement, proof in steps:
         if guard.may_sign(statement, proof) and not guard.has_signed(statement):
@@ -118,11 +118,11 @@ def test_a_torn_tail_is_cut_to_the_last_whole_record(steps: list[Step], data: st
     if cut not in ends:
         torn += bytes(data.draw(st.integers(0, 30)))  # a crash can leave zeros in place of unwritten data
     whole = max(end for end in ends if torn[:end] == image[:end])  # the added zeros may complete a record
-    assert replay(torn, COUNCIL.domain, ME)[1] == whole
+    assert replay(torn, SIGNERS.domain, ME)[1] == whole
 
 
 def long_guard() -> tuple[bytes, list[int]]:
-    image, guard = create_records(COUNCIL.domain, ME), fresh_guard()
+    image, guard = create_records(SIGNERS.domain, ME), fresh_guard()
     starts = [0]
     for height in range(1, 4):
         for kind, proof in ((MessageKind.PREPARE, None), (MessageKind.COMMIT, prepared(0, 0))):
@@ -137,8 +137,8 @@ MARK = b"\x8f\x01\xee\x42"
 
 def torn_with(inside: bytes, mark: bytes) -> tuple[bytes, bytes]:
     """A guard file, and the same file with a torn record at its end. That record contains the bytes `inside`."""
-    image = create_records(COUNCIL.domain, ME, mark=mark)
-    guard = replay(image, COUNCIL.domain, ME)[0]
+    image = create_records(SIGNERS.domain, ME, mark=mark)
+    guard = replay(image, SIGNERS.domain, ME)[0]
     data = sign_transaction(SigningKey(b"\x05" * 32), chain_id=1, nonce=0, to=bytes(20), gas_limit=10**6, data=inside)
     block = Block(BLOCKS[0].header, (data,))
     guard.note_signed([Statement(MessageKind.COMMIT, 1, 0, block.hash)], Prepared(0, block, ()))
@@ -152,35 +152,35 @@ def test_nobodys_transaction_makes_a_torn_tail_look_corrupt() -> None:
     forged = b"".join(later.flush())  # a valid record with a higher sequence number than any in the file
     image, torn = torn_with(forged, MARK)
     assert forged in torn
-    assert replay(torn, COUNCIL.domain, ME)[1] == len(image)
+    assert replay(torn, SIGNERS.domain, ME)[1] == len(image)
     # Files of version 1 all use the same public mark, so a transaction can forge a record in them.
     with pytest.raises(GuardCorrupt, match="a torn write cannot explain it"):
-        replay(torn_with(forged, b"PSG1")[1], COUNCIL.domain, ME)
+        replay(torn_with(forged, b"PSG1")[1], SIGNERS.domain, ME)
 
 
 def test_damage_in_the_middle_is_found_by_the_files_own_mark() -> None:
-    image = create_records(COUNCIL.domain, ME, mark=MARK)
-    guard = replay(image, COUNCIL.domain, ME)[0]
+    image = create_records(SIGNERS.domain, ME, mark=MARK)
+    guard = replay(image, SIGNERS.domain, ME)[0]
     records: list[bytes] = []
     for height in (1, 2, 3):
         guard.note_signed([Statement(MessageKind.PREPARE, height, 0, HASHES[0])])
         records += guard.flush()
     assert all(record.startswith(MARK) for record in records)
-    assert replay(image + b"".join(records), COUNCIL.domain, ME) == (guard, len(image) + sum(map(len, records)))
-    again, _ = replay(guard.snapshot_records(), COUNCIL.domain, ME)
+    assert replay(image + b"".join(records), SIGNERS.domain, ME) == (guard, len(image) + sum(map(len, records)))
+    again, _ = replay(guard.snapshot_records(), SIGNERS.domain, ME)
     assert (again, again.mark) == (guard, MARK), "a compacted file keeps its mark"
     damaged = bytearray(image + b"".join(records))
     damaged[len(image) + 20] ^= 1
     with pytest.raises(GuardCorrupt, match="a torn write cannot explain it"):
-        replay(bytes(damaged), COUNCIL.domain, ME)
+        replay(bytes(damaged), SIGNERS.domain, ME)
 
 
 def test_a_file_without_a_mark_of_its_own_is_read_as_ever() -> None:
-    image = create_records(COUNCIL.domain, ME)
-    assert msgpack.unpackb(image[12:]) == [0, [[0, 1, COUNCIL.domain.chain_id, COUNCIL.domain.genesis_hash, ME]]]
+    image = create_records(SIGNERS.domain, ME)
+    assert msgpack.unpackb(image[12:]) == [0, [[0, 1, SIGNERS.domain.chain_id, SIGNERS.domain.genesis_hash, ME]]]
     floor = bytes(msgpack.packb([1, [[4, 7]]], use_bin_type=True))
     record = b"PSG1" + len(floor).to_bytes(4, "big") + zlib.crc32(floor).to_bytes(4, "big") + floor
-    guard, whole = replay(image + record, COUNCIL.domain, ME)
+    guard, whole = replay(image + record, SIGNERS.domain, ME)
     assert (guard.mark, guard.floor, guard.asked, whole) == (b"PSG1", 7, None, len(image + record))
 
 
@@ -190,21 +190,21 @@ def test_damage_in_the_middle_is_refused_wherever_it_is() -> None:
         damaged = bytearray(image)
         damaged[position] ^= 0x10
         with pytest.raises(GuardCorrupt):
-            replay(bytes(damaged), COUNCIL.domain, ME)
+            replay(bytes(damaged), SIGNERS.domain, ME)
     with pytest.raises(GuardCorrupt, match="record 3 follows record 1"):
-        replay(image[: starts[2]] + image[starts[3] :], COUNCIL.domain, ME)
+        replay(image[: starts[2]] + image[starts[3] :], SIGNERS.domain, ME)
     with pytest.raises(GuardCorrupt, match="empty"):
-        replay(b"", COUNCIL.domain, ME)
+        replay(b"", SIGNERS.domain, ME)
 
 
 def test_another_validators_or_networks_guard_is_refused() -> None:
     image, _ = long_guard()
     for domain, address in (
-        (COUNCIL.domain, COUNCIL.validators[1]),
-        (Domain(1, COUNCIL.domain.genesis_hash), ME),
-        (Domain(COUNCIL.domain.chain_id, bytes(32)), ME),
+        (SIGNERS.domain, SIGNERS.validators[1]),
+        (Domain(1, SIGNERS.domain.genesis_hash), ME),
+        (Domain(SIGNERS.domain.chain_id, bytes(32)), ME),
     ):
-        with pytest.raises(GuardCorrupt, match=f"found that of 0x{ME.hex()} on chain {COUNCIL.domain.chain_id}"):
+        with pytest.raises(GuardCorrupt, match=f"found that of 0x{ME.hex()} on chain {SIGNERS.domain.chain_id}"):
             replay(image, domain, address)
 
 
@@ -222,8 +222,8 @@ def test_floor_and_loss() -> None:
     guard.note_floor(8)
     assert guard.may_sign(Statement(MessageKind.PREPARE, 9, 0, HASHES[0]))
     assert not guard.may_sign(Statement(MessageKind.PREPARE, 8, 0, HASHES[0]))
-    for image in (create_records(COUNCIL.domain, ME) + b"".join(guard.flush()), guard.snapshot_records()):
-        assert replay(image, COUNCIL.domain, ME)[0] == guard
+    for image in (create_records(SIGNERS.domain, ME) + b"".join(guard.flush()), guard.snapshot_records()):
+        assert replay(image, SIGNERS.domain, ME)[0] == guard
 
 
 # --- in the engine ----------------------------------------------------------------------------------------------------
@@ -231,31 +231,31 @@ def test_floor_and_loss() -> None:
 
 def engine_of(guard: GuardState, head: Head | None = None) -> Engine:
     return Engine(
-        domain=COUNCIL.domain,
+        domain=SIGNERS.domain,
         address=guard.address,
         policy=Policy(),
         guard=guard,
-        head=head or COUNCIL.head(),
+        head=head or SIGNERS.head(),
         now_ms=0,
         recover=RECOVER,
     )
 
 
 def heads(count: int) -> Iterator[Head]:
-    parent = COUNCIL.parent
+    parent = SIGNERS.parent
     for height in range(1, count + 1):
-        parent = make_header(parent, COUNCIL.validators[height % 4])
-        yield Head(parent, COUNCIL.validators)
+        parent = make_header(parent, SIGNERS.validators[height % 4])
+        yield Head(parent, SIGNERS.validators)
 
 
 def test_a_lost_guard_signs_only_above_two_more_than_the_others_heads() -> None:
-    guard = replay(create_records(COUNCIL.domain, ME, lost=True), COUNCIL.domain, ME)[0]
+    guard = replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0]
     engine = engine_of(guard)
     for i, height in ((1, 3), (2, 5)):
-        assert not engine.step(PeerStatus(COUNCIL.validators[i], height), now_ms=1).guard
+        assert not engine.step(PeerStatus(SIGNERS.validators[i], height), now_ms=1).guard
     chain = list(heads(8))
     engine.step(HeadAdvanced(chain[3]), now_ms=2)
-    engine.step(PeerStatus(COUNCIL.validators[3], 4), now_ms=3)
+    engine.step(PeerStatus(SIGNERS.validators[3], 4), now_ms=3)
     assert engine.status().guard_lost, "it does not know yet who the validators at height 5 are"
     assert engine.step(HeadAdvanced(chain[4]), now_ms=4).guard, "the floor is durable"
     assert (engine.status().guard_floor, engine.status().guard_lost) == (7, False)
@@ -266,17 +266,17 @@ def test_a_lost_guard_signs_only_above_two_more_than_the_others_heads() -> None:
 
 def test_a_floor_holds_for_the_set_that_was_asked_for_it() -> None:
     """The floor comes from the heads that the validators report. If the validators change, it must be found again."""
-    guard = replay(create_records(COUNCIL.domain, ME, lost=True), COUNCIL.domain, ME)[0]
+    guard = replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0]
     engine, chain = engine_of(guard), list(heads(9))
     for i in (1, 2, 3):
-        engine.step(PeerStatus(COUNCIL.validators[i], 3), now_ms=1)
+        engine.step(PeerStatus(SIGNERS.validators[i], 3), now_ms=1)
     engine.step(HeadAdvanced(chain[2]), now_ms=2)
     assert (engine.status().guard_lost, engine.status().guard_floor) == (False, 5)
     newcomers = tuple(sorted((ME, *(bytes([number]) * 20 for number in (0xE0, 0xE1, 0xE2)))))
     renewed = [Head(head.header, newcomers) for head in chain]
     assert engine.step(HeadAdvanced(renewed[3]), now_ms=3).guard, "the loss of the floor must be written to disk"
     assert engine.status().guard_lost
-    again = engine_of(replay(guard.snapshot_records(), COUNCIL.domain, ME)[0], renewed[3])
+    again = engine_of(replay(guard.snapshot_records(), SIGNERS.domain, ME)[0], renewed[3])
     for each in (engine, again):
         for newcomer in newcomers:
             each.step(PeerStatus(newcomer, 8), now_ms=4)
@@ -288,19 +288,19 @@ def test_a_floor_holds_for_the_set_that_was_asked_for_it() -> None:
 
 
 def test_an_operators_floor_holds_for_every_set() -> None:
-    guard = replay(create_records(COUNCIL.domain, ME, lost=True), COUNCIL.domain, ME)[0]
+    guard = replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0]
     guard.note_floor(6)
     engine, chain = engine_of(guard), list(heads(4))
-    engine.step(HeadAdvanced(Head(chain[3].header, COUNCIL.validators[:2])), now_ms=1)
+    engine.step(HeadAdvanced(Head(chain[3].header, SIGNERS.validators[:2])), now_ms=1)
     assert (engine.status().guard_lost, engine.status().guard_floor) == (False, 6)
 
 
 def test_two_reports_are_no_quorum_of_four() -> None:
-    guard = replay(create_records(COUNCIL.domain, ME, lost=True), COUNCIL.domain, ME)[0]
+    guard = replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0]
     engine = engine_of(guard)
     for _ in range(5):
         for i in (0, 1, 2):  # validator 0 is this one: its own status does not count
-            engine.step(PeerStatus(COUNCIL.validators[i], 0), now_ms=1)
+            engine.step(PeerStatus(SIGNERS.validators[i], 0), now_ms=1)
     assert engine.status().guard_lost
 
 
@@ -308,21 +308,21 @@ def test_a_new_network_whose_guards_are_all_missing_goes_on_by_itself() -> None:
     for count in (2, 3, 4, 7):
         network = Network(count, count)
         for node in network.nodes:
-            node.disk.guard = create_records(network.council.domain, node.key.address, lost=True)
+            node.disk.guard = create_records(network.signers.domain, node.key.address, lost=True)
         network.start()
         assert network.run(20_000, network.all_reach(5)), f"{count} validators"
 
 
 def test_a_lost_guard_below_block_1_is_new_only_if_all_others_are_and_know_of_nothing() -> None:
-    others = [each for each in COUNCIL.validators if each != ME]
-    own, theirs = COUNCIL.say(0, MessageKind.PREPARE, 0, HASHES[0]), COUNCIL.say(1, MessageKind.PREPARE, 0, HASHES[0])
+    others = [each for each in SIGNERS.validators if each != ME]
+    own, theirs = SIGNERS.say(0, MessageKind.PREPARE, 0, HASHES[0]), SIGNERS.say(1, MessageKind.PREPARE, 0, HASHES[0])
     for shown, height, is_new in (
         (None, 0, True),
         ((own, ME), 0, False),
         ((theirs, others[0]), 0, False),
         (None, 1, False),
     ):
-        engine = engine_of(replay(create_records(COUNCIL.domain, ME, lost=True), COUNCIL.domain, ME)[0])
+        engine = engine_of(replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0])
         for other in others:
             assert engine.status().guard_lost
             engine.step(PeerConnected(other), now_ms=1)
@@ -334,16 +334,16 @@ def test_a_lost_guard_below_block_1_is_new_only_if_all_others_are_and_know_of_no
 
 def test_an_own_signature_above_the_guard_means_that_it_is_stale() -> None:
     for beyond in (
-        COUNCIL.say(0, MessageKind.PREPARE, 0, HASHES[1]),  # another block at the same step
-        COUNCIL.say(0, MessageKind.PREPARE, 1, HASHES[0]),
-        COUNCIL.say(0, MessageKind.COMMIT, 0, HASHES[0]),
-        Council(4, BLOCKS[0].header).say(0, MessageKind.PREPARE, 0, HASHES[0]),
+        SIGNERS.say(0, MessageKind.PREPARE, 0, HASHES[1]),  # another block at the same step
+        SIGNERS.say(0, MessageKind.PREPARE, 1, HASHES[0]),
+        SIGNERS.say(0, MessageKind.COMMIT, 0, HASHES[0]),
+        Signers(4, BLOCKS[0].header).say(0, MessageKind.PREPARE, 0, HASHES[0]),
     ):
         guard = fresh_guard()
         guard.note_signed([Statement(MessageKind.PREPARE, 1, 0, HASHES[0])])
         guard.flush()
         engine = engine_of(guard)
-        engine.step(MessageReceived(COUNCIL.say(0, MessageKind.PREPARE, 0, HASHES[0]), ME), now_ms=1)
+        engine.step(MessageReceived(SIGNERS.say(0, MessageKind.PREPARE, 0, HASHES[0]), ME), now_ms=1)
         assert not engine.status().guard_lost
         ready = engine.step(MessageReceived(beyond, ME), now_ms=2)
         assert ready.guard
@@ -352,17 +352,17 @@ def test_an_own_signature_above_the_guard_means_that_it_is_stale() -> None:
 
 
 def test_peers_show_a_newcomer_its_own_newest_statement() -> None:
-    guard = replay(create_records(COUNCIL.domain, COUNCIL.validators[1]), COUNCIL.domain, COUNCIL.validators[1])[0]
+    guard = replay(create_records(SIGNERS.domain, SIGNERS.validators[1]), SIGNERS.domain, SIGNERS.validators[1])[0]
     engine = Engine(
-        domain=COUNCIL.domain,
-        address=COUNCIL.validators[1],
+        domain=SIGNERS.domain,
+        address=SIGNERS.validators[1],
         policy=Policy(),
         guard=guard,
-        head=COUNCIL.head(),
+        head=SIGNERS.head(),
         now_ms=0,
     )
-    change = COUNCIL.round_change(0, 2, (1, BLOCKS[0]))
-    engine.step(MessageReceived(COUNCIL.say(0, MessageKind.PREPARE, 1, HASHES[0]), ME), now_ms=1)
+    change = SIGNERS.round_change(0, 2, (1, BLOCKS[0]))
+    engine.step(MessageReceived(SIGNERS.say(0, MessageKind.PREPARE, 1, HASHES[0]), ME), now_ms=1)
     engine.step(MessageReceived(change, ME), now_ms=1)
     shown = [send.message for send in engine.step(PeerConnected(ME), now_ms=2).send if send.to == ME]
     assert change.bare in shown
@@ -377,7 +377,7 @@ def test_a_validator_with_a_stale_guard_rejoins_and_never_contradicts_itself() -
         stale = victim.disk.guard
         network.run(network.random.randint(50, 600))
         network.crash(victim, down_ms=10**9)
-        victim.disk.guard = stale if seed % 2 else create_records(COUNCIL.domain, victim.key.address, lost=True)
+        victim.disk.guard = stale if seed % 2 else create_records(SIGNERS.domain, victim.key.address, lost=True)
         network.run(5)
         network.restart(victim)  # `watch` compares its new signatures with all earlier ones
         target = max(network.heights()) + 8
@@ -392,10 +392,10 @@ def test_a_validator_with_a_stale_guard_rejoins_and_never_contradicts_itself() -
 @pytest.mark.parametrize(("count", "at_once", "later"), [(1, 0, 0), (2, 1, 1), (3, 2, 1), (4, 3, 2), (7, 6, 4)])
 def test_after_a_start_nothing_is_signed_before_the_others_are_heard(count: int, at_once: int, later: int) -> None:
     """A validator first waits for all others. After one round timeout, a quorum (counting itself) is enough."""
-    council = Council(count)
-    me, *others = council.validators
+    signers = Signers(count)
+    me, *others = signers.validators
     for needed, now_ms in ((at_once, 999), (later, 1_000)):
-        engine = engine_of(replay(create_records(council.domain, me), council.domain, me)[0], council.head())
+        engine = engine_of(replay(create_records(signers.domain, me), signers.domain, me)[0], signers.head())
         engine.step(Tick(), now_ms=now_ms)
         for heard, other in enumerate(others):
             assert engine.status().signs is (heard >= needed)
@@ -406,17 +406,17 @@ def test_after_a_start_nothing_is_signed_before_the_others_are_heard(count: int,
 def test_a_stale_guard_signs_nothing_however_late_the_word_of_the_others_comes() -> None:
     """The validator has signed at height 4 before, but its old guard file does not contain that signature."""
     chain = list(heads(3))
-    at_four = Council(4, chain[2].header)
+    at_four = Signers(4, chain[2].header)
     engine = engine_of(fresh_guard(), chain[2])
     engine.step(WorkChanged(True), now_ms=0)
-    for other in COUNCIL.validators[1:]:
+    for other in SIGNERS.validators[1:]:
         engine.step(PeerConnected(other), now_ms=10)
     for now_ms in range(10, 60_000, 500):
         ready = engine.step(Tick(), now_ms=now_ms)
         assert ready.build is None
         assert not ready.sign
     engine.step(MessageReceived(at_four.say(0, MessageKind.PREPARE, 0, HASHES[1]), ME), now_ms=60_000)
-    for other in COUNCIL.validators[1:]:
+    for other in SIGNERS.validators[1:]:
         assert engine.step(PeerStatus(other, 3), now_ms=60_000).build is None
     assert engine.status().guard_floor == 5
 
@@ -426,9 +426,9 @@ def test_a_restart_resumes_its_round_and_makes_the_same_promises() -> None:
     guard.note_signed([Statement(MessageKind.PREPARE, 1, 0, HASHES[0])])
     guard.note_signed([Statement(MessageKind.COMMIT, 1, 0, HASHES[0])], prepared(0, 0))
     guard.note_signed([Statement(MessageKind.ROUND_CHANGE, 1, 3, HASHES[0], 0)])
-    image = create_records(COUNCIL.domain, ME) + b"".join(guard.flush())
-    engine = engine_of(replay(image, COUNCIL.domain, ME)[0])
-    for other in COUNCIL.validators[1:]:
+    image = create_records(SIGNERS.domain, ME) + b"".join(guard.flush())
+    engine = engine_of(replay(image, SIGNERS.domain, ME)[0])
+    for other in SIGNERS.validators[1:]:
         assert not engine.status().signs
         ready = engine.step(PeerStatus(other, 0), now_ms=1)
     assert engine.status().round == 3
@@ -446,9 +446,9 @@ def test_a_record_of_the_largest_block_is_whole() -> None:
     )
     block = Block(BLOCKS[0].header, (filler,) * (BLOCK_BYTES_MAX_RANGE[1] // len(filler.raw)))
     guard, commit = fresh_guard(), Statement(MessageKind.COMMIT, 1, 0, block.hash)
-    guard.note_signed([commit], Prepared(0, block, COUNCIL.prepares(0, block) * 100))
-    data = create_records(COUNCIL.domain, ME) + b"".join(guard.flush())
+    guard.note_signed([commit], Prepared(0, block, SIGNERS.prepares(0, block) * 100))
+    data = create_records(SIGNERS.domain, ME) + b"".join(guard.flush())
     for stored in (data, guard.snapshot_records()):
-        restored, whole_bytes = replay(stored, COUNCIL.domain, ME)
+        restored, whole_bytes = replay(stored, SIGNERS.domain, ME)
         assert whole_bytes == len(stored)
         assert restored == guard

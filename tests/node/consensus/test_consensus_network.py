@@ -198,7 +198,7 @@ class Observer(Node):
     def __init__(self, network: Network) -> None:
         from chain.signing import SigningKey
 
-        network.council.keys.append(SigningKey(b"\x77" * 32))
+        network.signers.keys.append(SigningKey(b"\x77" * 32))
         super().__init__(network, len(network.nodes))
 
     def start(self) -> None:
@@ -206,7 +206,7 @@ class Observer(Node):
         from node.consensus.events import Head
 
         network = self.network
-        head = Head(self.head, network.council.validators)
+        head = Head(self.head, network.signers.validators)
         self.engine = Engine(
-            domain=network.council.domain, address=None, policy=network.policy, guard=None, head=head, now_ms=0
+            domain=network.signers.domain, address=None, policy=network.policy, guard=None, head=head, now_ms=0
         )

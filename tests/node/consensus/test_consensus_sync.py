@@ -8,18 +8,18 @@ from chain.block import Block
 from chain.finality import Certificate, MessageKind, Statement
 from node.consensus.events import Head, HeadAdvanced, PeerGone, PeerStatus, Tick
 from node.consensus.sync import Fetch, Fetched, FetchFailed, Syncer, SyncPolicy, SyncReady
-from tests.support.engines import RECOVER, Council, make_header
+from tests.support.engines import RECOVER, Signers, make_header
 
 Item = tuple[Block, Certificate]
 
 
-def make_chain(council: Council, length: int) -> list[Item]:
+def make_chain(signers: Signers, length: int) -> list[Item]:
     chain: list[Item] = []
-    parent = council.parent
+    parent = signers.parent
     for height in range(1, length + 1):
-        block = Block(make_header(parent, council.validators[height % len(council.keys)]))
+        block = Block(make_header(parent, signers.validators[height % len(signers.keys)]))
         commit = Statement(MessageKind.COMMIT, height, 0, block.hash)
-        seals = tuple(council.sign(i, commit).signature for i in range(council.quorum))
+        seals = tuple(signers.sign(i, commit).signature for i in range(signers.quorum))
         chain.append((block, Certificate(height, 0, block.hash, seals)))
         parent = block.header
     return chain
@@ -28,10 +28,10 @@ def make_chain(council: Council, length: int) -> list[Item]:
 class Follower:
     """Applies the blocks that the syncer hands out, and answers its fetches from the peers' chains."""
 
-    def __init__(self, council: Council, policy: SyncPolicy) -> None:
-        self.council = council
-        self.head = council.head()
-        self.syncer = Syncer(domain=council.domain, policy=policy, head=self.head, recover=RECOVER)
+    def __init__(self, signers: Signers, policy: SyncPolicy) -> None:
+        self.signers = signers
+        self.head = signers.head()
+        self.syncer = Syncer(domain=signers.domain, policy=policy, head=self.head, recover=RECOVER)
         self.peers: dict[bytes, list[Item]] = {}
         self.dropped: dict[bytes, str] = {}
         self.asked: list[Fetch] = []
@@ -45,7 +45,7 @@ class Follower:
 
     def apply(self) -> None:
         while (item := self.syncer.next_to_apply(self.head)) is not None:
-            self.head = Head(item[1].header, self.council.validators)
+            self.head = Head(item[1].header, self.signers.validators)
             self.step(HeadAdvanced(self.head))
         if self.syncer.deadline_ms() is not None and self.syncer.deadline_ms() == 0:
             self.step(Tick())
@@ -74,8 +74,8 @@ POLICY = SyncPolicy(range_blocks_max=4, window_blocks_max=12)
 
 
 def test_fetches_from_several_peers_at_once_and_in_bounded_windows() -> None:
-    council = Council(4)
-    follower = Follower(council, POLICY)
+    signers = Signers(4)
+    follower = Follower(signers, POLICY)
     for i in range(3):
         follower.step(PeerStatus(bytes([i]), 40))
     heights = [height for each in follower.asked for height in range(each.from_height, each.from_height + each.count)]
@@ -84,13 +84,13 @@ def test_fetches_from_several_peers_at_once_and_in_bounded_windows() -> None:
 
 
 def test_reaches_the_head_whatever_some_peers_serve() -> None:
-    council = Council(4)
-    chain = make_chain(council, 40)
+    signers = Signers(4)
+    chain = make_chain(signers, 40)
     forged = [(block, Certificate(c.height, c.round, c.block_hash, c.seals[:2])) for block, c in chain]
     shifted = [*chain[1:], chain[0]]
     for seed in range(30):
         draw = random.Random(seed)
-        follower = Follower(council, POLICY)
+        follower = Follower(signers, POLICY)
         follower.peers = {b"good": chain, b"also good": chain, b"bad": draw.choice([forged, shifted]), b"empty": []}
         for peer in follower.peers:
             follower.step(PeerStatus(peer, 40))
@@ -102,12 +102,12 @@ def test_reaches_the_head_whatever_some_peers_serve() -> None:
 
 
 def test_a_forged_certificate_or_a_failed_execution_costs_its_peer_everything() -> None:
-    council = Council(4)
-    chain = make_chain(council, 4)
-    follower = Follower(council, POLICY)
+    signers = Signers(4)
+    chain = make_chain(signers, 4)
+    follower = Follower(signers, POLICY)
     follower.step(PeerStatus(b"bad", 4))
     block, certificate = chain[0]
-    seals = (*certificate.seals[:2], council.sign(0, Statement(MessageKind.COMMIT, 1, 1, block.hash)).signature)
+    seals = (*certificate.seals[:2], signers.sign(0, Statement(MessageKind.COMMIT, 1, 1, block.hash)).signature)
     follower.step(Fetched(b"bad", [(block, Certificate(1, 0, block.hash, seals)), *chain[1:]]))
     assert follower.syncer.next_to_apply(follower.head) is None
     follower.step(Tick())
@@ -122,9 +122,9 @@ def test_a_forged_certificate_or_a_failed_execution_costs_its_peer_everything() 
 
 
 def test_waits_a_little_for_consensus_to_bring_the_newest_block() -> None:
-    council = Council(4)
-    chain = make_chain(council, 2)
-    follower = Follower(council, POLICY)
+    signers = Signers(4)
+    chain = make_chain(signers, 2)
+    follower = Follower(signers, POLICY)
     follower.step(PeerStatus(b"peer", 1))
     assert follower.asked == []
     follower.now_ms = POLICY.grace_ms - 1
@@ -141,9 +141,9 @@ def test_waits_a_little_for_consensus_to_bring_the_newest_block() -> None:
 
 
 def test_unasked_blocks_are_taken_within_the_window() -> None:
-    council = Council(4)
-    chain = make_chain(council, 20)
-    follower = Follower(council, POLICY)
+    signers = Signers(4)
+    chain = make_chain(signers, 20)
+    follower = Follower(signers, POLICY)
     follower.step(Fetched(b"stranger", chain[14:16]))
     follower.step(Fetched(b"stranger", chain[:2]))
     follower.apply()
@@ -153,8 +153,8 @@ def test_unasked_blocks_are_taken_within_the_window() -> None:
 
 
 def test_a_late_peer_is_asked_no_more_after_three_strikes_and_others_fill_in() -> None:
-    council = Council(4)
-    follower = Follower(council, POLICY)
+    signers = Signers(4)
+    follower = Follower(signers, POLICY)
     follower.step(PeerStatus(b"late", 4))
     for _ in range(3):
         assert follower.dropped == {}
@@ -168,9 +168,9 @@ def test_a_late_peer_is_asked_no_more_after_three_strikes_and_others_fill_in() -
 
 
 def test_held_bytes_are_bounded() -> None:
-    council = Council(4)
-    chain = make_chain(council, 10)
-    follower = Follower(council, SyncPolicy(window_bytes_max=chain[0][0].bytes_count * 2))
+    signers = Signers(4)
+    chain = make_chain(signers, 10)
+    follower = Follower(signers, SyncPolicy(window_bytes_max=chain[0][0].bytes_count * 2))
     follower.step(Fetched(b"peer", chain[1:10]))
     follower.step(PeerStatus(b"peer", 10))
     assert follower.asked == [Fetch(b"peer", 1, 1)], "only the next block while so much is held"
@@ -180,24 +180,24 @@ def test_held_bytes_are_bounded() -> None:
 
 
 def test_one_liar_neither_raises_the_height_nor_holds_the_next_block_back() -> None:
-    council = Council(4)
-    follower = Follower(council, POLICY)
-    chain = make_chain(council, 3)
-    liar, honest = sorted(council.validators[1:3])  # the syncer asks the liar first
+    signers = Signers(4)
+    follower = Follower(signers, POLICY)
+    chain = make_chain(signers, 3)
+    liar, honest = sorted(signers.validators[1:3])  # the syncer asks the liar first
     follower.peers = {honest: chain}
     follower.step(PeerStatus(liar, 2**62))
-    assert follower.syncer.credible_height(council.validators) == 0
+    assert follower.syncer.credible_height(signers.validators) == 0
     follower.step(PeerStatus(honest, 3))
-    assert follower.syncer.credible_height(council.validators) == 3
+    assert follower.syncer.credible_height(signers.validators) == 3
     follower.run(random.Random(1))
     assert follower.head.header.number == 3
     assert follower.now_ms < POLICY.deadline_ms * POLICY.strikes_max + POLICY.impatience_ms * 4
 
 
 def test_the_next_block_is_asked_of_another_after_a_while_and_of_one_at_a_time() -> None:
-    council = Council(4)
-    follower = Follower(council, POLICY)
-    silent, first, second = sorted(council.validators[1:4])
+    signers = Signers(4)
+    follower = Follower(signers, POLICY)
+    silent, first, second = sorted(signers.validators[1:4])
     for peer in (silent, first, second):
         follower.step(PeerStatus(peer, 2))
     assert [fetch.peer for fetch in follower.asked] == [silent]
@@ -213,9 +213,9 @@ def test_the_next_block_is_asked_of_another_after_a_while_and_of_one_at_a_time()
 
 
 def test_who_failed_often_is_not_asked_while_another_can_be_also_after_it_came_back() -> None:
-    council = Council(4)
-    follower = Follower(council, POLICY)
-    bad, good = sorted(council.validators[1:3])
+    signers = Signers(4)
+    follower = Follower(signers, POLICY)
+    bad, good = sorted(signers.validators[1:3])
     for _ in range(POLICY.faults_max + 1):
         follower.step(PeerStatus(bad, 9))
         follower.step(FetchFailed(bad, "served a block that is not valid"))
@@ -231,10 +231,10 @@ def test_who_failed_often_is_not_asked_while_another_can_be_also_after_it_came_b
 
 @pytest.mark.parametrize(("excess", "good_blocks"), [(1, 0), (1, 1), (2, 1)])
 def test_a_good_block_cancels_one_fault_and_a_forged_block_none(excess: int, good_blocks: int) -> None:
-    council = Council(4)
-    follower = Follower(council, POLICY)
-    bad, good = sorted(council.validators[1:3])
-    [(block, certificate)] = make_chain(council, 1)
+    signers = Signers(4)
+    follower = Follower(signers, POLICY)
+    bad, good = sorted(signers.validators[1:3])
+    [(block, certificate)] = make_chain(signers, 1)
     forged = Certificate(1, 0, block.hash, ())
     for served in [forged] * (POLICY.faults_max + excess) + [certificate] * good_blocks:
         follower.step(PeerStatus(bad, 99))
