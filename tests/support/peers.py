@@ -76,7 +76,7 @@ class Node:
         return sum(isinstance(event, Connected) for event in self.events)
 
 
-class Crowd:
+class PeerGroup:
     """Starts and stops the peer-to-peer layers of several nodes, which accept each other as members."""
 
     def __init__(self, folder: Path) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest_asyncio
 import uvloop
 
-from tests.support.peers import Crowd
+from tests.support.peers import PeerGroup
 
 
 def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
@@ -16,8 +16,8 @@ def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.Abstrac
 
 
 @pytest_asyncio.fixture
-async def crowd(tmp_path: Path) -> AsyncIterator[Crowd]:
-    crowd = Crowd(tmp_path)
-    yield crowd
-    for node in list(crowd.nodes):
-        await crowd.stop(node)
+async def peer_group(tmp_path: Path) -> AsyncIterator[PeerGroup]:
+    peer_group = PeerGroup(tmp_path)
+    yield peer_group
+    for node in list(peer_group.nodes):
+        await peer_group.stop(node)

@@ -18,7 +18,7 @@ from chain.domain import Domain
 from chain.genesis import Genesis, domain_of, genesis_document
 from node.p2p.discovery import ANSWER_BYTES_MAX
 from serving.connections import stop_listening
-from tests.support.peers import DOMAIN, QUICK, Crowd, key_of, until
+from tests.support.peers import DOMAIN, QUICK, PeerGroup, key_of, until
 
 Respond = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -44,25 +44,25 @@ def real_bootnode(folder: Path) -> tuple[Bootnode, Domain]:
     return Bootnode(BootnodeConfig(genesis=path, data=folder / "records.json")), domain_of(genesis)
 
 
-async def test_found_through_the_bootnode_and_without_it_after_a_restart(crowd: Crowd, tmp_path: Path) -> None:
+async def test_found_through_the_bootnode_and_without_it_after_a_restart(peer_group: PeerGroup, tmp_path: Path) -> None:
     bootnode, domain = real_bootnode(tmp_path)
     async with serving(bootnode.application()) as url:
-        nodes = [await crowd.start(number, domain=domain, bootnodes=[url]) for number in (1, 2, 3)]
+        nodes = [await peer_group.start(number, domain=domain, bootnodes=[url]) for number in (1, 2, 3)]
         everybody = {node.address for node in nodes}
         await until(lambda: all(node.connected_to() == everybody - {node.address} for node in nodes))
     # The bootnode is now down. Validator 3 restarts on another port, while the other two keep running.
     third = nodes.pop()
-    await crowd.stop(third)
+    await peer_group.stop(third)
     await until(lambda: all(third.address not in node.connected_to() for node in nodes))
     assert all(len(node.connected_to()) == 1 for node in nodes)
     # The other nodes know only validator 3's old port, so validator 3 must dial them, using its peers file.
-    again = await crowd.start(3, domain=domain, bootnodes=[url])
+    again = await peer_group.start(3, domain=domain, bootnodes=[url])
     assert again.port != third.port
     await until(lambda: again.connected_to() == everybody - {again.address})
     await until(lambda: all(again.address in node.connected_to() for node in nodes))
 
 
-async def test_a_restart_with_a_clock_that_was_ahead_announces_itself(crowd: Crowd, tmp_path: Path) -> None:
+async def test_a_restart_with_a_clock_that_was_ahead_announces_itself(peer_group: PeerGroup, tmp_path: Path) -> None:
     """Sequence numbers are timestamps. A new record must replace an old one even if that is dated in the future."""
     bootnode, domain = real_bootnode(tmp_path)
     ahead = sign_record(
@@ -74,39 +74,39 @@ async def test_a_restart_with_a_clock_that_was_ahead_announces_itself(crowd: Cro
     )
     assert bootnode._table.put(record_document(ahead), now_s=int(time.time()))
     async with serving(bootnode.application()) as url:
-        node = await crowd.start(1, domain=domain, bootnodes=[url])
+        node = await peer_group.start(1, domain=domain, bootnodes=[url])
         await until(lambda: bootnode._table.records()[0].endpoints == (node.network.endpoint,))
     assert bootnode._table.records()[0].sequence == ahead.sequence + 1
 
 
 async def test_a_record_from_a_clock_that_was_ahead_is_replaced(
-    crowd: Crowd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    peer_group: PeerGroup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A bootnode would refuse a record signed while the clock was 30 hours ahead, so the node signs a new record."""
     bootnode, domain = real_bootnode(tmp_path)
     real_time = time.time
     monkeypatch.setattr("node.p2p.discovery.time.time", lambda: real_time() + 30 * 3600)
-    node = await crowd.start(1, domain=domain)
+    node = await peer_group.start(1, domain=domain)
     node.network._discovery._own_record(sequence_min=0)
     monkeypatch.undo()
     record = node.network._discovery._own_record(sequence_min=0)
     assert bootnode._table.put(record_document(record), now_s=int(time.time()))
 
 
-async def test_two_processes_with_one_key_learn_it_from_the_bootnode(crowd: Crowd, tmp_path: Path) -> None:
+async def test_two_processes_with_one_key_learn_it_from_the_bootnode(peer_group: PeerGroup, tmp_path: Path) -> None:
     bootnode, domain = real_bootnode(tmp_path)
     async with serving(bootnode.application()) as url:
-        twins = [await crowd.start(1, domain=domain, bootnodes=[url], remembers=False) for _ in range(2)]
-        alone = await crowd.start(2, domain=domain, bootnodes=[url])
+        twins = [await peer_group.start(1, domain=domain, bootnodes=[url], remembers=False) for _ in range(2)]
+        alone = await peer_group.start(2, domain=domain, bootnodes=[url])
         await until(lambda: all(twin.network.twins() == [twin.address] for twin in twins))
         assert alone.address not in alone.network.twins()
 
 
-async def test_a_bootnode_that_comes_late_is_found(crowd: Crowd, tmp_path: Path) -> None:
+async def test_a_bootnode_that_comes_late_is_found(peer_group: PeerGroup, tmp_path: Path) -> None:
     bootnode, domain = real_bootnode(tmp_path)
     async with serving(web.Application()) as url:
         port = int(url.rpartition(":")[2])
-    nodes = [await crowd.start(number, domain=domain, bootnodes=[url]) for number in (1, 2)]
+    nodes = [await peer_group.start(number, domain=domain, bootnodes=[url]) for number in (1, 2)]
     async with serving(bootnode.application(), port):
         await until(lambda: all(node.connected_to() for node in nodes))
 
@@ -121,7 +121,7 @@ def lie(answer: Respond) -> web.Application:
     return application
 
 
-async def test_a_lying_bootnode_vouches_for_nobody(crowd: Crowd) -> None:
+async def test_a_lying_bootnode_vouches_for_nobody(peer_group: PeerGroup) -> None:
     """The node ignores forged records and strangers' records. It uses only a member's genuine record."""
     calls: list[str] = []
 
@@ -131,7 +131,7 @@ async def test_a_lying_bootnode_vouches_for_nobody(crowd: Crowd) -> None:
 
     forged_at = await asyncio.start_server(trap, "127.0.0.1", 0)
     trap_endpoint = f"127.0.0.1:{forged_at.sockets[0].getsockname()[1]}"
-    member = await crowd.start(2)
+    member = await peer_group.start(2)
     expiry_s = int(time.time()) + 600
 
     def record(number: int, endpoint: str, domain: Domain = DOMAIN) -> PeerRecord:
@@ -156,7 +156,7 @@ async def test_a_lying_bootnode_vouches_for_nobody(crowd: Crowd) -> None:
         return web.json_response({"records": records})
 
     async with serving(lie(answer)) as url:
-        node = await crowd.start(1, bootnodes=[url])
+        node = await peer_group.start(1, bootnodes=[url])
         await until(lambda: node.connected_to() == {member.address})
         await until(lambda: asked >= 3)
     assert calls == []
@@ -164,9 +164,9 @@ async def test_a_lying_bootnode_vouches_for_nobody(crowd: Crowd) -> None:
     await forged_at.wait_closed()
 
 
-async def test_a_genuine_record_that_leads_to_somebody_else_gains_nothing(crowd: Crowd) -> None:
+async def test_a_genuine_record_that_leads_to_somebody_else_gains_nothing(peer_group: PeerGroup) -> None:
     """A member lists another member's endpoint as its own. The dialled node must prove that it is the expected one."""
-    second = await crowd.start(2)
+    second = await peer_group.start(2)
     expiry_s = int(time.time()) + 600
     liar = sign_record(key_of(3), DOMAIN, endpoints=(second.network.endpoint,), sequence=1, expires_at_s=expiry_s)
     asked = 0
@@ -177,14 +177,14 @@ async def test_a_genuine_record_that_leads_to_somebody_else_gains_nothing(crowd:
         return web.json_response({"records": [record_document(liar)]})
 
     async with serving(lie(answer)) as url:
-        node = await crowd.start(1, bootnodes=[url])
+        node = await peer_group.start(1, bootnodes=[url])
         await until(lambda: asked >= 4)
     assert node.events == []
     assert second.events == []
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
-async def test_a_bootnode_cannot_send_us_elsewhere(crowd: Crowd, method: str) -> None:
+async def test_a_bootnode_cannot_send_us_elsewhere(peer_group: PeerGroup, method: str) -> None:
     """The node does not follow redirects, since a bootnode could use them to reach hosts on the node's network."""
     elsewhere: list[str] = []
     redirected = 0
@@ -207,7 +207,7 @@ async def test_a_bootnode_cannot_send_us_elsewhere(crowd: Crowd, method: str) ->
         application = web.Application()
         application.router.add_route("*", "/records", answer)
         async with serving(application) as url:
-            await crowd.start(1, bootnodes=[url])
+            await peer_group.start(1, bootnodes=[url])
             await until(lambda: redirected >= 2)
     assert elsewhere == []
 
@@ -217,14 +217,14 @@ async def flood(_request: web.Request) -> web.StreamResponse:
     return web.json_response({"records": [], "more": " " * ANSWER_BYTES_MAX})
 
 
-async def test_it_stops_though_a_peer_is_lost_in_that_moment(crowd: Crowd) -> None:
+async def test_it_stops_though_a_peer_is_lost_in_that_moment(peer_group: PeerGroup) -> None:
     """`stop` must cancel the discovery task even if `hurry` wakes that task in the same pass of the event loop."""
 
     async def answer(_request: web.Request) -> web.Response:
         return web.json_response({"records": []})
 
     async with serving(lie(answer)) as url:
-        node = await crowd.start(1, bootnodes=[url], policy=replace(QUICK, announce_first_ms=60_000))
+        node = await peer_group.start(1, bootnodes=[url], policy=replace(QUICK, announce_first_ms=60_000))
         discovery = node.network._discovery
         await until(lambda: discovery._record is not None)
         await asyncio.sleep(0.1)  # lets the first poll finish, so that the discovery task is sleeping
@@ -243,24 +243,24 @@ async def other_json(_request: web.Request) -> web.Response:
 
 @pytest.mark.parametrize("answer", [flood, no_json, other_json])
 async def test_a_bad_bootnode_does_no_harm(
-    crowd: Crowd, answer: Respond, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    peer_group: PeerGroup, answer: Respond, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The node still finds its peers through the other bootnode."""
     bootnode, domain = real_bootnode(tmp_path)
     async with serving(lie(answer)) as bad, serving(bootnode.application()) as good:
-        nodes = [await crowd.start(number, domain=domain, bootnodes=[bad, good]) for number in (1, 2)]
+        nodes = [await peer_group.start(number, domain=domain, bootnodes=[bad, good]) for number in (1, 2)]
         await until(lambda: all(node.connected_to() for node in nodes))
         await until(lambda: f"bootnode {bad} failed" in caplog.text)
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"\xff", b'{"version": 1, "genesisHash": "0x00", "peers": []}'])
-async def test_a_damaged_peers_file_is_no_obstacle(crowd: Crowd, content: bytes) -> None:
+async def test_a_damaged_peers_file_is_no_obstacle(peer_group: PeerGroup, content: bytes) -> None:
     """The node learns its peers again, and writes a new file."""
-    first = await crowd.start(1)
-    path = crowd.folder / "peers-2.json"
+    first = await peer_group.start(1)
+    path = peer_group.folder / "peers-2.json"
     path.write_bytes(content)
-    second = await crowd.start(2)
-    third = await crowd.start(3, knows=[(second.address, second.network.endpoint)])
+    second = await peer_group.start(2)
+    third = await peer_group.start(3, knows=[(second.address, second.network.endpoint)])
     await until(lambda: third.address in second.connected_to())
     await until(lambda: third.network.endpoint.encode() in path.read_bytes())
     assert first.events == []

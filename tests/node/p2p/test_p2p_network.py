@@ -22,9 +22,9 @@ from tests.support.peers import (
     DEADLINE_S,
     DOMAIN,
     QUICK,
-    Crowd,
     HandMadePeer,
     Node,
+    PeerGroup,
     client_context,
     hello_frame,
     key_of,
@@ -32,22 +32,22 @@ from tests.support.peers import (
 )
 
 
-async def pair(crowd: Crowd) -> tuple[Node, Node]:
-    first = await crowd.start(1)
-    second = await crowd.start(2, knows=[(first.address, first.network.endpoint)])
+async def pair(peer_group: PeerGroup) -> tuple[Node, Node]:
+    first = await peer_group.start(1)
+    second = await peer_group.start(2, knows=[(first.address, first.network.endpoint)])
     await until(lambda: first.connected_to() and second.connected_to())
     return first, second
 
 
-async def hand_made(crowd: Crowd, node: Node) -> HandMadePeer:
+async def hand_made(peer_group: PeerGroup, node: Node) -> HandMadePeer:
     peer = HandMadePeer(node.port, client_context(7))
     await asyncio.to_thread(peer.begin, hello_frame())
     await until(lambda: node.connected_to() == {key_of(7).address})
     return peer
 
 
-async def test_messages_go_both_ways_in_order(crowd: Crowd) -> None:
-    first, second = await pair(crowd)
+async def test_messages_go_both_ways_in_order(peer_group: PeerGroup) -> None:
+    first, second = await pair(peer_group)
     sent = [(FrameKind.STATUS, number.to_bytes(2, "big")) for number in range(2000)]
     for kind, payload in sent:
         assert first.network.send(second.address, kind, payload)
@@ -57,16 +57,16 @@ async def test_messages_go_both_ways_in_order(crowd: Crowd) -> None:
     assert first.received() == sent
 
 
-async def test_the_largest_message_arrives_whole(crowd: Crowd) -> None:
-    first, second = await pair(crowd)
+async def test_the_largest_message_arrives_whole(peer_group: PeerGroup) -> None:
+    first, second = await pair(peer_group)
     payload = bytes(range(256)) * (BLOCK_BYTES_MAX_DEFAULT // 256) + b"end"
     assert first.network.send(second.address, FrameKind.CONSENSUS, payload)
     await until(lambda: second.received())
     assert second.received() == [(FrameKind.CONSENSUS, payload)]
 
 
-async def test_what_is_told_of_a_peer(crowd: Crowd) -> None:
-    first, second = await pair(crowd)
+async def test_what_is_told_of_a_peer(peer_group: PeerGroup) -> None:
+    first, second = await pair(peer_group)
     event = first.events[0]
     assert isinstance(event, Connected)
     assert event.peer == second.address
@@ -78,8 +78,8 @@ async def test_what_is_told_of_a_peer(crowd: Crowd) -> None:
     await until(lambda: first.network.peers()[0].round_trip_ms is not None)
 
 
-async def test_our_own_mistakes_are_errors_here(crowd: Crowd) -> None:
-    first, second = await pair(crowd)
+async def test_our_own_mistakes_are_errors_here(peer_group: PeerGroup) -> None:
+    first, second = await pair(peer_group)
     with pytest.raises(LocalError, match="STATUS"):
         first.network.send(second.address, FrameKind.STATUS, bytes(64 * 1024 + 1))
     with pytest.raises(LocalError, match="HELLO"):
@@ -88,9 +88,9 @@ async def test_our_own_mistakes_are_errors_here(crowd: Crowd) -> None:
     assert first.connected_to() == {second.address}
 
 
-async def test_bulk_does_not_delay_consensus(crowd: Crowd) -> None:
+async def test_bulk_does_not_delay_consensus(peer_group: PeerGroup) -> None:
     """A vote that is queued after 32 MiB of blocks arrives before most of them."""
-    first, second = await pair(crowd)
+    first, second = await pair(peer_group)
     for _ in range(32):
         assert first.network.send(second.address, FrameKind.BLOCKS, bytes(1024 * 1024))
     assert first.network.send(second.address, FrameKind.CONSENSUS, b"vote")
@@ -98,13 +98,13 @@ async def test_bulk_does_not_delay_consensus(crowd: Crowd) -> None:
     assert [kind for kind, _ in second.received()].index(FrameKind.CONSENSUS) <= 2
 
 
-async def test_a_handler_that_refuses_a_message_drops_the_peer(crowd: Crowd) -> None:
+async def test_a_handler_that_refuses_a_message_drops_the_peer(peer_group: PeerGroup) -> None:
     def refuse(event: PeerEvent) -> None:
         if isinstance(event, FrameReceived):
             raise PeerError("nonsense from a peer")
 
-    first = await crowd.start(1, on_event=refuse)
-    peer = await hand_made(crowd, first)
+    first = await peer_group.start(1, on_event=refuse)
+    peer = await hand_made(peer_group, first)
     await asyncio.to_thread(peer.send, encode_frame(FrameKind.STATUS, b"1") + encode_frame(FrameKind.STATUS, b"2"))
     await until(first.lost)
     assert first.lost() == ["nonsense from a peer"]
@@ -112,9 +112,9 @@ async def test_a_handler_that_refuses_a_message_drops_the_peer(crowd: Crowd) -> 
     peer.close()
 
 
-async def test_what_arrives_after_the_end_is_not_read(crowd: Crowd) -> None:
+async def test_what_arrives_after_the_end_is_not_read(peer_group: PeerGroup) -> None:
     """asyncio and uvloop may both deliver buffered TLS data after a session has ended. That data is ignored."""
-    first, second = await pair(crowd)
+    first, second = await pair(peer_group)
     connection = first.network._peers[second.address]
     first.network.drop(second.address, "enough")
     connection.data_received(encode_frame(FrameKind.STATUS, b"too late"))
@@ -130,9 +130,9 @@ async def test_what_arrives_after_the_end_is_not_read(crowd: Crowd) -> None:
         (hello_frame(), "HELLO came"),
     ],
 )
-async def test_malformed_frames_end_the_session(crowd: Crowd, data: bytes, reason: str) -> None:
-    first = await crowd.start(1)
-    peer = await hand_made(crowd, first)
+async def test_malformed_frames_end_the_session(peer_group: PeerGroup, data: bytes, reason: str) -> None:
+    first = await peer_group.start(1)
+    peer = await hand_made(peer_group, first)
     await asyncio.to_thread(peer.send, data)
     await until(first.lost)
     assert reason in first.lost()[0]
@@ -140,10 +140,10 @@ async def test_malformed_frames_end_the_session(crowd: Crowd, data: bytes, reaso
     peer.close()
 
 
-async def test_a_peer_that_stops_is_dead_soon(crowd: Crowd) -> None:
+async def test_a_peer_that_stops_is_dead_soon(peer_group: PeerGroup) -> None:
     """As after SIGSTOP, the peer's socket stays open, but the peer neither reads nor answers."""
-    first = await crowd.start(1)
-    peer = await hand_made(crowd, first)
+    first = await peer_group.start(1)
+    peer = await hand_made(peer_group, first)
     began = time.monotonic()
     await until(first.lost)
     assert "silent" in first.lost()[0]
@@ -152,15 +152,15 @@ async def test_a_peer_that_stops_is_dead_soon(crowd: Crowd) -> None:
     peer.close()
 
 
-async def test_a_quiet_peer_that_answers_is_kept(crowd: Crowd) -> None:
-    first, second = await pair(crowd)
+async def test_a_quiet_peer_that_answers_is_kept(peer_group: PeerGroup) -> None:
+    first, second = await pair(peer_group)
     await asyncio.sleep(3 * QUICK.session.silence_ms_max / 1000)
     assert first.lost() == []
     assert second.lost() == []
 
 
-async def test_a_peer_that_never_says_hello_is_dropped(crowd: Crowd) -> None:
-    first = await crowd.start(1)
+async def test_a_peer_that_never_says_hello_is_dropped(peer_group: PeerGroup) -> None:
+    first = await peer_group.start(1)
     peer = HandMadePeer(first.port, client_context(7))
     await asyncio.to_thread(peer.begin, hello_frame()[:9])
     await asyncio.to_thread(peer.read_to_end)  # ends, since the server closes the connection
@@ -175,10 +175,10 @@ async def chatter(peer: HandMadePeer) -> None:
         await asyncio.sleep(0.05)
 
 
-async def test_a_peer_that_reads_nothing_is_dropped(crowd: Crowd) -> None:
+async def test_a_peer_that_reads_nothing_is_dropped(peer_group: PeerGroup) -> None:
     """The peer keeps sending pings but never reads. Once its send queue is full, bulk messages are refused."""
-    first = await crowd.start(1, policy=replace(QUICK, lane_bytes_max=8 * 1024 * 1024))
-    peer = await hand_made(crowd, first)
+    first = await peer_group.start(1, policy=replace(QUICK, lane_bytes_max=8 * 1024 * 1024))
+    peer = await hand_made(peer_group, first)
     talking = asyncio.create_task(chatter(peer))
     accepted = [first.network.send(key_of(7).address, FrameKind.BLOCKS, bytes(1024 * 1024)) for _ in range(20)]
     assert accepted[:4] == [True] * 4
@@ -191,9 +191,9 @@ async def test_a_peer_that_reads_nothing_is_dropped(crowd: Crowd) -> None:
     peer.close()
 
 
-async def test_a_peer_that_does_not_keep_up_with_consensus_is_dropped(crowd: Crowd) -> None:
-    first = await crowd.start(1, policy=replace(QUICK, lane_bytes_max=4 * 1024 * 1024, stall_ms_max=60_000))
-    peer = await hand_made(crowd, first)
+async def test_a_peer_that_does_not_keep_up_with_consensus_is_dropped(peer_group: PeerGroup) -> None:
+    first = await peer_group.start(1, policy=replace(QUICK, lane_bytes_max=4 * 1024 * 1024, stall_ms_max=60_000))
+    peer = await hand_made(peer_group, first)
     sent = [first.network.send(key_of(7).address, FrameKind.CONSENSUS, bytes(1024 * 1024)) for _ in range(6)]
     assert sent[:3] == [True] * 3
     assert not all(sent)
@@ -204,10 +204,10 @@ async def test_a_peer_that_does_not_keep_up_with_consensus_is_dropped(crowd: Cro
     peer.close()
 
 
-async def test_a_peer_that_talks_too_fast_is_slowed_down_and_not_dropped(crowd: Crowd) -> None:
+async def test_a_peer_that_talks_too_fast_is_slowed_down_and_not_dropped(peer_group: PeerGroup) -> None:
     slow = replace(QUICK, session=replace(QUICK.session, frames_per_s_max=1000, silence_ms_max=5000))
-    first = await crowd.start(1, policy=slow)
-    peer = await hand_made(crowd, first)
+    first = await peer_group.start(1, policy=slow)
+    peer = await hand_made(peer_group, first)
     began = time.monotonic()
     await asyncio.to_thread(peer.send, encode_frame(FrameKind.STATUS, b"!") * 2500)
     await asyncio.to_thread(peer.send, encode_frame(FrameKind.STATUS, b"?"))
@@ -217,22 +217,22 @@ async def test_a_peer_that_talks_too_fast_is_slowed_down_and_not_dropped(crowd: 
     peer.close()
 
 
-async def test_reconnects_after_a_restart(crowd: Crowd) -> None:
-    first, second = await pair(crowd)
+async def test_reconnects_after_a_restart(peer_group: PeerGroup) -> None:
+    first, second = await pair(peer_group)
     port = second.port
-    await crowd.stop(second)
+    await peer_group.stop(second)
     await until(lambda: not first.connected_to())
-    again = await crowd.start(2, port=port, remembers=False)  # it knows no endpoints, so the first node dials
+    again = await peer_group.start(2, port=port, remembers=False)  # it knows no endpoints, so the first node dials
     await until(lambda: first.connected_to() == {again.address})
     assert [type(event) for event in first.events] == [Connected, Disconnected, Connected]
     assert first.network.send(again.address, FrameKind.STATUS, b"welcome back")
     await until(lambda: again.received() == [(FrameKind.STATUS, b"welcome back")])
 
 
-async def test_a_restarted_peer_replaces_its_old_connection(crowd: Crowd) -> None:
+async def test_a_restarted_peer_replaces_its_old_connection(peer_group: PeerGroup) -> None:
     """The old connection has missed a ping but has not timed out yet. The new connection replaces it anyway."""
-    first = await crowd.start(1)
-    old = await hand_made(crowd, first)
+    first = await peer_group.start(1)
+    old = await hand_made(peer_group, first)
     await until(lambda: all(connection.is_silent() for connection in first.network._connections))
     new = HandMadePeer(first.port, client_context(7))
     await asyncio.to_thread(new.begin, hello_frame() + encode_frame(FrameKind.STATUS, b"new"))
@@ -244,31 +244,31 @@ async def test_a_restarted_peer_replaces_its_old_connection(crowd: Crowd) -> Non
     new.close()
 
 
-async def test_of_two_processes_with_one_key_the_first_stays_until_it_is_gone(crowd: Crowd) -> None:
+async def test_of_two_processes_with_one_key_the_first_stays_until_it_is_gone(peer_group: PeerGroup) -> None:
     """Whichever side dialled, the second process is refused and reported. It takes over once the first has ended."""
     low, high = sorted((1, 2), key=lambda number: key_of(number).address)
     patient = replace(QUICK, dial=DialPolicy(first_ms=60_000, cap_ms=60_000))
-    before = await crowd.start(high, policy=patient, remembers=False)
-    first = await crowd.start(low, knows=[(before.address, before.network.endpoint)])
+    before = await peer_group.start(high, policy=patient, remembers=False)
+    first = await peer_group.start(low, knows=[(before.address, before.network.endpoint)])
     await until(lambda: first.connected_to() and before.connected_to())
     assert first.network.peers()[0].direction == "out"
-    after = await crowd.start(high, knows=[(first.address, first.network.endpoint)])
+    after = await peer_group.start(high, knows=[(first.address, first.network.endpoint)])
     await until(lambda: first.network.twins() == [before.address])
     assert before.connected_to() == {first.address}
     assert first.lost() == []
-    await crowd.stop(before)
+    await peer_group.stop(before)
     await until(lambda: first.lost() and first.connected_to() == {after.address} and after.connected_to())
     assert [info.direction for info in first.network.peers()] == ["in"]
 
 
 @pytest.mark.parametrize("_time", range(3))
-async def test_both_dial_at_once(crowd: Crowd, _time: int) -> None:
+async def test_both_dial_at_once(peer_group: PeerGroup, _time: int) -> None:
     """Whichever connection wins, both sides keep the same one, and it works."""
-    first, second = await pair(crowd)
+    first, second = await pair(peer_group)
     ports = first.port, second.port
-    await crowd.stop(first)
-    await crowd.stop(second)
-    first, second = await asyncio.gather(crowd.start(1, port=ports[0]), crowd.start(2, port=ports[1]))
+    await peer_group.stop(first)
+    await peer_group.stop(second)
+    first, second = await asyncio.gather(peer_group.start(1, port=ports[0]), peer_group.start(2, port=ports[1]))
     await until(lambda: first.connected_to() and second.connected_to())
     opened = [0, 0]
     while opened != [first.sessions_opened(), second.sessions_opened()]:
@@ -284,49 +284,49 @@ async def test_both_dial_at_once(crowd: Crowd, _time: int) -> None:
     )
 
 
-async def test_a_renewed_leaf_drops_nobody(crowd: Crowd, monkeypatch: pytest.MonkeyPatch) -> None:
-    first, second = await pair(crowd)
+async def test_a_renewed_leaf_drops_nobody(peer_group: PeerGroup, monkeypatch: pytest.MonkeyPatch) -> None:
+    first, second = await pair(peer_group)
     before = first.network._current_credentials()
     real_time = time.time
     monkeypatch.setattr("node.p2p.network.time.time", lambda: real_time() + tls.LEAF_LIFE_S * 0.75)
     after = first.network._current_credentials()
     monkeypatch.undo()
     assert after.server is not before.server
-    third = await crowd.start(3, knows=[(first.address, first.network.endpoint)])
+    third = await peer_group.start(3, knows=[(first.address, first.network.endpoint)])
     await until(lambda: first.connected_to() == {second.address, third.address})
     assert first.lost() == []
 
 
 async def test_a_clock_that_was_ahead_and_is_set_right_strands_nobody(
-    crowd: Crowd, monkeypatch: pytest.MonkeyPatch
+    peer_group: PeerGroup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Peers refuse the node's certificate as not yet valid. Once its clock is right, the node makes a new one."""
-    first = await crowd.start(1)
+    first = await peer_group.start(1)
     real_time = time.time
     monkeypatch.setattr("node.p2p.network.time.time", lambda: real_time() + 30 * 3600)
-    ahead = await crowd.start(2)
+    ahead = await peer_group.start(2)
     wrong = ahead.network._current_credentials()
     monkeypatch.undo()
     assert ahead.network._current_credentials() is not wrong
-    third = await crowd.start(
+    third = await peer_group.start(
         3, knows=[(ahead.address, ahead.network.endpoint), (first.address, first.network.endpoint)]
     )
     await until(lambda: third.connected_to() == {first.address, ahead.address})
 
 
-async def test_strangers_cannot_use_up_the_handshakes_permanently(crowd: Crowd) -> None:
+async def test_strangers_cannot_use_up_the_handshakes_permanently(peer_group: PeerGroup) -> None:
     """Connections that never start a handshake are refused or time out, so members can still connect later."""
-    first = await crowd.start(1, policy=replace(QUICK, handshakes_max=3, handshake_ms_max=300))
+    first = await peer_group.start(1, policy=replace(QUICK, handshakes_max=3, handshake_ms_max=300))
     idle = [await asyncio.open_connection("127.0.0.1", first.port) for _ in range(6)]
     for reader, writer in idle:
         assert await asyncio.wait_for(reader.read(), 5) == b""
         writer.close()
-    second = await crowd.start(2, knows=[(first.address, first.network.endpoint)])
+    second = await peer_group.start(2, knows=[(first.address, first.network.endpoint)])
     await until(lambda: first.connected_to() == {second.address})
 
 
-async def test_one_member_cannot_hold_many_connections_without_a_hello(crowd: Crowd) -> None:
-    first = await crowd.start(1, policy=replace(QUICK, session=replace(QUICK.session, hello_ms_max=60_000)))
+async def test_one_member_cannot_hold_many_connections_without_a_hello(peer_group: PeerGroup) -> None:
+    first = await peer_group.start(1, policy=replace(QUICK, session=replace(QUICK.session, hello_ms_max=60_000)))
     context = client_context(7)
     waiting = []
     for _ in range(first.network.policy.unopened_per_peer_max):
@@ -343,14 +343,14 @@ async def test_one_member_cannot_hold_many_connections_without_a_hello(crowd: Cr
         peer.close()
 
 
-async def test_stop_is_complete(crowd: Crowd, caplog: pytest.LogCaptureFixture) -> None:
+async def test_stop_is_complete(peer_group: PeerGroup, caplog: pytest.LogCaptureFixture) -> None:
     """No task, socket or event is left after `stop`."""
     caplog.set_level(logging.WARNING)
-    first, second = await pair(crowd)
+    first, second = await pair(peer_group)
     told, port = list(second.events), first.port
-    await crowd.stop(second)
+    await peer_group.stop(second)
     assert second.events == told
-    await crowd.stop(first)
+    await peer_group.stop(first)
     others = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
     assert [task for task in others if "node/p2p" in str(task.get_coro())] == []
     gc.collect()  # an unclosed socket would cause a warning here, which is an error
@@ -359,40 +359,40 @@ async def test_stop_is_complete(crowd: Crowd, caplog: pytest.LogCaptureFixture) 
         await asyncio.open_connection("127.0.0.1", port)
 
 
-async def test_stop_at_any_turn_of_the_loop_closes_what_was_accepted(crowd: Crowd) -> None:
+async def test_stop_at_any_turn_of_the_loop_closes_what_was_accepted(peer_group: PeerGroup) -> None:
     """The network stops while it accepts a connection. A socket left open would cause a warning, and fail the test."""
     for turns in range(12):
-        node = await crowd.start(1)
+        node = await peer_group.start(1)
         with socket.create_connection(("127.0.0.1", node.port)) as stranger:
             for _ in range(turns):
                 await asyncio.sleep(0)
-            await crowd.stop(node)
+            await peer_group.stop(node)
             stranger.settimeout(DEADLINE_S)
             with contextlib.suppress(ConnectionResetError):
                 assert await asyncio.to_thread(stranger.recv, 1) == b""
     gc.collect()
 
 
-async def test_stop_with_handshakes_under_way_both_ways(crowd: Crowd) -> None:
+async def test_stop_with_handshakes_under_way_both_ways(peer_group: PeerGroup) -> None:
     """Neither a silent caller nor an endpoint that never answers delays `stop`."""
     with socket.create_server(("127.0.0.1", 0)) as mute:
         endpoint = f"127.0.0.1:{mute.getsockname()[1]}"
-        first = await crowd.start(1, knows=[(key_of(2).address, endpoint)])
+        first = await peer_group.start(1, knows=[(key_of(2).address, endpoint)])
         _reader, writer = await asyncio.open_connection("127.0.0.1", first.port)
         mute.setblocking(False)
         accepted, _ = await asyncio.get_running_loop().sock_accept(mute)  # the dialler now waits for TLS
         began = time.monotonic()
-        await crowd.stop(first)
+        await peer_group.stop(first)
         assert time.monotonic() - began < 2
         accepted.close()
         writer.close()
     gc.collect()
 
 
-async def test_a_used_port_is_an_error_at_start(crowd: Crowd) -> None:
-    first = await crowd.start(1)
+async def test_a_used_port_is_an_error_at_start(peer_group: PeerGroup) -> None:
+    first = await peer_group.start(1)
     with pytest.raises(OSError, match="in use"):
-        await crowd.start(2, port=first.port)
+        await peer_group.start(2, port=first.port)
 
 
 def test_a_wildcard_needs_an_advertised_address() -> None:

@@ -16,9 +16,9 @@ from node.p2p.identity import authority_key, issue_leaf
 from node.p2p.kinds import FrameKind
 from tests.support.peers import (
     DOMAIN,
-    Crowd,
     HandMadePeer,
     Node,
+    PeerGroup,
     client_context,
     hello_frame,
     key_of,
@@ -74,9 +74,9 @@ async def assert_refused(server: Node, context: ssl.SSLContext | None, data: byt
     assert server.network.peers() == []
 
 
-async def test_a_member_is_heard(crowd: Crowd) -> None:
+async def test_a_member_is_heard(peer_group: PeerGroup) -> None:
     """Control case for the tests below: with a valid certificate, the message reaches the handler."""
-    server = await crowd.start(SERVER)
+    server = await peer_group.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
     context = leaf_context(good_leaf(session_key), session_key)
     peer = HandMadePeer(server.port, context)
@@ -87,30 +87,30 @@ async def test_a_member_is_heard(crowd: Crowd) -> None:
     await until(lambda: server.lost())
 
 
-async def test_1_stranger(crowd: Crowd) -> None:
-    server = await crowd.start(SERVER)
+async def test_1_stranger(peer_group: PeerGroup) -> None:
+    server = await peer_group.start(SERVER)
     await assert_refused(server, client_context(STRANGER))
 
 
-async def test_2_no_certificate(crowd: Crowd) -> None:
-    server = await crowd.start(SERVER)
+async def test_2_no_certificate(peer_group: PeerGroup) -> None:
+    server = await peer_group.start(SERVER)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     await assert_refused(server, context)
 
 
-async def test_3_another_issuer(crowd: Crowd) -> None:
+async def test_3_another_issuer(peer_group: PeerGroup) -> None:
     """A member's certificate is refused if it was not issued by the network's certificate authority."""
-    server = await crowd.start(SERVER)
+    server = await peer_group.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
     leaf = reissued(good_leaf(session_key), issuer=Ed25519PrivateKey.generate(), session_key=session_key.public_key())
     await assert_refused(server, leaf_context(leaf, session_key))
 
 
-async def test_4_a_claim_for_anothers_key(crowd: Crowd) -> None:
+async def test_4_a_claim_for_anothers_key(peer_group: PeerGroup) -> None:
     """An attacker copies a member's identity claim into a certificate for another TLS key, and is refused."""
-    server = await crowd.start(SERVER)
+    server = await peer_group.start(SERVER)
     thief = Ed25519PrivateKey.generate()
     leaf = reissued(
         good_leaf(Ed25519PrivateKey.generate()), issuer=authority_key(DOMAIN), session_key=thief.public_key()
@@ -118,22 +118,22 @@ async def test_4_a_claim_for_anothers_key(crowd: Crowd) -> None:
     await assert_refused(server, leaf_context(leaf, thief))
 
 
-async def test_4_the_servers_own_key(crowd: Crowd) -> None:
+async def test_4_the_servers_own_key(peer_group: PeerGroup) -> None:
     """A caller that uses the server's own node key is refused, although that key belongs to a member."""
-    server = await crowd.start(SERVER)
+    server = await peer_group.start(SERVER)
     await assert_refused(server, client_context(SERVER))
 
 
 @pytest.mark.parametrize("life_s", [-1, -3600])
-async def test_5_expired(crowd: Crowd, life_s: int) -> None:
-    server = await crowd.start(SERVER)
+async def test_5_expired(peer_group: PeerGroup, life_s: int) -> None:
+    server = await peer_group.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
     await assert_refused(server, leaf_context(good_leaf(session_key, life_s=life_s), session_key))
 
 
-async def test_5_not_valid_for_longer_than_was_claimed(crowd: Crowd) -> None:
+async def test_5_not_valid_for_longer_than_was_claimed(peer_group: PeerGroup) -> None:
     """Anybody can reissue a certificate with a later expiry. It is refused, because the node key signs the expiry."""
-    server = await crowd.start(SERVER)
+    server = await peer_group.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
     expired = x509.load_der_x509_certificate(good_leaf(session_key, life_s=-60))
     claim = expired.extensions.get_extension_for_oid(identity.CLAIM_OID)
@@ -152,34 +152,34 @@ async def test_5_not_valid_for_longer_than_was_claimed(crowd: Crowd) -> None:
 @pytest.mark.parametrize(
     "domain", [Domain(DOMAIN.chain_id, bytes(32)), Domain(DOMAIN.chain_id + 1, DOMAIN.genesis_hash)]
 )
-async def test_6_another_genesis(crowd: Crowd, domain: Domain) -> None:
-    server = await crowd.start(SERVER)
+async def test_6_another_genesis(peer_group: PeerGroup, domain: Domain) -> None:
+    server = await peer_group.start(SERVER)
     await assert_refused(server, client_context(MEMBER, domain))
 
 
-async def test_7_tls_1_2(crowd: Crowd) -> None:
-    server = await crowd.start(SERVER)
+async def test_7_tls_1_2(peer_group: PeerGroup) -> None:
+    server = await peer_group.start(SERVER)
     context = client_context(MEMBER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.maximum_version = ssl.TLSVersion.TLSv1_2
     await assert_refused(server, context)
 
 
-async def test_8_plain_text(crowd: Crowd) -> None:
-    server = await crowd.start(SERVER)
+async def test_8_plain_text(peer_group: PeerGroup) -> None:
+    server = await peer_group.start(SERVER)
     said = await asyncio.to_thread(attempt, server.port, None, hello_frame() + MESSAGE)
     assert said[:1] in (b"", b"\x15")  # at most a TLS alert
     assert server.events == []
     assert server.network.peers() == []
 
 
-async def test_9_removed_member(crowd: Crowd) -> None:
+async def test_9_removed_member(peer_group: PeerGroup) -> None:
     """A former member is disconnected, and cannot connect again."""
-    server = await crowd.start(SERVER)
+    server = await peer_group.start(SERVER)
     peer = HandMadePeer(server.port, client_context(MEMBER))
     await asyncio.to_thread(peer.begin, hello_frame())
     await until(lambda: server.connected_to() == {key_of(MEMBER).address})
-    crowd.members.discard(key_of(MEMBER).address)
+    peer_group.members.discard(key_of(MEMBER).address)
     server.network.members_changed()
     assert server.network.peers() == []
     await asyncio.to_thread(peer.read_to_end)
@@ -190,36 +190,36 @@ async def test_9_removed_member(crowd: Crowd) -> None:
 
 
 @pytest.mark.parametrize(("oldest", "newest"), [(2, 2), (2, 9)])
-async def test_10_wrong_version(crowd: Crowd, oldest: int, newest: int) -> None:
+async def test_10_wrong_version(peer_group: PeerGroup, oldest: int, newest: int) -> None:
     """Both sides state their versions. Without a common version, no message is accepted."""
-    server = await crowd.start(SERVER)
+    server = await peer_group.start(SERVER)
     said = await asyncio.to_thread(attempt, server.port, client_context(MEMBER), hello_frame(oldest, newest) + MESSAGE)
     assert said[4:5] in (b"", bytes((FrameKind.HELLO,)))  # the server's hello, or nothing if it closed first
     assert server.events == []
     assert server.network.peers() == []
 
 
-async def test_nothing_before_hello(crowd: Crowd) -> None:
+async def test_nothing_before_hello(peer_group: PeerGroup) -> None:
     """Messages of a member are ignored if its first message is not a hello."""
-    server = await crowd.start(SERVER)
+    server = await peer_group.start(SERVER)
     said = await asyncio.to_thread(attempt, server.port, client_context(MEMBER), MESSAGE + hello_frame())
     assert said[4:5] in (b"", bytes((FrameKind.HELLO,)))
     assert server.events == []
 
 
-async def test_the_dialler_checks_whom_it_reached(crowd: Crowd) -> None:
+async def test_the_dialler_checks_whom_it_reached(peer_group: PeerGroup) -> None:
     """Member 3 answers where member 2 was expected. Its certificate is good, but this session is refused."""
-    other = await crowd.start(3)
-    wrong = await crowd.start(SERVER, knows=[(key_of(2).address, other.network.endpoint)])
-    control = await crowd.start(4, knows=[(key_of(3).address, other.network.endpoint)])
+    other = await peer_group.start(3)
+    wrong = await peer_group.start(SERVER, knows=[(key_of(2).address, other.network.endpoint)])
+    control = await peer_group.start(4, knows=[(key_of(3).address, other.network.endpoint)])
     await until(lambda: control.connected_to() == {key_of(3).address})
     await asyncio.sleep(0.3)  # enough for several attempts by `wrong`
     assert wrong.events == []
     assert other.connected_to() == {key_of(4).address}
 
 
-async def test_versions_that_overlap_agree_on_the_newest_common_one(crowd: Crowd) -> None:
-    server = await crowd.start(SERVER)
+async def test_versions_that_overlap_agree_on_the_newest_common_one(peer_group: PeerGroup) -> None:
+    server = await peer_group.start(SERVER)
     peer = HandMadePeer(server.port, client_context(MEMBER))
     await asyncio.to_thread(peer.begin, hello_frame(1, 5))
     await until(lambda: server.connected_to())
