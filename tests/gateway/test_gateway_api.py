@@ -166,11 +166,11 @@ async def test_a_recount_names_who_lies_and_goes_on_without_them(network: Networ
                     block["receipts"] = [f"{entry[:-1]}{int(entry[-1], 16) ^ 1:x}" for entry in block["receipts"]]
             return result
 
-        for front in network.fronts[:2]:
-            front.tamper = forge
+        for proxy in network.proxies[:2]:
+            proxy.tamper = forge
         shown = (await api.post("/api/votes/verify-blockchain", {"election_id": 1}, Prefer="wait=30")).json()
         assert (shown["valid"], shown["validators"]) == (True, ["validator-3"]), shown
-        network.fronts[2].tamper = forge
+        network.proxies[2].tamper = forge
         shown = (await api.post("/api/votes/verify-blockchain", {"election_id": 1}, Prefer="wait=30")).json()
         assert (shown["status"], shown["valid"]) == ("complete", False)
         assert set(shown["distrusted"]) == {"validator-1", "validator-2", "validator-3"}
@@ -180,7 +180,7 @@ async def test_validators_are_shown_and_probed(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         health = (await api.get("/api/admin/validators/health")).json()
         assert health["summary"] == {"healthy": 3, "total": 3, "health_percentage": 100.0}
-        network.fronts[1].alive = False
+        network.proxies[1].alive = False
         refreshed = (await api.post("/api/admin/validators/refresh-status")).json()
         assert refreshed["message"] == "Validator status refreshed"
         assert [one["status"] for one in refreshed["validators"]] == ["healthy", "unreachable", "healthy"]

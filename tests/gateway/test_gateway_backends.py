@@ -59,7 +59,7 @@ async def test_a_voting_service(network: Network) -> None:
     ):
         work = asyncio.create_task(voting_service(gateway, 60))
         await until(lambda: len(network.node.mempool) > 0, "votes are on their way", 20)
-        network.fronts[0].alive = False  # one validator fails meanwhile
+        network.proxies[0].alive = False  # one validator fails meanwhile
         assert await work == {"Ada": 40, "Grace": 20}
 
 

@@ -38,8 +38,8 @@ CLIENT_KEY = SigningKey(bytes([22] * 32))
 def write_client_toml(network: Network) -> None:
     """Write the settings of `client_settings` to client.toml, in the form that `psephos up` writes."""
     lines = ['genesis = "genesis.json"', 'key = "client.key"', 'master_secret = "secret"']
-    for number, front in enumerate(network.fronts, 1):
-        url = f"http://127.0.0.1:{front.port}"
+    for number, proxy in enumerate(network.proxies, 1):
+        url = f"http://127.0.0.1:{proxy.port}"
         lines += ["[[validators]]", f'node_id = "validator-{number}"', f'rpc_url = "{url}"']
     (network.folder / "client.toml").write_text("\n".join([*lines, "[elections]", "auto_create = true"]))
 

@@ -126,14 +126,14 @@ async def test_two_organisers_get_no_code_in_common_while_the_election_cannot_be
         network.mining = False
         one = asyncio.create_task(issue(api, 3))
         await until(lambda: gateway.book.pending_count, "the codes are on their way")
-        for front in network.fronts:
-            front.tamper = lambda method, result: None if method == "eth_getProof" else result
+        for proxy in network.proxies:
+            proxy.tamper = lambda method, result: None if method == "eth_getProof" else result
         network.mining = True
         codes = await one
         again = await api.post("/api/elections/1/codes", {"count": 3}, Prefer="wait=20")
         assert again.status_code != 201, again.text
-        for front in network.fronts:
-            front.tamper = None
+        for proxy in network.proxies:
+            proxy.tamper = None
         assert not {*codes} & {*await issue(api, 3)}
 
 

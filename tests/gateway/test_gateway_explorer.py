@@ -112,10 +112,10 @@ async def test_a_validator_that_lies_about_blocks_is_not_believed(network: Netwo
                 result[0]["transactions"] = result[0]["transactions"] + ["0x01"]
             return result
 
-        for front in network.fronts:
-            front.tamper = tamper
+        for proxy in network.proxies:
+            proxy.tamper = tamper
         assert (await api.get("/api/blocks")).status_code == 503
-        network.fronts[2].tamper = None
+        network.proxies[2].tamper = None
         page = await api.get("/api/blocks")
         BlockPage.model_validate_json(page.content)
         assert page.status_code == 200

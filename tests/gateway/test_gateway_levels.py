@@ -106,9 +106,9 @@ async def test_every_level_is_entered_and_left_under_load(
         assert (await api.vote("first", wait=20)).status_code == 200
         async with Load(api) as load:
             await enter(api, load, 1)
-            network.fronts[2].alive = False
+            network.proxies[2].alive = False
             await enter(api, load, 2)
-            network.fronts[1].alive = False
+            network.proxies[1].alive = False
             network.mining = False  # no quorum, so the chain stops
             await enter(api, load, 3)
             disk.failing = {"journal"}
@@ -120,9 +120,9 @@ async def test_every_level_is_entered_and_left_under_load(
             await enter(api, load, 4)
             disk.failing = set()
             await enter(api, load, 3)
-            network.fronts[1].alive = network.mining = True
+            network.proxies[1].alive = network.mining = True
             await enter(api, load, 2)
-            network.fronts[2].alive = True
+            network.proxies[2].alive = True
             await enter(api, load, 1)
         await until(lambda: gateway.book.pending_count == 0, "everything is delivered", 30)
         for voter in load.statuses:
@@ -146,7 +146,7 @@ async def test_with_one_validator_of_three_a_vote_is_in_its_mempool_and_the_jour
 ) -> None:
     async with network.gateway() as (gateway, api):
         await api.vote("first", wait=20)
-        network.fronts[1].alive = network.fronts[2].alive = network.mining = False
+        network.proxies[1].alive = network.proxies[2].alive = network.mining = False
         await until(lambda: gateway.level() == 3, "level 3", 20)
         answer = await api.vote("ann", wait=0.3, transaction_id="ann's")
         assert (answer.status_code, answer.json()["status"]) == (202, "pending")
@@ -156,7 +156,7 @@ async def test_with_one_validator_of_three_a_vote_is_in_its_mempool_and_the_jour
         assert check_journal(network.folder / "gateway" / "journal").waiting == 1
         result = (await api.get("/api/votes/results", election_id=1)).json()
         assert (result["total"], result["pending"]) == (1, 1), "what waits is counted apart"
-        network.fronts[1].alive = network.fronts[2].alive = network.mining = True
+        network.proxies[1].alive = network.proxies[2].alive = network.mining = True
         await until(lambda: gateway.book.pending_count == 0, "delivered", 20)
         assert (await api.vote("ann", transaction_id="ann's")).json()["status"] == "confirmed"
 

@@ -30,7 +30,7 @@ def boaster(ahead: int) -> Any:
 
 @pytest.mark.parametrize("ahead", [1, 500, 1_000_000])
 async def test_who_boasts_of_blocks_and_serves_none_does_not_stop_the_others(network: Network, ahead: int) -> None:
-    network.fronts[0].tamper = boaster(ahead)
+    network.proxies[0].tamper = boaster(ahead)
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
         loop = asyncio.get_running_loop()
@@ -47,7 +47,7 @@ async def test_a_liar_is_followed_when_nobody_else_is_alive(network: Network) ->
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
         gateway.pool.validators[0].faults = 3  # a validator that failed before, and was repaired
-        network.fronts[1].alive = network.fronts[2].alive = False
+        network.proxies[1].alive = network.proxies[2].alive = False
         await until(lambda: gateway.pool.reachable_count() == 1, "two are gone")
         # Mine two blocks: the first may arrive through a poll sent before the failures; the second needs a new poll.
         for _ in range(2):
@@ -69,7 +69,7 @@ def forging(*methods: str) -> Any:
 
 
 async def test_one_who_forges_proofs_is_passed_over(network: Network) -> None:
-    network.fronts[0].tamper = forging("eth_getProof")
+    network.proxies[0].tamper = forging("eth_getProof")
     async with network.gateway() as (gateway, api):
         for one in gateway.pool.validators[1:]:
             one.latency_ms = 1e6  # so the liar is asked first
@@ -87,8 +87,8 @@ async def test_nobody_makes_up_what_an_election_is(network: Network) -> None:
             return result
         return "0x" + encode(DEFINITION, definition).hex()
 
-    for front in network.fronts:
-        front.tamper = lie
+    for proxy in network.proxies:
+        proxy.tamper = lie
     async with network.gateway() as (_, api):
         made = {"election_id": 1, "title": "Lunch", "options": ["soup", "bread"]}
         assert (await api.post("/api/elections", made, Prefer="wait=20")).json()["state"] == "open"
@@ -112,14 +112,14 @@ async def test_one_who_names_another_block_is_no_witness(network: Network) -> No
                 return "0x" + encode(["bool", BALLOT], [True, stored]).hex()
             return result | {"blockNumber": "0x1"} if method == "eth_getTransactionReceipt" and result else result
 
-        network.fronts[0].tamper = lie
+        network.proxies[0].tamper = lie
         query = {"election_id": 1, "transaction_id": "nobody's"}
         assert (await api.get("/api/votes/transaction-status", **query)).json()["status"] == "unknown"
         by_hash = await api.get(
             "/api/votes/transaction-status", election_id=1, transaction_id=record["transaction_hash"]
         )
         assert by_hash.json()["block_hash"] == record["block_hash"]
-        network.fronts[1].tamper = lie
+        network.proxies[1].tamper = lie
         query["transaction_id"] = "nobody's"
         assert (await api.get("/api/votes/transaction-status", **query)).status_code == 503, "one witness is no quorum"
         item = gateway.book.ballot_by_record_id(bytes.fromhex(record["record_id"][2:]))
@@ -159,11 +159,11 @@ JUNK = [
 async def test_who_answers_with_junk_stops_nobody(network: Network, junk: bytes) -> None:
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
-        network.fronts[0].junk = junk
+        network.proxies[0].junk = junk
         assert (await api.vote("bob", wait=20)).status_code == 200
         await until(lambda: not gateway.pool.validators[0].reachable, "its junk is seen")
         assert (await api.vote("eve", wait=20)).status_code == 200
-        network.fronts[0].junk = None
+        network.proxies[0].junk = None
         await until(lambda: gateway.pool.validators[0].reachable, "it is asked again")
         assert (await api.vote("dan", wait=20)).status_code == 200
         assert all(not task.done() for task in (gateway.follower._task, *gateway._sender._tasks) if task is not None)
@@ -172,7 +172,7 @@ async def test_who_answers_with_junk_stops_nobody(network: Network, junk: bytes)
 async def test_no_answer_is_read_without_end(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     async with network.gateway() as (gateway, _):
         monkeypatch.setattr(gateway._rpc, "_answer_bytes_max", 1 << 20)
-        network.fronts[0].junk = b" " * (2 << 20)
+        network.proxies[0].junk = b" " * (2 << 20)
         told = "more than 1048576 bytes"  # wait for the new limit: earlier calls may still report the old limit
         await until(lambda: told in (gateway.pool.validators[0].last_error or ""), "the answer is given up")
 
@@ -186,14 +186,14 @@ async def test_one_who_shows_another_voters_ballot_is_no_witness(network: Networ
         data = ABIS["Elections"].encode_call("ballotByNullifier", 1, bob)
         asked = {"to": "0x" + ADDRESSES["Elections"].hex(), "data": "0x" + data.hex()}
         bobs: Any = await gateway.pool.ask("eth_call", (asked, "latest"))
-        network.fronts[0].tamper = lambda method, result: bobs if method == "eth_call" else result
+        network.proxies[0].tamper = lambda method, result: bobs if method == "eth_call" else result
         gateway.pool.validators[0].latency_ms = 0.0
         found = await gateway.chain.ballot(1, nullifier=ann)
         assert isinstance(found.record if found else None, Ballot)
         assert found is not None
         assert getattr(found.record, "nullifier", b"") == ann
-        for front in network.fronts:
-            front.tamper = network.fronts[0].tamper
+        for proxy in network.proxies:
+            proxy.tamper = network.proxies[0].tamper
         with pytest.raises(NoValidator, match="wrongly claims that the ballot"):
             await gateway.chain.ballot(1, nullifier=ann)
 
@@ -201,7 +201,7 @@ async def test_one_who_shows_another_voters_ballot_is_no_witness(network: Networ
 async def test_one_who_forges_the_nonces_proof_keeps_nobody_from_sending(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    network.fronts[0].tamper = forging("eth_getProof")
+    network.proxies[0].tamper = forging("eth_getProof")
     monkeypatch.setattr(Pool, "ordered", lambda self: list(self.validators))  # asks the liar first
     async with network.gateway() as (_, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
@@ -216,11 +216,11 @@ async def test_no_height_or_address_is_believed_that_cannot_be(network: Network)
     lies: list[dict[str, object]] = [{"height": hex(1 << 70)}, {"height": "-0x1"}, {"address": "0x" + "00" * 21}]
     async with network.gateway() as (gateway, api):
         for lie in lies:
-            network.fronts[0].tamper = saying(lie)
+            network.proxies[0].tamper = saying(lie)
             await until(lambda: not gateway.pool.validators[0].reachable, "it is not believed")
             health = await api.get("/api/admin/validators/health")
             assert health.json()["validators"][0]["status"] == "unreachable"
-            network.fronts[0].tamper = None
+            network.proxies[0].tamper = None
             await until(lambda: gateway.pool.validators[0].reachable, "it is asked again")
 
 
@@ -228,8 +228,8 @@ async def test_nobody_makes_up_which_elections_there_are(network: Network) -> No
     async with network.gateway() as (_, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
         ids = encode(["uint256[]"], [[5, 6, 7]])
-        for front in network.fronts:
-            front.tamper = lambda method, result: "0x" + ids.hex() if method == "eth_call" else result
+        for proxy in network.proxies:
+            proxy.tamper = lambda method, result: "0x" + ids.hex() if method == "eth_call" else result
         page = (await api.get("/api/elections")).json()
         assert ([one["election_id"] for one in page["elections"]], page["total"]) == ([1], 1)
 
@@ -243,9 +243,9 @@ async def test_nobody_leaves_anchors_out_of_the_list(network: Network, monkeypat
         await until(lambda: gateway.book.pending_count == 0, "all are final")
         monkeypatch.setattr(Pool, "ordered", lambda self: list(self.validators))  # asks the liar first
         nothing = "0x" + encode(["(uint256,bytes32,bytes32,uint64,string,uint64)[]"], [[]]).hex()
-        network.fronts[0].tamper = lambda method, result: nothing if method == "eth_call" else result
+        network.proxies[0].tamper = lambda method, result: nothing if method == "eth_call" else result
         page = (await api.get("/v1/anchors")).json()
         assert sorted(one["batch_id"] for one in page["anchors"]) == sorted(batches)
-        for front in network.fronts:
-            front.tamper = network.fronts[0].tamper
+        for proxy in network.proxies:
+            proxy.tamper = network.proxies[0].tamper
         assert (await api.get("/v1/anchors")).status_code == 503

@@ -287,8 +287,8 @@ async def test_no_lie_gets_into_a_receipt(network: Network, method: str) -> None
         told = refused = 0
         for seed in range(5):
             liar = Liar(seed, method)
-            for front in network.fronts:
-                front.tamper = liar
+            for proxy in network.proxies:
+                proxy.tamper = liar
             app = make_app(running)  # use a new app, because the old one has cached the honest answers
             running.chain._blocks.clear()
             for (where, query), truth in zip(requests, honest, strict=True):
@@ -303,7 +303,7 @@ async def test_no_lie_gets_into_a_receipt(network: Network, method: str) -> None
             except NoValidator:
                 refused += 1
             told += liar.told
-            network.fronts[2].tamper = None
+            network.proxies[2].tamper = None
             assert running.follower.head.header.number == head, "the head that was verified stays"
             if method not in ("eth_call", "eth_getBlockByHash", "eth_getTransactionReceipt"):
                 assert verify_head(await honestly(with_logs, head), network.node.chain.domain)

@@ -143,12 +143,12 @@ def _recipients(network: Network) -> set[bytes]:
 async def test_transactions_that_validators_lose_are_sent_again(network: Network) -> None:
     async with network.gateway() as (_, api):
         await api.vote("zero")
-        for front in network.fronts:
-            front.swallows = True
+        for proxy in network.proxies:
+            proxy.drops_transactions = True
         pending = await api.vote("one", wait=0.3)
         assert pending.status_code == 202
-        for front in network.fronts:
-            front.swallows = False
+        for proxy in network.proxies:
+            proxy.drops_transactions = False
         assert (await api.vote("one")).json()["status"] == "confirmed"
     assert tally(network).total == 2
 
@@ -191,13 +191,13 @@ def _lie_in(part: str) -> Any:
 
 @pytest.mark.parametrize("part", ["seals", "certificate", "header", "transactions", "receipts"])
 async def test_a_liar_makes_nothing_confirmed_and_an_honest_validator_is_enough(network: Network, part: str) -> None:
-    for front in network.fronts:
-        front.tamper = _lie_in(part)
+    for proxy in network.proxies:
+        proxy.tamper = _lie_in(part)
     async with network.gateway() as (gateway, api):
         answer = await api.vote("ann", wait=0.5)
         assert answer.status_code == 202, answer.text
         assert gateway.follower.head.header.number == 0
-        network.fronts[1].tamper = None
+        network.proxies[1].tamper = None
         await until(lambda: gateway.book.pending_count == 0, "confirmed by the honest one", 15)
         assert (await api.vote("ann")).json()["status"] == "confirmed"
 
@@ -212,11 +212,11 @@ async def test_false_results_are_not_passed_on(network: Network) -> None:
                     slot["proof"] = [_flip(node, len(node) - 2) for node in slot["proof"]]
             return result
 
-        for front in network.fronts:
-            front.tamper = tamper
+        for proxy in network.proxies:
+            proxy.tamper = tamper
         lied = await api.get("/api/votes/results", election_id=1)
         assert lied.status_code == 503 or lied.json()["stale"], "nothing is told, or what was proven before"
-        network.fronts[0].tamper = network.fronts[1].tamper = network.fronts[2].tamper = None
+        network.proxies[0].tamper = network.proxies[1].tamper = network.proxies[2].tamper = None
         assert (await api.get("/api/votes/results", election_id=1)).json()["total"] == 1
 
 

@@ -88,7 +88,7 @@ async def test_a_validator_that_is_cut_off_delays_no_vote(network: Network) -> N
     """The gateway stops following a validator that is cut off, and follows the others."""
     async with network.gateway() as (gateway, api):
         assert (await api.vote("first", wait=20)).status_code == 200
-        for front in network.fronts:
+        for proxy in network.proxies:
             left_at = network.node.chain.head.number
 
             def cut_off(method: str, result: Any, height: int = left_at) -> Any:
@@ -96,13 +96,13 @@ async def test_a_validator_that_is_cut_off_delays_no_vote(network: Network) -> N
                     return result | {"peers": [], "height": hex(height)}
                 return [] if method == "poa_getBlocks" else result
 
-            front.tamper = cut_off
+            proxy.tamper = cut_off
             await until(lambda: gateway.level() == 2, "it does not count", 20)
             assert (await api.get("/ready", max_level=1)).status_code == 503
             assert (await api.get("/ready")).json()["validators"] == 2
             began_s = asyncio.get_running_loop().time()
             for number in range(5):
-                assert (await api.vote(f"{front.address}-{number}", wait=20)).status_code == 200
+                assert (await api.vote(f"{proxy.address}-{number}", wait=20)).status_code == 200
             assert asyncio.get_running_loop().time() - began_s < 5 * 2
-            front.tamper = None
+            proxy.tamper = None
             await until(lambda: gateway.level() == 1, "it counts again", 20)

@@ -101,22 +101,22 @@ async def test_validators_that_hang_keep_no_caller_waiting(network: Network, mon
     rpc = ValidatorCallsConfig(probe_interval_ms=50, poll_ms=300, resend_ms=150, timeout_ms=1000)
     async with network.gateway(rpc=rpc) as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
-        network.fronts[0].hangs = True
+        network.proxies[0].hangs = True
         await until(lambda: gateway.pool.reachable_count() == 2, "one is found to hang", 20)
         begin = loop.time()
         for _ in range(5):
             unknown = await api.get("/api/votes/transaction-status", election_id=1, transaction_id="nobody's")
             assert unknown.json()["status"] == "unknown"
         assert loop.time() - begin < 4, "who hangs is not asked each time"
-        for front in network.fronts:
-            front.hangs = True
+        for proxy in network.proxies:
+            proxy.hangs = True
         begin = loop.time()
         made = {"batch_id": str(uuid.uuid4()), "merkle_root": "ab" * 32, "product_count": 1}
         assert (await api.post("/v1/anchor", made)).status_code == 202
         assert (await api.vote("bob", wait=0)).status_code == 202
         assert loop.time() - begin < 4, "what is durable is acknowledged, whatever the validators do"
-        for front in network.fronts:
-            front.hangs = False
+        for proxy in network.proxies:
+            proxy.hangs = False
         await until(lambda: gateway.book.pending_count == 0, "both are delivered", 40)
 
 

@@ -67,7 +67,7 @@ def anchor(node: LoneNode, batch: bytes, count: int = 4, algorithm: str = "sha25
 
 
 def urls(network: Network) -> list[str]:
-    return [f"http://127.0.0.1:{front.port}" for front in network.fronts]
+    return [f"http://127.0.0.1:{proxy.port}" for proxy in network.proxies]
 
 
 def source(network: Network) -> Source:

@@ -41,7 +41,7 @@ async def public() -> AsyncIterator[tuple[LoneNode, str]]:
 @pytest.fixture
 async def trial(network: Network, public: tuple[LoneNode, str], begin: Callable[..., Trial]) -> AsyncIterator[Trial]:
     """A publisher from the network to the public chain."""
-    nodes = [ValidatorNode("one", f"http://127.0.0.1:{network.fronts[0].port}", "")]
+    nodes = [ValidatorNode("one", f"http://127.0.0.1:{network.proxies[0].port}", "")]
     source = Source(network.node.chain.genesis, nodes)
     one = begin(public[1])
     async with source.running():

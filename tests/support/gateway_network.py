@@ -38,7 +38,7 @@ SECRET = bytes([5] * 32)
 Tamper = Callable[[str, Any], Any]  # (method, real result) → answered result
 
 
-class Front:
+class ValidatorProxy:
     """A proxy that plays one validator's JSON-RPC, with faults."""
 
     def __init__(self, number: int, behind: str, client: httpx.AsyncClient) -> None:
@@ -48,7 +48,7 @@ class Front:
         self._server: asyncio.Server | None = None
         self.port = 0
         self.alive = True
-        self.swallows = False  # accepts transactions, but loses them
+        self.drops_transactions = False  # accepts transactions, but loses them
         self.hangs = False  # accepts calls, but never answers
         self.tamper: Tamper | None = None
         self.junk: bytes | None = None  # the answer to every call, if set
@@ -79,7 +79,7 @@ class Front:
         if self.junk is not None:
             return web.Response(body=self.junk, content_type="application/json")
         calls = document if isinstance(document, list) else [document]
-        if self.swallows and calls[0]["method"] == "eth_sendRawTransaction":
+        if self.drops_transactions and calls[0]["method"] == "eth_sendRawTransaction":
             answers: Any = [{"jsonrpc": "2.0", "id": call["id"], "result": "0x" + "00" * 32} for call in calls]
         else:
             headers = {"X-Request-Id": request.headers.get("X-Request-Id", "")}
@@ -168,24 +168,24 @@ class Network:
         self.node = LoneNode(rules=rules)
         self.client = client
         self.folder = folder
-        self.fronts: list[Front] = []
+        self.proxies: list[ValidatorProxy] = []
         self._server = RpcServer(self.node, ("127.0.0.1", 0))
         self._miner: asyncio.Task[None] | None = None
         self.mining = True
 
     async def start(self) -> None:
         host, port = await self._server.start()
-        self.fronts = [Front(number, f"http://{host}:{port}", self.client) for number in range(3)]
-        for front in self.fronts:
-            await front.start()
+        self.proxies = [ValidatorProxy(number, f"http://{host}:{port}", self.client) for number in range(3)]
+        for proxy in self.proxies:
+            await proxy.start()
         self._miner = asyncio.create_task(self._mine())
 
     async def stop(self) -> None:
         assert self._miner is not None
         self._miner.cancel()
         await asyncio.wait((self._miner,))
-        for front in self.fronts:
-            await front.stop()
+        for proxy in self.proxies:
+            await proxy.stop()
         await self._server.stop()
 
     async def _mine(self) -> None:
@@ -205,8 +205,8 @@ class Network:
             state=folder / "verified.json",
             publications=folder / "publications",
             validators=tuple(
-                ValidatorConfig(name=f"validator-{n}", rpc_url=f"http://127.0.0.1:{front.port}")
-                for n, front in enumerate(self.fronts, 1)
+                ValidatorConfig(name=f"validator-{n}", rpc_url=f"http://127.0.0.1:{proxy.port}")
+                for n, proxy in enumerate(self.proxies, 1)
             ),
             **{
                 "elections": ElectionsConfig(auto_create=True),
@@ -237,12 +237,12 @@ class Network:
             await gateway.stop()
 
     def kill_all(self) -> None:
-        for front in self.fronts:
-            front.alive = False
+        for proxy in self.proxies:
+            proxy.alive = False
 
     def revive_all(self) -> None:
-        for front in self.fronts:
-            front.alive = True
+        for proxy in self.proxies:
+            proxy.alive = True
 
 
 async def until(condition: Callable[[], object], what: str, within_s: float = 10) -> None:
@@ -265,8 +265,8 @@ def client_settings(network: Network, secret_key: bytes = bytes([8] * 32)) -> Cl
         (network.folder / name).write_text("0x" + secret.hex() + "\n")
         (network.folder / name).chmod(0o600)
     nodes = tuple(
-        ValidatorNode(f"validator-{n}", f"http://127.0.0.1:{front.port}", "")
-        for n, front in enumerate(network.fronts, 1)
+        ValidatorNode(f"validator-{n}", f"http://127.0.0.1:{proxy.port}", "")
+        for n, proxy in enumerate(network.proxies, 1)
     )
     folder = network.folder
     return ClientConfig(
