@@ -13,7 +13,7 @@ from gateway.api.fast_records import ANCHOR, SUBMIT, FastRecordHandler
 from gateway.config import ApiKeyConfig, LimitsConfig, RatesConfig
 from gateway.elections import registry
 from gateway.server import HttpServer, make_app
-from tests.support.gateway_network import Network, judge, key_for, until
+from tests.support.gateway_network import Network, key_for, openapi_checker, until
 from tests.support.raw_requests import JSON, ROUTED, answer_of, opened, post, request
 from tests.support.records import FragileDisk
 
@@ -160,7 +160,7 @@ async def test_what_is_unusual_goes_the_usual_way(network: Network, fast_lane: l
     async with network.gateway("plain") as (_, api):
         await api.vote("first")
         answer = await network.client.post(api.url + SUBMIT, content=b'{"voter_id":', headers=JSON)
-        judge().check(answer)
+        openapi_checker().check(answer)
         assert answer.status_code == 400
         assert (await api.vote("x", wait=0)).status_code == 202
         body = {"voter_id": "y", "election_id": 1, "choice": 0}

@@ -11,7 +11,7 @@ import pytest
 from gateway.config import ApiKeyConfig, load_config
 from gateway.server import OPERATIONS
 from serving.settings import ConfigError
-from tests.support.gateway_network import Caller, Network, judge, key_for
+from tests.support.gateway_network import Caller, Network, key_for, openapi_checker
 
 VOTE = {"voter_id": "ann", "election_id": 1, "choice": 0}
 POSTS = [one.path for one in OPERATIONS if one.method == "POST"]
@@ -43,7 +43,7 @@ async def send(api: Caller, method: str, path: str, content: bytes | None, **hea
     """Send a request with these headers, and check the answer against its schema."""
     shown = {name.replace("_", "-"): value for name, value in headers.items()}
     answer = await api._client.request(method, api.url + path, content=content, headers=shown)
-    judge().check(answer)
+    openapi_checker().check(answer)
     return answer
 
 

@@ -94,7 +94,7 @@ class ValidatorProxy:
         return web.json_response(answers if isinstance(document, list) else answers[0])
 
 
-class Documented:
+class OpenApiChecker:
     """Checks each answer against the OpenAPI document."""
 
     def __init__(self) -> None:
@@ -127,9 +127,9 @@ class Documented:
 
 
 @cache
-def judge() -> Documented:
+def openapi_checker() -> OpenApiChecker:
     """The checker of answers, shared by all tests."""
-    return Documented()
+    return OpenApiChecker()
 
 
 class Caller:
@@ -143,7 +143,7 @@ class Caller:
         headers: Any = query.pop("headers", None)
         params = {name: str(value) for name, value in query.items() if value is not None}
         answer = await self._client.get(self.url + path, params=params, headers=headers)
-        judge().check(answer)
+        openapi_checker().check(answer)
         return answer
 
     async def post(self, path: str, body: object = None, **headers: str) -> httpx.Response:
@@ -153,7 +153,7 @@ class Caller:
             headers = {"Content-Type": "application/json"} | headers
             content = body if isinstance(body, bytes) else orjson.dumps(body)
             answer = await self._client.post(self.url + path, content=content, headers=headers)
-        judge().check(answer)
+        openapi_checker().check(answer)
         return answer
 
     async def vote(self, voter: object, choice: object = 0, *, wait: float = 5, **more: object) -> httpx.Response:
