@@ -48,11 +48,11 @@ kubectl delete namespace --ignore-not-found org-1 org-2 org-3
 
 
 def say(text: str) -> None:
-    """Print a line for the person who runs the trial."""
+    """Print a line for the person who runs the test."""
     print(text, flush=True)  # noqa: T201
 
 
-class Trial:
+class KubernetesHarness:
     """The cluster, a folder with the network's files, and the votes that are cast during each failure."""
 
     def __init__(self, folder: Path, engine: str | None) -> None:
@@ -133,36 +133,36 @@ class Trial:
             subprocess.run([*link, "up"], check=True)
 
 
-async def play(trial: Trial) -> None:
-    """Run every step of the trial, in order."""
-    trial.page("From nothing to a network", after_first=OLDER_RULES)
-    await trial.votes("in peace", 10)
+async def run_steps(harness: KubernetesHarness) -> None:
+    """Run every step of the test, in order."""
+    harness.page("From nothing to a network", after_first=OLDER_RULES)
+    await harness.votes("in peace", 10)
     kill = "kubectl delete pod validator-2 --grace-period=0 --force"
-    await trial.votes("a validator's pod killed", 30, lambda: trial.shell(kill))
-    if trial.engine:
-        await trial.votes("a host cut off for 20 s, with all that it has", 45, trial.cut_off)
-    await trial.votes("a validator's volume lost", 45, lambda: trial.page("When something is lost"))
+    await harness.votes("a validator's pod killed", 30, lambda: harness.shell(kill))
+    if harness.engine:
+        await harness.votes("a host cut off for 20 s, with all that it has", 45, harness.cut_off)
+    await harness.votes("a validator's volume lost", 45, lambda: harness.page("When something is lost"))
     restart = "kubectl rollout restart statefulset/{0} && kubectl rollout status statefulset/{0} --timeout=5m"
-    await trial.votes("rolling restart of the validators", 90, lambda: trial.shell(restart.format("validator")))
-    await trial.votes("newer rules decided, and in force", 45, lambda: trial.shell(NEWER_RULES))
-    await trial.votes("rolling restart of two gateways", 45, lambda: trial.shell(restart.format("gateway")))
-    await trial.votes("a host drained, and back after 10 s", 45, lambda: trial.shell(DRAIN))
-    trial.shell(ONE_GATEWAY)
-    await trial.votes("restart of a single gateway", 45, lambda: trial.shell("kubectl delete pod gateway-1"))
-    await trial.votes("a third gateway added", 45, lambda: trial.page("More gateways"))
-    if trial.engine:
-        await trial.votes("a host lost for good", 60, lambda: trial.cut_off(for_good=True))
-    trial.shell("helm uninstall psephos --wait")
-    trial.page("Several organisations")
-    await trial.votes("three organisations, each with a validator", 10, organisation="org-1")
+    await harness.votes("rolling restart of the validators", 90, lambda: harness.shell(restart.format("validator")))
+    await harness.votes("newer rules decided, and in force", 45, lambda: harness.shell(NEWER_RULES))
+    await harness.votes("rolling restart of two gateways", 45, lambda: harness.shell(restart.format("gateway")))
+    await harness.votes("a host drained, and back after 10 s", 45, lambda: harness.shell(DRAIN))
+    harness.shell(ONE_GATEWAY)
+    await harness.votes("restart of a single gateway", 45, lambda: harness.shell("kubectl delete pod gateway-1"))
+    await harness.votes("a third gateway added", 45, lambda: harness.page("More gateways"))
+    if harness.engine:
+        await harness.votes("a host lost for good", 60, lambda: harness.cut_off(for_good=True))
+    harness.shell("helm uninstall psephos --wait")
+    harness.page("Several organisations")
+    await harness.votes("three organisations, each with a validator", 10, organisation="org-1")
 
 
 def main(arguments: list[str]) -> int:
-    """Run the trial; return 0 if all steps pass, and also (with a message) if no cluster is available."""
+    """Run the test; return 0 if all steps pass, and also (with a message) if no cluster is available."""
     if arguments[:1] == ["--votes"]:
         url, key, election, seconds = arguments[1:]
         voting = Voting(url, key, int(election), float(seconds)).run()
-        say(asyncio.run(asyncio.wait_for(voting, float(seconds) + 600)))  # exit even if the trial has failed
+        say(asyncio.run(asyncio.wait_for(voting, float(seconds) + 600)))  # exit even if the test has failed
         return 0
     engine = str(Path(arguments[0]).resolve()) if arguments else None
     found = subprocess.run([engine, "up"] if engine else ["sh", "-c", "kubectl version"], check=False).returncode
@@ -173,14 +173,14 @@ def main(arguments: list[str]) -> int:
         if engine:
             subprocess.run([engine, "load", "psephos:latest"], check=True)
         with tempfile.TemporaryDirectory() as folder:
-            trial = Trial(Path(folder), engine)
-            if trial.shell("kubectl get secret --ignore-not-found validator-keys"):
+            harness = KubernetesHarness(Path(folder), engine)
+            if harness.shell("kubectl get secret --ignore-not-found validator-keys"):
                 say("test-kubernetes: the cluster holds a network already, which is left alone")
                 return 1
             try:
-                asyncio.run(play(trial))
+                asyncio.run(run_steps(harness))
             finally:
-                trial.shell(LEFT_BEHIND)
+                harness.shell(LEFT_BEHIND)
     finally:
         if engine:
             subprocess.run([engine, "down"], check=False)

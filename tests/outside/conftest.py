@@ -16,7 +16,7 @@ import pytest
 from chain.rules import NEWEST
 from tests.support.databases import Database
 from tests.support.gateway_network import Network
-from tests.support.publishing import Trial
+from tests.support.publishing import PublisherHarness
 
 SERVER_ROLE = "postgres"  # Debian's package creates this user; the server refuses to run as root
 
@@ -32,17 +32,17 @@ async def network(tmp_path: Path) -> AsyncIterator[Network]:
 
 
 @pytest.fixture
-async def begin(tmp_path: Path) -> AsyncIterator[Callable[..., Trial]]:
+async def begin(tmp_path: Path) -> AsyncIterator[Callable[..., PublisherHarness]]:
     """A factory for test publishers. Call it with the endpoint URLs, plus any settings as keywords."""
-    trials: list[Trial] = []
+    harnesses: list[PublisherHarness] = []
 
-    def make(*urls: str, **settings: Any) -> Trial:
-        trials.append(Trial(tmp_path / f"publisher-{len(trials)}", urls, **settings))
-        return trials[-1]
+    def make(*urls: str, **settings: Any) -> PublisherHarness:
+        harnesses.append(PublisherHarness(tmp_path / f"publisher-{len(harnesses)}", urls, **settings))
+        return harnesses[-1]
 
     yield make
-    for trial in trials:
-        await trial.close()
+    for harness in harnesses:
+        await harness.close()
 
 
 @pytest.fixture(scope="session")

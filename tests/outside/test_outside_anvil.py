@@ -14,12 +14,12 @@ from chain.transaction import decode_transaction
 from merkle.keccak import keccak256
 from outside.publish.fees import GWEI
 from tests.support.processes import ROOT, free_ports
-from tests.support.publishing import KEY, Trial
+from tests.support.publishing import KEY, PublisherHarness
 
 BINARY = ROOT / "tests/clients/node_modules/@foundry-rs/anvil-linux-amd64/bin/anvil"
 ACCOUNT = "0x" + KEY.address.hex()
 Lie = Callable[[Any], Any]
-Begin = Callable[..., Trial]
+Begin = Callable[..., PublisherHarness]
 
 
 class Anvil:
@@ -94,112 +94,114 @@ async def front(anvil: Anvil) -> AsyncIterator[Callable[..., Any]]:
 
 
 async def test_a_block_is_published_and_shown(anvil: Anvil, begin: Begin) -> None:
-    trial = begin(anvil.url)
-    assert (await trial.step(0)).startswith("sent block 1000")
-    assert await trial.step(1) == "waiting until a public block includes the hash of block 1000"
+    harness = begin(anvil.url)
+    assert (await harness.step(0)).startswith("sent block 1000")
+    assert await harness.step(1) == "waiting until a public block includes the hash of block 1000"
     await anvil.mine()
-    assert "not final yet" in await trial.step(2)
+    assert "not final yet" in await harness.step(2)
     await anvil.mine(6)
-    assert (await trial.step(3)).startswith("✓ published block 1000")
-    (found,) = trial.published()
+    assert (await harness.step(3)).startswith("✓ published block 1000")
+    (found,) = harness.published()
     assert found.named.height == 1000
     assert found.sender == KEY.address
     block = await anvil("eth_getBlockByNumber", hex(found.block_number), False)
     assert (block["hash"], block["timestamp"]) == ("0x" + found.block_hash.hex(), hex(found.timestamp))
     receipt = await anvil("eth_getTransactionReceipt", "0x" + found.transaction_hash.hex())
     assert (receipt["gasUsed"], receipt["effectiveGasPrice"]) == (hex(found.gas_used), hex(found.gas_price))
-    assert "no new records" in await trial.step(4)
-    trial.height = 1001
-    assert (await trial.step(5)).startswith("sent block 1001")
+    assert "no new records" in await harness.step(4)
+    harness.height = 1001
+    assert (await harness.step(5)).startswith("sent block 1001")
 
 
 async def test_fees_rise_beyond_the_offer_and_beyond_the_cap(anvil: Anvil, begin: Begin) -> None:
-    trial = begin(anvil.url)
-    await trial.step(0)
-    trial.height = 1500  # when the transaction is replaced, the new one names this block
-    assert await trial.step(50) == "waiting until a public block includes the hash of block 1000"
-    assert (await trial.step(100)).startswith("sent block 1500")
+    harness = begin(anvil.url)
+    await harness.step(0)
+    harness.height = 1500  # when the transaction is replaced, the new one names this block
+    assert await harness.step(50) == "waiting until a public block includes the hash of block 1000"
+    assert (await harness.step(100)).startswith("sent block 1500")
     await anvil.mine(1, base_fee_gwei=200)
-    trial.height = 2000
-    assert (await trial.step(101)).startswith("sent block 2000")  # anvil dropped the transaction whose fee was too low
+    harness.height = 2000
+    assert (await harness.step(101)).startswith(
+        "sent block 2000"
+    )  # anvil dropped the transaction whose fee was too low
     await anvil.mine(7, base_fee_gwei=180)
-    assert (await trial.step(102)).startswith("✓ published block 2000")
+    assert (await harness.step(102)).startswith("✓ published block 2000")
     await anvil.mine(1, base_fee_gwei=600)
-    trial.height = 3000
-    assert "fee_max_gwei = 500" in await trial.step(200)
+    harness.height = 3000
+    assert "fee_max_gwei = 500" in await harness.step(200)
     await anvil.mine(1, base_fee_gwei=10)
-    assert (await trial.step(201)).startswith("sent block 3000")
+    assert (await harness.step(201)).startswith("sent block 3000")
     await anvil.mine(7)
-    await trial.step(202)
-    assert [one.named.height for one in trial.published()] == [2000, 3000]
+    await harness.step(202)
+    assert [one.named.height for one in harness.published()] == [2000, 3000]
 
 
 async def test_killed_between_signing_and_sending(anvil: Anvil, begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
-    trial = begin(anvil.url)
+    harness = begin(anvil.url)
 
     async def die(_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(trial.publisher, "_broadcast", die)
+    monkeypatch.setattr(harness.publisher, "_broadcast", die)
     with pytest.raises(KeyboardInterrupt):
-        await trial.step(0)
-    trial.open()
-    await trial.step(1)  # sends the same bytes again
+        await harness.step(0)
+    harness.open()
+    await harness.step(1)  # sends the same bytes again
     await anvil.mine(7)
-    trial.open()
-    assert (await trial.step(2)).startswith("✓ published block 1000")
+    harness.open()
+    assert (await harness.step(2)).startswith("✓ published block 1000")
     assert await anvil("eth_getTransactionCount", ACCOUNT, "latest") == "0x1"
 
 
 async def test_the_state_is_lost_with_a_transaction_in_flight(anvil: Anvil, begin: Begin) -> None:
-    trial = begin(anvil.url)
-    await trial.step(0)
-    trial.config.state.unlink()
-    trial.height = 1600
-    trial.open()
+    harness = begin(anvil.url)
+    await harness.step(0)
+    harness.config.state.unlink()
+    harness.height = 1600
+    harness.open()
     # The forgotten transaction is still pending with the same nonce, so step 1 is refused. Step 2 raises the fee.
-    assert "refused" in await trial.step(1)
-    assert (await trial.step(2)).startswith("sent block 1600")
+    assert "refused" in await harness.step(1)
+    assert (await harness.step(2)).startswith("sent block 1600")
     await anvil.mine(7)
-    await trial.step(3)
-    assert [one.named.height for one in trial.published()] == [1600]
+    await harness.step(3)
+    assert [one.named.height for one in harness.published()] == [1600]
 
 
 async def test_a_reorganisation_removes_it_and_a_pool_forgets_it(anvil: Anvil, begin: Begin) -> None:
-    trial = begin(anvil.url)
-    await trial.step(0)
+    harness = begin(anvil.url)
+    await harness.step(0)
     await anvil("anvil_dropAllTransactions")
-    await trial.step(1)
+    await harness.step(1)
     await anvil.mine(2)
-    assert "not final yet" in await trial.step(2)
+    assert "not final yet" in await harness.step(2)
     await anvil("anvil_reorg", 2, [])
-    await trial.step(3)
+    await harness.step(3)
     await anvil.mine(7)
-    assert (await trial.step(4)).startswith("✓ published block 1000")
-    assert len(trial.published()) == 1
+    assert (await harness.step(4)).startswith("✓ published block 1000")
+    assert len(harness.published()) == 1
 
 
 async def test_there_is_no_money(anvil: Anvil, begin: Begin) -> None:
     key = SigningKey(keccak256(b"poor"))
-    trial = begin(anvil.url, key=key)
-    assert "waiting for money" in await trial.step(0)
-    assert trial.publisher.affordable == 0
+    harness = begin(anvil.url, key=key)
+    assert "waiting for money" in await harness.step(0)
+    assert harness.publisher.affordable == 0
     await anvil("anvil_setBalance", "0x" + key.address.hex(), hex(10**18))
-    assert (await trial.step(1)).startswith("sent")
-    assert trial.publisher.affordable > 10
+    assert (await harness.step(1)).startswith("sent")
+    assert harness.publisher.affordable > 10
 
 
 async def test_somebody_else_has_the_key(anvil: Anvil, begin: Begin, caplog: pytest.LogCaptureFixture) -> None:
-    trial = begin(anvil.url)
-    await trial.step(0)
+    harness = begin(anvil.url)
+    await harness.step(0)
     await anvil("anvil_dropAllTransactions")
     await anvil("eth_sendTransaction", {"from": ACCOUNT, "to": ACCOUNT, "value": "0x1", "gas": "0x5208"})
     await anvil.mine(7)
-    assert "somebody else" in await trial.step(1)
+    assert "somebody else" in await harness.step(1)
     assert "use a new key" in caplog.text
-    await trial.step(2)
+    await harness.step(2)
     await anvil.mine(7)
-    assert (await trial.step(3)).startswith("✓ published")
+    assert (await harness.step(3)).startswith("✓ published")
 
 
 async def test_one_of_three_endpoints_lies_and_then_is_down(
@@ -213,15 +215,15 @@ async def test_one_of_three_endpoints_lies_and_then_is_down(
         eth_getBalance=lambda _: "0x0",
     )
     honest, other = await front()
-    trial = begin(liar, honest, anvil.url)
-    await trial.step(0)
+    harness = begin(liar, honest, anvil.url)
+    await harness.step(0)
     await lying.cleanup()
     await anvil.mine(7)
-    assert (await trial.step(1)).startswith("✓ published")
-    trial.height = 1001
+    assert (await harness.step(1)).startswith("✓ published")
+    harness.height = 1001
     await other.cleanup()
-    assert "waiting for the endpoints: only 1 of 3" in await trial.step(5)
-    assert len(trial.published()) == 1
+    assert "waiting for the endpoints: only 1 of 3" in await harness.step(5)
+    assert len(harness.published()) == 1
 
 
 async def test_a_header_has_a_field_that_nobody_knows(anvil: Anvil, front: Callable[..., Any], begin: Begin) -> None:
@@ -231,24 +233,24 @@ async def test_a_header_has_a_field_that_nobody_knows(anvil: Anvil, front: Calla
         return block and block | {"gasLimit": hex(int(block["gasLimit"], 16) + 1)}  # no longer matches the block's hash
 
     odd, _ = await front(eth_getBlockByHash=strange)
-    trial = begin(odd)
-    await trial.step(0)
+    harness = begin(odd)
+    await harness.step(0)
     await anvil.mine(7)
-    assert (await trial.step(1)).startswith("✓ published")
-    assert trial.published() == []
-    trial.config = trial.config.model_copy(update={"endpoints": (anvil.url,)})
-    trial.open()
-    await trial.step(2)
-    assert len(trial.published()) == 1
+    assert (await harness.step(1)).startswith("✓ published")
+    assert harness.published() == []
+    harness.config = harness.config.model_copy(update={"endpoints": (anvil.url,)})
+    harness.open()
+    await harness.step(2)
+    assert len(harness.published()) == 1
 
 
 @pytest.mark.parametrize("anvil", [("--hardfork", "berlin")], indirect=True)
 async def test_a_chain_without_base_fees_and_without_finalized(anvil: Anvil, begin: Begin) -> None:
-    trial = begin(anvil.url, confirmations=5)
-    await trial.step(0)
-    assert decode_transaction(bytes.fromhex(trial.publisher.memory.sent[0].raw[2:])).type == 0
+    harness = begin(anvil.url, confirmations=5)
+    await harness.step(0)
+    assert decode_transaction(bytes.fromhex(harness.publisher.memory.sent[0].raw[2:])).type == 0
     await anvil.mine(3)
-    assert "not final yet" in await trial.step(1)
+    assert "not final yet" in await harness.step(1)
     await anvil.mine(5)
-    assert (await trial.step(2)).startswith("✓ published")
-    assert len(trial.published()) == 1
+    assert (await harness.step(2)).startswith("✓ published")
+    assert len(harness.published()) == 1

@@ -23,7 +23,7 @@ from psephos.cli import main
 from tests.support.gateway_network import Network, until
 from tests.support.lone_node import LoneNode
 from tests.support.outside_checkers import PAGES, ask_pages
-from tests.support.publishing import DOMAIN, KEY, Trial
+from tests.support.publishing import DOMAIN, KEY, PublisherHarness
 
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
 
@@ -39,7 +39,9 @@ async def public() -> AsyncIterator[tuple[LoneNode, str]]:
 
 
 @pytest.fixture
-async def trial(network: Network, public: tuple[LoneNode, str], begin: Callable[..., Trial]) -> AsyncIterator[Trial]:
+async def harness(
+    network: Network, public: tuple[LoneNode, str], begin: Callable[..., PublisherHarness]
+) -> AsyncIterator[PublisherHarness]:
     """A publisher from the network to the public chain."""
     nodes = [ValidatorNode("one", f"http://127.0.0.1:{network.proxies[0].port}", "")]
     source = Source(network.node.chain.genesis, nodes)
@@ -52,7 +54,7 @@ async def trial(network: Network, public: tuple[LoneNode, str], begin: Callable[
 async def test_from_a_ballot_to_a_public_block(
     network: Network,
     public: tuple[LoneNode, str],
-    trial: Trial,
+    harness: PublisherHarness,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -61,12 +63,12 @@ async def test_from_a_ballot_to_a_public_block(
         assert (await call.vote("ada", transaction_id="tx-1")).status_code == 200
         asked = {"election_id": 1, "transaction_id": "tx-1", "checkpoint": "published"}
         assert (await call.get("/api/votes/receipt", **asked)).json()["code"] == "not-published"
-        assert (await trial.step(0)).startswith("sent block")
+        assert (await harness.step(0)).startswith("sent block")
         public[0].mine(network.node.chain.head.timestamp + 60)
-        assert (await trial.step(1)).startswith("✓ published block")
+        assert (await harness.step(1)).startswith("✓ published block")
         network.node.mine()  # an empty block is not worth a fee
-        assert "no new records" in await trial.step(100)
-        (file,) = trial.config.folder.glob("*.json")
+        assert "no new records" in await harness.step(100)
+        (file,) = harness.config.folder.glob("*.json")
         deliveries = Deliveries((call.url,), 137, None)
         for _ in range(2):
             await deliveries.give([file])
@@ -74,14 +76,14 @@ async def test_from_a_ballot_to_a_public_block(
         page = (await call.get("/api/publications", network=137)).json()
         assert page == {"publications": [json.loads(file.read_bytes())], "latest_height": int(file.stem)}
         reader = PublicationReader(call.url, domain)
-        assert await reader.read() == trial.published(domain)  # as a mirror reads it
+        assert await reader.read() == harness.published(domain)  # as a mirror reads it
         await reader.close()
         receipt = tmp_path / "receipt.json"
         receipt.write_bytes((await call.get("/api/votes/receipt", **asked)).content)
     verify = ["verify", str(receipt), "--genesis-hash", domain.genesis_hash.hex(), "--checkpoint"]
     assert await asyncio.to_thread(main, [*verify, str(file)]) == 0
     said = capsys.readouterr().out
-    (published,) = trial.published(domain)
+    (published,) = harness.published(domain)
     assert f"block {published.block_number} of polygon, which must have the hash 0x{published.block_hash.hex()}" in said
     assert published.block_hash == public[0].chain.head.hash
     case = (str(receipt), "0x" + domain.genesis_hash.hex(), str(file))
@@ -91,15 +93,19 @@ async def test_from_a_ballot_to_a_public_block(
 
 
 async def test_a_receipt_or_a_publication_of_something_else_does_not_pass(
-    network: Network, public: tuple[LoneNode, str], trial: Trial, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    network: Network,
+    public: tuple[LoneNode, str],
+    harness: PublisherHarness,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     domain = network.node.chain.domain
     async with network.gateway() as (_, call):
         await call.vote("ada", transaction_id="tx-1")
-        await trial.step(0)
+        await harness.step(0)
         public[0].mine(network.node.chain.head.timestamp + 3 * 86_400)  # 72 hours late, and at most 48 are allowed
-        await trial.step(1)
-        (file,) = trial.config.folder.glob("*.json")
+        await harness.step(1)
+        (file,) = harness.config.folder.glob("*.json")
         assert (await call.post("/api/publications", json.loads(file.read_bytes()))).status_code == 201
         path, asked = "/api/votes/receipt", {"election_id": 1, "transaction_id": "tx-1"}
         late = await call.get(path, **asked, checkpoint="published")
@@ -118,14 +124,14 @@ async def test_a_receipt_or_a_publication_of_something_else_does_not_pass(
 
 
 async def test_a_second_public_block_for_the_same_height_is_not_taken_for_the_first(
-    network: Network, public: tuple[LoneNode, str], trial: Trial, begin: Callable[..., Trial]
+    network: Network, public: tuple[LoneNode, str], harness: PublisherHarness, begin: Callable[..., PublisherHarness]
 ) -> None:
     second = begin(public[1])
-    second.look = trial.look  # type: ignore[method-assign]
+    second.look = harness.look  # type: ignore[method-assign]
     bodies = []
     async with network.gateway() as (_, call):
         await call.vote("ada")
-        for one in (trial, second):
+        for one in (harness, second):
             await one.step(0)
             public[0].mine(network.node.chain.head.timestamp + 60)
             await one.step(1)
@@ -133,13 +139,13 @@ async def test_a_second_public_block_for_the_same_height_is_not_taken_for_the_fi
             bodies.append(json.loads(file.read_bytes()))
         answers = [await call.post("/api/publications", body) for body in (bodies[0], *bodies)]
         assert [one.status_code for one in answers] == [201, 200, 409]
-        (kept,) = trial.published(network.node.chain.domain)
+        (kept,) = harness.published(network.node.chain.domain)
         assert kept.block_hash.hex() in answers[2].json()["detail"]
         assert (await call.get("/api/publications")).json()["publications"] == bodies[:1]
 
 
 async def test_an_anchor_is_completed_once_it_is_published(
-    network: Network, public: tuple[LoneNode, str], trial: Trial
+    network: Network, public: tuple[LoneNode, str], harness: PublisherHarness
 ) -> None:
     async with network.gateway(anchors=AnchorsConfig(completed="published")) as (gateway, call):
         body = {"batch_id": BATCH, "merkle_root": "ab" * 32, "product_count": 3}
@@ -149,26 +155,26 @@ async def test_an_anchor_is_completed_once_it_is_published(
         waiting = (await call.get(path)).json()
         assert (waiting["status"], waiting["transaction_id"]) == ("processing", None)
         assert (await call.post("/v1/anchor", body)).json()["status"] == "processing"
-        await trial.step(0)
+        await harness.step(0)
         public[0].mine(network.node.chain.head.timestamp + 60)
-        await trial.step(1)
-        (file,) = trial.config.folder.glob("*.json")
+        await harness.step(1)
+        (file,) = harness.config.folder.glob("*.json")
         await call.post("/api/publications", json.loads(file.read_bytes()))
         shown = (await call.get(path)).json()
-        (published,) = trial.published(network.node.chain.domain)
+        (published,) = harness.published(network.node.chain.domain)
         assert (shown["status"], shown["network"]) == ("completed", "polygon")
         assert shown["transaction_id"] == "0x" + published.transaction_hash.hex()
         assert shown["block_number"] == published.block_number == public[0].chain.head.number
 
 
 async def test_any_changed_part_of_a_publication_is_noticed(
-    network: Network, public: tuple[LoneNode, str], trial: Trial
+    network: Network, public: tuple[LoneNode, str], harness: PublisherHarness
 ) -> None:
     """Tampering with the header changes the public block's hash. Tampering with anything else fails verification."""
-    await trial.step(0)
+    await harness.step(0)
     public[0].mine()
-    await trial.step(1)
-    (file,) = trial.config.folder.glob("*.json")
+    await harness.step(1)
+    (file,) = harness.config.folder.glob("*.json")
     sound, domain = parse_publication(file.read_bytes()), network.node.chain.domain
     shown = check_publication(sound, domain)
 
@@ -198,7 +204,7 @@ def test_the_page_knows_the_same_public_chains() -> None:
 
 
 async def test_endpoints_are_tried_before_anything_is_sent(
-    public: tuple[LoneNode, str], begin: Callable[..., Trial]
+    public: tuple[LoneNode, str], begin: Callable[..., PublisherHarness]
 ) -> None:
     node, url = public
     node.include(node.sign(KEY, KEY.address))

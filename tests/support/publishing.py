@@ -17,7 +17,7 @@ KEY = derive(MNEMONIC, 1)[0]  # an account with ether on anvil and on our develo
 DOMAIN = Domain(7770, keccak256(b"genesis"))
 
 
-class Trial:
+class PublisherHarness:
     """A publisher that keeps its files in `folder`. `height` is the height of the fake network's last block."""
 
     def __init__(self, folder: Path, urls: Sequence[str], key: SigningKey = KEY, **settings: Any) -> None:
