@@ -28,7 +28,7 @@ SETTINGS = {f"PSEPHOS_{kind}_LOG__{name}" for kind in ("NODE", "GATEWAY", "BOOTN
 
 
 @dataclass
-class Watched:
+class ObservedCluster:
     """Holds a network that writes JSON logs at DEBUG level, and the secrets that must not appear in those logs."""
 
     cluster: Cluster
@@ -60,9 +60,9 @@ class Watched:
 
 
 @pytest.fixture(scope="module")
-def watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
+def observed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ObservedCluster]:
     """A network with some history: accepted and refused ballots, a wrong API key, and a restarted gateway."""
-    one = Watched(Cluster(tmp_path_factory.mktemp("watched") / "data"))
+    one = ObservedCluster(Cluster(tmp_path_factory.mktemp("watched") / "data"))
     cluster = one.cluster
     ENVIRONMENT.update({name: "DEBUG" if name.endswith("LEVEL") else "json" for name in SETTINGS})
     try:
@@ -94,18 +94,18 @@ def watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
         cluster.destroy()
 
 
-def test_every_process_tells_all_its_metrics(watched: Watched) -> None:
+def test_every_process_tells_all_its_metrics(observed: ObservedCluster) -> None:
     for name, declared in DECLARED.items():
-        families = {family.name: family for family in text_string_to_metric_families(watched.metrics(name))}
+        families = {family.name: family for family in text_string_to_metric_families(observed.metrics(name))}
         expected = {metric.name.removesuffix("_total") for metric in declared}
         assert {family for family in families if family.startswith("psephos_")} == expected, name
 
 
-def test_what_alerts_and_dashboard_name_has_values(watched: Watched) -> None:
+def test_what_alerts_and_dashboard_name_has_values(observed: ObservedCluster) -> None:
     def missing() -> set[str]:
         seen: set[str] = set()
         for name in DECLARED:
-            for family in text_string_to_metric_families(watched.metrics(name)):
+            for family in text_string_to_metric_families(observed.metrics(name)):
                 if family.samples:
                     seen |= {family.name, family.name + "_total"}
         return metrics_in_use() - seen - {AFFORDABLE.name, MIRRORED.name}  # no mirror or publisher runs here
@@ -114,84 +114,88 @@ def test_what_alerts_and_dashboard_name_has_values(watched: Watched) -> None:
     until(lambda: not missing(), 30, f"metrics without a sample: {missing()}")
 
 
-def test_numbers_are_those_of_what_happened(watched: Watched) -> None:
-    accepted = watched.value("gateway", "psephos_gateway_records_total", kind="ballot", outcome="accepted") or 0
+def test_numbers_are_those_of_what_happened(observed: ObservedCluster) -> None:
+    accepted = observed.value("gateway", "psephos_gateway_records_total", kind="ballot", outcome="accepted") or 0
     assert accepted >= 6
-    assert watched.value("gateway", "psephos_gateway_finality_seconds_count")
-    until(lambda: (watched.value("validator-1", "psephos_stored_ballots") or 0) >= accepted, 10, "all are counted")
-    assert watched.value("validator-1", "psephos_ballots_total", outcome="accepted") == watched.value(
+    assert observed.value("gateway", "psephos_gateway_finality_seconds_count")
+    until(lambda: (observed.value("validator-1", "psephos_stored_ballots") or 0) >= accepted, 10, "all are counted")
+    assert observed.value("validator-1", "psephos_ballots_total", outcome="accepted") == observed.value(
         "validator-1", "psephos_stored_ballots"
     )
-    until(lambda: watched.value("validator-1", "psephos_anchors_total") == 1, 10, "the anchor is counted")
-    assert watched.value("validator-1", "psephos_validators") == 3
-    assert watched.value("validator-1", "psephos_rpc_seconds_count", method="poa_status")
-    watched.cluster.http.post(
-        watched.cluster.rpc_url(1), json={"jsonrpc": "2.0", "id": 1, "method": "made_up_by_a_stranger", "params": []}
+    until(lambda: observed.value("validator-1", "psephos_anchors_total") == 1, 10, "the anchor is counted")
+    assert observed.value("validator-1", "psephos_validators") == 3
+    assert observed.value("validator-1", "psephos_rpc_seconds_count", method="poa_status")
+    observed.cluster.http.post(
+        observed.cluster.rpc_url(1), json={"jsonrpc": "2.0", "id": 1, "method": "made_up_by_a_stranger", "params": []}
     )
-    assert watched.value("validator-1", "psephos_rpc_failed_total", method="unknown") == 1
-    assert "made_up_by_a_stranger" not in watched.metrics("validator-1")
+    assert observed.value("validator-1", "psephos_rpc_failed_total", method="unknown") == 1
+    assert "made_up_by_a_stranger" not in observed.metrics("validator-1")
 
 
-def test_a_request_is_found_in_the_logs_of_gateway_and_validators(watched: Watched) -> None:
-    asked = [entry for name in NODES for entry in watched.log(name) if entry.get("request_id") == "trace-e2e-1"]
+def test_a_request_is_found_in_the_logs_of_gateway_and_validators(observed: ObservedCluster) -> None:
+    asked = [entry for name in NODES for entry in observed.log(name) if entry.get("request_id") == "trace-e2e-1"]
     assert asked, "no validator has logged the caller's request id"
-    assert any(entry.get("request_id") == "trace-e2e-1" for entry in watched.log("gateway"))
+    assert any(entry.get("request_id") == "trace-e2e-1" for entry in observed.log("gateway"))
 
 
-def test_a_death_shows_in_metrics_and_logs(watched: Watched) -> None:
-    watched.cluster.verb("kill", "validator-3")
-    until(lambda: watched.value("validator-1", "psephos_validators_within_reach") == 2, 20, "validator-1 sees a death")
-    until(lambda: watched.value("gateway", "psephos_gateway_level") == 2, 20, "the gateway sees a death")
-    watched.vote(f"voter-{secrets.token_hex(8)}")
+def test_a_death_shows_in_metrics_and_logs(observed: ObservedCluster) -> None:
+    observed.cluster.verb("kill", "validator-3")
+    until(lambda: observed.value("validator-1", "psephos_validators_within_reach") == 2, 20, "validator-1 sees a death")
+    until(lambda: observed.value("gateway", "psephos_gateway_level") == 2, 20, "the gateway sees a death")
+    observed.vote(f"voter-{secrets.token_hex(8)}")
 
-    def told() -> set[object]:
-        entries = [entry for name in ("validator-1", "validator-2", "gateway") for entry in watched.log(name)]
+    def logged_events() -> set[object]:
+        entries = [entry for name in ("validator-1", "validator-2", "gateway") for entry in observed.log(name)]
         return {entry.get("event") for entry in entries}
 
-    until(lambda: {"block", "round", "level", "quorum"} <= told(), 30, "a round fails for want of its proposer")
-    blocks = [entry for entry in watched.log("validator-1") if entry.get("event") == "block" and entry["ballots"]]
+    until(
+        lambda: {"block", "round", "level", "quorum"} <= logged_events(), 30, "a round fails for want of its proposer"
+    )
+    blocks = [entry for entry in observed.log("validator-1") if entry.get("event") == "block" and entry["ballots"]]
     assert blocks
     assert all(set(entry) >= {"height", "round", "transactions", "final_ms", "missing_seals"} for entry in blocks)
-    watched.cluster.verb("start", "validator-3")
+    observed.cluster.verb("start", "validator-3")
 
 
-def test_nothing_secret_is_logged_or_counted(watched: Watched) -> None:
+def test_nothing_secret_is_logged_or_counted(observed: ObservedCluster) -> None:
     """Even at DEBUG, logs and metrics hold no keys, master secret, operators' secret, API keys or voter ids."""
-    data_dir = watched.cluster.data_dir
+    data_dir = observed.cluster.data_dir
     files = [path for pattern in ("*.key", "*.secret", "jwt.hex") for path in data_dir.rglob(pattern)]
     assert {path.name for path in files} >= {"node.key", "gateway.key", "master.secret", "jwt.hex"}
     texts = {path.read_text().strip().removeprefix("0x").lower() for path in files if path.stat().st_size < 200}
     assert all(len(text) == 64 for text in texts)
     hidden = {
-        watched.api_key,
-        watched.api_key[:-4],
-        *watched.voters,
+        observed.api_key,
+        observed.api_key[:-4],
+        *observed.voters,
         *texts,
         *(str(bytes.fromhex(text))[2:-1] for text in texts),
     }
     shown = {path.name: path.read_text().lower() for path in (data_dir / "logs").iterdir()}
     assert sum(text.count("\n") for text in shown.values()) > 100, "the logs are at DEBUG"
-    shown |= {f"metrics of {name}": watched.metrics(name).lower() for name in ("bootnode", "gateway", "validator-1")}
+    shown |= {f"metrics of {name}": observed.metrics(name).lower() for name in ("bootnode", "gateway", "validator-1")}
     for where, text in shown.items():
         for secret in hidden:
             assert secret.lower() not in text, f"{where} holds {secret}"
 
 
-def test_no_line_is_written_for_a_ballot(watched: Watched) -> None:
+def test_no_line_is_written_for_a_ballot(observed: ObservedCluster) -> None:
     ballots = 40
-    before = {name: len(watched.log(name)) for name in ("gateway", "validator-1")}
+    before = {name: len(observed.log(name)) for name in ("gateway", "validator-1")}
     votes = [{"voter_id": f"bulk-{number}", "election_id": 1, "choice": 0} for number in range(ballots)]
-    url = f"{watched.cluster.gateway_url}/api/votes/batch"
-    answer = watched.cluster.http.post(url, json={"votes": votes}, headers={"X-API-Key": watched.api_key})
+    url = f"{observed.cluster.gateway_url}/api/votes/batch"
+    answer = observed.cluster.http.post(url, json={"votes": votes}, headers={"X-API-Key": observed.api_key})
     assert answer.status_code < 300, answer.text
-    until(lambda: (watched.value("validator-1", "psephos_stored_ballots") or 0) >= 6 + ballots, 20, "all are final")
-    ones = [entry for name, count in before.items() for entry in watched.log(name)[count:] if "bulk-" in str(entry)]
+    until(lambda: (observed.value("validator-1", "psephos_stored_ballots") or 0) >= 6 + ballots, 20, "all are final")
+    ones = [entry for name, count in before.items() for entry in observed.log(name)[count:] if "bulk-" in str(entry)]
     assert not ones
-    assert sum(entry.get("event") == "block" for entry in watched.log("validator-1")[before["validator-1"] :]) < ballots
+    assert (
+        sum(entry.get("event") == "block" for entry in observed.log("validator-1")[before["validator-1"] :]) < ballots
+    )
 
 
-def test_a_stopped_node_is_inspected_and_exported(watched: Watched, tmp_path: Path) -> None:
-    cluster = watched.cluster
+def test_a_stopped_node_is_inspected_and_exported(observed: ObservedCluster, tmp_path: Path) -> None:
+    cluster = observed.cluster
     running = cluster.psephos("inspect", "validator-1", "--data-dir", str(cluster.data_dir), check=False)
     assert running.returncode == 1
     assert "another process uses the database" in running.stderr

@@ -44,7 +44,7 @@ class Hosts:
         self.http = httpx.Client(timeout=20, trust_env=False)
         self._voters = 0
 
-    def on(self, host: str) -> Path:
+    def folder_of(self, host: str) -> Path:
         """The folder that stands for a host."""
         (self.folder / host).mkdir(exist_ok=True)
         return self.folder / host
@@ -87,7 +87,7 @@ class Hosts:
         line = line.replace("--bootnode host-1", f"--bootnode 127.0.0.1:{self.port(30300)}")
         done = subprocess.run(
             ["sh", "-c", line.replace("psephos", shlex.join(command()), 1)],
-            cwd=self.on(host),
+            cwd=self.folder_of(host),
             env=ENVIRONMENT,
             capture_output=True,
             text=True,
@@ -103,8 +103,8 @@ class Hosts:
 
     def _copy(self, source: str, target: str) -> str:
         host, folder = target.split(":")
-        shutil.copytree(self.on("anywhere") / source, self.on(host) / folder, dirs_exist_ok=True)
-        for path in (self.on(host) / folder).glob("*.toml"):
+        shutil.copytree(self.folder_of("anywhere") / source, self.folder_of(host) / folder, dirs_exist_ok=True)
+        for path in (self.folder_of(host) / folder).glob("*.toml"):
             text = path.read_text()
             text = re.sub(r"127\.0\.0\.1:97\d\d", "127.0.0.1:0", text)  # serve metrics on any free port
             path.write_text(self.with_test_ports(text).replace("0.0.0.0", _address(host)))
@@ -112,10 +112,10 @@ class Hosts:
 
     def start(self, host: str, verb: str, config: str) -> str:
         """Start a process in the background."""
-        log = (self.on(host) / f"{verb}.log").open("ab")
+        log = (self.folder_of(host) / f"{verb}.log").open("ab")
         self.processes[host, verb] = subprocess.Popen(
             command(verb, "--config", config),
-            cwd=self.on(host),
+            cwd=self.folder_of(host),
             env=ENVIRONMENT,
             stdout=log,
             stderr=log,
@@ -139,7 +139,7 @@ class Hosts:
 
     def log(self, host: str, verb: str = "node") -> str:
         """The output of a process."""
-        return (self.on(host) / f"{verb}.log").read_text()
+        return (self.folder_of(host) / f"{verb}.log").read_text()
 
     def _until_it_succeeds(self, url: str) -> None:
         def succeeds() -> bool:
@@ -225,7 +225,7 @@ def test_the_life_of_a_network_on_several_hosts(hosts: Hosts) -> None:
 
     hosts.stop("host-3", "node", signal.SIGKILL)
     hosts.vote()
-    (hosts.on("host-3") / "node.log").unlink()
+    (hosts.folder_of("host-3") / "node.log").unlink()
     *restore, look = commands("Backup and restore")
     for host, line in restore:
         hosts.run(host, line)
@@ -240,14 +240,14 @@ def test_the_life_of_a_network_on_several_hosts(hosts: Hosts) -> None:
 
 def roll_back(hosts: Hosts) -> None:
     """Restart host-3's validator from an old copy of its folder. It must notice that its sign guard is outdated."""
-    folder = hosts.on("host-3") / "restored"
-    shutil.copytree(folder, hosts.on("host-3") / "backup")
+    folder = hosts.folder_of("host-3") / "restored"
+    shutil.copytree(folder, hosts.folder_of("host-3") / "backup")
     hosts.run("host-3", "psephos node --config restored/node.toml &")
     signs(hosts, hosts.addresses[2])
     hosts.stop("host-3", "node", signal.SIGKILL)
-    folder.rename(hosts.on("host-3") / "gone")
-    (hosts.on("host-3") / "backup").rename(folder)
-    (hosts.on("host-3") / "node.log").unlink()
+    folder.rename(hosts.folder_of("host-3") / "gone")
+    (hosts.folder_of("host-3") / "backup").rename(folder)
+    (hosts.folder_of("host-3") / "node.log").unlink()
     hosts.run("host-3", "psephos node --config restored/node.toml &")
     signs(hosts, hosts.addresses[2])
     assert "is lost or out of date" in hosts.log("host-3"), hosts.log("host-3")

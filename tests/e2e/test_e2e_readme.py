@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from psephos.cli import build_parser
-from tests.support.processes import ENVIRONMENT, ROOT, Cluster, command, on, until
+from tests.support.processes import ENVIRONMENT, ROOT, Cluster, command, until, with_cluster_ports
 
 pytestmark = pytest.mark.e2e
 
@@ -38,7 +38,9 @@ def run(cluster: Cluster, line: str) -> str:
     if words[0] == ".venv/bin/psephos":
         return cluster.psephos(*words[1:], "--data-dir", str(cluster.data_dir)).stdout
     assert words[0] == "curl", f"the README has a command that no test knows: {line}"
-    done = subprocess.run(["sh", "-c", on(cluster, line)], capture_output=True, text=True, timeout=60, check=True)
+    done = subprocess.run(
+        ["sh", "-c", with_cluster_ports(cluster, line)], capture_output=True, text=True, timeout=60, check=True
+    )
     return done.stdout
 
 
@@ -63,7 +65,7 @@ def test_every_python_example(running: Cluster) -> None:
     assert examples
     for example in examples:
         done = subprocess.run(
-            [sys.executable, "-c", on(running, example)],
+            [sys.executable, "-c", with_cluster_ports(running, example)],
             env=ENVIRONMENT,
             capture_output=True,
             text=True,

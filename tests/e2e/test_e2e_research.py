@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import ROOT, Cluster, on, run
+from tests.support.processes import ROOT, Cluster, run, with_cluster_ports
 
 pytestmark = pytest.mark.e2e
 
@@ -18,9 +18,9 @@ def test_every_block_of_the_tour(cluster: Cluster, tmp_path: Path) -> None:
     cluster.up()
     for language, body in blocks:
         if language == "sh":
-            run(["bash", "-euo", "pipefail", "-c", on(cluster, body)], tmp_path)
+            run(["bash", "-euo", "pipefail", "-c", with_cluster_ports(cluster, body)], tmp_path)
     script = tmp_path / "tour.py"  # a single script, because each code block depends on the earlier ones
-    script.write_text(on(cluster, "\n".join(body for language, body in blocks if language == "python")))
+    script.write_text(with_cluster_ports(cluster, "\n".join(body for language, body in blocks if language == "python")))
     shown = run([sys.executable, "-W", "error::DeprecationWarning", str(script)], tmp_path)
     assert "seals of 3 validators" in shown
     assert shown.count("proposals") == 3

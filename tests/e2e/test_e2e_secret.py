@@ -16,7 +16,7 @@ from gateway.blockchain_client import BlockchainClient
 from gateway.client.types import VoteReceipt
 from tests.support.belenios import ask_belenios
 from tests.support.organiser import COUNTED_S, Organiser
-from tests.support.processes import ROOT, Cluster, command, on, run, until
+from tests.support.processes import ROOT, Cluster, command, run, until, with_cluster_ports
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -124,5 +124,5 @@ def test_the_documents_commands_work(running: Cluster, tmp_path: Path) -> None:
     Organiser(running, 8).create()  # returns when the trustees have made a key
     (commands,) = re.findall(r"^```sh\n(.*?)^```$", (ROOT / "docs/SECRET_BALLOTS.md").read_text(), re.M | re.S)
     psephos = f'psephos() {{ {shlex.join(command())} "$@"; }}\n'
-    shown = run(["bash", "-euo", "pipefail", "-c", psephos + on(running, commands)], tmp_path)
+    shown = run(["bash", "-euo", "pipefail", "-c", psephos + with_cluster_ports(running, commands)], tmp_path)
     assert "Valid: 2 ballots" in shown

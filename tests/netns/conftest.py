@@ -9,7 +9,7 @@ from cluster.creation import create
 from cluster.network import Network, Process
 from cluster.processes import ProcessTable
 from cluster.supervisor import stop_all
-from tests.support.namespaces import SpacedTable, Spaces, missing
+from tests.support.namespaces import NamespacedTable, Namespaces, missing
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -21,9 +21,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest.fixture
-def spaces() -> Iterator[Spaces]:
+def namespaces() -> Iterator[Namespaces]:
     """Namespaces for three validators, a gateway and a bootnode."""
-    made = Spaces(["bootnode", "validator-1", "validator-2", "validator-3", "gateway"])
+    made = Namespaces(["bootnode", "validator-1", "validator-2", "validator-3", "gateway"])
     try:
         made.build()
         yield made
@@ -32,7 +32,7 @@ def spaces() -> Iterator[Spaces]:
 
 
 @pytest.fixture
-def table(spaces: Spaces, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProcessTable]:
+def table(namespaces: Namespaces, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProcessTable]:
     """A running network, each process in its own namespace."""
     monkeypatch.setenv("PSEPHOS_GATEWAY_ALLOW_ANONYMOUS", "true")  # only this machine reaches the gateway
     processes = tuple(
@@ -44,10 +44,10 @@ def table(spaces: Spaces, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
             port=22_080,
             p2p_port=22_303 if name.startswith("validator") else 0,
         )
-        for name, address in spaces.addresses.items()
+        for name, address in namespaces.addresses.items()
     )
     network = create(tmp_path / "data", Network(7770, True, 100, processes))
-    one = SpacedTable(tmp_path / "data")
+    one = NamespacedTable(tmp_path / "data")
     try:
         for process in network:
             one.start(process)

@@ -19,7 +19,7 @@ from cluster.chaos.load import Load
 from cluster.chaos.report import RunResult
 from cluster.network import Network, require
 from cluster.processes import ProcessTable
-from tests.support.namespaces import Spaces
+from tests.support.namespaces import Namespaces
 
 pytestmark = [pytest.mark.e2e, pytest.mark.netns, pytest.mark.timeout(300)]
 
@@ -30,7 +30,7 @@ GOES_ON_S = 15.0
 HEALED_S = 15.0
 
 
-class Wire:
+class NetworkClient:
     """Access to the processes from outside all namespaces."""
 
     def __init__(self, network: Network) -> None:
@@ -106,16 +106,16 @@ async def until(condition: Callable[[], Awaitable[bool]], within_s: float, what:
     return time.monotonic() - began
 
 
-Scene = Callable[[Wire], Awaitable[None]]
+Scenario = Callable[[NetworkClient], Awaitable[None]]
 
 
-async def play(table: ProcessTable, scene: Scene) -> RunResult:
+async def play(table: ProcessTable, scenario: Scenario) -> RunResult:
     """Run a scene under load; then check the history and every disk."""
     network = require(table.data_dir)
-    wire = Wire(network)
+    wire = NetworkClient(network)
 
     async def disturb(_: Injector, _load: Load) -> None:
-        await scene(wire)
+        await scenario(wire)
 
     try:
         await until(wire.ready, 60, "everybody has found everybody")
@@ -129,9 +129,9 @@ async def play(table: ProcessTable, scene: Scene) -> RunResult:
     return result
 
 
-async def test_two_against_one(spaces: Spaces, table: ProcessTable) -> None:
-    async def scene(wire: Wire) -> None:
-        spaces.split(["validator-1", "validator-2", "bootnode"], ["validator-3", "gateway"])
+async def test_two_against_one(namespaces: Namespaces, table: ProcessTable) -> None:
+    async def scenario(wire: NetworkClient) -> None:
+        namespaces.split(["validator-1", "validator-2", "bootnode"], ["validator-3", "gateway"])
         await asyncio.sleep(DEAD_PEER_S)
         height = await wire.height("validator-3")
         for number in range(3):  # validators 1 and 2 still make blocks
@@ -142,17 +142,17 @@ async def test_two_against_one(spaces: Spaces, table: ProcessTable) -> None:
             assert answer.json()["status"] == "pending"
         assert await wire.height("validator-2") >= height + 3
         assert await wire.height("validator-3") == height
-        spaces.heal()
+        namespaces.heal()
         await until(lambda: wire.confirmed("cut-off-2"), HEALED_S, "what the gateway kept is final")
         await wire.final("validator-3", transaction, HEALED_S)
 
-    result = await play(table, scene)
+    result = await play(table, scenario)
     assert {"pending", "ok"} <= {request.outcome for request in result.load.requests}
 
 
-async def test_everybody_alone(spaces: Spaces, table: ProcessTable) -> None:
-    async def scene(wire: Wire) -> None:
-        spaces.split(["validator-1", "gateway"], ["validator-2"], ["validator-3", "bootnode"])
+async def test_everybody_alone(namespaces: Namespaces, table: ProcessTable) -> None:
+    async def scenario(wire: NetworkClient) -> None:
+        namespaces.split(["validator-1", "gateway"], ["validator-2"], ["validator-3", "bootnode"])
         await asyncio.sleep(DEAD_PEER_S)
         heights = [await wire.height(f"validator-{number}") for number in (1, 2, 3)]
         answer = await wire.vote("alone")
@@ -160,30 +160,32 @@ async def test_everybody_alone(spaces: Spaces, table: ProcessTable) -> None:
         transaction = await wire.send("validator-2")
         await asyncio.sleep(DEAD_PEER_S)  # rounds pass, but no validator can decide alone
         assert [await wire.height(f"validator-{number}") for number in (1, 2, 3)] == heights
-        spaces.heal()
+        namespaces.heal()
         await until(lambda: wire.confirmed("alone"), HEALED_S, "what the gateway kept is final")
         for number in (1, 2, 3):
             await wire.final(f"validator-{number}", transaction, HEALED_S)
 
-    await play(table, scene)
+    await play(table, scenario)
 
 
-async def test_one_way(spaces: Spaces, table: ProcessTable) -> None:
-    async def scene(wire: Wire) -> None:
-        spaces.cut("validator-1", "validator-2")  # validator-1's packets to validator-2 are lost, but not the reverse
+async def test_one_way(namespaces: Namespaces, table: ProcessTable) -> None:
+    async def scenario(wire: NetworkClient) -> None:
+        namespaces.cut(
+            "validator-1", "validator-2"
+        )  # validator-1's packets to validator-2 are lost, but not the reverse
         await asyncio.sleep(DEAD_PEER_S)
         for name in ("validator-1", "validator-2", "validator-3"):
             await wire.final("validator-3", await wire.send(name), GOES_ON_S)
-        spaces.heal()
-        spaces.cut("validator-3", "validator-1", share=0.3)
-        spaces.cut("validator-2", "validator-3", share=0.3)
-        spaces.cut("validator-1", "gateway", share=0.3)
+        namespaces.heal()
+        namespaces.cut("validator-3", "validator-1", share=0.3)
+        namespaces.cut("validator-2", "validator-3", share=0.3)
+        namespaces.cut("validator-1", "gateway", share=0.3)
         for name in ("validator-1", "validator-2", "validator-3"):
             await wire.final("validator-2", await wire.send(name), 2 * GOES_ON_S)
         await wire.vote("lossy")
         await until(lambda: wire.confirmed("lossy"), 2 * GOES_ON_S, "a ballot is final in spite of losses")
-        spaces.heal()
+        namespaces.heal()
         transaction = await wire.send("validator-1")
         await wire.final("validator-2", transaction, HEALED_S)
 
-    await play(table, scene)
+    await play(table, scenario)

@@ -43,7 +43,7 @@ def missing() -> str:
     return ""
 
 
-class SpacedTable(ProcessTable):
+class NamespacedTable(ProcessTable):
     """Starts each process in its own network namespace, which is named after the process."""
 
     def command(self, process: Process, config: Path) -> list[str]:
@@ -61,7 +61,7 @@ def cable(number: int) -> str:
     return f"{TAG}v{number}"
 
 
-class Spaces:
+class Namespaces:
     """One namespace per process, each linked to a bridge by a virtual cable. `addresses` maps process names to IPs."""
 
     def __init__(self, names: Sequence[str]) -> None:

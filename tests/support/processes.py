@@ -143,7 +143,7 @@ class Cluster:
             self.psephos("down", "--data-dir", str(self.data_dir), check=False)
 
 
-def on(cluster: Cluster, text: str) -> str:
+def with_cluster_ports(cluster: Cluster, text: str) -> str:
     """Replace the default ports in `text` with the ports of this test network."""
     for default in range(8003, 7999, -1):
         text = text.replace(f"127.0.0.1:{default}", f"127.0.0.1:{cluster.first_port + default - 8000}")
