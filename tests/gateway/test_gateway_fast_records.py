@@ -14,18 +14,18 @@ from gateway.config import ApiKeyConfig, LimitsConfig, RatesConfig
 from gateway.elections import registry
 from gateway.server import HttpServer, make_app
 from tests.support.gateway_network import Network, key_for, openapi_checker, until
-from tests.support.raw_requests import JSON, ROUTED, answer_of, opened, post, request
+from tests.support.raw_requests import JSON, ROUTED, open_connection, post, read_answer, request
 from tests.support.records import FragileDisk
 
 
 async def test_an_answer_is_the_one_that_the_router_gives(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (_, api):
         await api.vote("first")  # creates the election
-        reader, writer = await opened(api)
+        reader, writer = await open_connection(api)
         told = []
         for voter, path in (("here", SUBMIT), ("there", ROUTED)):
             writer.write(request(voter, path, more=f"X-Request-Id: my-{voter}\r\n"))
-            told.append(await answer_of(reader))
+            told.append(await read_answer(reader))
         assert fast_lane == ["here"]
         (status, fields, document), (routed_status, routed_fields, routed_document) = told
         assert status == routed_status == "HTTP/1.1 200 OK"
@@ -37,7 +37,7 @@ async def test_an_answer_is_the_one_that_the_router_gives(network: Network, fast
         assert list(document) == list(routed_document)
         assert (document["status"], document["transaction_id"]) == ("confirmed", "t-here")
         writer.write(request("here"))  # the same vote again returns the same record
-        assert (await answer_of(reader))[2] == document
+        assert (await read_answer(reader))[2] == document
         writer.close()
 
 
@@ -45,14 +45,14 @@ async def test_who_waits_no_longer_is_told_that_it_is_pending(network: Network, 
     async with network.gateway(limits=LimitsConfig(idle_s=0.2)) as (_, api):
         await api.vote("first")
         network.mining = False
-        reader, writer = await opened(api)
+        reader, writer = await open_connection(api)
         writer.write(request("late", wait=0.9))  # longer than a connection may be idle
-        status, _, document = await answer_of(reader)
+        status, _, document = await read_answer(reader)
         assert (status, document["status"]) == ("HTTP/1.1 202 Accepted", "pending")
         assert fast_lane == ["late"]
         network.mining = True
         writer.write(request("late"))
-        assert (await answer_of(reader))[2]["status"] == "confirmed"
+        assert (await read_answer(reader))[2]["status"] == "confirmed"
         assert await asyncio.wait_for(reader.read(), 5) == b""  # the connection is idle again, so it is closed
         writer.close()
 
@@ -77,17 +77,17 @@ async def test_what_the_chain_refuses_is_refused(network: Network, fast_lane: li
 async def test_requests_that_come_early_are_answered_in_order(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (_, api):
         await api.vote("first")
-        reader, writer = await opened(api)
+        reader, writer = await open_connection(api)
         writer.write(request("a"))
         await until(lambda: "a" in fast_lane, "a is taken")
         writer.write(request("b") + request("c"))
         writer.write(request("d"))
-        names = [(await answer_of(reader))[2]["transaction_id"] for _ in range(4)]
+        names = [(await read_answer(reader))[2]["transaction_id"] for _ in range(4)]
         assert names == ["t-a", "t-b", "t-c", "t-d"]
         writer.write(request("e") + request("f"))
-        assert [(await answer_of(reader))[2]["transaction_id"] for _ in range(2)] == ["t-e", "t-f"]
+        assert [(await read_answer(reader))[2]["transaction_id"] for _ in range(2)] == ["t-e", "t-f"]
         writer.write(request("g", more="Connection: close\r\n"))
-        assert (await answer_of(reader))[1]["Connection"] == "close"
+        assert (await read_answer(reader))[1]["Connection"] == "close"
         assert await reader.read() == b""
         assert fast_lane == ["a"]
         writer.close()
@@ -136,7 +136,7 @@ async def test_who_waits_while_the_gateway_stops_is_answered(network: Network, f
         stopping = asyncio.create_task(server.stop())
         await asyncio.sleep(0)
         network.mining = True
-        assert (await answer_of(reader))[2]["status"] == "confirmed"
+        assert (await read_answer(reader))[2]["status"] == "confirmed"
         assert await reader.read() == b""
         await stopping
         writer.close()
@@ -196,11 +196,11 @@ async def test_anchors_get_the_same_answer_both_ways(network: Network, monkeypat
         return {"batch_id": batch_id, "merkle_root": root * 32, "product_count": 3} | more
 
     async with network.gateway() as (gateway, api):
-        reader, writer = await opened(api)
+        reader, writer = await open_connection(api)
 
         async def told(path: str, body: dict[str, Any]) -> tuple[str, Any]:
             writer.write(post(path, orjson.dumps(body)))
-            status, _, document = await answer_of(reader)
+            status, _, document = await read_answer(reader)
             document.pop("request_id", None)
             return status, document
 
@@ -219,13 +219,13 @@ async def test_votes_stay_in_the_lane_while_their_election_is_refreshed(network:
     async with network.gateway() as (gateway, api):
         await api.vote("first")
         await gateway.elections.get(1, fresh=True)
-        reader, writer = await opened(api)
+        reader, writer = await open_connection(api)
         read_at = gateway.elections._read_at
         for voter, age_s in (("due", registry.FRESH_S), ("stale", registry.STALE_S + 1)):
             now_s = asyncio.get_running_loop().time()
             read_at[1] = now_s - age_s
             writer.write(request(voter))
-            assert (await answer_of(reader))[2]["status"] == "confirmed"
+            assert (await read_answer(reader))[2]["status"] == "confirmed"
             await until(partial(lambda since_s: read_at[1] >= since_s, now_s), "the election is read again")
         assert fast_lane == ["due"]
         writer.close()

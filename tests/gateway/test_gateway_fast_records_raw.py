@@ -17,7 +17,7 @@ from gateway.config import LimitsConfig
 from gateway.server import HttpServer, make_app
 from gateway.service import Gateway
 from tests.support.gateway_network import Caller, Network, until
-from tests.support.raw_requests import ROUTED, answer_of, exchanged, opened, request
+from tests.support.raw_requests import ROUTED, exchange, open_connection, read_answer, request
 from tests.support.records import FragileDisk
 
 BODY_BYTES_MAX = 1 << 17
@@ -38,7 +38,7 @@ async def with_a_vote_that_waits(
     """Open a connection and send voter a's vote. The vote is accepted but stays pending, because mining is off."""
     await api.vote("first")
     network.mining = False
-    reader, writer = await opened(api)
+    reader, writer = await open_connection(api)
     writer.write(request("a"))
     await until(lambda: "a" in fast_lane, "a is taken")
     return reader, writer
@@ -51,7 +51,7 @@ async def test_more_may_come_early_than_are_queued(network: Network, fast_lane: 
         writer.write(b"".join(request(voter) for voter in voters))
         await writer.drain()
         network.mining = True
-        names = [(await answer_of(reader))[2]["transaction_id"] for _ in range(71)]
+        names = [(await read_answer(reader))[2]["transaction_id"] for _ in range(71)]
         assert names == ["t-a", *(f"t-{voter}" for voter in voters)]
         writer.close()
 
@@ -67,7 +67,7 @@ async def all_at_once(gateway: Gateway) -> AsyncIterator[Callable[[str, bytes], 
 
     async def post(path: str, content: bytes) -> tuple[str, Any]:
         writer.write(body(content)(path, "")[0])
-        status, _, document = await answer_of(reader)
+        status, _, document = await read_answer(reader)
         return status, document
 
     try:
@@ -114,7 +114,7 @@ async def test_a_refusal_reaches_who_waits_while_the_gateway_stops(
         aiohttps: Any = server._runner.server
         await until(lambda: next(iter(aiohttps.connections))._force_close, "it stops")
         network.mining = True
-        status, _, document = await answer_of(reader)
+        status, _, document = await read_answer(reader)
         assert (status, document["code"]) == ("HTTP/1.1 409 Conflict", "already-cast")
         assert await reader.read() == b""
         async with asyncio.timeout(2):
@@ -128,9 +128,9 @@ async def test_nothing_is_said_of_a_vote_before_it_is_durable(network: Network, 
         await api.vote("first")
         kept = gateway.durability.accepted_count
         disk.refuse = lambda operation, count, path: operation == "sync" and not may_sync.wait(10)
-        reader, writer = await opened(api)
+        reader, writer = await open_connection(api)
         writer.write(request("v", wait=0.1))
-        said = asyncio.create_task(answer_of(reader))
+        said = asyncio.create_task(read_answer(reader))
         await until(lambda: fast_lane == ["v"], "it is taken")
         await asyncio.sleep(0.4)
         try:
@@ -152,8 +152,8 @@ async def test_what_is_no_http_behind_a_vote_that_waits_is_answered_behind_it(
         writer.write(b"no http\r\n\r\n")
         await asyncio.sleep(0.05)
         network.mining = True
-        assert (await answer_of(reader))[2]["transaction_id"] == "t-a"
-        assert (await answer_of(reader))[2]["code"] == "not-http"
+        assert (await read_answer(reader))[2]["transaction_id"] == "t-a"
+        assert (await read_answer(reader))[2]["code"] == "not-http"
         assert await reader.read() == b""
         writer.close()
 
@@ -252,8 +252,8 @@ async def test_bytes_of_any_form_are_answered_the_same_both_ways(network: Networ
     async with network.gateway(limits=LimitsConfig(body_bytes_max=BODY_BYTES_MAX)) as (gateway, api):
         await api.vote("first")
         for name, made in (FAST | USUAL).items():
-            here = await exchanged(await opened(api), made(SUBMIT, f"{name}-x"), QUESTION)
-            there = await exchanged(await opened(api), made(ROUTED, f"{name}-y"), QUESTION)
+            here = await exchange(await open_connection(api), made(SUBMIT, f"{name}-x"), QUESTION)
+            there = await exchange(await open_connection(api), made(ROUTED, f"{name}-y"), QUESTION)
             there = there.replace(ROUTED.encode(), SUBMIT.encode())
             assert OWN.sub(b"?", here) == OWN.sub(b"?", there), name
             assert here.count(b"HTTP/1.") <= 2, here

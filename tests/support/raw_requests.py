@@ -28,12 +28,12 @@ def post(path: str, body: bytes, more: str = "") -> bytes:
     return f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
 
 
-async def opened(api: Caller) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def open_connection(api: Caller) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     url = httpx.URL(api.url)
     return await asyncio.open_connection(url.host, url.port)
 
 
-async def answer_of(reader: asyncio.StreamReader) -> tuple[str, dict[str, str], Any]:
+async def read_answer(reader: asyncio.StreamReader) -> tuple[str, dict[str, str], Any]:
     """Status line, headers and document of the next answer."""
     async with asyncio.timeout(10):
         status, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")[:-2]
@@ -41,7 +41,7 @@ async def answer_of(reader: asyncio.StreamReader) -> tuple[str, dict[str, str], 
         return status, fields, orjson.loads(await reader.readexactly(int(fields["Content-Length"])))
 
 
-async def exchanged(
+async def exchange(
     streams: tuple[asyncio.StreamReader, asyncio.StreamWriter], pieces: Iterable[bytes], question: bytes
 ) -> bytes:
     """Send `pieces` one by one, and `question` after the first answer; return all bytes that come back."""

@@ -47,6 +47,6 @@ async def served(
         await server.stop()
 
 
-async def opened(server: RpcServer) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def open_connection(server: RpcServer) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     assert server.address is not None
     return await asyncio.open_connection(*server.address)

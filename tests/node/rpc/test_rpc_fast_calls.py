@@ -17,14 +17,14 @@ from serving.distribution import Calls
 from serving.logs import REQUEST_ID
 from tests.support.gateway_network import until
 from tests.support.lone_node import SECRET, LoneNode, make_token
-from tests.support.rpc_requests import BODY_BYTES_MAX, NOTICE, SENT, call, opened, poll, post, served
+from tests.support.rpc_requests import BODY_BYTES_MAX, NOTICE, SENT, call, open_connection, poll, post, served
 
 WITHIN_S = 20
 
 Answer = tuple[str, dict[str, str], Any]
 
 
-async def answer_of(reader: asyncio.StreamReader) -> Answer:
+async def read_answer(reader: asyncio.StreamReader) -> Answer:
     """Status line, headers and document of the next answer."""
     async with asyncio.timeout(WITHIN_S):
         status, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")[:-2]
@@ -37,35 +37,35 @@ async def answer_of(reader: asyncio.StreamReader) -> Answer:
 
 async def test_more_may_come_behind_a_call_that_waits_than_are_queued(fast_lane: list[bytes]) -> None:
     async with served() as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post(poll(300, "first")))
         await until(lambda: fast_lane, "it is taken")
         writer.write(b"".join(post(call(id_=number)) for number in range(70)))
-        assert [(await answer_of(reader))[2]["id"] for _ in range(71)] == ["first", *range(70)]
+        assert [(await read_answer(reader))[2]["id"] for _ in range(71)] == ["first", *range(70)]
         assert len(fast_lane) == 1, "aiohttp handles the calls that arrived while the first was waiting"
         for number in range(40):  # each call must free its slot in the HTTP parser's queue
             writer.write(post(call(id_=number)))
-            assert (await answer_of(reader))[2]["id"] == number
+            assert (await read_answer(reader))[2]["id"] == number
         assert len(fast_lane) == 41
         writer.close()
 
 
 async def test_what_is_no_http_behind_a_call_that_waits_is_answered_behind_it(fast_lane: list[bytes]) -> None:
     async with served() as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post(poll(200)))
         await until(lambda: fast_lane, "it is taken")
         writer.write(b"no http\r\n\r\n")
-        assert (await answer_of(reader))[2]["result"] == []
+        assert (await read_answer(reader))[2]["result"] == []
         assert (await reader.read()).startswith(b"HTTP/1.0 400 Bad Request\r\n")
         writer.close()
 
 
 async def test_a_websocket_may_follow_calls(fast_lane: list[bytes]) -> None:
     async with served() as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post())
-        assert (await answer_of(reader))[2]["result"] == "0x1e5a"
+        assert (await read_answer(reader))[2]["result"] == "0x1e5a"
         writer.write(
             b"GET / HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
             b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
@@ -84,11 +84,11 @@ async def test_a_websocket_may_follow_calls(fast_lane: list[bytes]) -> None:
 
 async def test_a_call_that_waits_has_its_deadline(fast_lane: list[bytes]) -> None:
     async with served(Limits(call_timeout_s=0.2)) as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post(poll(20_000)))
-        assert (await answer_of(reader))[2]["error"]["code"] == -32002
+        assert (await read_answer(reader))[2]["error"]["code"] == -32002
         writer.write(post(b"[" + poll(20_000) + b"," + call(id_=2) + b"]"))
-        assert [one["error"]["code"] for one in (await answer_of(reader))[2]] == [-32002] * 2
+        assert [one["error"]["code"] for one in (await read_answer(reader))[2]] == [-32002] * 2
         assert len(fast_lane) == 2
         writer.close()
 
@@ -96,16 +96,16 @@ async def test_a_call_that_waits_has_its_deadline(fast_lane: list[bytes]) -> Non
 async def test_who_waits_for_an_answer_is_neither_idle_nor_put_out(fast_lane: list[bytes]) -> None:
     limits = Limits(idle_timeout_s=0.8, sender_timeout_s=0.8, connections_max=2, connections_per_address_max=1)
     async with served(limits) as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post(poll(3_000)))
         await until(lambda: fast_lane, "it is taken")
         await asyncio.sleep(1)
-        refused, other = await opened(server)  # the limit for this address is reached
+        refused, other = await open_connection(server)  # the limit for this address is reached
         with contextlib.suppress(ConnectionError):
             assert await refused.read() == b""
-        assert (await answer_of(reader))[2]["result"] == []
+        assert (await read_answer(reader))[2]["result"] == []
         writer.write(post())
-        assert (await answer_of(reader))[2]["result"] == "0x1e5a"
+        assert (await read_answer(reader))[2]["result"] == "0x1e5a"
         assert await asyncio.wait_for(reader.read(), WITHIN_S) == b"", "it is idle now, and so ended"
         for one in (writer, other):
             one.close()
@@ -113,15 +113,15 @@ async def test_who_waits_for_an_answer_is_neither_idle_nor_put_out(fast_lane: li
 
 async def test_an_idle_connection_makes_room(fast_lane: list[bytes]) -> None:
     async with served(Limits(connections_per_address_max=1)) as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post(NOTICE))
         async with asyncio.timeout(WITHIN_S):
             assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 204 ")
-        newer, other = await opened(server)
+        newer, other = await open_connection(server)
         with contextlib.suppress(ConnectionError):
             assert await asyncio.wait_for(reader.read(), WITHIN_S) == b""
         other.write(post())
-        assert (await answer_of(newer))[2]["result"] == "0x1e5a"
+        assert (await read_answer(newer))[2]["result"] == "0x1e5a"
         assert len(fast_lane) == 2
         for one in (writer, other):
             one.close()
@@ -131,7 +131,7 @@ async def test_an_idle_connection_makes_room(fast_lane: list[bytes]) -> None:
 async def test_nobody_is_answered_more_who_does_not_read(fast_lane: list[bytes], is_read: bool) -> None:
     calls = Calls()
     async with served(Limits(sender_timeout_s=9.0 if is_read else 1.0), calls=calls) as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         await until(lambda: len(server._public._guard), "it is there")
         much = post(b"[" + b",".join([call("rpc.discover")] * 100) + b"]")
         writer.write(much)
@@ -143,7 +143,7 @@ async def test_nobody_is_answered_more_who_does_not_read(fast_lane: list[bytes],
         await asyncio.sleep(0.1)
         assert [seconds.count for _, seconds in calls.seconds] == [100], "of four batches one"
         if is_read:
-            assert [len((await answer_of(reader))[2]) for _ in range(4)] == [100] * 4
+            assert [len((await read_answer(reader))[2]) for _ in range(4)] == [100] * 4
         else:
             await until(lambda: not len(server._public._guard), "it is ended")
         assert len(fast_lane) == 1
@@ -152,10 +152,10 @@ async def test_nobody_is_answered_more_who_does_not_read(fast_lane: list[bytes],
 
 async def test_a_connection_that_is_used_is_not_idle(fast_lane: list[bytes]) -> None:
     async with served(Limits(idle_timeout_s=2.0)) as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         for number in range(6):
             writer.write(post(call(id_=number)))
-            assert (await answer_of(reader))[2]["id"] == number
+            assert (await read_answer(reader))[2]["id"] == number
             await asyncio.sleep(0.5)
         assert len(fast_lane) == 6
         writer.close()
@@ -169,7 +169,7 @@ async def test_a_call_goes_on_whose_caller_has_gone(fast_lane: list[bytes], capl
     caplog.clear()
     calls, node = Calls(), LoneNode()
     async with served(node=node, calls=calls) as server:
-        _, writer = await opened(server)
+        _, writer = await open_connection(server)
         writer.write(post(poll(300)))
         await node.polled.wait()
         writer.transport.abort()
@@ -189,15 +189,15 @@ async def test_who_waits_while_the_node_stops_is_answered(
     monkeypatch.setattr("node.rpc.listener.SHUTDOWN_S", shutdown_s)
     node = LoneNode()
     async with served(node=node) as server:
-        reader, writer = await opened(server)
-        idle, other = await opened(server)
+        reader, writer = await open_connection(server)
+        idle, other = await open_connection(server)
         other.write(post())
-        await answer_of(idle)
+        await read_answer(idle)
         writer.write(post(poll(wait_ms)))
         await node.polled.wait()
         began_s = time.monotonic()
         stopping = asyncio.create_task(server.stop())
-        assert (await answer_of(reader))[2]["result"] == []
+        assert (await read_answer(reader))[2]["result"] == []
         assert await reader.read() == await idle.read() == b""
         await stopping
         assert time.monotonic() - began_s < 6
@@ -212,7 +212,7 @@ async def test_who_reads_a_long_answer_while_the_node_stops_gets_all_of_it(
 ) -> None:
     monkeypatch.setattr("node.rpc.listener.SHUTDOWN_S", 10.0)
     async with served() as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post(b"[" + b",".join([poll(wait_ms)] + [call("rpc.discover")] * 100) + b"]"))
         await until(lambda: fast_lane, "it is taken")
         if not wait_ms:
@@ -221,7 +221,7 @@ async def test_who_reads_a_long_answer_while_the_node_stops_gets_all_of_it(
         stopping = asyncio.create_task(server.stop())
         await asyncio.sleep(1)
         began_s = time.monotonic()
-        assert len((await answer_of(reader))[2]) == 101
+        assert len((await read_answer(reader))[2]) == 101
         assert await reader.read() == b""
         await stopping
         assert time.monotonic() - began_s < 6
@@ -232,9 +232,9 @@ async def test_who_reads_a_long_answer_while_the_node_stops_gets_all_of_it(
 async def test_who_has_its_answer_holds_nobody_up(fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.rpc.listener.SHUTDOWN_S", 10.0)
     async with served() as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post())
-        await answer_of(reader)
+        await read_answer(reader)
         began_s = time.monotonic()
         await server.stop()
         assert time.monotonic() - began_s < 6
@@ -257,7 +257,7 @@ async def test_who_would_wait_for_too_long_while_the_node_stops_is_not(
     monkeypatch.setattr(LoneNode, "wait_for_height", wait_for_height)
     node = LoneNode()
     async with served(node=node) as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post(poll(25_000)))
         await node.polled.wait()
         began_s = time.monotonic()
@@ -277,13 +277,13 @@ async def test_a_mistake_of_ours_ends_one_connection_alone(
     async with served() as server:
         with monkeypatch.context() as patched:
             patched.setattr("serving.fast_requests._dated", lambda _: 1 // 0)
-            reader, writer = await opened(server)
+            reader, writer = await open_connection(server)
             writer.write(post())
             assert await asyncio.wait_for(reader.read(), WITHIN_S) == b""
             writer.close()
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post())
-        assert (await answer_of(reader))[2]["result"] == "0x1e5a"
+        assert (await read_answer(reader))[2]["result"] == "0x1e5a"
         assert len(fast_lane) == 2
         writer.close()
 
@@ -298,7 +298,7 @@ async def test_a_connection_ends_whose_call_is_given_up(
 
     monkeypatch.setattr(LoneNode, "submit", given_up)
     async with served() as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         writer.write(post(call("eth_sendRawTransaction", "0x" + SENT.raw.hex())))
         assert await asyncio.wait_for(reader.read(), WITHIN_S) == b""
         await until(lambda: not len(server._public._guard), "the connection is forgotten")
@@ -315,22 +315,22 @@ async def test_a_large_message_that_is_there_at_once_is_answered() -> None:
         listening = server._public._server
         assert listening is not None
         listening.sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         for size in (1_000, 60_000, 70_000, 130_000, 200_000, 600_000, BODY_BYTES_MAX):
             writer.write(post(call(id_=size).ljust(size)))
-            assert (await answer_of(reader))[2] == {"jsonrpc": "2.0", "id": size, "result": "0x1e5a"}
+            assert (await read_answer(reader))[2] == {"jsonrpc": "2.0", "id": size, "result": "0x1e5a"}
         writer.write(post(call().ljust(BODY_BYTES_MAX + 1)))
-        assert (await answer_of(reader))[0] == "HTTP/1.1 413 Request Entity Too Large"
+        assert (await read_answer(reader))[0] == "HTTP/1.1 413 Request Entity Too Large"
         writer.close()
 
 
 @pytest.mark.parametrize("limits", [Limits(body_bytes_max=100)])
 async def test_too_large_a_message_is_not_taken(limits: Limits, fast_lane: list[bytes]) -> None:
     async with served(limits) as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         for size, status in ((100, "HTTP/1.1 200 OK"), (101, "HTTP/1.1 413 Request Entity Too Large")):
             writer.write(post(call().ljust(size)))
-            assert (await answer_of(reader))[0] == status
+            assert (await read_answer(reader))[0] == status
         assert list(map(len, fast_lane)) == [100]
         writer.close()
 
@@ -345,10 +345,10 @@ async def test_an_id_is_that_of_one_request(fast_lane: list[bytes], monkeypatch:
 
     monkeypatch.setattr(LoneNode, "submit", noted)
     async with served() as server:
-        reader, writer = await opened(server)
+        reader, writer = await open_connection(server)
         for more in ("X-Request-Id: mine\r\n", "", "X-Request-Id: a b\r\n"):
             writer.write(post(call("eth_sendRawTransaction", "0x" + SENT.raw.hex()), more))
-            await answer_of(reader)
+            await read_answer(reader)
         assert told == ["mine", "", ""]
         assert len(fast_lane) == 3
         writer.close()
@@ -360,8 +360,8 @@ async def test_operators_are_answered_for_their_token_alone(fast_lane: list[byte
         reader, writer = await asyncio.open_connection(*server.operators_address)
         token = make_token(SECRET, now_s=time.time())
         writer.write(post(call("txpool_status"), f"Authorization: Bearer {token}\r\n"))
-        assert (await answer_of(reader))[2]["result"] == {"pending": "0x0", "queued": "0x0"}
+        assert (await read_answer(reader))[2]["result"] == {"pending": "0x0", "queued": "0x0"}
         writer.write(post(call("txpool_status")))
-        assert (await answer_of(reader))[0] == "HTTP/1.1 401 Unauthorized"
+        assert (await read_answer(reader))[0] == "HTTP/1.1 401 Unauthorized"
         assert not fast_lane
         writer.close()

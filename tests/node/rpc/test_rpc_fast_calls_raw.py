@@ -8,8 +8,8 @@ import pytest
 from node.rpc.fast_calls import FastCallHandler
 from node.rpc.limits import Limits
 from tests.support.gateway_network import until
-from tests.support.raw_requests import exchanged
-from tests.support.rpc_requests import BODY_BYTES_MAX, NOTICE, SENT, call, opened, poll, post, served
+from tests.support.raw_requests import exchange
+from tests.support.rpc_requests import BODY_BYTES_MAX, NOTICE, SENT, call, open_connection, poll, post, served
 
 QUESTION = b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
 DATE = re.compile(rb"Date: [^\r]+")
@@ -95,12 +95,12 @@ async def test_bytes_of_any_form_are_answered_the_same_both_ways(
         taken = []
         for name, pieces in (FAST | USUAL).items():
             fast_lane.clear()
-            here = await exchanged(await opened(server), pieces, QUESTION)
+            here = await exchange(await open_connection(server), pieces, QUESTION)
             if fast_lane:
                 taken.append(name)
             with monkeypatch.context() as patched:
                 patched.setattr(FastCallHandler, "begin", lambda *_: None)
-                there = await exchanged(await opened(other), pieces, QUESTION)
+                there = await exchange(await open_connection(other), pieces, QUESTION)
             assert DATE.sub(b"?", here) == DATE.sub(b"?", there), name
         assert taken == list(FAST)
         await until(lambda: not len(server._public._guard), "all connections are forgotten")
