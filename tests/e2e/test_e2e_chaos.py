@@ -27,7 +27,7 @@ MIB = 1 << 20
 
 
 @pytest.mark.e2e
-def test_a_short_run_keeps_every_promise(cluster: Cluster) -> None:
+def test_short_chaos_run_violates_no_guarantee(cluster: Cluster) -> None:
     cluster.up()
     faults = "kill,pause,gateway,gateway-pause,bootnode,blackout"
     told = cluster.verb("chaos", "--duration", "14", "--seed", "38", "--every", "2", "--faults", faults, "--rate", "25")
@@ -47,7 +47,7 @@ def test_a_short_run_keeps_every_promise(cluster: Cluster) -> None:
 
 
 @pytest.mark.e2e
-def test_hostile_neighbours_cost_no_record_and_no_memory_without_bound(cluster: Cluster) -> None:
+def test_attacks_cause_no_lost_record_and_no_unbounded_memory_use(cluster: Cluster) -> None:
     """Run all attacks at once. Honest callers' response times are not checked, because they depend on the machine."""
     cluster.up()
     options = ("--attack", "together", "--duration", "12", "--seed", "3", "--data-dir", str(cluster.data_dir))

@@ -54,7 +54,7 @@ def test_schemathesis_finds_nothing(shared: Cluster) -> None:
     assert done.returncode == 0, done.stdout[-6000:] + done.stderr[-1000:]
 
 
-async def test_the_client_library_against_what_up_made(shared: Cluster) -> None:
+async def test_client_library_works_with_a_network_started_by_up(shared: Cluster) -> None:
     election = 77
     async with BlockchainClient(config=shared.data_dir / "client.toml") as client:
         receipt = await client.submit_vote("ann", election, "§ sealed", "ann's")
@@ -71,7 +71,7 @@ async def test_the_client_library_against_what_up_made(shared: Cluster) -> None:
         assert (report["valid"], report["ballots_counted"]) == (True, 1), report
 
 
-async def test_each_order_of_deaths_keeps_every_promise(cluster: Cluster) -> None:
+async def test_guarantees_hold_in_each_order_of_killing_gateway_and_validators(cluster: Cluster) -> None:
     """The gateway and the validators are killed in each order, under load, and restarted in reverse order.
 
     Each answer to a caller is compared with each validator's disk. By default, three orders are tested, which differ in

@@ -94,14 +94,14 @@ def observed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ObservedClust
         cluster.destroy()
 
 
-def test_every_process_tells_all_its_metrics(observed: ObservedCluster) -> None:
+def test_every_process_exposes_all_its_declared_metrics(observed: ObservedCluster) -> None:
     for name, declared in DECLARED.items():
         families = {family.name: family for family in text_string_to_metric_families(observed.metrics(name))}
         expected = {metric.name.removesuffix("_total") for metric in declared}
         assert {family for family in families if family.startswith("psephos_")} == expected, name
 
 
-def test_what_alerts_and_dashboard_name_has_values(observed: ObservedCluster) -> None:
+def test_metrics_used_by_alerts_and_dashboard_have_values(observed: ObservedCluster) -> None:
     def missing() -> set[str]:
         seen: set[str] = set()
         for name in DECLARED:
@@ -114,7 +114,7 @@ def test_what_alerts_and_dashboard_name_has_values(observed: ObservedCluster) ->
     until(lambda: not missing(), 30, f"metrics without a sample: {missing()}")
 
 
-def test_numbers_are_those_of_what_happened(observed: ObservedCluster) -> None:
+def test_metric_values_match_the_networks_activity(observed: ObservedCluster) -> None:
     accepted = observed.value("gateway", "psephos_gateway_records_total", kind="ballot", outcome="accepted") or 0
     assert accepted >= 6
     assert observed.value("gateway", "psephos_gateway_finality_seconds_count")
@@ -138,7 +138,7 @@ def test_a_request_is_found_in_the_logs_of_gateway_and_validators(observed: Obse
     assert any(entry.get("request_id") == "trace-e2e-1" for entry in observed.log("gateway"))
 
 
-def test_a_death_shows_in_metrics_and_logs(observed: ObservedCluster) -> None:
+def test_killed_validator_shows_in_metrics_and_logs(observed: ObservedCluster) -> None:
     observed.cluster.verb("kill", "validator-3")
     until(lambda: observed.value("validator-1", "psephos_validators_within_reach") == 2, 20, "validator-1 sees a death")
     until(lambda: observed.value("gateway", "psephos_gateway_level") == 2, 20, "the gateway sees a death")
@@ -157,7 +157,7 @@ def test_a_death_shows_in_metrics_and_logs(observed: ObservedCluster) -> None:
     observed.cluster.verb("start", "validator-3")
 
 
-def test_nothing_secret_is_logged_or_counted(observed: ObservedCluster) -> None:
+def test_logs_and_metrics_contain_no_secrets(observed: ObservedCluster) -> None:
     """Even at DEBUG, logs and metrics hold no keys, master secret, operators' secret, API keys or voter ids."""
     data_dir = observed.cluster.data_dir
     files = [path for pattern in ("*.key", "*.secret", "jwt.hex") for path in data_dir.rglob(pattern)]
@@ -179,7 +179,7 @@ def test_nothing_secret_is_logged_or_counted(observed: ObservedCluster) -> None:
             assert secret.lower() not in text, f"{where} holds {secret}"
 
 
-def test_no_line_is_written_for_a_ballot(observed: ObservedCluster) -> None:
+def test_log_does_not_grow_by_a_line_per_ballot(observed: ObservedCluster) -> None:
     ballots = 40
     before = {name: len(observed.log(name)) for name in ("gateway", "validator-1")}
     votes = [{"voter_id": f"bulk-{number}", "election_id": 1, "choice": 0} for number in range(ballots)]

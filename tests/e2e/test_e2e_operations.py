@@ -200,7 +200,7 @@ def signs(hosts: Hosts, address: str) -> None:
     until(proposes, 60, f"{address} proposes")
 
 
-def test_the_life_of_a_network_on_several_hosts(hosts: Hosts) -> None:
+def test_operations_guide_works_on_several_hosts(hosts: Hosts) -> None:
     follow(hosts, "Several hosts")
     election = {"election_id": ELECTION, "title": "Operations", "options": ["a", "b"], "kinds": "open"}
     created = hosts.post("/api/elections", election)
@@ -253,7 +253,7 @@ def roll_back(hosts: Hosts) -> None:
     assert "is lost or out of date" in hosts.log("host-3"), hosts.log("host-3")
 
 
-def test_every_command_is_one_that_a_test_runs() -> None:
+def test_every_section_with_commands_is_covered_by_a_test() -> None:
     """Every section of OPERATIONS.md that has shell prompts must be covered by the test above."""
     titles = re.findall(r"^## (.*)$", TEXT, re.MULTILINE)
     prompted = {title for title in titles[:-1] if title != "Compose" and commands(title)}

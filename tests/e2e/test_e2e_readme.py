@@ -44,7 +44,7 @@ def run(cluster: Cluster, line: str) -> str:
     return done.stdout
 
 
-def test_every_command(cluster: Cluster) -> None:
+def test_readme_commands_work(cluster: Cluster) -> None:
     cluster.up()
     outputs = {line: run(cluster, line) for line in commands() if line not in ELSEWHERE}
     assert len(outputs) >= 6
@@ -60,7 +60,7 @@ def test_every_command(cluster: Cluster) -> None:
     until(lambda: all(row["healthy"] for row in cluster.status().values()), 60, "all five are well again")
 
 
-def test_every_python_example(running: Cluster) -> None:
+def test_readme_python_examples_work(running: Cluster) -> None:
     examples = [body for language, body in blocks() if language == "python"]
     assert examples
     for example in examples:
@@ -76,7 +76,7 @@ def test_every_python_example(running: Cluster) -> None:
         assert "gasLimit" in done.stdout
 
 
-def test_what_is_run_elsewhere_is_still_there() -> None:
+def test_readme_still_has_the_commands_that_other_tests_cover() -> None:
     assert set(commands()) >= ELSEWHERE
     assert command("up")[-1] == "up"
     assert build_parser().parse_args(BENCH.split()[1:]).clients == 2048

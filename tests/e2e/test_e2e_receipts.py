@@ -26,7 +26,7 @@ def fetched(client: httpx.Client, path: str, within_s: float = 60, **query: Any)
         time.sleep(0.1)
 
 
-def test_receipts_outlive_the_network(cluster: Cluster, tmp_path: Path) -> None:
+def test_receipts_verify_after_the_network_has_stopped(cluster: Cluster, tmp_path: Path) -> None:
     cluster.up()
     genesis = ("--genesis", str(cluster.data_dir / "genesis.json"))
     products, tree = tmp_path / "products.txt", tmp_path / "products.txt.tree"

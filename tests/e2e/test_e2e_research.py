@@ -11,7 +11,7 @@ from tests.support.processes import ROOT, Cluster, run, with_cluster_ports
 pytestmark = pytest.mark.e2e
 
 
-def test_every_block_of_the_tour(cluster: Cluster, tmp_path: Path) -> None:
+def test_every_code_block_of_the_research_guide_runs(cluster: Cluster, tmp_path: Path) -> None:
     text = (ROOT / "docs" / "research.md").read_text()
     blocks = re.findall(r"^```(\w+)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     assert {language for language, _ in blocks} == {"sh", "python"}

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 TREES = ("--option", "ash", "--option", "birch", "--option", "elm")
 
 
-def test_an_election_is_counted_with_a_validator_dead_and_its_archive_holds(cluster: Cluster, tmp_path: Path) -> None:
+def test_election_is_counted_with_a_validator_down_and_its_archive_verifies(cluster: Cluster, tmp_path: Path) -> None:
     cluster.up()
     election = Organiser(cluster, 5).create()
     assert election.vote(voter_id="ada", choice="elm").status_code == 200
@@ -58,7 +58,7 @@ async def choose(cluster: Cluster, voter: str, election: int, choice: str) -> Vo
         return await client.submit_choice(voter, election, choice)
 
 
-def test_only_who_has_a_code_votes(running: Cluster, tmp_path: Path) -> None:
+def test_only_voters_with_a_code_can_vote(running: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "codes.csv"
     for id_ in ("6", "9"):
         running.verb("election", "create", id_, "--title", "Which?", *TREES, "--closes", "1h", "--codes")
@@ -88,7 +88,7 @@ def test_only_who_has_a_code_votes(running: Cluster, tmp_path: Path) -> None:
     assert shown["trustees"] >= shown["trustees_done"] >= shown["trustees_needed"] == 2
 
 
-def test_a_list_is_made_in_parts_that_may_come_again(running: Cluster, tmp_path: Path) -> None:
+def test_credential_list_is_uploaded_in_parts_that_can_be_resent(running: Cluster, tmp_path: Path) -> None:
     election = Organiser(running, 10).create(credentials="codes")
     shown = election.show()
     assert (shown["state"], shown["credential_count"], shown["credentials_final"]) == ("scheduled", 0, False)
@@ -120,7 +120,7 @@ def test_too_few_ballots_are_never_counted_and_callers_are_told(running: Cluster
     assert (told["counted"], told["reason"].startswith("Fewer than 3 ballots")) == (False, True), told
 
 
-def test_the_documents_commands_work(running: Cluster, tmp_path: Path) -> None:
+def test_commands_of_the_secret_ballots_guide_work(running: Cluster, tmp_path: Path) -> None:
     Organiser(running, 8).create()  # returns when the trustees have made a key
     (commands,) = re.findall(r"^```sh\n(.*?)^```$", (ROOT / "docs/SECRET_BALLOTS.md").read_text(), re.M | re.S)
     psephos = f'psephos() {{ {shlex.join(command())} "$@"; }}\n'

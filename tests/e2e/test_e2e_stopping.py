@@ -16,7 +16,7 @@ CALL = {"jsonrpc": "2.0", "id": 1, "method": "eth_chainId", "params": []}
     ("verb", "file", "prefix"),
     [("gateway", "gateway/gateway.toml", "PSEPHOS_GATEWAY"), ("node", "validator-1/node.toml", "PSEPHOS_NODE")],
 )
-def test_requests_are_served_until_load_balancers_have_heard(
+def test_requests_are_served_during_the_drain_period(
     cluster: Cluster, tmp_path: Path, verb: str, file: str, prefix: str
 ) -> None:
     cluster.verb("init", *cluster.up_arguments[3:])

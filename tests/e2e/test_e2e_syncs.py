@@ -102,7 +102,7 @@ def run(cluster: Cluster) -> Run:
 
 
 @pytest.mark.e2e
-async def test_death_at_some_syncs(run: Run) -> None:
+async def test_validator_recovers_from_kills_at_selected_fsyncs(run: Run) -> None:
     deaths = [(DATABASE, 2, "after"), (GUARD, 1, "before"), (GUARD, 2, "after"), (GUARD, 3, "before")]
     deaths += [(COMPACTION[0], 1, "before"), (COMPACTION[1], 1, "before")]
     places = await run(deaths)
@@ -112,7 +112,7 @@ async def test_death_at_some_syncs(run: Run) -> None:
 @pytest.mark.e2e
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-async def test_death_before_and_after_each_sync(run: Run) -> None:
+async def test_validator_recovers_from_kills_before_and_after_each_fsync(run: Run) -> None:
     every = [("any", number) for number in range(1, 31)]  # fsyncs during startup, catch-up and the first heights
     every += [(GUARD, number) for number in range(1, 16)]  # fsyncs of the sign guard: three or four per height
     every += [(place, number) for place in COMPACTION for number in (1, 2)]

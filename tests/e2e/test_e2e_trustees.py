@@ -32,7 +32,7 @@ def start(tmp_path: Path) -> Iterator[Callable[[Path], Process]]:
         process.wait(30)
 
 
-def test_two_people_take_over_from_the_validators(
+def test_two_external_trustees_take_over_from_the_validators(
     cluster: Cluster, tmp_path: Path, start: Callable[[Path], Process]
 ) -> None:
     cluster.up()

@@ -33,7 +33,7 @@ def alive(pid: int) -> bool:
         return False
 
 
-def test_up_kill_start_and_ctrl_c(cluster: Cluster, foreground: Foreground) -> None:
+def test_foreground_network_handles_kill_start_and_ctrl_c(cluster: Cluster, foreground: Foreground) -> None:
     up = foreground()
     until(lambda: is_up(cluster) or up.poll() is not None, 90, "psephos up introduces itself")
     assert up.poll() is None, told(cluster)
@@ -107,7 +107,7 @@ def test_a_killed_supervisor_leaves_processes_that_the_next_one_adopts(
     until(lambda: not any(alive(pid) for pid in before.values()), 5, "all are gone")
 
 
-def test_what_is_in_the_way_is_named_with_its_remedy(cluster: Cluster, tmp_path: Path) -> None:
+def test_startup_errors_name_the_cause_and_the_remedy(cluster: Cluster, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", cluster.first_port + 2)):
         refused = cluster.psephos(*cluster.up_arguments, check=False)
         assert refused.returncode == 1
@@ -123,7 +123,7 @@ def test_what_is_in_the_way_is_named_with_its_remedy(cluster: Cluster, tmp_path:
     assert os.listdir(tmp_path / "foreign") == ["thesis.tex"]
 
 
-def test_every_verb_has_help(cluster: Cluster) -> None:
+def test_every_subcommand_has_help(cluster: Cluster) -> None:
     overview = cluster.psephos("--help").stdout
     for verb in shlex.split("up down status init keys genesis kill start pause resume chaos node bootnode gateway"):
         assert verb in overview

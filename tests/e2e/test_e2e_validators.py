@@ -116,7 +116,7 @@ def admit(cluster: Cluster, address: str, run_candidate: Callable[[], object]) -
     assert cluster.call(CANDIDATE, "poa_status")["validator"] is True
 
 
-def test_a_fourth_joins_and_one_leaves_under_load(cluster: Cluster, node_process: Any) -> None:
+def test_fourth_validator_joins_and_another_leaves_under_load(cluster: Cluster, node_process: Any) -> None:
     folder, address = start_with_candidate(cluster)
     create_election(cluster)
     voters = Voters(cluster)
@@ -184,7 +184,7 @@ def check_gateways(cluster: Cluster) -> None:
     assert "decided" in cluster.verb("gateways", "propose", "remove", other)
 
 
-def test_a_change_that_would_stop_the_chain_needs_a_yes(cluster: Cluster) -> None:
+def test_change_that_would_stop_the_chain_needs_confirmation(cluster: Cluster) -> None:
     """One of three validators is down, and the proposed fourth validator is not running.
 
     After the change, only two of four validators would be up, but the quorum would be three.
@@ -206,7 +206,7 @@ def test_a_change_that_would_stop_the_chain_needs_a_yes(cluster: Cluster) -> Non
     until(lambda: cluster.height(1) > effective, 60, "the chain goes on with three of four")
 
 
-def test_a_quorum_lost_for_good_is_overridden(cluster: Cluster) -> None:
+def test_override_resumes_the_chain_after_permanent_quorum_loss(cluster: Cluster) -> None:
     cluster.up()
     create_election(cluster)
     first = cluster.call(1, "poa_status")["address"]

@@ -134,7 +134,7 @@ async def test_every_acknowledged_vote_is_in_each_log_exactly_once(cluster: Clus
     await asyncio.to_thread(check, cluster, voters)
 
 
-def test_what_only_the_journal_knows_survives_the_gateway(cluster: Cluster) -> None:
+def test_votes_held_only_in_the_journal_survive_a_gateway_crash(cluster: Cluster) -> None:
     cluster.up()
     election(cluster)
     for number in (1, 2, 3):

@@ -36,7 +36,7 @@ def contract(w3: Web3, name: str) -> Any:  # untyped, because web3 generates the
     return w3.eth.contract(address=Web3.to_checksum_address(found["address"]), abi=found["abi"])
 
 
-def test_blocks_and_chain(running: Cluster) -> None:
+def test_web3_reads_blocks_and_chain_information(running: Cluster) -> None:
     w3 = connect(running)
     assert w3.eth.chain_id == 7770
     assert w3.net.version == "7770"
@@ -50,7 +50,7 @@ def test_blocks_and_chain(running: Cluster) -> None:
         assert header_hash(raw) == block["hash"].to_0x_hex()
 
 
-def test_signed_transfer_of_every_type(running: Cluster) -> None:
+def test_web3_sends_signed_transfers_of_every_type(running: Cluster) -> None:
     w3 = connect(running)
     sender, receiver = account(1), Account.create()
     amount = Web3.to_wei(1, "ether")
@@ -80,7 +80,7 @@ def test_signed_transfer_of_every_type(running: Cluster) -> None:
         assert found["blockNumber"] == receipt["blockNumber"]
 
 
-def test_contract_calls_events_and_custom_errors(running: Cluster) -> None:
+def test_web3_handles_contract_calls_events_and_custom_errors(running: Cluster) -> None:
     w3 = connect(running, 2)
     elections = contract(w3, "Elections")
     owner = account(2)
@@ -126,7 +126,7 @@ def test_contract_calls_events_and_custom_errors(running: Cluster) -> None:
     assert str(refusal.value.data or refusal.value).startswith(error.to_0x_hex())
 
 
-def test_what_gateways_do_is_seen_by_web3(running: Cluster) -> None:
+def test_web3_sees_records_submitted_through_the_gateway(running: Cluster) -> None:
     w3 = connect(running, 3)
     batch = "8b4b8a31-7d4e-4a2b-9a34-" + secrets.token_hex(6)
     root = secrets.token_hex(32)
@@ -146,7 +146,7 @@ def test_what_gateways_do_is_seen_by_web3(running: Cluster) -> None:
     until(stored, 15, "the anchor is final on validator 3")
 
 
-def test_contract_creation_is_refused_by_name(running: Cluster) -> None:
+def test_contract_creation_is_refused_with_a_clear_error(running: Cluster) -> None:
     w3 = connect(running)
     deployer = account(3)
     creation: dict[str, Any] = {
