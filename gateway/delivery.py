@@ -35,17 +35,17 @@ ATTEMPTS_MAX = 5
 ASK_AGAIN_S = 0.3
 OPENING_S = 15.0  # tolerated clock skew: ballots are retried if their election opens within this time
 WOKEN_AT_ONCE = 32
-ASKING_MAX = 16  # limit on concurrent queries to the validators
+QUERIES_MAX = 16  # limit on concurrent queries to the validators
 GAS_MAX = 960_000_000  # gas limit for the secret ballots of one transaction: more would not fit in a block
 REASON_CHARS_MAX = 500  # the reason for a refusal is truncated to this length for the journal
 # Refusals that concern the whole election or this account, not one record in the batch.
-_WHOLE = ("ElectionNotOpen", "NotRegistrar", "UnknownElection", "NotGateway", "NotAllowedToCreate", "NotCreator")
+_BATCHWIDE = ("ElectionNotOpen", "NotRegistrar", "UnknownElection", "NotGateway", "NotAllowedToCreate", "NotCreator")
 # Refusals of an anchor that no later attempt can change.
-_NEVER = ("AnchorExists", "InvalidAnchor")
+_PERMANENT = ("AnchorExists", "InvalidAnchor")
 _ACCEPTED = int(Outcome.ACCEPTED)
 
 
-class Settling(Protocol):
+class OutcomeListener(Protocol):
     """A listener for the outcomes of records."""
 
     def settle(self, place: Place, items: list[Item]) -> None: ...
@@ -65,7 +65,7 @@ class Delivery:
         self,
         sender_address: bytes,
         book: Book,
-        durability: Settling,
+        durability: OutcomeListener,
         chain: ChainReader,
         batch: BatchConfig,
         anchors: AnchorsConfig,
@@ -83,7 +83,7 @@ class Delivery:
         self._calls: deque[Item] = deque()  # each is sent in a transaction of its own
         self._anchors_waiting: deque[Item] = deque()  # each is sent in a transaction of its own
         self._turns: list[type[Record]] = [CallRecord, Anchor, Ballot]  # round-robin order of the record types
-        self._looking: set[int] = set()  # unknown elections whose lookup is in progress
+        self._lookups: set[int] = set()  # unknown elections whose lookup is in progress
         self._missing: set[int] = set()  # elections that were not found: the chain will refuse their ballots
         self._ballots: dict[int, deque[Item]] = {}  # by election
         self._gathering = Gathering(batch.gather_ms / 1000)
@@ -92,9 +92,9 @@ class Delivery:
         self._secret_pace = SecretPace()
         self._wake = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._asking = asyncio.Semaphore(ASKING_MAX)
+        self._query_slots = asyncio.Semaphore(QUERIES_MAX)
         self._ended: deque[Item] = deque()  # items with an outcome, whose callers are still to be notified
-        self._someone_ended = asyncio.Event()
+        self._has_ended_items = asyncio.Event()
         self.ends: Counter[tuple[str, str]] = Counter()  # how many records ended, by (kind, outcome)
         self.finality = Distribution()  # seconds from acceptance to verified finality
 
@@ -126,8 +126,8 @@ class Delivery:
     async def _wake_callers(self) -> None:
         """Notify waiting callers in small groups, so that thousands of answers do not delay new requests."""
         while True:
-            await self._someone_ended.wait()
-            self._someone_ended.clear()
+            await self._has_ended_items.wait()
+            self._has_ended_items.clear()
             while self._ended:
                 for _ in range(min(WOKEN_AT_ONCE, len(self._ended))):
                     self._ended.popleft().wake()
@@ -198,23 +198,23 @@ class Delivery:
                 else:
                     self.enqueue([item])
         elif refusal is None and election not in self._missing:
-            if election not in self._looking:
-                self._looking.add(election)
-                self._spawn(self._look_for(election))
+            if election not in self._lookups:
+                self._lookups.add(election)
+                self._spawn(self._look_up_election(election))
             return False
         return not refusal
 
-    async def _look_for(self, election: int) -> None:
-        if not await self._keep_asking(lambda: self._make_election(election)):
+    async def _look_up_election(self, election: int) -> None:
+        if not await self._retry_query(lambda: self._make_election(election)):
             self._missing.add(election)
-        self._looking.discard(election)
+        self._lookups.discard(election)
         self._wake.set()
 
-    async def _keep_asking(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _retry_query(self, ask: Callable[[], Awaitable[T]]) -> T:
         """Retry `ask` until it succeeds. Giving up would leave records pending forever."""
         while True:
             try:
-                async with self._asking:
+                async with self._query_slots:
                     return await ask()
             except (NoValidator, Problem) as fault:
                 log.debug("asking again: %s", fault)
@@ -273,7 +273,7 @@ class Delivery:
         if not receipt.succeeded:
             self._spawn(self._find_reason(included))
         elif isinstance(item.record, Ballot):
-            self._judge_batch(parcel, receipt, place)
+            self._apply_outcomes(parcel, receipt, place)
         else:
             self._settle(place, [item], Outcome.ACCEPTED, 0)
 
@@ -283,7 +283,7 @@ class Delivery:
         self._gathering.answered(parcel.items, self._ballots, self._book.last_ballot_ms, now)
         self._wake.set()
 
-    def _judge_batch(self, parcel: Parcel, receipt: TransactionReceipt, place: Place) -> None:
+    def _apply_outcomes(self, parcel: Parcel, receipt: TransactionReceipt, place: Place) -> None:
         cast = records.read_cast_event(receipt)
         if cast is None or len(cast.outcomes) != len(parcel.items):
             raise RuntimeError(f"block {place.block_number}: a batch of ballots has no matching BallotsCast event")
@@ -330,7 +330,7 @@ class Delivery:
         self._book.done(items)
         self._ended += items
         self._wake.set()  # other ballots may be due by now
-        self._someone_ended.set()
+        self._has_ended_items.set()
         for item in items:
             if isinstance(item.record, Anchor):
                 self.on_end(item)
@@ -368,14 +368,14 @@ class Delivery:
                 raise NoValidator("the ballot is in a final block, but no reachable validator has it")
             return on_chain
 
-        on_chain = await self._keep_asking(ask)
+        on_chain = await self._retry_query(ask)
         if isinstance(on_chain.record, Ballot):
             self._book.adopt_recorded(item, on_chain.record)
         self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
 
     async def _find_anchor(self, item: Item, anchor: Anchor) -> None:
         """Check a validator's claim that a batch is anchored already; then settle, reject or retry the anchor."""
-        on_chain = await self._keep_asking(lambda: self._chain.anchor(anchor.batch_id, sure=True))
+        on_chain = await self._retry_query(lambda: self._chain.anchor(anchor.batch_id, sure=True))
         if on_chain is None:
             self._back_off(item, "one validator says that the batch is anchored, but a quorum says that it is not")
         elif (difference := anchor_difference(on_chain.record, anchor)) is not None:
@@ -388,7 +388,7 @@ class Delivery:
 
         `now_s` is the validators' time. The local clock may have been adjusted after the ballots arrived.
         """
-        found = await self._keep_asking(lambda: self._chain.election(election))
+        found = await self._retry_query(lambda: self._chain.election(election))
         left_s = 0 if found is None else found.opens_at - now_s
         for item in parcel.items:
             if 0 < left_s <= OPENING_S:
@@ -396,7 +396,7 @@ class Delivery:
             else:  # far too early: the ballot was accepted unchecked while no validator was reachable
                 self._reject(item, reason)
 
-    async def _judge_late(self, parcel: Parcel, reason: str) -> None:
+    async def _resolve_late(self, parcel: Parcel, reason: str) -> None:
         """Settle or reject ballots that were refused as too late. An earlier attempt may have arrived in time."""
         for item in parcel.items:
             await self._settle_or_reject(item, _ballot_in(item), reason)
@@ -404,7 +404,7 @@ class Delivery:
     async def _settle_or_reject(self, item: Item, ballot: Ballot, reason: str) -> None:
         """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
         ask = partial(self._chain.ballot, ballot.election, nullifier=ballot.nullifier, sure=True)
-        on_chain = await self._keep_asking(ask)
+        on_chain = await self._retry_query(ask)
         if on_chain is None or not isinstance(on_chain.record, Ballot):
             self._reject(item, reason)
         elif same_ballot(on_chain.record, ballot):
@@ -443,14 +443,14 @@ class Delivery:
             if records.is_too_early(data):
                 await self._wait_for_opening(parcel, record.election, included.block.header.timestamp, reason)
             else:
-                await self._judge_late(parcel, reason)
+                await self._resolve_late(parcel, reason)
         elif (
             name == "UnknownElection"
             and isinstance(record, Ballot)
-            and await self._keep_asking(lambda: self._make_election(record.election))
+            and await self._retry_query(lambda: self._make_election(record.election))
         ):
             self._retry(parcel, reason)
-        elif name in _WHOLE or len(parcel.items) == 1:
+        elif name in _BATCHWIDE or len(parcel.items) == 1:
             self._reject_all(parcel, reason)
         else:
             self._bisect(parcel)
@@ -484,7 +484,7 @@ class Delivery:
 
     def _reject_all(self, parcel: Parcel, reason: str) -> None:
         for item in parcel.items:
-            if isinstance(item.record, Anchor) and not reason.startswith(_NEVER):
+            if isinstance(item.record, Anchor) and not reason.startswith(_PERMANENT):
                 self._back_off(item, reason)
             else:
                 self._reject(item, reason)
