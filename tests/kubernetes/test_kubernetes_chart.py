@@ -87,20 +87,20 @@ def settings_in(pod: dict[str, Any], name: str, objects: Objects, folder: Path, 
 @pytest.mark.parametrize(
     "value", ["gateway.replicas=5", "validators.storage.sise=1Gi", "monitor=1", "gateway.count=-1"]
 )
-def test_a_value_that_means_nothing_is_refused(network: Path, value: str) -> None:
+def test_chart_schema_refuses_invalid_values(network: Path, value: str) -> None:
     files = ",".join(f"{one}={network / name}" for one, name in FILES.items())
     done = helm("template", "psephos", str(CHART), "--set-file", files, "--set", value)
     assert (done.returncode, "values don't meet the specifications" in done.stderr) == (1, True), done.stderr
 
 
-def test_helm_finds_no_fault_in_the_chart() -> None:
+def test_chart_passes_helm_lint() -> None:
     done = helm("lint", "--strict", str(CHART))
     assert done.returncode == 0, done.stdout + done.stderr
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     assert chart["version"] == chart["appVersion"] == VERSION
 
 
-def test_each_pod_reads_settings_that_the_others_can_use(
+def test_settings_of_all_pods_are_valid_and_consistent(
     network: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     anonymous = "gateway.env.PSEPHOS_GATEWAY_ALLOW_ANONYMOUS=true"  # without this, the gateway needs API keys
@@ -123,7 +123,7 @@ def test_each_pod_reads_settings_that_the_others_can_use(
         assert int(port) in {entry["port"] for entry in service["ports"]}
 
 
-def test_what_is_set_by_hand_goes_before_what_the_chart_sets(network: Path) -> None:
+def test_user_variables_override_the_charts_defaults(network: Path) -> None:
     objects = render(network, "validators.env.PSEPHOS_NODE_METRICS__BIND=127.0.0.1:9700")
     container = pod_of(objects["StatefulSet", "validator"])["spec"]["containers"][0]
     binds = [variable["value"] for variable in container["env"] if variable["name"] == "PSEPHOS_NODE_METRICS__BIND"]
@@ -155,7 +155,7 @@ def test_a_changed_file_restarts_only_the_pods_that_read_it(network: Path, tmp_p
     assert [key for key in workloads if pod_of(before[key]) != pod_of(after[key])] == [("StatefulSet", "gateway")]
 
 
-def test_an_organisation_installs_its_part(network: Path) -> None:
+def test_organisation_can_install_only_its_own_validator(network: Path) -> None:
     objects = render(network, "validators.first=2", "validators.count=1", "gateway.count=0", "bootnode.enabled=false")
     assert {name for kind, name in objects if kind in ("StatefulSet", "Deployment")} == {"validator"}
     assert objects["StatefulSet", "validator"]["spec"]["ordinals"] == {"start": 2}
@@ -163,7 +163,7 @@ def test_an_organisation_installs_its_part(network: Path) -> None:
     assert set(objects["ConfigMap", "psephos"]["data"]) == {"genesis.json", "node.toml"}
 
 
-def test_the_operator_of_prometheus_gets_the_alerts_and_the_dashboard(network: Path) -> None:
+def test_prometheus_operator_gets_the_alerts_and_the_dashboard(network: Path) -> None:
     objects = render(network, "monitoring.operator=true")
     alerts = CHART.parent / "observability" / "alerts.yml"
     assert objects["PrometheusRule", "psephos"]["spec"] == yaml.safe_load(alerts.read_text())
@@ -171,7 +171,7 @@ def test_the_operator_of_prometheus_gets_the_alerts_and_the_dashboard(network: P
     assert ("PodMonitor", "psephos") in objects
 
 
-def test_a_file_that_is_missing_is_named() -> None:
+def test_error_names_the_missing_file() -> None:
     done = helm("template", "psephos", str(CHART))
     assert done.returncode != 0
     assert "genesis is missing: --set-file genesis=network/genesis.json" in done.stderr
