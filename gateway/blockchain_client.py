@@ -117,8 +117,8 @@ class _Core(Core):
 
     levels = LEVELS | {3: NO_QUORUM}
 
-    def __init__(self, plan: CoreSettings, state: VerifiedState) -> None:
-        super().__init__(plan, state, _Memory)
+    def __init__(self, core_settings: CoreSettings, state: VerifiedState) -> None:
+        super().__init__(core_settings, state, _Memory)
         self.auditor = Auditor(self.pool, self.follower, self.domain)
 
 
@@ -181,7 +181,7 @@ class BlockchainClient:
         domain = domain_of(genesis)
         self.validators = tuple(validators) if validators is not None else settings.validators
         self._submit_wait_s, self._deadline_s = submit_wait_s, deadline_s
-        plan = CoreSettings(
+        core_settings = CoreSettings(
             domain,
             load_key(settings.key, settings.key_password_file, what="the client's key"),
             read_secret(settings.master_secret, "the master secret"),
@@ -194,7 +194,7 @@ class BlockchainClient:
             PENDING_BYTES_MAX,
             ballots_min=genesis.ballots_min,
         )
-        self._plan = plan
+        self._core_settings = core_settings
         self._state = first_state(None, domain, genesis)
         self._runtime: _ClientRuntime | None = None
         self._parent_runtime: _ClientRuntime | None = None
@@ -257,7 +257,7 @@ class BlockchainClient:
         return await asyncio.shield(runtime.starting)  # cancelling one caller must not abort the startup
 
     async def _begin(self, runtime: _ClientRuntime) -> _Core:
-        core = _Core(self._plan, self._state)
+        core = _Core(self._core_settings, self._state)
         await core.begin()
         runtime.core = core
         return core

@@ -54,7 +54,7 @@ class Gateway(Core):
         disk = disk or Disk()
         self._locks = [lock_folder(config.journal), lock_folder(config.spool)]
         journal, spool = (Journal(folder, domain, disk=disk) for folder in (config.journal, config.spool))
-        plan = CoreSettings(
+        core_settings = CoreSettings(
             domain,
             key,
             secret,
@@ -73,7 +73,7 @@ class Gateway(Core):
             state.sets.check_overrides_fit(state.head.header)
         except OverrideError as error:
             raise ConfigError(f"{error}") from None
-        super().__init__(plan, state, lambda on_durable: Durability(journal, spool, on_durable))
+        super().__init__(core_settings, state, lambda on_durable: Durability(journal, spool, on_durable))
         assert isinstance(self.store, Durability)
         self._durability = self.store
         self._http = httpx.AsyncClient(
