@@ -129,7 +129,7 @@ async def play(table: ProcessTable, scenario: Scenario) -> RunResult:
     return result
 
 
-async def test_two_against_one(namespaces: Namespaces, table: ProcessTable) -> None:
+async def test_majority_continues_when_one_validator_is_cut_off(namespaces: Namespaces, table: ProcessTable) -> None:
     async def scenario(wire: NetworkClient) -> None:
         namespaces.split(["validator-1", "validator-2", "bootnode"], ["validator-3", "gateway"])
         await asyncio.sleep(DEAD_PEER_S)
@@ -150,7 +150,7 @@ async def test_two_against_one(namespaces: Namespaces, table: ProcessTable) -> N
     assert {"pending", "ok"} <= {request.outcome for request in result.load.requests}
 
 
-async def test_everybody_alone(namespaces: Namespaces, table: ProcessTable) -> None:
+async def test_chain_halts_until_isolated_validators_reconnect(namespaces: Namespaces, table: ProcessTable) -> None:
     async def scenario(wire: NetworkClient) -> None:
         namespaces.split(["validator-1", "gateway"], ["validator-2"], ["validator-3", "bootnode"])
         await asyncio.sleep(DEAD_PEER_S)
@@ -168,7 +168,9 @@ async def test_everybody_alone(namespaces: Namespaces, table: ProcessTable) -> N
     await play(table, scenario)
 
 
-async def test_one_way(namespaces: Namespaces, table: ProcessTable) -> None:
+async def test_chain_continues_despite_one_way_cuts_and_packet_loss(
+    namespaces: Namespaces, table: ProcessTable
+) -> None:
     async def scenario(wire: NetworkClient) -> None:
         namespaces.cut(
             "validator-1", "validator-2"
