@@ -98,7 +98,7 @@ TestDiskModel = DiskModel.TestCase
 TestDiskModel.settings = settings(max_examples=25, stateful_step_count=20, deadline=None)
 
 
-def test_a_range_of_one_key_is_read_either_way(tmp_path: Path) -> None:
+def test_scan_includes_the_lower_bound_in_both_directions(tmp_path: Path) -> None:
     """Here a key equals the lower bound of the range: plyvel's own reverse iterator would miss it."""
     real, model = LevelDB(tmp_path / "chain"), SimDatabase()
     for database in (real, model):

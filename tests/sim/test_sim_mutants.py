@@ -23,12 +23,12 @@ def _code(function: FunctionType) -> tuple[object, ...]:
     return function.__code__.co_code, function.__code__.co_names, function.__code__.co_consts
 
 
-def test_a_mutant_whose_code_is_gone_says_so() -> None:
+def test_mutant_of_removed_code_raises_stale_mutant() -> None:
     with pytest.raises(StaleMutant, match="'no such line' 0 times"):
         Change("chain.finality:quorum", "no such line", "pass").apply()
 
 
-def test_a_function_is_changed_wherever_it_is_known() -> None:
+def test_mutation_reaches_every_module_that_imported_the_function() -> None:
     with workers(1) as pool:
         assert pool.apply(_quorum_after_change) == [99, 99, 99]
 

@@ -27,7 +27,7 @@ def test_seeds_hold_every_invariant(first: int) -> None:
 
 
 @pytest.mark.parametrize("seed", REGRESSIONS)
-def test_seeds_that_once_failed(seed: int) -> None:
+def test_regression_seeds_hold_every_invariant(seed: int) -> None:
     """These seeds failed before the simulator could change validators, so the test leaves such changes out."""
     plan = draw_plan(seed)
     faults = [fault for fault in plan.faults if fault.kind not in CHANGES and max(fault.nodes) < plan.nodes]
@@ -36,14 +36,14 @@ def test_seeds_that_once_failed(seed: int) -> None:
 
 
 @pytest.mark.parametrize("nodes", range(1, 8))
-def test_every_size(nodes: int) -> None:
+def test_invariants_hold_for_every_network_size(nodes: int) -> None:
     result = run_seed(nodes, nodes=nodes)
     assert not result.invariant, result.detail
     assert result.nodes == nodes
 
 
 @pytest.mark.parametrize("nodes", range(4, 8))
-def test_twins(nodes: int) -> None:
+def test_invariants_hold_when_two_nodes_share_a_key(nodes: int) -> None:
     plan = draw_plan(nodes, nodes=nodes, twins=True)
     assert plan.liars
     result = run_plan(plan)
@@ -51,7 +51,7 @@ def test_twins(nodes: int) -> None:
 
 
 @pytest.mark.parametrize("kind", CHANGES)
-def test_sets_change_and_quorums_are_lost_for_good(kind: str) -> None:
+def test_planned_set_changes_and_quorum_losses_really_happen(kind: str) -> None:
     """The planned changes must really happen. Otherwise the invariants about them would prove nothing."""
     plans = [plan for plan in map(draw_plan, range(200)) if any(fault.kind == kind for fault in plan.faults)]
     worlds = [World(plan) for plan in plans[:6]]

@@ -41,7 +41,7 @@ def test_a_slow_validator_takes_its_turns(nodes: int, cost_us: int, sync_us: int
     assert miners.count(slow.key.address) >= SHARE * len(miners) / nodes
 
 
-def test_a_validator_that_hangs_costs_less_than_a_round() -> None:
+def test_paused_validator_delays_blocks_by_less_than_a_round() -> None:
     world = _busy_world(3, Fault("pause", 2_500, (0,), BUSY_MS))
     seen = {world.referee.height: 0}
 
