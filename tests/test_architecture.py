@@ -87,7 +87,7 @@ def functions(tree: ast.Module) -> Iterator[ast.FunctionDef | ast.AsyncFunctionD
             yield node
 
 
-def test_the_pure_rooms_are_the_ones_of_the_design() -> None:
+def test_packages_listed_as_pure_exist_and_include_the_core() -> None:
     assert {"merkle", "chain", "node.consensus"} <= set(pure_sources())
     for source in pure_sources():
         path = ROOT / source.replace(".", "/")
@@ -95,7 +95,7 @@ def test_the_pure_rooms_are_the_ones_of_the_design() -> None:
     assert len(PURE) > 20
 
 
-def test_pure_rooms_only_compute() -> None:
+def test_pure_modules_use_no_io_and_no_coroutines() -> None:
     """Pure modules have no coroutines, never wait, and call no built-in function that does input or output."""
     for path in PURE:
         for node in ast.walk(parsed(path)):
@@ -122,7 +122,7 @@ def test_files_and_functions_stay_small() -> None:
             assert length <= FUNCTION_LINES_MAX, f"{where} has {length} lines; at most {FUNCTION_LINES_MAX}"
 
 
-def test_each_file_says_what_it_is_for() -> None:
+def test_every_module_has_a_docstring() -> None:
     for path in FILES:
         if path.name == "__init__.py":
             continue
@@ -152,7 +152,7 @@ def test_importing_a_package_loads_nothing(package: str) -> None:
         assert not statements, f"{shown(path)} is not empty"
 
 
-def test_nothing_is_left_for_later() -> None:
+def test_code_has_no_markers_of_unfinished_work() -> None:
     for path in FILES:
         marks = ("TO" + "DO", "FIX" + "ME", "XX" + "X:")
         for number, line in enumerate(path.read_text().splitlines(), 1):
@@ -166,7 +166,7 @@ def test_nothing_is_left_for_later() -> None:
 @pytest.mark.parametrize(
     "room", ["merkle", "serving", "chain", "light", "node.consensus", "node.p2p", "node.rpc", "gateway", "bootnode"]
 )
-def test_rooms_never_reach_the_nodes_shell(room: str) -> None:
+def test_other_packages_never_import_the_nodes_shell(room: str) -> None:
     """These packages must not import a module of the node's shell, even indirectly. New shell modules count, too."""
     assert len(shells()) > 3
     reached = graph().find_upstream_modules(room, as_package=True) & shells()
@@ -179,13 +179,13 @@ def test_rooms_never_reach_the_nodes_shell(room: str) -> None:
     assert not reached, f"{room} reaches {chains}"
 
 
-def test_only_the_signing_module_touches_the_curve_and_only_keccak_the_hash() -> None:
+def test_only_signing_imports_coincurve_and_only_keccak_imports_sha3() -> None:
     """Code that used the libraries directly could forget the low-s rule, or miss the fast backend."""
     assert graph().find_modules_that_directly_import("coincurve") == {"chain.signing"}
     assert graph().find_modules_that_directly_import("sha3") == {"merkle.keccak"}
 
 
-def test_each_public_type_has_a_name_of_its_own() -> None:
+def test_public_type_names_are_unique() -> None:
     """No two public classes may share a name, because that confuses readers."""
     modules: dict[str, list[str]] = {}
     for path in MODULES:
@@ -205,12 +205,12 @@ def test_documents_name_code_that_exists() -> None:
             assert function in names, f"{shown(document)} names {function} in {name}"
 
 
-def test_the_gateways_folder_shows_its_parts_at_a_glance() -> None:
+def test_gateway_folder_has_at_most_twenty_entries() -> None:
     parts = [path for path in (ROOT / "gateway").iterdir() if path.suffix == ".py" or list(path.glob("*.py"))]
     assert len(parts) - 1 <= 20, "group some of gateway/ in a folder"  # do not count __init__.py
 
 
-def test_test_files_have_names_of_their_own() -> None:
+def test_names_of_test_files_are_unique() -> None:
     """`tests` has no packages, so some tools would overlook one of two files with the same name."""
     names = [path.name for path in (ROOT / "tests").rglob("test_*.py")]
     assert sorted({name for name in names if names.count(name) > 1}) == []
@@ -253,7 +253,7 @@ def test_scripts_and_their_functions_stay_small(path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", PAGES, ids=shown)
-def test_pages_make_no_markup_of_text(path: Path) -> None:
+def test_pages_never_insert_text_as_html_or_load_from_other_hosts(path: Path) -> None:
     for number, line in enumerate(path.read_text().splitlines(), 1):
         assert not (path.suffix != ".css" and REFUSED.search(line)), f"{shown(path)}:{number}: {line.strip()}"
         assert not re.search(r"(src|href|url\()\W*https?:", line), f"{shown(path)}:{number} loads from another host"

@@ -18,7 +18,7 @@ OURS = {name: service for name, service in SERVICES.items() if service["image"] 
 DOCKERFILE = (ROOT / "Dockerfile").read_text()
 
 
-def test_what_compose_asks_for_can_be_made(
+def test_init_service_creates_the_network_that_compose_expects(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("PSEPHOS_PUBLISHED_GATEWAY", "8000")
@@ -68,7 +68,7 @@ def test_each_volume_belongs_to_one_service() -> None:
     assert SERVICES["gateway"]["volumes"][1].endswith("gateway-secrets:ro")
 
 
-def test_the_image_is_of_this_version_and_runs_as_nobody() -> None:
+def test_image_has_this_version_and_runs_as_non_root() -> None:
     assert f'org.opencontainers.image.version="{VERSION}"' in DOCKERFILE
     assert "USER 10001:10001" in DOCKERFILE
     assert "--require-hashes" in DOCKERFILE
@@ -76,7 +76,7 @@ def test_the_image_is_of_this_version_and_runs_as_nobody() -> None:
     assert DOCKERFILE.count("\nFROM python:3.11-slim") == 2
 
 
-def test_the_image_holds_every_room_and_nothing_else() -> None:
+def test_image_contains_every_package_and_nothing_else() -> None:
     rooms = {path.parent.name for path in ROOT.glob("*/__init__.py")} - {"tests", "bench"}
     assert set(re.findall(r"^COPY (\w+) /app/", DOCKERFILE, re.MULTILINE)) == rooms
     allowed = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}

@@ -35,7 +35,7 @@ def fake(folder: Path, script: str) -> str:
     return str(path)
 
 
-def test_no_python_at_all(checkout: Path) -> None:
+def test_missing_python_is_reported_in_one_line(checkout: Path) -> None:
     done = run(checkout, "/nowhere/python3.11")
     assert done.returncode == 1
     assert done.stderr.startswith("psephos: Python 3.11 or 3.12 is needed and was not found: install it")
@@ -50,7 +50,7 @@ def test_a_wrong_python_is_named_with_its_version(checkout: Path, tmp_path: Path
     assert done.stderr.count("\n") == 1
 
 
-def test_a_python_without_venv_is_told_which_package_has_it(checkout: Path, tmp_path: Path) -> None:
+def test_missing_venv_module_is_reported_with_its_package(checkout: Path, tmp_path: Path) -> None:
     python = fake(tmp_path, f'case "$2" in *ensurepip*) exit 1 ;; esac; exec "{sys.executable}" "$@"')
     done = run(checkout, python)
     assert done.returncode == 1
@@ -59,7 +59,7 @@ def test_a_python_without_venv_is_told_which_package_has_it(checkout: Path, tmp_
     assert done.stderr.count("\n") == 1
 
 
-def test_made_once_usable_from_anywhere_and_made_again_when_moved(checkout: Path, tmp_path: Path) -> None:
+def test_environment_is_built_once_works_anywhere_and_is_rebuilt_when_moved(checkout: Path, tmp_path: Path) -> None:
     (checkout / "psephos").mkdir()
     (checkout / "psephos" / "__init__.py").write_text("")
     (checkout / "psephos" / "__main__.py").write_text("import sys; print('psephos', *sys.argv[1:])")
@@ -102,7 +102,7 @@ def test_a_link_to_the_environment_of_another_tree_is_left_alone(checkout: Path,
     assert python.is_symlink()
 
 
-def test_an_environment_of_this_tree_that_lies_elsewhere_is_kept_up_to_date(checkout: Path, tmp_path: Path) -> None:
+def test_symlinked_environment_of_this_checkout_is_kept_up_to_date(checkout: Path, tmp_path: Path) -> None:
     assert run(checkout, sys.executable).returncode == 0
     elsewhere = (checkout / ".venv").rename(tmp_path / "elsewhere")
     (checkout / ".venv").symlink_to(elsewhere)

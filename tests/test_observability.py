@@ -46,7 +46,7 @@ def test_every_metric_and_label_in_use_exists(where: str, expression: str) -> No
     assert labels <= known, f"{where}: {labels - known} are labels of none of {metrics}"
 
 
-def test_counters_are_looked_at_as_rates() -> None:
+def test_counters_are_queried_as_rates() -> None:
     """Counters grow with uptime, so queries must use `rate` or `increase`. Only the equivocation counter is exempt."""
     for where, expression in expressions():
         for name in names_in(expression)[0]:
@@ -65,17 +65,17 @@ def test_each_alert_is_well_formed_and_has_a_line_in_the_runbook(rule: dict[str,
     assert all(len(cell.strip()) > 10 for cell in lines[0].strip("|").split("|")[1:])
 
 
-def test_the_runbook_speaks_of_no_alert_that_there_is_not() -> None:
+def test_runbook_lists_exactly_the_defined_alerts() -> None:
     told = set(re.findall(r"^\| `(Psephos\w+)` \|", PATH.read_text(), re.MULTILINE))
     assert told == {rule["alert"] for rule in alerts()}
 
 
-def test_the_table_of_metrics_is_that_of_the_code() -> None:
+def test_documented_metrics_table_matches_the_code() -> None:
     assert between(PATH.read_text()) == render(), "run python -m tests.support.metrics_document"
 
 
 @pytest.mark.parametrize("metric", EVERY.values(), ids=lambda metric: metric.name)
-def test_metrics_are_named_as_prometheus_asks(metric: Any) -> None:
+def test_metric_names_follow_prometheus_conventions(metric: Any) -> None:
     assert re.fullmatch(r"psephos_[a-z_]+", metric.name)
     assert (metric.kind == "counter") == metric.name.endswith("_total")
     if metric.kind == "histogram":
@@ -86,7 +86,7 @@ def test_metrics_are_named_as_prometheus_asks(metric: Any) -> None:
     assert metric.help.endswith(".")
 
 
-def test_prometheus_and_grafana_find_what_they_need() -> None:
+def test_prometheus_and_grafana_configurations_are_complete() -> None:
     prometheus = yaml.safe_load((FOLDER / "prometheus.yml").read_text())
     assert prometheus["rule_files"] == ["alerts.yml"]
     jobs = {job["job_name"]: job for job in prometheus["scrape_configs"]}

@@ -48,7 +48,7 @@ def test_the_example_lists_every_variable_and_no_other(model: type[BaseModel], p
     assert sorted(listed) == sorted(variables(model, prefix))
 
 
-def test_every_program_reads_what_is_written_for_it(tmp_path: Path) -> None:
+def test_every_program_loads_its_generated_configuration(tmp_path: Path) -> None:
     network = create(tmp_path, local_network(3, Ports(), chain_id=7770, dev=True, block_interval_ms=100))
     assert load_bootnode(tmp_path / "bootnode" / "bootnode.toml").bind == "127.0.0.1:30300"
     assert load_node(tmp_path / "validator-3" / "node.toml").rpc.bind == "127.0.0.1:8003"
@@ -90,7 +90,7 @@ def test_every_command_of_the_documents_exists() -> None:
     assert checked > 50
 
 
-def test_links_between_documents_lead_somewhere() -> None:
+def test_links_between_documents_are_not_broken() -> None:
     documents = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
     for document in (path for path in documents if "node_modules" not in path.parts):
         for target in re.findall(r"\]\(([^)#:]+)(?:#[^)]*)?\)", document.read_text()):

@@ -42,7 +42,7 @@ def test_every_dependency_is_listed_with_a_licence_that_may_be_used(licences: Mo
     ("said", "expected"),
     [("MIT OR GPL-3.0", None), ("", None), ("All rights reserved", None), ("BSD License", "BSD-3-Clause")],
 )
-def test_a_licence_that_nobody_has_read_is_refused(
+def test_unreviewed_licence_is_refused(
     licences: ModuleType, monkeypatch: pytest.MonkeyPatch, said: str, expected: str | None
 ) -> None:
     metadata = Message()
