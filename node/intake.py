@@ -56,14 +56,14 @@ class Recovery:
             return
         rest = iter(unknown)
         if self._is_from_member(next(rest)):  # a gateway's transactions must not wait behind strangers'
-            async with self._member_turns.taken() as turn:
+            async with self._member_turns.take() as turn:
                 for transaction in rest:
                     if not self._is_from_member(transaction):
                         break
                     await turn.yield_to_loop()
                 else:
                     return
-        async with self._turns.taken() as turn:
+        async with self._turns.take() as turn:
             await _recover(rest, turn)
 
     def _is_from_member(self, transaction: Transaction) -> bool:

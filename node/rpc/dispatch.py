@@ -58,7 +58,7 @@ class Dispatcher:
         limits = self._limits
         BEGUN.set(False)
         if len(body) > LARGE_BYTES:
-            async with self._turns.taken():
+            async with self._turns.take():
                 message = self._read(body)
         else:
             message = self._read(body)
@@ -110,7 +110,7 @@ class Dispatcher:
                 responses.append(response)
                 left = max(0, left - len(response))
             if time.monotonic() - resumed_s >= READ_SLICE_S:
-                await self._turns.pass_by()
+                await self._turns.throttle()
                 if not is_awaited():
                     return None
                 resumed_s = time.monotonic()

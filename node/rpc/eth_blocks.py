@@ -50,7 +50,7 @@ class BlockMethods:
         if not full:
             return block_view(block, [data(transaction.hash) for transaction in block.transactions])
         views: list[object] = []
-        async with self._blocks.turns.taken() as turn:
+        async with self._blocks.turns.take() as turn:
             for index, transaction in enumerate(block.transactions):
                 views.append(encoded(transaction_view(transaction, block.header, index)))
                 await turn.yield_to_loop()
@@ -141,7 +141,7 @@ class BlockMethods:
         if loaded is None:
             return None
         views: list[object] = []
-        async with self._blocks.turns.taken() as turn:
+        async with self._blocks.turns.take() as turn:
             for index in range(len(loaded.receipts)):
                 views.append(encoded(receipt_view(loaded, index)))
                 await turn.yield_to_loop()

@@ -22,7 +22,7 @@ from node.rpc.blocks import Blocks
 from node.rpc.jsonrpc import REVERTED, SERVER_ERROR, RpcError
 from node.rpc.limits import Limits
 from node.rpc.methods import JsonType, Param, optional, rpc
-from node.rpc.pacing import Pace, SingleThread, encoded, give_way_until
+from node.rpc.pacing import Pace, SingleThread, encoded, make_gil_yielder
 from node.rpc.params import (
     ADDRESS,
     BLOCK,
@@ -49,9 +49,9 @@ from serving.shares import Budget
 PROOF_SLOTS_MAX = 1_024
 # Calls within these limits take up to about 2 ms, and run on the event loop. Larger calls can take over 40 ms, so they
 # run in a thread.
-AT_ONCE_GAS = 50_000  # gas that a call may use on the event loop, in addition to its intrinsic gas
-AT_ONCE_BYTES = 16 << 10
-AT_ONCE_SLOTS = 16
+INLINE_CALL_GAS_MAX = 50_000  # gas that a call may use on the event loop, in addition to its intrinsic gas
+INLINE_CALL_BYTES_MAX = 16 << 10
+INLINE_PROOF_SLOTS_MAX = 16
 
 T = TypeVar("T")
 OnTick = Callable[[], None]
@@ -122,7 +122,7 @@ class StateMethods:
     async def proof(self, address: bytes, slots: list[Slot], ref: BlockRef) -> Fragment:
         """An account and some of its storage slots, present or absent, with Merkle proofs (EIP-1186)."""
         prove = partial(self._prove, self._blocks.state_header(ref), address, slots)
-        return prove() if len(slots) <= AT_ONCE_SLOTS else await self._blocks.read_in_thread(prove)
+        return prove() if len(slots) <= INLINE_PROOF_SLOTS_MAX else await self._blocks.read_in_thread(prove)
 
     def _prove(self, header: Header, address: bytes, slots: Sequence[Slot]) -> Fragment:
         proved = prove_account(self._chain, header.state_root, address, [slot.number for slot in slots])
@@ -176,16 +176,16 @@ class StateMethods:
         """
         try:
             if self._chain.genesis.evm is not None and self._is_for_code(header, message):
-                on_tick = give_way_until(time.monotonic() + self._limits.code_timeout_s)
+                on_tick = make_gil_yielder(time.monotonic() + self._limits.code_timeout_s)
                 return await self.code_thread.run(partial(simulate, message, on_tick))
-            little = message.intrinsic_gas + AT_ONCE_GAS
-            if len(message.data) <= AT_ONCE_BYTES:
+            inline_gas = message.intrinsic_gas + INLINE_CALL_GAS_MAX
+            if len(message.data) <= INLINE_CALL_BYTES_MAX:
                 try:
-                    return simulate(replace(message, gas=min(message.gas, little)), lambda: None)
+                    return simulate(replace(message, gas=min(message.gas, inline_gas)), lambda: None)
                 except CallRefused as refusal:
                     # A failure without output may just mean that the reduced gas limit was too low.
                     # Such a call is repeated below with its full gas limit.
-                    if refusal.output or message.gas <= little:
+                    if refusal.output or message.gas <= inline_gas:
                         raise
             return await self._blocks.read_in_thread(partial(simulate, message, lambda: None))
         except CallRefused as refusal:
@@ -237,7 +237,7 @@ class StateMethods:
             )
         first = last + 1 - min(count, last + 1, self._limits.fee_history_blocks_max)
         headers = []
-        async with self._blocks.turns.taken(at_once=True) as turn:
+        async with self._blocks.turns.take(immediate=True) as turn:
             for height in range(first, last + 1):
                 headers.append(self._blocks.known_header(BlockRef(height=height)))
                 await turn.yield_to_loop()

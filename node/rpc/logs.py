@@ -70,7 +70,7 @@ class LogSearch:
         if next_height == first < span.stop:  # this block alone exceeds the limit: return all its logs
             header = self._blocks.header(BlockRef(height=first))
             if header is not None:
-                async with self._blocks.turns.taken() as turn:
+                async with self._blocks.turns.take() as turn:
                     found = await self._select(matcher, header, turn)
             next_height = first + 1
         return found, next_height
@@ -78,7 +78,7 @@ class LogSearch:
     async def _scan(self, matcher: LogMatcher, span: range) -> tuple[list[Fragment], int]:
         """Collect matching event logs block by block, up to `logs_max`. Also returns the height to continue from."""
         found: list[Fragment] = []
-        async with self._blocks.turns.taken() as turn:
+        async with self._blocks.turns.take() as turn:
             for height in span:
                 header = self._blocks.header(BlockRef(height=height))
                 if header is not None and matcher.may_match(header):

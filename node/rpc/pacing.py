@@ -15,7 +15,7 @@ SLICE_S = 0.004
 # The time slice of a long read. A message between validators can be delayed by one slice at each hop.
 READ_SLICE_S = 0.002
 _PAUSE_S = 0.000_05
-AT_ONCE_S = 0.0005  # how long a read may run before it must queue for a time slice (see `Turns`)
+IMMEDIATE_SLICE_S = 0.0005  # how long a read may run before it must queue for a time slice (see `Turns`)
 
 SMALL_BATCH_MAX = 16  # a batch up to this size is checked without queueing, because that takes only about 1 ms
 
@@ -56,7 +56,7 @@ class SingleThread:
         self._executor.shutdown()
 
 
-def give_way_until(deadline_s: float) -> Callable[[], None]:
+def make_gil_yielder(deadline_s: float) -> Callable[[], None]:
     """Return a function that briefly releases the GIL to the event loop. Worker threads should call it often.
 
     The function raises TimeoutError after `deadline_s`, a time of `time.monotonic`.
@@ -73,7 +73,7 @@ def give_way_until(deadline_s: float) -> Callable[[], None]:
 class Turn:
     """One read's permission to run on the event loop for a time slice.
 
-    If `is_held` is false, the read may run for AT_ONCE_S without permission. After that, it must queue for a slice.
+    If `is_held` is false, the read may run for IMMEDIATE_SLICE_S without permission. Then it must queue for a slice.
     """
 
     __slots__ = ("_lock", "_resume_s", "_slice_s", "is_held")
@@ -81,7 +81,7 @@ class Turn:
     def __init__(self, lock: Budget, *, is_held: bool) -> None:
         self._lock = lock
         self._resume_s = time.monotonic()
-        self._slice_s = READ_SLICE_S if is_held else AT_ONCE_S
+        self._slice_s = READ_SLICE_S if is_held else IMMEDIATE_SLICE_S
         self.is_held = is_held
 
     async def yield_to_loop(self) -> None:
@@ -114,34 +114,34 @@ class Turns:
     """
 
     def __init__(self, budget: Budget | None = None) -> None:
-        """`budget` limits the total time spent on reads, except for reads started with `taken(at_once=True)`.
+        """`budget` limits the total time spent on reads, except for reads started with `take(immediate=True)`.
 
         Without a budget, reads still run one time slice at a time, but their total time is unlimited.
         """
         self._lock = Budget(1.0)
         self._budget = budget or self._lock
 
-    async def pass_by(self) -> None:
+    async def throttle(self) -> None:
         """Yield to the event loop, then queue for a time slice and release it immediately.
 
-        This throttles a caller that must not hold the lock, because its next step may call `taken`.
+        This throttles a caller that must not hold the lock, because its next step may call `take`.
         """
         await asyncio.sleep(0)
         async with self._budget:
             BEGUN.set(True)
 
     @asynccontextmanager
-    async def taken(self, *, at_once: bool = False) -> AsyncIterator[Turn]:
+    async def take(self, *, immediate: bool = False) -> AsyncIterator[Turn]:
         """Queue for a time slice, then run the body of the `async with` block.
 
-        With `at_once`, the body starts immediately, and queues only if it runs longer than AT_ONCE_S.
+        With `immediate`, the body starts immediately, and queues only if it runs longer than IMMEDIATE_SLICE_S.
 
         Do not nest these blocks: that could deadlock.
         """
-        lock = self._lock if at_once else self._budget
-        if not at_once:
+        lock = self._lock if immediate else self._budget
+        if not immediate:
             await lock.acquire()
-        turn = Turn(lock, is_held=not at_once)
+        turn = Turn(lock, is_held=not immediate)
         try:
             yield turn
         finally:

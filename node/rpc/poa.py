@@ -175,7 +175,7 @@ class PoaMethods:
         blocks: list[View] = []
         size = 0
         stop = min(first + min(count, self._limits.poll_blocks_max), self._chain.head.number + 1)
-        async with self._blocks.turns.taken(at_once=True) as turn:
+        async with self._blocks.turns.take(immediate=True) as turn:
             for height in range(first, stop):
                 view, view_bytes = self._encoded_block(height)
                 size += view_bytes

@@ -94,7 +94,7 @@ class HistoryMethods:
         turns: Counter[bytes] = Counter()
         rounds: Counter[int] = Counter()
         transactions = 0
-        async with self._blocks.turns.taken() as turn:
+        async with self._blocks.turns.take() as turn:
             for height in span:
                 header, encoded = self._blocks.header(BlockRef(height=height)), self._chain.encoded_block(height)
                 certificate = self._chain.certificate(height)

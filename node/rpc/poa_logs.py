@@ -140,7 +140,7 @@ class ProofMethods:
         _bounded("from", first, log.size)
         page: list[View] = []
         bytes_count = 0
-        async with self._blocks.turns.taken(at_once=True) as turn:
+        async with self._blocks.turns.take(immediate=True) as turn:
             for index in range(first, min(log.size, first + min(count, LEAVES_MAX))):
                 number, leaf = log.leaf(index)
                 bytes_count += len(leaf)
@@ -161,7 +161,7 @@ class ProofMethods:
         """The indexes of entries in a log, in the order of the given ids; null for ids that are not in the log."""
         log = self._open(name, ref)
         found: list[str | None] = []
-        async with self._blocks.turns.taken(at_once=True) as turn:
+        async with self._blocks.turns.take(immediate=True) as turn:
             for id_ in ids:
                 index = flatlog.index_of(log.state, log.number, id_, log.size)
                 found.append(None if index is None else quantity(index))
@@ -180,7 +180,7 @@ class ProofMethods:
         _bounded("from", first, last + 1)
         heights = self._chain.validator_changes(max(first, 1), last)[:CHANGES_MAX]
         changes = []
-        async with self._blocks.turns.taken(at_once=True) as turn:
+        async with self._blocks.turns.take(immediate=True) as turn:
             for height in heights:
                 changes.append(self._change(height))
                 await turn.yield_to_loop()

@@ -17,7 +17,7 @@ from node.rpc.eth_state import OnTick, StateMethods, message_of
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.limits import Limits
 from node.rpc.methods import BadValue, JsonSchema, JsonType, Param, optional, rpc, shown
-from node.rpc.pacing import give_way_until
+from node.rpc.pacing import make_gil_yielder
 from node.rpc.params import BLOCK, CALL, HASH, LATEST, BlockRef, CallRequest
 from node.rpc.ports import NodePort
 from node.rpc.views import View
@@ -110,7 +110,7 @@ class TraceMethods:
             if choice.calls
             else StepTracer(with_stack=choice.stack, with_memory=choice.memory, with_storage=choice.storage)
         )
-        on_tick = give_way_until(time.monotonic() + self._limits.code_timeout_s)
+        on_tick = make_gil_yielder(time.monotonic() + self._limits.code_timeout_s)
         try:
             succeeded, gas_used = await self._state.code_thread.run(partial(run, tracer, on_tick))
         except TraceTooLong:

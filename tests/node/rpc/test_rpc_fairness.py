@@ -48,7 +48,7 @@ async def test_many_long_reads_take_turns_one_slice_each(monkeypatch: pytest.Mon
     turns, told = pacing.Turns(), list[str]()
 
     async def read(name: str) -> None:
-        async with turns.taken() as turn:
+        async with turns.take() as turn:
             for _ in range(20):
                 told.append(name)
                 await turn.yield_to_loop()
@@ -117,7 +117,7 @@ async def test_a_large_message_is_read_in_turn() -> None:
     turns = pacing.Turns()
     dispatcher = Dispatcher({}, Limits(), turns=turns)
     call = {"jsonrpc": "2.0", "id": 1, "method": "none", "params": []}
-    async with asyncio.timeout(60), turns.taken():
+    async with asyncio.timeout(60), turns.take():
         assert await dispatcher.answer(orjson.dumps(call))
         large = asyncio.create_task(dispatcher.answer(orjson.dumps(call | {"params": ["x" * LARGE_BYTES]})))
         for _ in range(5):
@@ -134,7 +134,7 @@ async def test_a_reader_that_is_cancelled_takes_nobodys_turn_along(
     turns = pacing.Turns()
 
     async def read(count: int) -> int:
-        async with turns.taken() as turn:
+        async with turns.take() as turn:
             for _ in range(count):
                 await turn.yield_to_loop()
         return count

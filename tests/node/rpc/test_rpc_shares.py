@@ -60,7 +60,7 @@ async def test_few_long_answers_of_a_client_are_in_the_making_at_a_time() -> Non
     turns, begun, counts = Turns(), set[int](), list[int]()
 
     async def read(number: int) -> None:
-        async with turns.taken(at_once=True) as turn:
+        async with turns.take(immediate=True) as turn:
             for _ in range(4):
                 until_s = time.monotonic() + READ_SLICE_S
                 while time.monotonic() < until_s:
@@ -160,13 +160,13 @@ async def test_a_dear_call_is_made_apart_and_answers_the_same(
     answer = await rpc("eth_call", page)
     assert threads.pop() is not threading.main_thread()
     assert len(answer) > 69 * 6 * 64
-    monkeypatch.setattr(eth_state, "AT_ONCE_GAS", 10**9)
+    monkeypatch.setattr(eth_state, "INLINE_CALL_GAS_MAX", 10**9)
     assert await rpc("eth_call", page) == answer
     assert await rpc("eth_call", cheap)
     assert threads.pop() is threading.main_thread()
     gas, outcomes = await rpc("eth_estimateGas", fresh), []
-    for at_once in (0, 10**9):
-        monkeypatch.setattr(eth_state, "AT_ONCE_GAS", at_once)
+    for inline_gas in (0, 10**9):
+        monkeypatch.setattr(eth_state, "INLINE_CALL_GAS_MAX", inline_gas)
         assert await rpc("eth_estimateGas", fresh) == gas
         with pytest.raises(RpcFailure, match="AnchorExists") as caught:
             await rpc("eth_call", refused)
