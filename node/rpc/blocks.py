@@ -167,7 +167,7 @@ class Blocks:
         else:
             loaded = await self._thread.run(partial(self._read, height))
         if height not in self._cache:  # another caller may have read it meanwhile
-            self._keep(height, loaded)
+            self._add_to_cache(height, loaded)
         return loaded
 
     def _read(self, height: int) -> LoadedBlock:
@@ -177,7 +177,7 @@ class Blocks:
         counts = [len(receipt.event_logs) for receipt in receipts]
         return LoadedBlock(block, receipts, tuple(accumulate(counts[:-1], initial=0)) if counts else ())
 
-    def _keep(self, height: int, loaded: LoadedBlock) -> None:
+    def _add_to_cache(self, height: int, loaded: LoadedBlock) -> None:
         size = loaded.block.bytes_count
         if size > self._limits.cached_bytes_max:
             return

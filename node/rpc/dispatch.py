@@ -30,7 +30,7 @@ class Dispatcher:
     """Answers JSON-RPC messages with a fixed registry of methods.
 
     Args:
-        elsewhere: names of methods that only the operators' listener answers.
+        operator_only: names of methods that only the operators' listener answers.
         calls: records how long each call took.
         turns: the scheduler for long reads. Long batches use it too.
     """
@@ -39,21 +39,21 @@ class Dispatcher:
         self,
         methods: Mapping[str, Method],
         limits: Limits,
-        elsewhere: Collection[str] = (),
+        operator_only: Collection[str] = (),
         calls: Calls | None = None,
         turns: Turns | None = None,
     ) -> None:
         self._methods = methods
         self._bulk_names = [name.encode() for name, method in methods.items() if method.bulk is not None]
         self._limits = limits
-        self._elsewhere = elsewhere
+        self._operator_only = operator_only
         self._calls = calls or Calls()
         self._turns = turns or Turns()
 
-    async def answer(self, body: bytes, is_awaited: Callable[[], bool] = lambda: True) -> bytes | None:
+    async def answer(self, body: bytes, is_connected: Callable[[], bool] = lambda: True) -> bytes | None:
         """The answer to one message, or None if the message held only notifications.
 
-        `is_awaited` returns whether the caller is still connected. If not, a long batch ends early and returns None.
+        `is_connected` returns whether the caller is still connected. If not, a long batch ends early and returns None.
         """
         limits = self._limits
         BEGUN.set(False)
@@ -65,7 +65,7 @@ class Dispatcher:
         deadline_s = asyncio.get_running_loop().time() + limits.call_timeout_s
         if not message.is_batch:
             return await self._answer_one(message.items[0], limits.response_bytes_max, deadline_s)
-        return await self._answer_batch(message.items, deadline_s, is_awaited)
+        return await self._answer_batch(message.items, deadline_s, is_connected)
 
     def read_bulk_call(self, body: bytes) -> Request | None:
         """Parse a message if it is a single call of a method with a bulk handler. Returns None for other messages."""
@@ -95,7 +95,7 @@ class Dispatcher:
         return _write(item, await self._outcome(item, deadline_s), bytes_max)
 
     async def _answer_batch(
-        self, items: Sequence[Request | Invalid], deadline_s: float, is_awaited: Callable[[], bool]
+        self, items: Sequence[Request | Invalid], deadline_s: float, is_connected: Callable[[], bool]
     ) -> bytes | None:
         bulk = await self._bulk_outcomes(items, deadline_s, is_batch=True)
         responses: list[bytes] = []
@@ -111,7 +111,7 @@ class Dispatcher:
                 left = max(0, left - len(response))
             if time.monotonic() - resumed_s >= READ_SLICE_S:
                 await self._turns.throttle()
-                if not is_awaited():
+                if not is_connected():
                     return None
                 resumed_s = time.monotonic()
         return jsonrpc.write_batch(responses) if responses else None
@@ -121,10 +121,10 @@ class Dispatcher:
         began_s = time.perf_counter()
         outcome = await self._call(request, deadline_s)
         name = request.method if request.method in self._methods else UNKNOWN
-        self._note(name, began_s, int(isinstance(outcome, RpcError)), 1)
+        self._record_metrics(name, began_s, int(isinstance(outcome, RpcError)), 1)
         return outcome
 
-    def _note(self, name: str, began_s: float, failures: int, count: int, is_batch: bool = False) -> None:
+    def _record_metrics(self, name: str, began_s: float, failures: int, count: int, is_batch: bool = False) -> None:
         seconds = time.perf_counter() - began_s
         self._calls.note(name, seconds, failures=failures, times=1 if is_batch else count)
         if logger.isEnabledFor(logging.DEBUG) and REQUEST_ID.get():  # log only calls whose caller sent a request id
@@ -172,7 +172,9 @@ class Dispatcher:
                 results = await self._call_bulk(self._methods[name], [arguments for _, arguments in calls], deadline_s)
             except Exception as error:
                 results = [_as_rpc_error(error, name)] * len(calls)
-            self._note(name, began_s, sum(isinstance(result, RpcError) for result in results), len(results), is_batch)
+            self._record_metrics(
+                name, began_s, sum(isinstance(result, RpcError) for result in results), len(results), is_batch
+            )
             outcomes.update({position: result for (position, _), result in zip(calls, results, strict=True)})
         return outcomes
 
@@ -187,7 +189,7 @@ class Dispatcher:
         method = self._methods.get(request.method)
         if method is None:
             name = request.method[:80]
-            if request.method in self._elsewhere:
+            if request.method in self._operator_only:
                 raise RpcError(
                     jsonrpc.METHOD_NOT_FOUND,
                     f"the method {name} is for operators: call it at the address set in [rpc.operators], with a token",

@@ -74,7 +74,7 @@ class LogMethods:
         self._limits = limits
         self._search = LogSearch(blocks, limits)
         self._filters: dict[int, Filter] = {}
-        self._places = Shares(limits.filters_max)
+        self._filter_slots = Shares(limits.filters_max)
         self._arrivals = Arrivals(limits.filter_hashes_max)
 
     @rpc("eth_getLogs", _QUERY, result=list_of(EVENT_LOG))
@@ -141,7 +141,7 @@ class LogMethods:
             last = min(last, query.last.height)
         if filter_.next_height > last:
             return []
-        found, filter_.next_height = await self._search.some(LogMatcher(query), filter_.next_height, last)
+        found, filter_.next_height = await self._search.page(LogMatcher(query), filter_.next_height, last)
         return found
 
     async def _block_changes(self, filter_: Filter) -> list[str]:
@@ -156,7 +156,7 @@ class LogMethods:
 
     def _add(self, filter_: Filter) -> str:
         self._forget_idle(filter_.used_s)
-        if not self._places.take(filter_.client):
+        if not self._filter_slots.take(filter_.client):
             raise RpcError(LIMIT_EXCEEDED, f"too many filters: at most {self._limits.filters_max}; uninstall one")
         filter_id = secrets.randbits(127) | 1 << 127
         self._filters[filter_id] = filter_
@@ -181,7 +181,7 @@ class LogMethods:
         filter_ = self._filters.pop(filter_id, None)
         if filter_ is None:
             return False
-        self._places.give_back(filter_.client)
+        self._filter_slots.give_back(filter_.client)
         if filter_.next_arrival >= 0 and all(other.next_arrival < 0 for other in self._filters.values()):
             self._node.unwatch(self._arrivals)
         return True

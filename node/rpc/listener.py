@@ -50,7 +50,7 @@ class RpcListener:
         hosts: host names that requests may use, besides IP addresses and localhost; "*" for any.
         origins: the origins whose web pages may open a WebSocket. Non-browser clients are not restricted.
         secret: signs the token that each request must carry; None if no token is needed.
-        elsewhere: methods that only the node's other listener serves. Used for a more helpful error message.
+        operator_only: methods that only the node's other listener serves. Used for a more helpful error message.
         calls: records how long each call took.
         stop: after this signal, each connection is closed after its next response.
     """
@@ -65,7 +65,7 @@ class RpcListener:
         hosts: Collection[str] = (),
         origins: Collection[str] = (),
         secret: bytes | None = None,
-        elsewhere: Collection[str] = (),
+        operator_only: Collection[str] = (),
         calls: Calls | None = None,
         stop: StopSignal | None = None,
     ) -> None:
@@ -76,9 +76,9 @@ class RpcListener:
         self._hosts = Hosts(hosts)
         self._origins = frozenset(origins)
         self._secret = secret
-        self._elsewhere = frozenset(elsewhere)
+        self._operator_only = frozenset(operator_only)
         self._calls = calls or Calls()
-        self._dispatcher = Dispatcher(methods, limits, self._elsewhere, self._calls, api.turns)
+        self._dispatcher = Dispatcher(methods, limits, self._operator_only, self._calls, api.turns)
         self._connections: set[WebSocketCaller] = set()
         self._websockets = Shares(limits.websockets_max)
         self._guard = ConnectionGuard(
@@ -204,7 +204,7 @@ class RpcListener:
         self._guard.upgraded(request)
         subscriptions = self._api.subscriptions()
         methods = dict(self._methods) | methods_of(subscriptions)
-        dispatcher = Dispatcher(methods, self._limits, self._elsewhere, self._calls, self._api.turns)
+        dispatcher = Dispatcher(methods, self._limits, self._operator_only, self._calls, self._api.turns)
         connection = WebSocketCaller(dispatcher, subscriptions, self._limits)
         self._connections.add(connection)
         self._node.watch(subscriptions)

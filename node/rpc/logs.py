@@ -63,7 +63,7 @@ class LogSearch:
             )
         return found
 
-    async def some(self, matcher: LogMatcher, first: int, last: int) -> tuple[list[Fragment], int]:
+    async def page(self, matcher: LogMatcher, first: int, last: int) -> tuple[list[Fragment], int]:
         """The event logs of as many blocks as the limits allow, from `first` on, and the height to continue from."""
         span = range(first, min(last + 1, first + self._limits.log_blocks_max))
         found, next_height = await self._scan(matcher, span)

@@ -78,7 +78,7 @@ class Method:
         for name in params:
             if name not in names:
                 known = ", ".join(names) or "none"
-                raise invalid_params(f"unknown parameter {shown(name)}; the method's parameters are: {known}")
+                raise invalid_params(f"unknown parameter {short_repr(name)}; the method's parameters are: {known}")
         return [params.get(name) for name in names]
 
 
@@ -134,7 +134,7 @@ def registry(groups: Iterable[object]) -> dict[str, Method]:
     return methods
 
 
-def shown(value: object) -> str:
+def short_repr(value: object) -> str:
     """`value`, shortened for an error message."""
     text = repr(value)
     return text if len(text) <= 80 else text[:77] + "..."

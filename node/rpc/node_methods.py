@@ -105,7 +105,7 @@ class AdminMethods:
 _BY_NONCE = JsonType({"type": "object", "additionalProperties": TRANSACTION.schema})
 _BY_SENDER = JsonType({"type": "object", "additionalProperties": _BY_NONCE.schema})
 _TEXTS = JsonType({"type": "object", "additionalProperties": {"type": "object"}})
-Placed = tuple[str, Transaction]  # "pending" or "queued", and the transaction
+ClassifiedTransaction = tuple[str, Transaction]  # "pending" or "queued", and the transaction
 
 
 class MempoolMethods:
@@ -158,7 +158,7 @@ class MempoolMethods:
             await pace.yield_to_loop()
         return texts
 
-    def _classify_transactions(self) -> Iterator[Placed]:
+    def _classify_transactions(self) -> Iterator[ClassifiedTransaction]:
         """Yield each transaction with its group. Iterates over a copy, since the mempool may change between items."""
         chain, mempool = self._node.chain, self._node.mempool
         state = State(chain, chain.head.state_root)

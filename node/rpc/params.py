@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 from chain import hexes
 from chain.calls import AccountOverride
 from chain.transaction import AccessList
-from node.rpc.methods import BadValue, JsonSchema, JsonType, shown
+from node.rpc.methods import BadValue, JsonSchema, JsonType, short_repr
 
 TAGS: Final = ("latest", "safe", "finalized", "earliest", "pending")
 TOPICS_MAX: Final = 4
@@ -72,7 +72,7 @@ def _quantity(bits_max: int) -> Callable[[object], int]:
 
 def _boolean(value: object) -> bool:
     if not isinstance(value, bool):
-        raise BadValue(f"expected true or false, not {shown(value)}")
+        raise BadValue(f"expected true or false, not {short_repr(value)}")
     return value
 
 
@@ -83,7 +83,7 @@ def _block_number(value: object) -> BlockRef:
         return BlockRef(height=hexes.parse_quantity(value, bits_max=64))
     except hexes.HexError as error:
         expected = f"expected a hex block number or one of {', '.join(TAGS)}"
-        raise BadValue(f"{error}; {expected}, not {shown(value)}") from None
+        raise BadValue(f"{error}; {expected}, not {short_repr(value)}") from None
 
 
 def _block(value: object) -> BlockRef:
@@ -112,13 +112,13 @@ def _slot(value: object) -> Slot:
         word = hexes.parse_data("0x" + value[2:].zfill(64), length=32)
         number = int.from_bytes(word, "big")
         return Slot(number, hexes.data(word) if len(value) == 66 else hexes.quantity(number))
-    raise BadValue(f"expected a storage slot of 1 to 32 bytes in hex, not {shown(value)}")
+    raise BadValue(f"expected a storage slot of 1 to 32 bytes in hex, not {short_repr(value)}")
 
 
 def _list(parse: Callable[[object], Any], items_max: int) -> Callable[[object], list[Any]]:
     def parse_list(value: object) -> list[Any]:
         if not isinstance(value, list):
-            raise BadValue(f"expected an array, not {shown(value)}")
+            raise BadValue(f"expected an array, not {short_repr(value)}")
         if len(value) > items_max:
             raise BadValue(f"too many items: {len(value)}, at most {items_max}")
         return [parse(item) for item in value]
@@ -138,7 +138,7 @@ def _percentiles(value: object) -> list[float]:
     previous = 0.0
     for item in values:
         if isinstance(item, bool) or not isinstance(item, (int, float)) or not 0 <= item <= 100:
-            raise BadValue(f"invalid reward percentile: expected a number from 0 to 100, not {shown(item)}")
+            raise BadValue(f"invalid reward percentile: expected a number from 0 to 100, not {short_repr(item)}")
         if item < previous:
             raise BadValue(f"invalid reward percentile: {item} follows {previous}; expected ascending order")
         previous = float(item)
@@ -158,7 +158,7 @@ def read_field(value: dict[str, Any], name: str, parse: Callable[[object], Any],
 
 def _call(value: object) -> CallRequest:
     if not isinstance(value, dict):
-        raise BadValue(f"expected a transaction object, not {shown(value)}")
+        raise BadValue(f"expected a transaction object, not {short_repr(value)}")
     data = read_field(value, "data", _data(), None)
     input_ = read_field(value, "input", _data(), data)
     if data is not None and data != input_:
@@ -186,13 +186,13 @@ def _call(value: object) -> CallRequest:
 def _overrides(value: object) -> dict[bytes, AccountOverride]:
     """geth's state overrides, by address."""
     if not isinstance(value, dict) or len(value) > OVERRIDES_MAX:
-        raise BadValue(f"expected an object of up to {OVERRIDES_MAX} accounts, not {shown(value)}")
+        raise BadValue(f"expected an object of up to {OVERRIDES_MAX} accounts, not {short_repr(value)}")
     return {_data(20)(address): _override(account) for address, account in value.items()}
 
 
 def _override(value: object) -> AccountOverride:
     if not isinstance(value, dict) or not value.keys() <= set(_OVERRIDE_FIELDS):
-        raise BadValue(f"expected an object with some of {', '.join(_OVERRIDE_FIELDS)}, not {shown(value)}")
+        raise BadValue(f"expected an object with some of {', '.join(_OVERRIDE_FIELDS)}, not {short_repr(value)}")
     storage = read_field(value, "state", _slots, None)
     if storage is not None and "stateDiff" in value:
         raise BadValue("both 'state' and 'stateDiff' are set; expected one of them")
@@ -207,13 +207,13 @@ def _override(value: object) -> AccountOverride:
 
 def _slots(value: object) -> dict[int, int]:
     if not isinstance(value, dict) or len(value) > OVERRIDES_MAX:
-        raise BadValue(f"expected an object of up to {OVERRIDES_MAX} slots, not {shown(value)}")
+        raise BadValue(f"expected an object of up to {OVERRIDES_MAX} slots, not {short_repr(value)}")
     return {_slot(slot).number: int.from_bytes(_data(32)(word), "big") for slot, word in value.items()}
 
 
 def _access(value: object) -> tuple[bytes, tuple[bytes, ...]]:
     if not isinstance(value, dict):
-        raise BadValue(f"expected an access list entry, not {shown(value)}")
+        raise BadValue(f"expected an access list entry, not {short_repr(value)}")
     address = read_field(value, "address", _data(20), None)
     if address is None:
         raise BadValue("an access list entry needs field 'address'")
@@ -222,7 +222,7 @@ def _access(value: object) -> tuple[bytes, tuple[bytes, ...]]:
 
 def _log_query(value: object) -> LogQuery:
     if not isinstance(value, dict):
-        raise BadValue(f"expected a filter object, not {shown(value)}")
+        raise BadValue(f"expected a filter object, not {short_repr(value)}")
     block_hash = read_field(value, "blockHash", _data(32), None)
     first = read_field(value, "fromBlock", _block_number, None)
     last = read_field(value, "toBlock", _block_number, None)

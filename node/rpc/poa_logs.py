@@ -15,7 +15,7 @@ from chain.state import State
 from merkle.log import consistency_proof, inclusion_proof
 from node.rpc.blocks import Blocks
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
-from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, shown
+from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, short_repr
 from node.rpc.params import BLOCK, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef, array_of
 from node.rpc.ports import NodePort
 from node.rpc.results import CERTIFICATE, STRING, list_of, nullable, record
@@ -40,7 +40,7 @@ def _log(value: object) -> LogName:
     try:
         return LogName(COUNT.parse(value) if isinstance(value, int) else QUANTITY.parse(value))
     except ValueError as error:
-        raise BadValue(f"{error}; expected '{ANCHORS_NAME}' or an election's id, not {shown(value)}") from None
+        raise BadValue(f"{error}; expected '{ANCHORS_NAME}' or an election's id, not {short_repr(value)}") from None
 
 
 _LOG_KIND = JsonType({"anyOf": [{"const": ANCHORS_NAME}, QUANTITY.schema, {"type": "integer", "minimum": 0}]}, _log)

@@ -60,10 +60,18 @@ class RpcServer:
         self._bind = bind
         limits = limits or Limits()
         self._api = api = Api(node, limits, _accounts(node, bind, operators) if dev_accounts else DevAccounts())
-        elsewhere = api.operators.keys() - api.methods.keys()
+        operator_only = api.operators.keys() - api.methods.keys()
         calls = calls or Calls()
         self._public = RpcListener(
-            node, api, api.methods, limits, hosts=hosts, origins=origins, elsewhere=elsewhere, calls=calls, stop=stop
+            node,
+            api,
+            api.methods,
+            limits,
+            hosts=hosts,
+            origins=origins,
+            operator_only=operator_only,
+            calls=calls,
+            stop=stop,
         )
         self._public.routes += [web.get("/health", self._health), web.get("/ready", self._ready)]
         self._operators = operators
@@ -111,10 +119,10 @@ class RpcServer:
 def _accounts(node: NodePort, bind: tuple[str, int], operators: Operators | None) -> DevAccounts:
     """The development accounts. Empty if any listener can be reached from another machine."""
     hosts = [bind[0], *([operators.bind[0]] if operators else ())]
-    elsewhere = [host for host in hosts if not is_loopback(host)]
-    if not elsewhere:
+    non_loopback = [host for host in hosts if not is_loopback(host)]
+    if not non_loopback:
         return dev_accounts(node.chain.genesis)
     logger.warning(
-        "eth_accounts stays empty: JSON-RPC is bound to %s, and this node signs only on loopback", elsewhere[0]
+        "eth_accounts stays empty: JSON-RPC is bound to %s, and this node signs only on loopback", non_loopback[0]
     )
     return DevAccounts()

@@ -8,7 +8,7 @@ from typing import Any
 
 from chain.finality import quorum
 
-AGAIN_S = 2  # seconds between reloads, which the HTTP `Refresh` header triggers (the page has no script)
+REFRESH_S = 2  # seconds between reloads, which the HTTP `Refresh` header triggers (the page has no script)
 _STYLE = (
     ":root{color-scheme:light dark;background:#fff;color:#1a2430}"
     "body{font:1rem/1.6 system-ui,sans-serif;max-width:42rem;margin:2rem auto;padding:0 1rem}"
@@ -22,7 +22,7 @@ HEADERS = {
     "Content-Security-Policy": f"default-src 'none'; style-src 'sha256-{_DIGEST}'; img-src data:; base-uri 'none'; "
     "form-action 'none'; frame-ancestors 'none'",
     "Cache-Control": "no-store",
-    "Refresh": str(AGAIN_S),
+    "Refresh": str(REFRESH_S),
 }
 
 

@@ -15,7 +15,7 @@ from node.rpc.blocks import Blocks
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, invalid_params
 from node.rpc.limits import Limits
 from node.rpc.logs import LogMatcher, LogSearch
-from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, shown
+from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, short_repr
 from node.rpc.params import BOOLEAN, HASH, LOG_FILTER, QUANTITY, BlockRef, LogQuery
 from node.rpc.ports import NodePort
 from node.rpc.results import EVENT_LOG, HEADER, PROGRESS, TRANSACTION, record
@@ -99,7 +99,7 @@ class NewLogs(_Follower):
         self._matcher = LogMatcher(query)
 
     async def _send_from(self, height: int, tell: Tell) -> int:
-        found, next_height = await self._search.some(self._matcher, height, self._blocks.head_height)
+        found, next_height = await self._search.page(self._matcher, height, self._blocks.head_height)
         for log in found:
             await tell(log)
         return next_height
@@ -162,7 +162,7 @@ class SyncingChanges:
 
 def _parse_kind(value: object) -> str:
     if value not in KINDS:
-        raise BadValue(f"no {shown(value)} subscription; expected one of {', '.join(KINDS)}")
+        raise BadValue(f"no {short_repr(value)} subscription; expected one of {', '.join(KINDS)}")
     return str(value)
 
 

@@ -16,7 +16,7 @@ from node.rpc.blocks import Blocks
 from node.rpc.eth_state import OnTick, StateMethods, message_of
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.limits import Limits
-from node.rpc.methods import BadValue, JsonSchema, JsonType, Param, optional, rpc, shown
+from node.rpc.methods import BadValue, JsonSchema, JsonType, Param, optional, rpc, short_repr
 from node.rpc.pacing import make_gil_yielder
 from node.rpc.params import BLOCK, CALL, HASH, LATEST, BlockRef, CallRequest
 from node.rpc.ports import NodePort
@@ -39,9 +39,11 @@ class TraceChoice:
 
 def _choice(value: object) -> TraceChoice:
     if not isinstance(value, dict) or not value.keys() <= {*_FLAGS, *_OTHERS}:
-        raise BadValue(f"expected an object with some of {', '.join((*_OTHERS, *_FLAGS))}, not {shown(value)}")
+        raise BadValue(f"expected an object with some of {', '.join((*_OTHERS, *_FLAGS))}, not {short_repr(value)}")
     if (tracer := value.get("tracer") or "structLog") not in ("structLog", "callTracer"):
-        raise BadValue(f"tracer {shown(tracer)} is not available; expected callTracer, or none to trace instructions")
+        raise BadValue(
+            f"tracer {short_repr(tracer)} is not available; expected callTracer, or none to trace instructions"
+        )
     return TraceChoice(
         calls=tracer == "callTracer",
         stack=not value.get("disableStack"),

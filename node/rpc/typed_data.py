@@ -8,7 +8,7 @@ import orjson
 
 from chain import hexes
 from merkle.keccak import keccak256
-from node.rpc.methods import BadValue, JsonType, shown
+from node.rpc.methods import BadValue, JsonType, short_repr
 
 _ARRAY = re.compile(r"(.+)\[(\d*)\]", re.ASCII)
 _INTEGER = re.compile(r"(u?)int(\d*)", re.ASCII)
@@ -51,7 +51,9 @@ def _types(document: object) -> dict[str, Members]:
             raise BadValue(f"field 'types.{name}': expected an array of members")
         for member in members:
             if not isinstance(member, dict) or not all(isinstance(member.get(key), str) for key in ("name", "type")):
-                raise BadValue(f"field 'types.{name}': expected members with 'name' and 'type', not {shown(member)}")
+                raise BadValue(
+                    f"field 'types.{name}': expected members with 'name' and 'type', not {short_repr(member)}"
+                )
         types[name] = [(member["name"], member["type"]) for member in members]
     return types
 
@@ -66,9 +68,9 @@ class _Encoder:
     def hash_struct(self, name: object, value: object, path: str, depth: int) -> bytes:
         """keccak256(type hash ‖ encoded members)."""
         if not isinstance(name, str) or name not in self._types:
-            raise BadValue(f"field '{path}': type {shown(name)} is not among 'types'")
+            raise BadValue(f"field '{path}': type {short_repr(name)} is not among 'types'")
         if not isinstance(value, dict):
-            raise BadValue(f"field '{path}': expected an object of type {name}, not {shown(value)}")
+            raise BadValue(f"field '{path}': expected an object of type {name}, not {short_repr(value)}")
         parts = [self._type_hash(name)]
         for member, kind in self._types[name]:
             if member not in value:
@@ -91,7 +93,7 @@ class _Encoder:
 
     def _encode_array(self, kind: str, count: str, value: object, path: str, depth: int) -> bytes:
         if not isinstance(value, list):
-            raise BadValue(f"field '{path}': expected an array of {kind}, not {shown(value)}")
+            raise BadValue(f"field '{path}': expected an array of {kind}, not {short_repr(value)}")
         if count and len(value) != int(count):
             expected = f"Expected {count} items for array type {kind}[{count}], got {len(value)} items."
             raise BadValue(f"field '{path}': {expected}")
@@ -120,13 +122,13 @@ class _Encoder:
 def _encode_atom(kind: str, value: object) -> bytes:
     if kind == "string":
         if not isinstance(value, str):
-            raise BadValue(f"expected a string, not {shown(value)}")
+            raise BadValue(f"expected a string, not {short_repr(value)}")
         return keccak256(value.encode())
     if kind == "bytes":
         return keccak256(hexes.parse_data(value))
     if kind == "bool":
         if not isinstance(value, bool):
-            raise BadValue(f"expected true or false, not {shown(value)}")
+            raise BadValue(f"expected true or false, not {short_repr(value)}")
         return int(value).to_bytes(32, "big")
     if kind == "address":
         return hexes.parse_data(value, length=20).rjust(32, b"\x00")
@@ -134,7 +136,7 @@ def _encode_atom(kind: str, value: object) -> bytes:
         return hexes.parse_data(value, length=int(fixed[1])).ljust(32, b"\x00")
     if (integer := _INTEGER.fullmatch(kind)) and int(integer[2] or 256) in range(8, 257, 8):
         return _encode_integer(_integer(value), bits=int(integer[2] or 256), signed=not integer[1])
-    raise BadValue(f"type {shown(kind)} is neither a Solidity type nor among 'types'")
+    raise BadValue(f"type {short_repr(kind)} is neither a Solidity type nor among 'types'")
 
 
 def _integer(value: object) -> int:
@@ -143,7 +145,7 @@ def _integer(value: object) -> int:
         return value
     if isinstance(value, str) and len(value) <= 80 and re.fullmatch(r"0x[0-9a-fA-F]+|-?[0-9]+", value):
         return int(value, 16 if value.startswith("0x") else 10)
-    raise BadValue(f"expected an integer, not {shown(value)}")
+    raise BadValue(f"expected an integer, not {short_repr(value)}")
 
 
 def _encode_integer(number: int, *, bits: int, signed: bool) -> bytes:

@@ -26,7 +26,7 @@ class WebSocketCaller:
         self._socket = web.WebSocketResponse(
             max_msg_size=limits.body_bytes_max, heartbeat=HEARTBEAT_S, timeout=CLOSING_S, compress=False
         )
-        self._free = asyncio.Semaphore(limits.calls_at_once_max)
+        self._call_slots = asyncio.Semaphore(limits.calls_at_once_max)
         self._calls: set[asyncio.Task[None]] = set()
         self._end: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
 
@@ -53,7 +53,7 @@ class WebSocketCaller:
         async for message in self._socket:
             if message.type not in (WSMsgType.TEXT, WSMsgType.BINARY):
                 return
-            await self._free.acquire()  # back-pressure: stop reading while this client has too many calls running
+            await self._call_slots.acquire()  # back-pressure: stop reading while this client has too many calls running
             body = message.data if isinstance(message.data, bytes) else message.data.encode()
             call = asyncio.create_task(self._answer(body))
             self._calls.add(call)
@@ -61,7 +61,7 @@ class WebSocketCaller:
 
     def _on_call_done(self, call: asyncio.Task[None]) -> None:
         self._calls.discard(call)
-        self._free.release()
+        self._call_slots.release()
         if not call.cancelled() and (error := call.exception()) is not None:
             logger.debug("a WebSocket's answer could not be sent: %s", error)
             self.end(WSCloseCode.INTERNAL_ERROR, "the answer could not be sent")

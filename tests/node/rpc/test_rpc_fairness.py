@@ -220,9 +220,9 @@ async def test_a_batch_ends_when_its_caller_has_gone(
         await asyncio.sleep(0.005)
         return await called(self, request, deadline_s)
 
-    async def noted(self: Dispatcher, body: bytes, is_awaited: Callable[[], bool]) -> bytes | None:
+    async def noted(self: Dispatcher, body: bytes, is_connected: Callable[[], bool]) -> bytes | None:
         try:
-            return await answer(self, body, is_awaited)
+            return await answer(self, body, is_connected)
         finally:
             over.set()
 
