@@ -21,12 +21,12 @@ from node.rpc.ports import NodePort
 from node.rpc.results import EVENT_LOG, HEADER, PROGRESS, TRANSACTION, record
 from node.rpc.views import header_view, transaction_view
 
-Tell = Callable[[object], Awaitable[None]]
+SendResult = Callable[[object], Awaitable[None]]
 Notify = Callable[[str, object], Awaitable[int]]  # takes a subscription's id and one result; returns the bytes sent
 
-NOTICE_S = 0.000_05  # estimated seconds to send one notification
-NOTICE_BYTE_S = 3e-9  # estimated extra seconds per byte, which adds up to milliseconds for a large transaction
-NOTICES_AT_ONCE = 20
+NOTIFICATION_COST_S = 0.000_05  # estimated seconds to send one notification
+BYTE_COST_S = 3e-9  # estimated extra seconds per byte, which adds up to milliseconds for a large transaction
+NOTIFICATIONS_PER_TURN = 20
 KINDS = ("newHeads", "logs", "newPendingTransactions", "syncing")
 EVERY_LOG = LogQuery(BlockRef(tag="latest"), BlockRef(tag="latest"), frozenset(), ())
 
@@ -47,10 +47,10 @@ class TooSlow(Exception):
 class Subscription(Protocol):
     """A stream of notifications that a client has subscribed to."""
 
-    async def pump(self, tell: Tell) -> bool:
+    async def pump(self, send: SendResult) -> bool:
         """Send some new results, in order. Returns whether more are waiting. Raises TooSlow if too many pile up."""
 
-    def added(self, transactions: Sequence[Transaction]) -> None:
+    def transactions_added(self, transactions: Sequence[Transaction]) -> None:
         """Take in transactions that have just entered the mempool."""
 
 
@@ -64,7 +64,7 @@ class _Follower:
         # A subscription that starts at an old block is exempt from the lag limit until it has caught up.
         self._has_caught_up = next_height > blocks.head_height
 
-    async def pump(self, tell: Tell) -> bool:
+    async def pump(self, send: SendResult) -> bool:
         """Send the new results of the next block, or of several blocks."""
         lag = self._blocks.head_height + 1 - self._next_height
         if lag <= 0:
@@ -72,17 +72,17 @@ class _Follower:
             return False
         if self._has_caught_up and lag > self._lag_max:
             raise TooSlow(f"too slow: {lag} blocks behind the head, but the limit is {self._lag_max}")
-        self._next_height = await self._send_from(self._next_height, tell)
+        self._next_height = await self._send_from(self._next_height, send)
         return True
 
-    async def _send_from(self, height: int, tell: Tell) -> int:
+    async def _send_from(self, height: int, send: SendResult) -> int:
         """Send the new results of one or more blocks from `height` on. Returns the height at which to continue."""
         header = self._blocks.header(BlockRef(height=height))
         if header is not None:
-            await tell(header_view(header))
+            await send(header_view(header))
         return height + 1
 
-    def added(self, transactions: Sequence[Transaction]) -> None:
+    def transactions_added(self, transactions: Sequence[Transaction]) -> None:
         """Do nothing: this follows blocks, not the mempool."""
 
 
@@ -98,10 +98,10 @@ class NewLogs(_Follower):
         self._search = LogSearch(blocks, limits)
         self._matcher = LogMatcher(query)
 
-    async def _send_from(self, height: int, tell: Tell) -> int:
+    async def _send_from(self, height: int, send: SendResult) -> int:
         found, next_height = await self._search.page(self._matcher, height, self._blocks.head_height)
         for log in found:
-            await tell(log)
+            await send(log)
         return next_height
 
 
@@ -114,7 +114,7 @@ class NewTransactions:
         self._whole = whole
         self._has_overflown = False
 
-    def added(self, transactions: Sequence[Transaction]) -> None:
+    def transactions_added(self, transactions: Sequence[Transaction]) -> None:
         """Queue new transactions for the subscriber; drop the whole queue if it would grow too long."""
         if len(self._waiting) + len(transactions) > self._waiting_max:
             self._has_overflown = True
@@ -122,11 +122,11 @@ class NewTransactions:
         if not self._has_overflown:
             self._waiting.extend(transactions)
 
-    async def pump(self, tell: Tell) -> bool:
+    async def pump(self, send: SendResult) -> bool:
         """Send the queued transactions."""
         while self._waiting:
             transaction = self._waiting.popleft()
-            await tell(transaction_view(transaction) if self._whole else data(transaction.hash))
+            await send(transaction_view(transaction) if self._whole else data(transaction.hash))
         if self._has_overflown:
             raise TooSlow(f"too slow: more than {self._waiting_max} new transactions wait for this subscriber")
         return False
@@ -139,24 +139,24 @@ class SyncingChanges:
         self._node = node
         self._was_syncing = node.syncing() is not None
 
-    def added(self, transactions: Sequence[Transaction]) -> None:
+    def transactions_added(self, transactions: Sequence[Transaction]) -> None:
         """Do nothing: this does not follow the mempool."""
 
-    async def pump(self, tell: Tell) -> bool:
+    async def pump(self, send: SendResult) -> bool:
         """Send the state if it has changed."""
         progress = self._node.syncing()
         if (progress is not None) == self._was_syncing:
             return False
         self._was_syncing = progress is not None
         if progress is None:
-            await tell(False)
+            await send(False)
             return False
         status = {
             "startingBlock": quantity(progress.starting),
             "currentBlock": quantity(progress.current),
             "highestBlock": quantity(progress.highest),
         }
-        await tell({"syncing": True, "status": status})
+        await send({"syncing": True, "status": status})
         return False
 
 
@@ -189,8 +189,8 @@ class Subscriptions:
         self._limits = limits
         self._running: dict[str, Subscription] = {}
         self._unstarted: dict[str, tuple[Subscription, object]] = {}  # not started yet, each with the task that made it
-        self._news = asyncio.Event()
-        self._paid_s = 0.0  # seconds that this connection may still spend on sending before it waits for a turn
+        self._wakeup = asyncio.Event()
+        self._credit_s = 0.0  # seconds that this connection may still spend on sending before it waits for a turn
 
     @rpc(
         "eth_subscribe",
@@ -245,25 +245,25 @@ class Subscriptions:
         task = asyncio.current_task()
         for identifier in [key for key, (_, maker) in self._unstarted.items() if maker is task]:
             self._running[identifier] = self._unstarted.pop(identifier)[0]
-            self._news.set()
+            self._wakeup.set()
 
     def head_advanced(self) -> None:
         """A block has become final."""
-        self._news.set()
+        self._wakeup.set()
 
     def transactions_added(self, transactions: Sequence[Transaction]) -> None:
         """Tell each subscription of transactions that have just entered the mempool."""
         for subscription in self._running.values():
-            subscription.added(transactions)
+            subscription.transactions_added(transactions)
         for subscription, _ in self._unstarted.values():
-            subscription.added(transactions)
-        self._news.set()
+            subscription.transactions_added(transactions)
+        self._wakeup.set()
 
     async def run(self, notify: Notify) -> None:
         """Send the new results of every subscription until cancelled. Raises TooSlow."""
         while True:
-            await self._news.wait()
-            self._news.clear()
+            await self._wakeup.wait()
+            self._wakeup.clear()
             behind = list(self._running.items())
             while behind:  # round-robin, so that a subscription with a long backlog does not delay others
                 behind = [
@@ -272,14 +272,14 @@ class Subscriptions:
                     if identifier in self._running and await subscription.pump(self._make_sender(identifier, notify))
                 ]
 
-    def _make_sender(self, identifier: str, notify: Notify) -> Tell:
-        async def tell(result: object) -> None:
-            if self._paid_s <= 0:
+    def _make_sender(self, identifier: str, notify: Notify) -> SendResult:
+        async def send(result: object) -> None:
+            if self._credit_s <= 0:
                 # Connections take turns. Otherwise, they would all send in the same pass of the event loop.
                 async with self._blocks.budget:
-                    self._blocks.budget.spend(NOTICES_AT_ONCE * NOTICE_S - self._paid_s)
-                self._paid_s = NOTICES_AT_ONCE * NOTICE_S
+                    self._blocks.budget.spend(NOTIFICATIONS_PER_TURN * NOTIFICATION_COST_S - self._credit_s)
+                self._credit_s = NOTIFICATIONS_PER_TURN * NOTIFICATION_COST_S
             if identifier in self._running:  # the client may have unsubscribed meanwhile
-                self._paid_s -= NOTICE_S + NOTICE_BYTE_S * await notify(identifier, result)
+                self._credit_s -= NOTIFICATION_COST_S + BYTE_COST_S * await notify(identifier, result)
 
-        return tell
+        return send

@@ -16,7 +16,7 @@ from node.rpc.limits import Limits
 from node.rpc.logs import LogSearch
 from node.rpc.params import BlockRef, LogQuery
 from node.rpc.server import RpcServer
-from node.rpc.subscriptions import NOTICES_AT_ONCE, Subscriptions
+from node.rpc.subscriptions import NOTIFICATIONS_PER_TURN, Subscriptions
 from tests.support.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, LoneNode
 
 
@@ -87,7 +87,7 @@ async def test_subscribers_are_told_of_a_few_things_at_a_time(node: LoneNode) ->
             before = told
             await asyncio.sleep(0)
             most = max(most, told - before)
-    assert most <= 10 * NOTICES_AT_ONCE
+    assert most <= 10 * NOTIFICATIONS_PER_TURN
     for teller in tellers:
         teller.cancel()
 
