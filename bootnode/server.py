@@ -14,7 +14,7 @@ from aiohttp import web
 
 from bootnode.config import BootnodeConfig, load_config
 from bootnode.records import RECORD_DOCUMENT_BYTES_MAX
-from bootnode.table import ForeignTable, Outdated, RecordTable
+from bootnode.table import InvalidRecordTable, OutdatedRecord, RecordTable
 from chain.errors import PeerError
 from chain.genesis import domain_of
 from serving.bodies import BodyRefused, read_body
@@ -153,9 +153,9 @@ class Bootnode:
         body = await read_body(request, BODY_S_MAX)
         try:
             is_new = self._table.put(orjson.loads(body), now_s=int(time.time()), source=_source(request.remote))
-        except Outdated as error:
+        except OutdatedRecord as error:
             self._announcements["outdated"] += 1
-            return _json(409, {"error": str(error), "sequence": error.standing})
+            return _json(409, {"error": str(error), "sequence": error.stored_sequence})
         except (orjson.JSONDecodeError, PeerError) as error:
             self._announcements["refused"] += 1
             return _json(400, {"error": str(error)})
@@ -177,7 +177,7 @@ class Bootnode:
             self._table.load(orjson.loads(self._config.data.read_bytes()))
         except FileNotFoundError:
             return
-        except (orjson.JSONDecodeError, ForeignTable) as error:  # recoverable: peers will resend their records
+        except (orjson.JSONDecodeError, InvalidRecordTable) as error:  # recoverable: peers will resend their records
             _log.warning("%s cannot be used; starting without records: %s", self._config.data, error)
 
     async def _save(self) -> None:

@@ -15,23 +15,23 @@ class RecordRefused(PeerError):
     """The table refuses this record."""
 
 
-class Outdated(RecordRefused):
-    """The record is not newer than the one stored for its address. `standing` is the stored record's sequence."""
+class OutdatedRecord(RecordRefused):
+    """The record is not newer than the one stored for its address."""
 
-    def __init__(self, standing: int) -> None:
-        super().__init__(f"sequence: a record with sequence {standing} is stored already")
-        self.standing = standing
+    def __init__(self, stored_sequence: int) -> None:
+        super().__init__(f"sequence: a record with sequence {stored_sequence} is stored already")
+        self.stored_sequence = stored_sequence
 
 
-class ForeignTable(ValueError):
+class InvalidRecordTable(ValueError):
     """A stored table is damaged, belongs to another network, or has an unknown format."""
 
 
 @dataclass(slots=True)
-class _Seat:
+class _Entry:
     record: PeerRecord
     # Insertion order, taken from the table's change counter. The oldest record has the lowest value.
-    taken_at: int
+    stored_order: int
     source: str  # the network address that the record came from; empty after a restart
 
 
@@ -50,7 +50,7 @@ class RecordTable:
         self._reserved = frozenset(reserved)
         self._open_seats = open_seats
         self._record_life_s_max = record_life_s_max
-        self._seats: dict[bytes, _Seat] = {}
+        self._entries: dict[bytes, _Entry] = {}
         self._open_count = 0
         self._changes = 0
 
@@ -67,17 +67,17 @@ class RecordTable:
         return self._store_record(record, source)
 
     def _store_record(self, record: PeerRecord, source: str) -> bool:
-        standing = self._seats.get(record.address)
-        if standing is not None:
-            if standing.record == record:
+        stored = self._entries.get(record.address)
+        if stored is not None:
+            if stored.record == record:
                 return False
-            if standing.record.sequence >= record.sequence:
-                raise Outdated(standing.record.sequence)
+            if stored.record.sequence >= record.sequence:
+                raise OutdatedRecord(stored.record.sequence)
         elif record.address not in self._reserved:
             self._make_room(source)
             self._open_count += 1
         self._changes += 1
-        self._seats[record.address] = _Seat(record, self._changes, source)
+        self._entries[record.address] = _Entry(record, self._changes, source)
         return True
 
     def _make_room(self, source: str) -> None:
@@ -85,21 +85,21 @@ class RecordTable:
             raise RecordRefused("address: this bootnode accepts only genesis validators and allowed addresses")
         if self._open_count < self._open_seats:
             return
-        strangers = {address: seat for address, seat in self._seats.items() if address not in self._reserved}
-        counts = Counter(seat.source for seat in strangers.values())
+        strangers = {address: entry for address, entry in self._entries.items() if address not in self._reserved}
+        counts = Counter(entry.source for entry in strangers.values())
         counts[source] += 1
         most = max(counts.values())
-        crowd = (address for address, seat in strangers.items() if counts[seat.source] == most)
-        del self._seats[min(crowd, key=lambda address: strangers[address].taken_at)]
+        crowd = (address for address, entry in strangers.items() if counts[entry.source] == most)
+        del self._entries[min(crowd, key=lambda address: strangers[address].stored_order)]
         self._open_count -= 1
 
     def __len__(self) -> int:
-        return len(self._seats)
+        return len(self._entries)
 
     def records(self) -> list[PeerRecord]:
-        """All records: first those with a reserved seat, then the others, each group sorted by address."""
-        seats = sorted(self._seats.items(), key=lambda item: (item[0] not in self._reserved, item[0]))
-        return [seat.record for _, seat in seats]
+        """All records: first those of reserved addresses, then the others, each group sorted by address."""
+        entries = sorted(self._entries.items(), key=lambda item: (item[0] not in self._reserved, item[0]))
+        return [entry.record for _, entry in entries]
 
     def document(self) -> dict[str, object]:
         """The table as a JSON object, for GET /records and for the file on disk."""
@@ -110,17 +110,17 @@ class RecordTable:
         }
 
     def load(self, document: object) -> None:
-        """Restore a table saved by `self.document()`, including expired records. Raises ForeignTable."""
+        """Restore a table saved by `self.document()`, including expired records. Raises InvalidRecordTable."""
         if not isinstance(document, dict) or document.get("version") != FORMAT_VERSION:
-            raise ForeignTable(f"expected a table of version {FORMAT_VERSION}")
+            raise InvalidRecordTable(f"expected a table of version {FORMAT_VERSION}")
         genesis_hash = "0x" + self._domain.genesis_hash.hex()
         if document.get("genesisHash") != genesis_hash:
-            raise ForeignTable(f"genesisHash is {document.get('genesisHash')!r}, expected {genesis_hash}")
+            raise InvalidRecordTable(f"genesisHash is {document.get('genesisHash')!r}, expected {genesis_hash}")
         records = document.get("records")
         if not isinstance(records, list):
-            raise ForeignTable("records: expected a list")
+            raise InvalidRecordTable("records: expected a list")
         for record in records:
             try:
                 self._store_record(parse_record(record, self._domain), source="")
             except PeerError as error:
-                raise ForeignTable(f"a record in the table is damaged: {error}") from None
+                raise InvalidRecordTable(f"a record in the table is damaged: {error}") from None

@@ -20,7 +20,7 @@ from bootnode.records import (
     record_document,
     sign_record,
 )
-from bootnode.table import ForeignTable, Outdated, RecordRefused, RecordTable
+from bootnode.table import InvalidRecordTable, OutdatedRecord, RecordRefused, RecordTable
 from chain.domain import Domain
 from chain.signing import SigningKey
 from node.p2p.discovery import ANSWER_BYTES_MAX
@@ -48,10 +48,10 @@ def test_the_newest_record_stands() -> None:
     table = empty()
     assert put(table, record_of(0, sequence=5))
     assert not put(table, record_of(0, sequence=5))
-    with pytest.raises(Outdated) as refusal:
+    with pytest.raises(OutdatedRecord) as refusal:
         put(table, record_of(0, sequence=4))
-    assert refusal.value.standing == 5
-    with pytest.raises(Outdated):
+    assert refusal.value.stored_sequence == 5
+    with pytest.raises(OutdatedRecord):
         put(table, record_of(0, sequence=5, endpoint="other:1"))
     assert put(table, record_of(0, sequence=6, endpoint="new:1"))
     assert [record.endpoints for record in table.records()] == [("new:1",)]
@@ -101,7 +101,7 @@ def test_against_a_model(puts: list[tuple[int, int]], open_seats: int) -> None:
         is_reserved = number < 3
         try:
             put(table, record_of(number, sequence=sequence))
-        except Outdated:
+        except OutdatedRecord:
             assert newest[number] > sequence
             continue
         except RecordRefused:
@@ -144,7 +144,7 @@ def test_a_foreign_or_forged_table_is_refused() -> None:
         good | {"records": [forged]},
     )
     for document in foreign:
-        with pytest.raises(ForeignTable):
+        with pytest.raises(InvalidRecordTable):
             empty().load(document)
 
 
