@@ -11,7 +11,7 @@ from chain.signing import SigningKey
 from cluster.network import ClusterError
 from gateway.journal.disk import FileLock, InUse
 from outside.publish.config import PublishConfig
-from outside.publish.preflight import try_endpoints
+from outside.publish.preflight import check_endpoints
 from outside.publish.service import publish
 from psephos.follow import add_source_options, open_source
 from serving.keyfiles import create_key, load_key, read_password, read_private
@@ -68,7 +68,7 @@ def _load_or_make_key(config: PublishConfig) -> SigningKey:
 
 async def _check(config: PublishConfig, account: str) -> int:
     findings = []
-    async for finding in try_endpoints(config, account):
+    async for finding in check_endpoints(config, account):
         findings.append(finding)
-        print(f"{'✓' if finding.holds else '✗'} {finding.words}", flush=True)
-    return 0 if all(finding.holds for finding in findings) else 1
+        print(f"{'✓' if finding.passed else '✗'} {finding.description}", flush=True)
+    return 0 if all(finding.passed for finding in findings) else 1

@@ -39,7 +39,7 @@ class Mirror:
         self._source, self._store, self._until, self._publications = source, store, until, publications
         self._network = f"psephos-{source.domain.chain_id}"
         self._indexed = False
-        self._look_again_s = 0.0
+        self._publications_due_s = 0.0
         self._writing: asyncio.Task[None] | None = None
         self.newest_s: int | None = None  # timestamp of the newest block in the database
         self._records = 0
@@ -152,6 +152,6 @@ class Mirror:
             passed_s = time.monotonic() - self._began_s
             height = walk.head.header.number
             log.info("✓ the database is at block %d: copied %d records in %.1f s", height, self._records, passed_s)
-        if self._publications is not None and (is_last or time.monotonic() >= self._look_again_s):
-            self._look_again_s = time.monotonic() + PUBLICATIONS_EVERY_S
+        if self._publications is not None and (is_last or time.monotonic() >= self._publications_due_s):
+            self._publications_due_s = time.monotonic() + PUBLICATIONS_EVERY_S
             await self._store.add_publications(await self._publications.read())

@@ -9,7 +9,7 @@ import asyncpg
 from chain.domain import Domain
 from light.publication import Published
 from outside.mirror.rows import COLUMNS, Rows, publication_row
-from outside.mirror.store import VERSION, MirrorError, StoreUnavailable, check_origin, second_mirror
+from outside.mirror.store import VERSION, MirrorError, StoreUnavailable, check_origin, concurrent_mirror_error
 
 SCHEMA = "psephos"
 CONNECT_S = 10.0
@@ -47,7 +47,7 @@ class PostgresStore:
             with _wrap_transient_errors():
                 await self._write(rows)
         except asyncpg.UniqueViolationError:
-            raise second_mirror(rows.height) from None
+            raise concurrent_mirror_error(rows.height) from None
         except asyncpg.PostgresError as error:
             raise StoreUnavailable(f"PostgreSQL says: {error}") from None
 

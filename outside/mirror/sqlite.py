@@ -16,7 +16,7 @@ from uuid import UUID
 from chain.domain import Domain
 from light.publication import Published
 from outside.mirror.rows import COLUMNS, Row, Rows, publication_row
-from outside.mirror.store import VERSION, MirrorError, StoreUnavailable, check_origin, second_mirror
+from outside.mirror.store import VERSION, MirrorError, StoreUnavailable, check_origin, concurrent_mirror_error
 
 _INSERTS = {
     table: f"INSERT INTO {table} ({', '.join(f'[{name}]' for name in names)}) VALUES ({', '.join('?' * len(names))})"  # nosec B608 # the names are constants
@@ -91,7 +91,7 @@ class SqliteStore:
                     update = f"UPDATE elections SET {column} = ? WHERE id = ?"  # nosec B608 # not user input
                     self._connection.execute(update, (value, election))
         except sqlite3.IntegrityError:
-            raise second_mirror(rows.height) from None
+            raise concurrent_mirror_error(rows.height) from None
         except sqlite3.OperationalError as error:
             raise StoreUnavailable(f"{self._path}: {error}") from None
 

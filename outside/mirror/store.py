@@ -50,6 +50,6 @@ def check_origin(found: tuple[int, int, bytes], domain: Domain) -> None:
         raise MirrorError("this database mirrors another network: use another database")
 
 
-def second_mirror(height: int) -> MirrorError:
+def concurrent_mirror_error(height: int) -> MirrorError:
     """Return the error to raise when another mirror has already written the block at `height`."""
     return MirrorError(f"another mirror writes to this database: block {height} is there already")

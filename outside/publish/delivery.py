@@ -13,7 +13,7 @@ from outside.publish.endpoints import host_of
 log = logging.getLogger(__name__)
 
 TIMEOUT_S = 10.0
-AGAIN_S = 60.0
+RETRY_AFTER_S = 60.0
 
 
 class Deliveries:
@@ -24,23 +24,23 @@ class Deliveries:
         self._http = httpx.AsyncClient(timeout=TIMEOUT_S, trust_env=False, headers=headers)
         self._network = network
         self._latest: dict[str, int | None] = dict.fromkeys(gateways)  # gateway -> height of its newest publication
-        self._again_s = dict.fromkeys(gateways, 0.0)
+        self._retry_at_s = dict.fromkeys(gateways, 0.0)
 
     async def close(self) -> None:
         """End all connections."""
         await self._http.aclose()
 
-    async def give(self, documents: list[Path]) -> None:
+    async def deliver(self, documents: list[Path]) -> None:
         """Send each gateway the publications it lacks; failures are retried later. Each file is named by its height."""
         for gateway, latest in self._latest.items():
-            if time.monotonic() < self._again_s[gateway] or (latest is not None and latest >= _height(documents)):
+            if time.monotonic() < self._retry_at_s[gateway] or (latest is not None and latest >= _height(documents)):
                 continue
             try:
                 await self._send_missing(gateway, documents)
             except (httpx.HTTPError, ValueError, KeyError, TypeError) as error:
                 reason = str(error) or type(error).__name__
                 log.warning("⚠ cannot deliver publications to gateway %s: %s", host_of(gateway), reason)
-                self._latest[gateway], self._again_s[gateway] = None, time.monotonic() + AGAIN_S
+                self._latest[gateway], self._retry_at_s[gateway] = None, time.monotonic() + RETRY_AFTER_S
 
     async def _send_missing(self, gateway: str, documents: list[Path]) -> None:
         url = f"{gateway.rstrip('/')}/api/publications"

@@ -12,7 +12,7 @@ TIMEOUT_S = 10.0
 ANSWER_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, have a few million bytes
 
 
-class Unsure(RuntimeError):
+class NoMajority(RuntimeError):
     """Too few endpoints gave the same answer. The caller should try again later."""
 
 
@@ -48,7 +48,7 @@ class Endpoints:
         return answers
 
     async def number(self, method: str, *parameters: object, field: str | None = None) -> int:
-        """The largest N for which a majority of the endpoints report at least N. Raises Unsure.
+        """The largest N for which a majority of the endpoints report at least N. Raises NoMajority.
 
         A minority cannot inflate this number.
         """
@@ -60,11 +60,11 @@ class Endpoints:
             except RpcFailure as fault:
                 faults.append(f"{host_of(url)}: {answer if isinstance(answer, Exception) else fault}")
         if len(found) < self.majority:
-            raise Unsure(f"only {len(found)} of {len(self.urls)} endpoints answer {method} ({'; '.join(faults)})")
+            raise NoMajority(f"only {len(found)} of {len(self.urls)} endpoints answer {method} ({'; '.join(faults)})")
         return sorted(found, reverse=True)[self.majority - 1]
 
     async def text(self, method: str, *parameters: object, field: str) -> str | None:
-        """The value of `field` on which a majority agrees; None if a majority answers null. Raises Unsure."""
+        """The value of `field` on which a majority agrees; None if a majority answers null. Raises NoMajority."""
         said: Counter[str | None] = Counter()
         for answer in await self.ask_all(method, *parameters):
             if answer is None:
@@ -73,7 +73,7 @@ class Endpoints:
                 said[answer[field]] += 1
         value, count = said.most_common(1)[0] if said else (None, 0)
         if count < self.majority:
-            raise Unsure(f"fewer than {self.majority} of {len(self.urls)} endpoints agree on {method}")
+            raise NoMajority(f"fewer than {self.majority} of {len(self.urls)} endpoints agree on {method}")
         return value
 
 

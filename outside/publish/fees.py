@@ -7,14 +7,14 @@ GWEI = 10**9
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """The fees to offer. `most` is the maximum price, tip included. `tip` is None on chains without EIP-1559."""
+    """The fees to offer. `max_fee` is the maximum price, tip included. `tip` is None on chains without EIP-1559."""
 
-    most: int
+    max_fee: int
     tip: int | None
 
     def raised(self) -> "Offer":
         """The lowest offer that lets a new transaction replace the earlier one: both amounts are an eighth higher."""
-        return Offer(_raised(self.most), None if self.tip is None else _raised(self.tip))
+        return Offer(_raised(self.max_fee), None if self.tip is None else _raised(self.tip))
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,8 +41,8 @@ def choose_offer(market: Market, cap: int, before: Offer | None = None) -> Offer
     if before is not None:
         least = before.raised()
         tip = None if wanted.tip is None else max(wanted.tip, least.tip or 0)
-        wanted = Offer(max(wanted.most, least.most, tip or 0), tip)
-    return wanted if wanted.most <= cap else None
+        wanted = Offer(max(wanted.max_fee, least.max_fee, tip or 0), tip)
+    return wanted if wanted.max_fee <= cap else None
 
 
 def _raised(amount: int) -> int:

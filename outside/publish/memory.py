@@ -10,7 +10,7 @@ from serving.settings import ConfigError
 
 
 @dataclass(frozen=True, slots=True)
-class Signed:
+class SignedPublication:
     """A signed transaction that publishes the block at `height`. It may not have been sent yet.
 
     `raw` and `hash` are 0x-hex. `most` and `tip` are the offered fees in wei. `at_s` is the Unix time of signing.
@@ -36,7 +36,7 @@ class FinalTransaction:
 
 
 @dataclass
-class Memory:
+class PublisherState:
     """The state that a publisher keeps across restarts.
 
     `sent` lists the pending transactions, oldest first. All of them use `nonce`. `last` is the newest final
@@ -46,8 +46,8 @@ class Memory:
     account: str
     network: int
     nonce: int = 0
-    sent: list[Signed] = field(default_factory=list)
-    last: Signed | None = None
+    sent: list[SignedPublication] = field(default_factory=list)
+    last: SignedPublication | None = None
     unproven: list[FinalTransaction] = field(default_factory=list)
 
     def save(self, path: Path) -> None:
@@ -56,28 +56,28 @@ class Memory:
         sync_folder(path.parent)
 
 
-def load_memory(path: Path, account: str, network: int) -> Memory:
+def load_state(path: Path, account: str, network: int) -> PublisherState:
     """Read the state file. Returns an empty state if there is no file.
 
     Raises ConfigError if the file is damaged or belongs to another publisher.
     """
     try:
         found: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
-        memory = Memory(
+        state = PublisherState(
             found["account"],
             found["network"],
             found["nonce"],
-            [Signed(**one) for one in found["sent"]],
-            found["last"] and Signed(**found["last"]),
+            [SignedPublication(**one) for one in found["sent"]],
+            found["last"] and SignedPublication(**found["last"]),
             [FinalTransaction(**one) for one in found["unproven"]],
         )
     except FileNotFoundError:
-        return Memory(account, network)
+        return PublisherState(account, network)
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise ConfigError(f"state {path} is not a valid publisher state file: {error}") from None
-    if (memory.account, memory.network) != (account, network):
+    if (state.account, state.network) != (account, network):
         raise ConfigError(
-            f"state {path} belongs to account {memory.account} on chain {memory.network}: "
+            f"state {path} belongs to account {state.account} on chain {state.network}: "
             "each publisher needs its own state file"
         )
-    return memory
+    return state

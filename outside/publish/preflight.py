@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from light.publication import BlockName
 from light.rpc_client import RpcFailure, ValidatorRefusal, hex_int
 from outside.publish.config import PublishConfig
-from outside.publish.endpoints import Endpoints, Unsure, host_of
+from outside.publish.endpoints import Endpoints, NoMajority, host_of
 from outside.publish.evidence import BadEvidence
 from outside.publish.fees import GWEI
 from outside.publish.memory import FinalTransaction
@@ -18,28 +18,28 @@ YEAR_S = 365 * 86_400
 class Finding(NamedTuple):
     """The result of one test: a description for people, and whether it passed."""
 
-    holds: bool
-    words: str
+    passed: bool
+    description: str
 
 
-async def try_endpoints(config: PublishConfig, account: str) -> AsyncIterator[Finding]:
+async def check_endpoints(config: PublishConfig, account: str) -> AsyncIterator[Finding]:
     """Test each endpoint, and yield the findings one by one. `account` is 0x-hex."""
     endpoints = Endpoints(config.endpoints)
     try:
         for url in endpoints.urls:
             try:
-                async for finding in _try_endpoint(config, endpoints, url):
-                    yield finding._replace(words=f"{host_of(url)}: {finding.words}")
+                async for finding in _check_endpoint(config, endpoints, url):
+                    yield finding._replace(description=f"{host_of(url)}: {finding.description}")
             except (RpcFailure, ValidatorRefusal, KeyError, TypeError) as error:
                 yield Finding(False, f"{host_of(url)}: {str(error) or type(error).__name__}")
-        yield await _try_account(config, endpoints, account)
-    except Unsure as error:
+        yield await _check_account(config, endpoints, account)
+    except NoMajority as error:
         yield Finding(False, str(error))
     finally:
         await endpoints.close()
 
 
-async def _try_endpoint(config: PublishConfig, endpoints: Endpoints, url: str) -> AsyncIterator[Finding]:
+async def _check_endpoint(config: PublishConfig, endpoints: Endpoints, url: str) -> AsyncIterator[Finding]:
     chain_id = hex_int(await endpoints.ask(url, "eth_chainId"))
     yield Finding(chain_id == config.chain_id, f"is on chain {chain_id}; the configuration names {config.chain_id}")
     head = hex_int(await endpoints.ask(url, "eth_blockNumber"))
@@ -65,14 +65,14 @@ async def _try_endpoint(config: PublishConfig, endpoints: Endpoints, url: str) -
         yield Finding(True, f"a transaction in block {hex_int(final['number'])} can be proven offline")
 
 
-async def _try_account(config: PublishConfig, endpoints: Endpoints, account: str) -> Finding:
-    """Check that the account can pay for a publication now, and estimate the yearly cost. Raises Unsure."""
+async def _check_account(config: PublishConfig, endpoints: Endpoints, account: str) -> Finding:
+    """Check that the account can pay for a publication now, and estimate the yearly cost. Raises NoMajority."""
     calldata = BlockName(1, bytes(32), 1, b"\xff" * 32).encoded()
     call = {"from": account, "to": account, "data": "0x" + calldata.hex()}
     balance = await endpoints.number("eth_getBalance", account, "latest")
     price = await endpoints.number("eth_gasPrice")
     cost = price * await endpoints.number("eth_estimateGas", call)
     a_year = cost * YEAR_S / config.interval_s / 10**18
-    words = f"{account} has {balance / 10**18:.6f} coins; at {price / GWEI:.3g} gwei a publication costs"
+    description = f"{account} has {balance / 10**18:.6f} coins; at {price / GWEI:.3g} gwei a publication costs"
     yearly = f"or {a_year:.4g} a year if one is sent every {config.interval_s:g} s"
-    return Finding(balance > cost, f"{words} {cost / 10**18:.8f}, {yearly}")
+    return Finding(balance > cost, f"{description} {cost / 10**18:.8f}, {yearly}")

@@ -17,10 +17,10 @@ from light.rpc_client import ValidatorRefusal, hex_bytes, hex_int
 from merkle import rlp
 from merkle.keccak import keccak256
 from outside.publish.config import PublishConfig
-from outside.publish.endpoints import Endpoints, Unsure
+from outside.publish.endpoints import Endpoints, NoMajority
 from outside.publish.evidence import BadEvidence, encode_transaction, kind_of, make_publication
 from outside.publish.fees import GWEI, Market, Offer, choose_offer
-from outside.publish.memory import FinalTransaction, Signed, load_memory
+from outside.publish.memory import FinalTransaction, SignedPublication, load_state
 from serving.files import make_folder, sync_folder, write_atomically
 
 log = logging.getLogger(__name__)
@@ -53,26 +53,26 @@ class Publisher:
         """
         self._config, self._key, self._endpoints, self._fetch_head = config, key, endpoints, fetch_head
         self.account = "0x" + key.address.hex()
-        self.memory = load_memory(config.state, self.account, config.chain_id)
+        self.state = load_state(config.state, self.account, config.chain_id)
         self.affordable: int | None = None  # how many publications the balance covered at the last check
 
     async def step(self, now_s: float) -> str:
         """Check the public chain and take the next action. Returns a status line. Raises OSError if a disk fails."""
         try:
             await self._write_evidence()
-            if self.memory.sent:
+            if self.state.sent:
                 return await self._track_pending(now_s)
-            last = self.memory.last
+            last = self.state.last
             if last is not None and now_s - last.at_s < self._config.interval_s:
                 return f"block {last.height} is published"
             found = await self._fetch_head()
             if last is not None and found.logs == last.logs:
                 return f"no new records since block {last.height}, which is published"
             nonce = await self._endpoints.number("eth_getTransactionCount", self.account, "latest")
-            if self.memory.nonce > nonce:
-                raise Unsure(f"{self.account} has reached nonce {self.memory.nonce}, but the endpoints say {nonce}")
+            if self.state.nonce > nonce:
+                raise NoMajority(f"{self.account} has reached nonce {self.state.nonce}, but the endpoints say {nonce}")
             return await self._send(now_s, nonce, found)
-        except Unsure as error:
+        except NoMajority as error:
             return f"waiting for the endpoints: {error}"
         except NoValidator as error:
             return f"waiting for the Psephos network: {error}"
@@ -81,7 +81,7 @@ class Publisher:
 
     async def _send(self, now_s: float, nonce: int, found: Candidate) -> str:
         """Sign a transaction that replaces any earlier one with this nonce, and send it to every endpoint."""
-        sent = self.memory.sent
+        sent = self.state.sent
         market = await self._market()
         before = Offer(sent[-1].most, sent[-1].tip) if sent else None
         offer = choose_offer(market, int(self._config.fee_max_gwei * GWEI), before)
@@ -90,20 +90,22 @@ class Publisher:
         calldata = found.named.encoded()
         gas = await self._gas(calldata)
         balance = await self._endpoints.number("eth_getBalance", self.account, "latest")
-        cost = gas * offer.most
+        cost = gas * offer.max_fee
         self.affordable = balance // max(cost, 1)
         if balance < cost:
             return f"waiting for money: {self.account} has {_coins(balance)}, and may need {_coins(cost)}"
         raw = self._sign(nonce, offer, gas, calldata)
-        signed = Signed("0x" + raw.hex(), _hash(raw), offer.most, offer.tip, found.named.height, found.logs, now_s)
-        self.memory.nonce = nonce
+        signed = SignedPublication(
+            "0x" + raw.hex(), _hash(raw), offer.max_fee, offer.tip, found.named.height, found.logs, now_s
+        )
+        self.state.nonce = nonce
         sent.append(signed)
-        self.memory.save(self._config.state)  # before sending, so that a crash cannot cause a second payment
+        self.state.save(self._config.state)  # before sending, so that a crash cannot cause a second payment
         refusal = await self._broadcast(signed)
-        what = f"block {signed.height} in transaction {signed.hash}, offering up to {offer.most / GWEI:.3g} gwei"
+        what = f"block {signed.height} in transaction {signed.hash}, offering up to {offer.max_fee / GWEI:.3g} gwei"
         return f"sent {what}" if refusal is None else f"signed {what}, but it was refused: {refusal}"
 
-    async def _broadcast(self, signed: Signed) -> str | None:
+    async def _broadcast(self, signed: SignedPublication) -> str | None:
         """Send the transaction to every endpoint. Returns the first refusal, or None if any endpoint has it."""
         answers = await self._endpoints.ask_all("eth_sendRawTransaction", signed.raw)
         refusals = [str(answer) for answer in answers if isinstance(answer, ValidatorRefusal)]
@@ -137,10 +139,10 @@ class Publisher:
                 to=address,
                 gas_limit=gas,
                 data=calldata,
-                max_fee_per_gas=offer.most,
+                max_fee_per_gas=offer.max_fee,
                 max_priority_fee_per_gas=offer.tip,
             ).raw
-        items: list[rlp.Item] = [*map(rlp.encode_int, (nonce, offer.most, gas)), address, b"", calldata]
+        items: list[rlp.Item] = [*map(rlp.encode_int, (nonce, offer.max_fee, gas)), address, b"", calldata]
         signature = self._key.sign(keccak256(rlp.encode([*items, rlp.encode_int(chain_id), b"", b""])))  # EIP-155
         r, s = int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")
         return rlp.encode([*items, *map(rlp.encode_int, (chain_id * 2 + 35 + signature[64], r, s))])
@@ -149,20 +151,20 @@ class Publisher:
 
     async def _track_pending(self, now_s: float) -> str:
         """Check whether one of the pending transactions is in a block, and whether that block is final."""
-        memory, newest = self.memory, self.memory.sent[-1]
-        for signed in reversed(memory.sent):
+        state, newest = self.state, self.state.sent[-1]
+        for signed in reversed(state.sent):
             block_hash = await self._endpoints.text("eth_getTransactionReceipt", signed.hash, field="blockHash")
             if block_hash is not None:
                 return await self._confirm_if_final(signed, block_hash)
         used = await self._endpoints.number("eth_getTransactionCount", self.account, await self._final_tag())
-        if used > memory.nonce:
+        if used > state.nonce:
             log.error("✗ somebody else uses the key of %s, and took nonce %d: use a new key", self.account, used - 1)
-            memory.sent, memory.nonce = [], used
-            memory.save(self._config.state)
+            state.sent, state.nonce = [], used
+            state.save(self._config.state)
             return "starting again, since somebody else uses the key"
         refusal = await self._broadcast(newest)  # send it again, since a reorganisation may have dropped it
         if refusal is not None or now_s - newest.at_s >= self._config.raise_after_s:
-            return await self._send(now_s, memory.nonce, await self._fetch_head())
+            return await self._send(now_s, state.nonce, await self._fetch_head())
         return f"waiting until a public block includes the hash of block {newest.height}"
 
     async def _final_tag(self) -> str:
@@ -170,8 +172,8 @@ class Publisher:
             return "finalized"
         return hex(max(await self._endpoints.number("eth_blockNumber") - self._config.confirmations, 0))
 
-    async def _confirm_if_final(self, signed: Signed, block_hash: str) -> str:
-        ask, memory = self._endpoints, self.memory
+    async def _confirm_if_final(self, signed: SignedPublication, block_hash: str) -> str:
+        ask, state = self._endpoints, self.state
         text = await ask.text("eth_getBlockByHash", block_hash, False, field="number")
         final = await ask.number("eth_getBlockByNumber", await self._final_tag(), False, field="number")
         number = final + 1 if text is None else hex_int(text)
@@ -179,9 +181,9 @@ class Publisher:
             return f"block {signed.height} is in public block {number}, not final yet: the last final block is {final}"
         if await ask.text("eth_getBlockByNumber", hex(number), False, field="hash") != block_hash:
             return f"waiting: a reorganisation is replacing public block {number}"
-        memory.unproven.append(FinalTransaction(signed.hash, signed.height, block_hash))
-        memory.sent, memory.last, memory.nonce = [], signed, memory.nonce + 1
-        memory.save(self._config.state)
+        state.unproven.append(FinalTransaction(signed.hash, signed.height, block_hash))
+        state.sent, state.last, state.nonce = [], signed, state.nonce + 1
+        state.save(self._config.state)
         await self._write_evidence()
         return f"✓ published block {signed.height} in block {number} of {self._config.network}"
 
@@ -192,21 +194,21 @@ class Publisher:
 
         A failure here must not stop publishing. For example, a fork may change the public chain's block format.
         """
-        for settled in list(self.memory.unproven):
+        for settled in list(self.state.unproven):
             try:
                 publication = await self._publication(settled)
-            except (BadEvidence, Unsure) as error:
+            except (BadEvidence, NoMajority) as error:
                 log.debug("no evidence of %s yet: %s", settled.hash, error)
                 continue
             make_folder(self._config.folder)
             path = self._config.folder / f"{settled.height:012}.json"
             write_atomically(path, json.dumps(publication_document(publication)))
             sync_folder(path.parent)
-            self.memory.unproven.remove(settled)
-            self.memory.save(self._config.state)
+            self.state.unproven.remove(settled)
+            self.state.save(self._config.state)
 
     async def _publication(self, settled: FinalTransaction) -> Publication:
-        """Build the evidence from the first endpoint that serves a valid block. Raises BadEvidence or Unsure."""
+        """Build the evidence from the first endpoint that serves a valid block. Raises BadEvidence or NoMajority."""
         gas_used = await self._endpoints.number("eth_getTransactionReceipt", settled.hash, field="gasUsed")
         fault = BadEvidence("no endpoint serves the block")
         for url in self._endpoints.urls:

@@ -37,7 +37,7 @@ async def publish(config: PublishConfig, key: SigningKey, source: Source, api_ke
                 before, said = said, await publisher.step(time.time())
                 if said != before:
                     log.info("%s", said)
-                await deliveries.give(sorted(config.folder.glob("*.json")))
+                await deliveries.deliver(sorted(config.folder.glob("*.json")))
                 await asyncio.sleep(STEP_S)
     finally:
         await deliveries.close()

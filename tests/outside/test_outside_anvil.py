@@ -248,7 +248,7 @@ async def test_a_header_has_a_field_that_nobody_knows(anvil: Anvil, front: Calla
 async def test_a_chain_without_base_fees_and_without_finalized(anvil: Anvil, begin: Begin) -> None:
     harness = begin(anvil.url, confirmations=5)
     await harness.step(0)
-    assert decode_transaction(bytes.fromhex(harness.publisher.memory.sent[0].raw[2:])).type == 0
+    assert decode_transaction(bytes.fromhex(harness.publisher.state.sent[0].raw[2:])).type == 0
     await anvil.mine(3)
     assert "not final yet" in await harness.step(1)
     await anvil.mine(5)

@@ -50,9 +50,9 @@ def test_an_offer_is_taken_by_nodes_and_stays_below_the_cap(
         dearest = price if base_fee is None else base_fee + tip
         assert dearest > cap or before is not None
         return
-    assert offer.most <= cap
-    assert (offer.tip or 0) <= offer.most
-    assert offer.most >= (price if base_fee is None else base_fee + tip)
+    assert offer.max_fee <= cap
+    assert (offer.tip or 0) <= offer.max_fee
+    assert offer.max_fee >= (price if base_fee is None else base_fee + tip)
     if before is not None:  # to replace a transaction, geth requires a fee 10% higher, and other nodes 12.5%
-        assert offer.most * 8 >= before.most * 9
+        assert offer.max_fee * 8 >= before.max_fee * 9
         assert offer.tip is None or offer.tip * 8 >= (before.tip or 0) * 9

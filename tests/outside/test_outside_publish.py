@@ -17,7 +17,7 @@ from light.source import Source
 from node.rpc.server import RpcServer
 from outside.mirror.publications import PublicationReader
 from outside.publish.delivery import Deliveries
-from outside.publish.preflight import try_endpoints
+from outside.publish.preflight import check_endpoints
 from outside.publish.service import last_block
 from psephos.cli import main
 from tests.support.gateway_network import Network, until
@@ -71,7 +71,7 @@ async def test_from_a_ballot_to_a_public_block(
         (file,) = harness.config.folder.glob("*.json")
         deliveries = Deliveries((call.url,), 137, None)
         for _ in range(2):
-            await deliveries.give([file])
+            await deliveries.deliver([file])
         await deliveries.close()
         page = (await call.get("/api/publications", network=137)).json()
         assert page == {"publications": [json.loads(file.read_bytes())], "latest_height": int(file.stem)}
@@ -209,9 +209,9 @@ async def test_endpoints_are_tried_before_anything_is_sent(
     node, url = public
     node.include(node.sign(KEY, KEY.address))
     account = "0x" + KEY.address.hex()
-    found = [one async for one in try_endpoints(begin(url).config, account)]
-    assert [one.holds for one in found] == [True] * 4, found
-    assert "a transaction in block 1 can be proven offline" in found[2].words
-    wrong = [one async for one in try_endpoints(begin(url, chain_id=1).config, account)]
-    assert not wrong[0].holds
+    found = [one async for one in check_endpoints(begin(url).config, account)]
+    assert [one.passed for one in found] == [True] * 4, found
+    assert "a transaction in block 1 can be proven offline" in found[2].description
+    wrong = [one async for one in check_endpoints(begin(url, chain_id=1).config, account)]
+    assert not wrong[0].passed
     assert len(node.submissions) == 0
