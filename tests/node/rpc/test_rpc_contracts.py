@@ -71,7 +71,7 @@ async def test_calls_estimates_and_overrides(rpc: Caller, node: LoneNode) -> Non
     assert int(created, 16) > 53_000
 
 
-async def test_a_refusal_has_its_reason_in_words(rpc: Caller, node: LoneNode) -> None:
+async def test_revert_error_includes_the_decoded_reason(rpc: Caller, node: LoneNode) -> None:
     refuser = await create(rpc, node, REFUSER)
     for method in ("eth_call", "eth_estimateGas"):
         refusal = await failure(rpc, method, {"to": refuser})
@@ -82,14 +82,14 @@ async def test_a_refusal_has_its_reason_in_words(rpc: Caller, node: LoneNode) ->
         )
 
 
-async def test_a_call_that_never_ends_is_ended_and_holds_up_nobody(rpc: Caller, node: LoneNode) -> None:
+async def test_endless_call_runs_out_of_gas_or_times_out(rpc: Caller, node: LoneNode) -> None:
     spinner = await create(rpc, node, SPINNER)
     assert "out of gas" in (await failure(rpc, "eth_call", {"to": spinner, "gas": "0x20000"})).message
     assert "timed out" in (await failure(rpc, "eth_call", {"to": spinner})).message
     assert await rpc("eth_blockNumber") == "0x1"
 
 
-async def test_what_no_block_could_hold_is_refused_at_once(rpc: Caller, node: LoneNode) -> None:
+async def test_transaction_with_too_high_a_gas_limit_is_refused(rpc: Caller, node: LoneNode) -> None:
     counter = bytes.fromhex((await create(rpc, node, COUNTER))[2:])
     greedy = node.sign(BOB, counter, gas_limit=20_000_000)
     assert "gas limit too high" in (await failure(rpc, "eth_sendRawTransaction", "0x" + greedy.raw.hex())).message

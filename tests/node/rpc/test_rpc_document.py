@@ -3,5 +3,5 @@
 from tests.support.rpc_document import PATH, render
 
 
-async def test_the_document_is_what_the_registry_says() -> None:
+async def test_rpc_document_matches_the_method_registry() -> None:
     assert PATH.read_text() == await render(), "run: python -m tests.support.rpc_document"

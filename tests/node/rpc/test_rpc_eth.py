@@ -47,7 +47,7 @@ async def failure(rpc: Caller, method: str, *params: Any) -> RpcFailure:
     return caught.value
 
 
-async def test_every_header_hashes_to_its_hash(rpc: Caller, node: LoneNode) -> None:
+async def test_header_fields_hash_to_the_block_hash(rpc: Caller, node: LoneNode) -> None:
     node.include(node.sign(ALICE, BOB.address, value=5), create_election(node))
     node.include()
     parent = bytes(32)
@@ -64,7 +64,7 @@ async def test_every_header_hashes_to_its_hash(rpc: Caller, node: LoneNode) -> N
         assert block["uncles"] == []
 
 
-async def test_tags(rpc: Caller, node: LoneNode) -> None:
+async def test_block_tags_resolve_to_the_right_blocks(rpc: Caller, node: LoneNode) -> None:
     node.include()
     node.include()
     assert await rpc("eth_blockNumber") == "0x2"
@@ -77,7 +77,7 @@ async def test_tags(rpc: Caller, node: LoneNode) -> None:
     assert pending["hash"] is pending["nonce"] is pending["miner"] is None
 
 
-async def test_what_does_not_exist_is_null(rpc: Caller) -> None:
+async def test_unknown_blocks_and_transactions_return_null(rpc: Caller) -> None:
     nobody = "0x" + "ab" * 32
     assert await rpc("eth_getBlockByNumber", "0x1") is None
     assert await rpc("eth_getBlockByHash", nobody) is None
@@ -90,7 +90,7 @@ async def test_what_does_not_exist_is_null(rpc: Caller) -> None:
     assert await rpc("eth_getUncleByBlockNumberAndIndex", "0x0", "0x0") is None
 
 
-async def test_what_is_not_here_yet_is_not_told_as_nothing(node: LoneNode, rpc: Caller) -> None:
+async def test_query_beyond_the_head_returns_an_error_not_an_empty_result(node: LoneNode, rpc: Caller) -> None:
     """A node that is one block behind says so in each error, so that a caller behind a load balancer tries again."""
     nobody, block = "0x" + "ab" * 20, {"blockNumber": "0x2"}
     node.include()
@@ -130,7 +130,7 @@ KINDS: list[dict[str, Any]] = [
 
 
 @pytest.mark.parametrize("type_", [0, 1, 2])
-async def test_transactions_of_each_type(rpc: Caller, node: LoneNode, type_: int) -> None:
+async def test_transactions_of_each_type_are_accepted_and_reported(rpc: Caller, node: LoneNode, type_: int) -> None:
     fields: dict[str, Any] = {
         "chainId": CHAIN_ID,
         "nonce": 0,
@@ -216,7 +216,7 @@ async def test_receipts_count_gas_and_event_logs_through_the_block(rpc: Caller, 
     assert await rpc("eth_getUncleCountByBlockNumber", "0x1") == "0x0"
 
 
-async def test_state_at_every_height(rpc: Caller, node: LoneNode) -> None:
+async def test_state_is_readable_at_every_height(rpc: Caller, node: LoneNode) -> None:
     for value in (1, 2, 3):
         node.include(node.sign(ALICE, bytes.fromhex(STRANGER[2:]), value=value))
     for height, balance in enumerate((0, 1, 3, 6)):
@@ -241,7 +241,9 @@ async def test_state_at_every_height(rpc: Caller, node: LoneNode) -> None:
         (0, -32602, "argument 1 (block)"),
     ],
 )
-async def test_blocks_that_are_not_there(rpc: Caller, block: Any, code: int, message: str) -> None:
+async def test_state_query_for_an_unknown_or_malformed_block_is_refused(
+    rpc: Caller, block: Any, code: int, message: str
+) -> None:
     refused = await failure(rpc, "eth_getBalance", STRANGER, block)
     assert refused.code == code
     assert message in refused.message
@@ -267,7 +269,7 @@ async def test_the_pending_nonce_counts_the_mempool(rpc: Caller, operator: Calle
     assert inspected["queued"] == {hx(BOB.address): {"3": f"{hx(ALICE.address)}: 0 wei + 5000000 gas × 0 wei"}}
 
 
-async def test_refused_transactions_are_worded_as_by_geth(rpc: Caller, node: LoneNode) -> None:
+async def test_transaction_errors_use_geths_wording(rpc: Caller, node: LoneNode) -> None:
     first = node.sign(ALICE, BOB.address)
     node.include(first)
     waiting = node.sign(ALICE, BOB.address)
@@ -294,7 +296,7 @@ async def test_refused_transactions_are_worded_as_by_geth(rpc: Caller, node: Lon
 STRANGER_BYTES = bytes.fromhex(STRANGER[2:])
 
 
-async def test_a_batch_of_transactions_is_handed_on_as_one_list(rpc: Caller, node: LoneNode) -> None:
+async def test_batch_of_transactions_is_submitted_as_one_list(rpc: Caller, node: LoneNode) -> None:
     raws = [node.sign(ALICE, BOB.address).raw for _ in range(3)]
     sends: list[Any] = [["eth_sendRawTransaction", [hx(raw)]] for raw in (*raws, raws[0])]
     calls: list[Any] = [sends[0], ["eth_chainId", []], *sends[1:], ["eth_sendRawTransaction", [7]]]
@@ -307,7 +309,7 @@ async def test_a_batch_of_transactions_is_handed_on_as_one_list(rpc: Caller, nod
     assert answers[5]["error"]["code"] == -32602
 
 
-async def test_calls_and_refusals(rpc: Caller, node: LoneNode) -> None:
+async def test_eth_call_returns_the_output_or_an_error(rpc: Caller, node: LoneNode) -> None:
     node.include(create_election(node))
     elections, abi = hx(ADDRESSES["Elections"]), ABIS["Elections"]
     output = await rpc("eth_call", {"to": elections, "data": hx(abi.encode_call("electionCount"))})
@@ -373,7 +375,7 @@ async def test_proofs_hold_for_present_and_absent_accounts_and_slots(rpc: Caller
     assert await rpc("eth_getStorageAt", hx(ADDRESSES["Validators"]), "0x4") == hx(CHAIN_ID.to_bytes(32, "big"))
 
 
-async def test_fees(rpc: Caller, node: LoneNode) -> None:
+async def test_fee_methods_report_prices_and_history(rpc: Caller, node: LoneNode) -> None:
     tips = (5, 1, 3)
     node.include(*(node.sign(ALICE, BOB.address, max_fee_per_gas=t, max_priority_fee_per_gas=t) for t in tips))
     node.include()
@@ -397,7 +399,7 @@ async def test_fees(rpc: Caller, node: LoneNode) -> None:
         assert (await failure(rpc, "eth_feeHistory", 1, "latest", percentiles)).code == -32602
 
 
-async def test_the_node_about_itself(rpc: Caller, node: LoneNode) -> None:
+async def test_node_reports_its_version_network_and_sync_status(rpc: Caller, node: LoneNode) -> None:
     assert await rpc("web3_clientVersion") == "psephos/test"
     assert await rpc("web3_sha3", "0x68656c6c6f20776f726c64") == hx(keccak256(b"hello world"))
     assert await rpc("net_version") == "7770"
@@ -410,7 +412,7 @@ async def test_the_node_about_itself(rpc: Caller, node: LoneNode) -> None:
     assert "poa" in await rpc("rpc_modules")
 
 
-async def test_a_block_that_is_stored_and_not_yet_the_head_is_shown_to_nobody(rpc: Caller, node: LoneNode) -> None:
+async def test_stored_block_is_hidden_until_it_becomes_the_head(rpc: Caller, node: LoneNode) -> None:
     transaction = node.sign(ALICE, BOB.address)
     head = node.chain.head
     block = node.include(transaction).block
@@ -421,7 +423,7 @@ async def test_a_block_that_is_stored_and_not_yet_the_head_is_shown_to_nobody(rp
     assert (await rpc("eth_getTransactionReceipt", hx(transaction.hash)))["blockNumber"] == "0x1"
 
 
-async def test_a_database_that_lacks_a_final_block_is_our_fault(rpc: Caller, node: LoneNode) -> None:
+async def test_missing_final_block_is_an_internal_error(rpc: Caller, node: LoneNode) -> None:
     node.include(node.sign(ALICE, BOB.address))
 
     def lost(height: int) -> None:

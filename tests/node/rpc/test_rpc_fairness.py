@@ -30,7 +30,7 @@ async def turns_during(work: asyncio.Task[object]) -> int:
     return turns
 
 
-async def test_a_search_gives_way(node: LoneNode) -> None:
+async def test_log_search_yields_to_the_event_loop(node: LoneNode) -> None:
     for _ in range(60):
         node.include()
     search = LogSearch(Blocks(node.chain, Limits()), Limits())
@@ -64,7 +64,7 @@ async def test_many_long_reads_take_turns_one_slice_each(monkeypatch: pytest.Mon
     assert {worked[start : start + 4] for start in range(4, 64, 4)} == {worked[4:8]}  # taking turns in a fixed order
 
 
-async def test_subscribers_are_told_of_a_few_things_at_a_time(node: LoneNode) -> None:
+async def test_notifications_per_pass_of_the_event_loop_are_limited(node: LoneNode) -> None:
     """However many connections follow the mempool, other tasks on the event loop get their turns in between."""
     blocks, transactions = Blocks(node.chain, Limits()), [node.sign(ALICE, BOB.address) for _ in range(50)]
     told = 0
@@ -92,7 +92,7 @@ async def test_subscribers_are_told_of_a_few_things_at_a_time(node: LoneNode) ->
         teller.cancel()
 
 
-async def test_large_things_are_told_one_by_one(node: LoneNode) -> None:
+async def test_large_notifications_are_sent_one_at_a_time(node: LoneNode) -> None:
     blocks, told = Blocks(node.chain, Limits()), 0
 
     async def notify(_identifier: str, _result: object) -> int:
@@ -113,7 +113,7 @@ async def test_large_things_are_told_one_by_one(node: LoneNode) -> None:
     teller.cancel()
 
 
-async def test_a_large_message_is_read_in_turn() -> None:
+async def test_large_message_waits_for_a_turn_before_parsing() -> None:
     turns = pacing.Turns()
     dispatcher = Dispatcher({}, Limits(), turns=turns)
     call = {"jsonrpc": "2.0", "id": 1, "method": "none", "params": []}
@@ -127,9 +127,7 @@ async def test_a_large_message_is_read_in_turn() -> None:
 
 
 @pytest.mark.parametrize("passes", range(8))
-async def test_a_reader_that_is_cancelled_takes_nobodys_turn_along(
-    monkeypatch: pytest.MonkeyPatch, passes: int
-) -> None:
+async def test_cancelled_reader_does_not_block_other_readers(monkeypatch: pytest.MonkeyPatch, passes: int) -> None:
     monkeypatch.setattr(pacing, "READ_SLICE_S", 0.0)
     turns = pacing.Turns()
 

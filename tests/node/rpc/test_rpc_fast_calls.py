@@ -35,7 +35,7 @@ async def read_answer(reader: asyncio.StreamReader) -> Answer:
 # -- order of answers --------------------------------------------------------------------------------------------
 
 
-async def test_more_may_come_behind_a_call_that_waits_than_are_queued(fast_lane: list[bytes]) -> None:
+async def test_many_calls_pipelined_behind_a_pending_call_are_answered_in_order(fast_lane: list[bytes]) -> None:
     async with served() as server:
         reader, writer = await open_connection(server)
         writer.write(post(poll(300, "first")))
@@ -50,7 +50,7 @@ async def test_more_may_come_behind_a_call_that_waits_than_are_queued(fast_lane:
         writer.close()
 
 
-async def test_what_is_no_http_behind_a_call_that_waits_is_answered_behind_it(fast_lane: list[bytes]) -> None:
+async def test_malformed_http_gets_400_after_the_pending_call_is_answered(fast_lane: list[bytes]) -> None:
     async with served() as server:
         reader, writer = await open_connection(server)
         writer.write(post(poll(200)))
@@ -61,7 +61,7 @@ async def test_what_is_no_http_behind_a_call_that_waits_is_answered_behind_it(fa
         writer.close()
 
 
-async def test_a_websocket_may_follow_calls(fast_lane: list[bytes]) -> None:
+async def test_connection_can_upgrade_to_websocket_after_calls(fast_lane: list[bytes]) -> None:
     async with served() as server:
         reader, writer = await open_connection(server)
         writer.write(post())
@@ -82,7 +82,7 @@ async def test_a_websocket_may_follow_calls(fast_lane: list[bytes]) -> None:
 # -- timeouts and idle connections -------------------------------------------------------------------------------
 
 
-async def test_a_call_that_waits_has_its_deadline(fast_lane: list[bytes]) -> None:
+async def test_pending_call_times_out_at_its_deadline(fast_lane: list[bytes]) -> None:
     async with served(Limits(call_timeout_s=0.2)) as server:
         reader, writer = await open_connection(server)
         writer.write(post(poll(20_000)))
@@ -93,7 +93,7 @@ async def test_a_call_that_waits_has_its_deadline(fast_lane: list[bytes]) -> Non
         writer.close()
 
 
-async def test_who_waits_for_an_answer_is_neither_idle_nor_put_out(fast_lane: list[bytes]) -> None:
+async def test_connection_with_a_pending_call_is_neither_timed_out_nor_evicted(fast_lane: list[bytes]) -> None:
     limits = Limits(idle_timeout_s=0.8, sender_timeout_s=0.8, connections_max=2, connections_per_address_max=1)
     async with served(limits) as server:
         reader, writer = await open_connection(server)
@@ -111,7 +111,7 @@ async def test_who_waits_for_an_answer_is_neither_idle_nor_put_out(fast_lane: li
             one.close()
 
 
-async def test_an_idle_connection_makes_room(fast_lane: list[bytes]) -> None:
+async def test_idle_connection_is_evicted_for_a_new_one(fast_lane: list[bytes]) -> None:
     async with served(Limits(connections_per_address_max=1)) as server:
         reader, writer = await open_connection(server)
         writer.write(post(NOTICE))
@@ -128,7 +128,7 @@ async def test_an_idle_connection_makes_room(fast_lane: list[bytes]) -> None:
 
 
 @pytest.mark.parametrize("is_read", [True, False])
-async def test_nobody_is_answered_more_who_does_not_read(fast_lane: list[bytes], is_read: bool) -> None:
+async def test_pipelined_calls_wait_until_the_client_reads_its_response(fast_lane: list[bytes], is_read: bool) -> None:
     calls = Calls()
     async with served(Limits(sender_timeout_s=9.0 if is_read else 1.0), calls=calls) as server:
         reader, writer = await open_connection(server)
@@ -164,7 +164,9 @@ async def test_a_connection_that_is_used_is_not_idle(fast_lane: list[bytes]) -> 
 # -- disconnects, shutdown and errors ----------------------------------------------------------------------------
 
 
-async def test_a_call_goes_on_whose_caller_has_gone(fast_lane: list[bytes], caplog: pytest.LogCaptureFixture) -> None:
+async def test_call_completes_after_its_caller_disconnects(
+    fast_lane: list[bytes], caplog: pytest.LogCaptureFixture
+) -> None:
     gc.collect()  # failed tasks of earlier tests log an error when collected, so collect them first
     caplog.clear()
     calls, node = Calls(), LoneNode()
@@ -182,7 +184,7 @@ async def test_a_call_goes_on_whose_caller_has_gone(fast_lane: list[bytes], capl
 
 
 @pytest.mark.parametrize(("shutdown_s", "wait_ms"), [(10.0, 300), (1.5, 2_200)])
-async def test_who_waits_while_the_node_stops_is_answered(
+async def test_pending_call_is_answered_during_shutdown(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch, shutdown_s: float, wait_ms: int
 ) -> None:
     """Like aiohttp, a stopping node waits up to SHUTDOWN_S for answers, and as long again for open connections."""
@@ -207,7 +209,7 @@ async def test_who_waits_while_the_node_stops_is_answered(
 
 
 @pytest.mark.parametrize("wait_ms", [0, 300])
-async def test_who_reads_a_long_answer_while_the_node_stops_gets_all_of_it(
+async def test_large_response_is_sent_completely_during_shutdown(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch, wait_ms: int
 ) -> None:
     monkeypatch.setattr("node.rpc.listener.SHUTDOWN_S", 10.0)
@@ -229,7 +231,7 @@ async def test_who_reads_a_long_answer_while_the_node_stops_gets_all_of_it(
         writer.close()
 
 
-async def test_who_has_its_answer_holds_nobody_up(fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_connection_does_not_delay_shutdown(fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.rpc.listener.SHUTDOWN_S", 10.0)
     async with served() as server:
         reader, writer = await open_connection(server)
@@ -242,7 +244,7 @@ async def test_who_has_its_answer_holds_nobody_up(fast_lane: list[bytes], monkey
         writer.close()
 
 
-async def test_who_would_wait_for_too_long_while_the_node_stops_is_not(
+async def test_shutdown_cancels_a_call_that_outlasts_the_grace_period(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ended, wait = asyncio.Event(), LoneNode.wait_for_height
@@ -271,7 +273,7 @@ async def test_who_would_wait_for_too_long_while_the_node_stops_is_not(
         writer.close()
 
 
-async def test_a_mistake_of_ours_ends_one_connection_alone(
+async def test_internal_error_closes_only_one_connection(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with served() as server:
@@ -288,7 +290,7 @@ async def test_a_mistake_of_ours_ends_one_connection_alone(
         writer.close()
 
 
-async def test_a_connection_ends_whose_call_is_given_up(
+async def test_connection_is_closed_when_its_call_is_cancelled(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A cancelled call will never be answered, so the node closes the connection, as aiohttp does."""
@@ -309,7 +311,7 @@ async def test_a_connection_ends_whose_call_is_given_up(
 # -- limits, ids and tokens --------------------------------------------------------------------------------------
 
 
-async def test_a_large_message_that_is_there_at_once_is_answered() -> None:
+async def test_large_body_sent_in_one_write_is_answered() -> None:
     limits = Limits(body_bytes_max=BODY_BYTES_MAX)
     async with served(limits) as server:
         listening = server._public._server
@@ -325,7 +327,7 @@ async def test_a_large_message_that_is_there_at_once_is_answered() -> None:
 
 
 @pytest.mark.parametrize("limits", [Limits(body_bytes_max=100)])
-async def test_too_large_a_message_is_not_taken(limits: Limits, fast_lane: list[bytes]) -> None:
+async def test_oversized_body_gets_413(limits: Limits, fast_lane: list[bytes]) -> None:
     async with served(limits) as server:
         reader, writer = await open_connection(server)
         for size, status in ((100, "HTTP/1.1 200 OK"), (101, "HTTP/1.1 413 Request Entity Too Large")):
@@ -335,7 +337,7 @@ async def test_too_large_a_message_is_not_taken(limits: Limits, fast_lane: list[
         writer.close()
 
 
-async def test_an_id_is_that_of_one_request(fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_request_id_applies_to_one_request_only(fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
     told: list[str] = []
     submit = LoneNode.submit
 
@@ -354,7 +356,7 @@ async def test_an_id_is_that_of_one_request(fast_lane: list[bytes], monkeypatch:
         writer.close()
 
 
-async def test_operators_are_answered_for_their_token_alone(fast_lane: list[bytes]) -> None:
+async def test_operator_listener_checks_the_token_of_every_request(fast_lane: list[bytes]) -> None:
     async with served(operators=Operators(("127.0.0.1", 0), SECRET)) as server:
         assert server.operators_address is not None
         reader, writer = await asyncio.open_connection(*server.operators_address)

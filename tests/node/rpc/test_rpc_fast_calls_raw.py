@@ -87,7 +87,7 @@ USUAL: dict[str, Form] = {
 }
 
 
-async def test_bytes_of_any_form_are_answered_the_same_both_ways(
+async def test_fast_lane_and_aiohttp_answer_raw_requests_identically(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     limits = Limits(body_bytes_max=BODY_BYTES_MAX)

@@ -52,7 +52,7 @@ async def test_statistics_are_bounded(node: LoneNode, rpc: Caller) -> None:
         await rpc("poa_getStatistics", "0x3", "0x6")
 
 
-async def test_proposers_of_heights_and_rounds(node: LoneNode, rpc: Caller) -> None:
+async def test_get_proposer_returns_the_proposer_of_a_height_and_round(node: LoneNode, rpc: Caller) -> None:
     node.include()
     addresses = ["0x" + key.address.hex() for key in VALIDATOR_KEYS]
     for height, round_ in ((1, 0), (1, 4), (2, 1)):
@@ -71,7 +71,7 @@ def equivocation(node: LoneNode, height: int, kind: MessageKind, **fields: Any) 
     return Evidence(key.address, first, second)
 
 
-async def test_evidence_can_be_checked_by_whoever_reads_it(node: LoneNode, rpc: Caller) -> None:
+async def test_evidence_signatures_are_verifiable_from_the_response(node: LoneNode, rpc: Caller) -> None:
     node.include()
     assert await rpc("poa_getEvidence", "0x0", "latest") == []
     node.chain.keep_evidence(equivocation(node, 1, MessageKind.PREPARE))
@@ -90,7 +90,7 @@ async def test_evidence_can_be_checked_by_whoever_reads_it(node: LoneNode, rpc: 
     assert len(await rpc("poa_getEvidence", "0x0", "0x1")) == 1
 
 
-async def test_consensus_as_it_stands(node: LoneNode, rpc: Caller) -> None:
+async def test_poa_consensus_reports_the_current_state(node: LoneNode, rpc: Caller) -> None:
     found = await rpc("poa_consensus")
     assert (found["height"], found["round"], found["step"], found["signs"]) == ("0x1", "0x3", "waiting", True)
     heard = {row["address"]: row["heardMsAgo"] for row in found["validators"]}
@@ -98,7 +98,7 @@ async def test_consensus_as_it_stands(node: LoneNode, rpc: Caller) -> None:
     assert heard["0x" + VALIDATOR_KEYS[0].address.hex()] is None
 
 
-async def test_raw_encodings_hash_to_what_the_chain_says(node: LoneNode, rpc: Caller, operator: Caller) -> None:
+async def test_raw_encodings_match_the_chains_hashes(node: LoneNode, rpc: Caller, operator: Caller) -> None:
     block = node.include(node.sign(ALICE, BOB.address, b"\1"), node.sign(BOB, ALICE.address)).block
     for name in ("latest", "0x1", "0x" + block.hash.hex(), {"blockHash": "0x" + block.hash.hex()}):
         assert keccak256(unhex(await operator("debug_getRawHeader", name))) == block.hash
@@ -128,5 +128,5 @@ async def test_raw_encodings_hash_to_what_the_chain_says(node: LoneNode, rpc: Ca
         ("eth_getRawTransactionByBlockHashAndIndex", ["0x" + "11" * 32, "0x0"]),
     ],
 )
-async def test_what_does_not_exist_is_null(operator: Caller, method: str, params: list[str]) -> None:
+async def test_raw_methods_return_null_for_unknown_items(operator: Caller, method: str, params: list[str]) -> None:
     assert await operator(method, *params) is None

@@ -32,12 +32,12 @@ async def error_of(rpc: Caller, document: Any) -> tuple[int, Any]:
 
 
 @pytest.mark.parametrize("id_", [1, 0, -3, "a", "", "1", 1.5, 2**53, None])
-async def test_the_id_comes_back_as_it_was(rpc: Caller, id_: Any) -> None:
+async def test_response_echoes_the_request_id(rpc: Caller, id_: Any) -> None:
     assert await answer_to(rpc, call(id=id_)) == {"jsonrpc": "2.0", "id": id_, "result": "0x1e5a"}
 
 
 @pytest.mark.parametrize("id_", [True, False, [], {}, [1]])
-async def test_an_id_of_another_type_is_no_request(rpc: Caller, id_: Any) -> None:
+async def test_id_of_an_invalid_type_is_an_invalid_request(rpc: Caller, id_: Any) -> None:
     assert await error_of(rpc, call(id=id_)) == (-32600, None)
 
 
@@ -53,7 +53,7 @@ async def test_an_id_of_another_type_is_no_request(rpc: Caller, id_: Any) -> Non
         b'{"jsonrpc":"2.0","method":"eth_chainId","id":NaN}',
     ],
 )
-async def test_what_is_not_json_is_a_parse_error(rpc: Caller, body: bytes) -> None:
+async def test_invalid_json_is_a_parse_error(rpc: Caller, body: bytes) -> None:
     assert await error_of(rpc, body) == (-32700, None)
 
 
@@ -75,16 +75,16 @@ async def test_what_is_not_json_is_a_parse_error(rpc: Caller, body: bytes) -> No
         (None, None),
     ],
 )
-async def test_invalid_requests(rpc: Caller, document: Any, id_: Any) -> None:
+async def test_malformed_request_gets_the_invalid_request_error(rpc: Caller, document: Any, id_: Any) -> None:
     assert await error_of(rpc, document) == (-32600, id_)
 
 
 @pytest.mark.parametrize("params", [[], {}, None])
-async def test_no_parameters_in_any_form(rpc: Caller, params: Any) -> None:
+async def test_empty_params_may_be_a_list_an_object_or_null(rpc: Caller, params: Any) -> None:
     assert (await answer_to(rpc, call(params=params)))["result"] == "0x1e5a"
 
 
-async def test_an_unknown_method(rpc: Caller) -> None:
+async def test_unknown_method_gets_a_short_method_not_found_error(rpc: Caller) -> None:
     answer = await answer_to(rpc, call("eth_mine" + "x" * 500))
     assert answer["error"]["code"] == -32601
     assert "eth_mine" in answer["error"]["message"]
@@ -99,7 +99,7 @@ async def test_a_notification_is_executed_and_not_answered(rpc: Caller, node: Lo
 
 
 @pytest.mark.parametrize("method", ["eth_chainId", "no_such", "eth_getBalance"])
-async def test_a_notification_gets_no_error_either(rpc: Caller, method: str) -> None:
+async def test_failed_notification_gets_no_response(rpc: Caller, method: str) -> None:
     response = await rpc.post({"jsonrpc": "2.0", "method": method})
     assert (response.status_code, response.content) == (204, b"")
 
@@ -131,7 +131,7 @@ async def test_a_batch_of_one_is_answered_by_a_list(rpc: Caller) -> None:
     assert await answer_to(rpc, [call()]) == [{"jsonrpc": "2.0", "id": 1, "result": "0x1e5a"}]
 
 
-async def test_nested_batches_are_no_requests(rpc: Caller) -> None:
+async def test_nested_batches_are_invalid_requests(rpc: Caller) -> None:
     answers = await answer_to(rpc, [[call()], [[]]])
     assert [answer["error"]["code"] for answer in answers] == [-32600, -32600]
 
@@ -147,12 +147,12 @@ class TestLimits:
         assert answer["error"] == {"code": -32600, "message": "batch too large: 4 requests, at most 3"}
         assert answer["id"] is None
 
-    async def test_a_body_over_the_limit(self, rpc: Caller) -> None:
+    async def test_oversized_body_gets_413(self, rpc: Caller) -> None:
         response = await rpc.post(json.dumps(call(params=["x" * 3_000])).encode())
         assert response.status_code == 413
         assert "at most 2000 bytes" in response.json()["error"]["message"]
 
-    async def test_a_response_over_the_limit(self, rpc: Caller) -> None:
+    async def test_oversized_response_is_replaced_by_an_error(self, rpc: Caller) -> None:
         assert (await error_of(rpc, call("poa_getContracts")))[0] == -32003
 
     async def test_the_responses_of_a_batch_are_limited_together(self, rpc: Caller) -> None:
@@ -163,7 +163,7 @@ class TestLimits:
             second["error"]["code"] == third["error"]["code"] == -32003
         )
 
-    async def test_a_body_that_does_not_come(self, server_url: str, rpc: Caller) -> None:
+    async def test_incomplete_body_times_out_with_408(self, server_url: str, rpc: Caller) -> None:
         host, port = server_url.removeprefix("http://").split(":")
         reader, writer = await asyncio.open_connection(host, int(port))
         head = f"POST / HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n{{"
@@ -176,7 +176,7 @@ class TestLimits:
         assert await rpc("eth_chainId") == "0x1e5a"
 
 
-async def test_only_json_is_taken(rpc: Caller) -> None:
+async def test_non_json_content_type_gets_415(rpc: Caller) -> None:
     body = json.dumps(call()).encode()
     response = await rpc.http.post(rpc.url, content=body, headers={"content-type": "text/plain"})
     assert response.status_code == 415
@@ -205,17 +205,17 @@ async def test_only_json_is_taken(rpc: Caller) -> None:
         ),
     ],
 )
-async def test_malformed_parameters_are_named(rpc: Caller, method: str, params: Any, message: str) -> None:
+async def test_error_names_the_malformed_parameter(rpc: Caller, method: str, params: Any, message: str) -> None:
     answer = await answer_to(rpc, call(method, params=params))
     assert answer["error"] == {"code": -32602, "message": message}
 
 
-async def test_parameters_by_name(rpc: Caller) -> None:
+async def test_parameters_can_be_passed_by_name(rpc: Caller) -> None:
     by_name = call("eth_getBalance", params={"block": "0x0", "address": "0x" + ALICE.address.hex()})
     assert (await answer_to(rpc, by_name))["result"] == hex(1_000 * 10**18)
 
 
-async def test_our_own_fault_is_an_internal_error_that_tells_nothing(
+async def test_internal_error_hides_its_details_from_the_caller(
     rpc: Caller, node: LoneNode, caplog: pytest.LogCaptureFixture
 ) -> None:
     def fail() -> None:
@@ -243,7 +243,7 @@ REQUESTS = st.fixed_dictionaries(
 
 
 @given(JSON | REQUESTS | st.lists(REQUESTS, max_size=3))
-def test_reading_never_fails_and_invents_nothing(document: Any) -> None:
+def test_parser_returns_well_typed_requests_for_any_json(document: Any) -> None:
     body = json.dumps(document, ensure_ascii=True).encode("utf-8", "replace")
     message = jsonrpc.read(body, batch_items_max=10, depth_max=64)
     assert message.is_batch == (isinstance(document, list) and bool(document))
@@ -256,5 +256,5 @@ def test_reading_never_fails_and_invents_nothing(document: Any) -> None:
 
 
 @given(st.binary(max_size=60))
-def test_reading_takes_any_bytes(body: bytes) -> None:
+def test_parser_does_not_raise_on_arbitrary_bytes(body: bytes) -> None:
     assert jsonrpc.read(body, batch_items_max=10, depth_max=64).items

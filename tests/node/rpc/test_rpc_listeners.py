@@ -36,7 +36,7 @@ def token(secret: bytes = SECRET, algorithm: str = "HS256", **claims: Any) -> st
 
 
 @pytest.mark.parametrize("offset", [-60, -1, 0, 1, 60])
-def test_a_token_of_about_now_is_taken(offset: int) -> None:
+def test_token_issued_near_the_current_time_is_accepted(offset: int) -> None:
     check_token(token(iat=NOW_S + offset), SECRET, now_s=NOW_S)
     check_token(token(iat=NOW_S + offset, id="node 1", clv="v1", exp=NOW_S + 1), SECRET, now_s=NOW_S)
     check_token(token(iat=NOW_S + offset, exp=None), SECRET, now_s=NOW_S)  # no expiry, as Foundry's `cast` writes it
@@ -64,18 +64,18 @@ def test_a_token_of_about_now_is_taken(offset: int) -> None:
         ("Bearer " + jwt.encode({"iat": NOW_S}, "", algorithm="none"), "invalid token"),
     ],
 )
-def test_any_other_token_is_refused_with_the_reason(header: str | None, reason: str) -> None:
+def test_invalid_token_is_refused_with_a_reason(header: str | None, reason: str) -> None:
     with pytest.raises(BadToken, match=reason):
         check_token(header, SECRET, now_s=NOW_S)
 
 
 @given(st.text(max_size=80))
-def test_no_text_is_a_token(text: str) -> None:
+def test_arbitrary_text_is_refused_as_a_token(text: str) -> None:
     with pytest.raises(BadToken):
         check_token("Bearer " + text, SECRET, now_s=NOW_S)
 
 
-def test_the_secrets_file_is_made_once_and_is_its_owners_alone(tmp_path: Path) -> None:
+def test_secret_file_is_created_once_with_owner_only_permissions(tmp_path: Path) -> None:
     path = tmp_path / "jwt.hex"
     secret = read_or_make_secret(path, "the secret")
     assert (len(secret), path.stat().st_mode & 0o777) == (32, 0o600)
@@ -107,7 +107,7 @@ async def test_the_public_listener_says_where_operators_methods_are(rpc: Caller,
         assert (await socket_.receive_json())["error"]["code"] == -32601
 
 
-async def test_each_listener_names_what_it_answers(rpc: Caller, operator: Caller, node: LoneNode) -> None:
+async def test_each_listener_lists_only_the_methods_it_serves(rpc: Caller, operator: Caller, node: LoneNode) -> None:
     assert set(await rpc("rpc_modules")) == {"eth", "net", "personal", "poa", "rpc", "web3"}
     assert set(await operator("rpc_modules")) == set(await rpc("rpc_modules")) | {"admin", "debug", "txpool"}
     names = {method["name"] for method in (await rpc("rpc.discover"))["methods"]}
@@ -120,7 +120,7 @@ async def test_each_listener_names_what_it_answers(rpc: Caller, operator: Caller
     await plain.stop()
 
 
-async def test_operators_are_told_of_the_node_and_its_peers(operator: Caller, node: LoneNode) -> None:
+async def test_admin_methods_describe_the_node_and_its_peers(operator: Caller, node: LoneNode) -> None:
     told = await operator("admin_nodeInfo")
     assert (told["id"], told["moniker"]) == ("0x" + node.address.hex(), "validator-1")
     assert told["protocols"]["psephos"]["genesis"] == "0x" + node.chain.domain.genesis_hash.hex()
@@ -148,7 +148,7 @@ async def test_the_operators_listener_answers_nothing_without_a_token(operators_
             assert (await socket_.receive_json())["result"] == {"pending": "0x0", "queued": "0x0"}
 
 
-async def test_a_taken_port_stops_both(node: LoneNode, operators_url: str) -> None:
+async def test_busy_operator_port_also_closes_the_public_listener(node: LoneNode, operators_url: str) -> None:
     taken = int(operators_url.rpartition(":")[2])
     server = RpcServer(node, ("127.0.0.1", 0), operators=Operators(("127.0.0.1", taken), SECRET))
     with pytest.raises(OSError, match="in use"):
@@ -172,7 +172,7 @@ async def test_a_node_signs_for_callers_only_where_both_listeners_are_on_loopbac
 # -- host names --------------------------------------------------------------------------------------------------
 
 
-async def test_a_page_whose_name_was_turned_to_this_address_is_refused(server_url: str, operators_url: str) -> None:
+async def test_dns_rebinding_is_refused_by_the_host_check(server_url: str, operators_url: str) -> None:
     body = {"jsonrpc": "2.0", "id": 1, "method": "eth_chainId"}
     upgrade = {"Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Version": "13"}
     strange = {"Host": "rebound.example:8001"}
@@ -186,7 +186,7 @@ async def test_a_page_whose_name_was_turned_to_this_address_is_refused(server_ur
         assert (await client.get(server_url + "/health", headers=strange)).status_code == 403
 
 
-async def test_a_browser_is_given_no_leave_to_ask(server_url: str) -> None:
+async def test_cross_origin_requests_get_no_cors_headers(server_url: str) -> None:
     asking = {"Origin": "http://elsewhere.example", "Access-Control-Request-Method": "POST"}
     async with httpx.AsyncClient() as client:
         preflight = await client.options(server_url, headers=asking)
@@ -209,7 +209,7 @@ def nested(depth: int) -> Any:
 
 
 @given(st.integers(1, 12), st.integers(1, 12), st.integers(0, 3))
-def test_depth_is_counted_as_a_slow_reader_counts_it(depth: int, depth_max: int, beside: int) -> None:
+def test_nesting_is_refused_exactly_above_the_depth_limit(depth: int, depth_max: int, beside: int) -> None:
     document = [nested(depth - 1), *[[]] * beside]
     actual = max(depth, 2 if beside else 1)
     message = jsonrpc.read(json.dumps(document).encode(), batch_items_max=10, depth_max=depth_max)
@@ -218,7 +218,7 @@ def test_depth_is_counted_as_a_slow_reader_counts_it(depth: int, depth_max: int,
     assert is_refused == (actual > depth_max)
 
 
-async def test_a_message_nested_too_deeply(rpc: Caller) -> None:
+async def test_too_deeply_nested_message_is_refused(rpc: Caller) -> None:
     deep = b'{"jsonrpc":"2.0","id":1,"method":"eth_call","params":' + b"[" * 900 + b"]" * 900 + b"}"
     answer = (await rpc.post(deep)).json()
     assert answer["error"] == {
@@ -228,7 +228,7 @@ async def test_a_message_nested_too_deeply(rpc: Caller) -> None:
 
 
 @pytest.mark.parametrize("limits", [Limits(call_timeout_s=0.3)])
-async def test_a_batch_as_a_whole_has_the_time_of_one_call(rpc: Caller) -> None:
+async def test_whole_batch_shares_one_call_timeout(rpc: Caller) -> None:
     wait = {"jsonrpc": "2.0", "method": "poa_getBlocks", "params": [9, 1, 20_000]}
     quick = {"jsonrpc": "2.0", "id": 4, "method": "eth_chainId"}
     batch = [wait | {"id": 1}, wait | {"id": 2}, wait | {"id": 3}, quick]
@@ -250,7 +250,7 @@ async def is_closed(reader: asyncio.StreamReader) -> bool:
 
 
 @pytest.mark.parametrize("limits", [Limits(body_bytes_max=100)])
-async def test_a_body_that_comes_with_its_head_may_have_no_more_bytes_than_another(server_url: str) -> None:
+async def test_body_limit_applies_when_the_body_arrives_with_the_headers(server_url: str) -> None:
     call = b'{"jsonrpc":"2.0","id":1,"method":"eth_chainId","params":[]}'
     head = b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n"
     for size, status in ((100, b"200"), (101, b"413")):
@@ -262,7 +262,7 @@ async def test_a_body_that_comes_with_its_head_may_have_no_more_bytes_than_anoth
 
 
 @pytest.mark.parametrize("limits", [Limits(connections_max=6, connections_per_address_max=3)])
-async def test_connections_are_bounded_in_all_and_from_one_address(rpc: Caller, server_url: str) -> None:
+async def test_connections_are_limited_in_total_and_per_address(rpc: Caller, server_url: str) -> None:
     begun = b"POST / HTTP/1.1\r\nHost: x\r\n"
     opened = []
     for _ in range(3):
@@ -280,7 +280,7 @@ async def test_connections_are_bounded_in_all_and_from_one_address(rpc: Caller, 
 
 
 @pytest.mark.parametrize("limits", [Limits(sender_timeout_s=0.4, connections_max=2, connections_per_address_max=2)])
-async def test_who_answers_are_being_made_for_is_not_put_out(node: LoneNode, server_url: str) -> None:
+async def test_connection_with_a_pending_call_is_not_evicted(node: LoneNode, server_url: str) -> None:
     """Two long polls reach the connection limit. A third connection is refused, and the polls continue."""
     poll = {"jsonrpc": "2.0", "id": 1, "method": "poa_getBlocks", "params": [9, 1, 3_000]}
     async with httpx.AsyncClient(timeout=WITHIN_S) as one, httpx.AsyncClient(timeout=WITHIN_S) as two:
@@ -306,7 +306,7 @@ async def test_who_answers_are_being_made_for_is_not_put_out(node: LoneNode, ser
         b"POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n{",
     ],
 )
-async def test_who_drips_is_cut_off_however_long_it_could_go_on(server_url: str, sent: bytes) -> None:
+async def test_slow_http_sender_is_disconnected(server_url: str, sent: bytes) -> None:
     reader, writer = await open_raw(server_url)
     started_s = time.monotonic()
 
@@ -329,14 +329,14 @@ async def test_who_drips_is_cut_off_however_long_it_could_go_on(server_url: str,
     writer.close()
 
 
-def test_by_default_a_slow_sender_is_gone_within_ten_seconds() -> None:
+def test_default_limits_disconnect_a_slow_sender_within_ten_seconds() -> None:
     from serving.connections import SWEEP_S
 
     assert Limits().sender_timeout_s + SWEEP_S < 10
 
 
 @pytest.mark.parametrize("limits", [Limits(sender_timeout_s=0.3)])
-async def test_a_quiet_websocket_is_no_slow_sender(server_url: str) -> None:
+async def test_idle_websocket_is_exempt_from_the_sender_timeout(server_url: str) -> None:
     async with aiohttp.ClientSession() as session, session.ws_connect(server_url) as socket_:
         await asyncio.sleep(1.2)
         await socket_.send_json({"jsonrpc": "2.0", "id": 1, "method": "eth_chainId"})
@@ -379,7 +379,7 @@ HANDSHAKE = (
     ],
 )
 @pytest.mark.parametrize("is_early", [False, True])
-async def test_who_drips_over_a_websocket_is_cut_off(
+async def test_slow_websocket_sender_is_disconnected(
     server_url: str, at_once: bytes, again: bytes, is_early: bool
 ) -> None:
     """aiohttp treats every received byte as activity, so the node sets its own deadline for a complete message."""
@@ -407,7 +407,7 @@ async def test_who_drips_over_a_websocket_is_cut_off(
 
 
 @pytest.mark.parametrize("limits", [Limits(sender_timeout_s=0.5, calls_at_once_max=1)])
-async def test_who_waits_unread_behind_a_long_call_is_no_slow_sender(node: LoneNode, server_url: str) -> None:
+async def test_websocket_under_back_pressure_is_exempt_from_the_sender_timeout(node: LoneNode, server_url: str) -> None:
     poll = {"jsonrpc": "2.0", "id": 0, "method": "poa_getBlocks", "params": [9, 1, 2_000]}
     call = {"jsonrpc": "2.0", "method": "web3_sha3", "params": ["0x" + os.urandom(60_000).hex()]}
     count = 60  # 7 MB of calls in total, which is more than the sockets and queues can buffer
@@ -426,7 +426,7 @@ async def _send_all(socket_: aiohttp.ClientWebSocketResponse, messages: list[dic
 
 
 @pytest.mark.parametrize(("coding", "status"), [("gzip", 400), ("deflate", 400), ("br", 415), ("zstd", 415)])
-async def test_a_body_that_cannot_be_unpacked_is_its_senders_mistake(
+async def test_undecodable_compressed_body_is_a_client_error(
     rpc: Caller, server_url: str, operator: Caller, operators_url: str, coding: str, status: int
 ) -> None:
     headers = {"Content-Type": "application/json", "Content-Encoding": coding}
@@ -435,7 +435,7 @@ async def test_a_body_that_cannot_be_unpacked_is_its_senders_mistake(
         assert (answer.status_code, answer.json()["error"]["code"]) == (status, -32600)
 
 
-async def test_a_caller_who_leaves_within_a_body_is_no_error_of_the_nodes(
+async def test_disconnect_in_the_middle_of_a_body_logs_no_error(
     server: RpcServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert server.address is not None

@@ -93,7 +93,7 @@ def test_the_bloom_filter_skips_blocks(busy: LoneNode) -> None:
     assert may == [3, 5]
 
 
-async def test_logs_by_block_address_and_topic(rpc: Caller, busy: LoneNode) -> None:
+async def test_logs_are_filtered_by_block_address_and_topic(rpc: Caller, busy: LoneNode) -> None:
     third = {"fromBlock": "0x1", "toBlock": "0x5", "topics": [None, "0x" + WORDS[3].hex()]}
     block_hash = (await rpc("eth_getBlockByNumber", "0x3"))["hash"]
     anchors_of_third = {"blockHash": block_hash, "address": "0x" + ADDRESSES["Anchors"].hex()}
@@ -134,7 +134,9 @@ async def test_logs_by_block_address_and_topic(rpc: Caller, busy: LoneNode) -> N
         ("logs", -32602, "expected a filter object"),
     ],
 )
-async def test_malformed_queries(rpc: Caller, busy: LoneNode, query: Any, code: int, message: str) -> None:
+async def test_malformed_log_queries_are_refused(
+    rpc: Caller, busy: LoneNode, query: Any, code: int, message: str
+) -> None:
     with pytest.raises(RpcFailure) as caught:
         await rpc("eth_getLogs", query)
     assert caught.value.code == code
@@ -146,14 +148,14 @@ class TestLimits:
     def limits(self) -> Limits:
         return Limits(log_blocks_max=4, logs_max=3, filters_max=2, filter_idle_s=0.3, filter_hashes_max=2)
 
-    async def test_what_is_too_wide_says_what_is_allowed(self, rpc: Caller, busy: LoneNode) -> None:
+    async def test_error_for_too_wide_a_query_suggests_an_allowed_range(self, rpc: Caller, busy: LoneNode) -> None:
         with pytest.raises(RpcFailure, match="at most 4; try 0x0 to 0x3"):
             await rpc("eth_getLogs", {"fromBlock": "0x0", "toBlock": "0x4"})
         with pytest.raises(RpcFailure, match="more than 3 event logs; try 0x1 to 0x2"):
             await rpc("eth_getLogs", {"fromBlock": "0x1", "toBlock": "0x3"})
         assert len(await rpc("eth_getLogs", {"fromBlock": "0x1", "toBlock": "0x2"})) == 2
 
-    async def test_a_filter_far_behind_is_told_in_pieces(self, rpc: Caller, node: LoneNode) -> None:
+    async def test_lagging_filter_returns_its_logs_in_pages(self, rpc: Caller, node: LoneNode) -> None:
         filter_id = await rpc("eth_newFilter", {})
         for numbers in ((1, 2), (), (3, 4), (5,), (), (6,)):
             node.include(*(anchor(node, number) for number in numbers))
@@ -177,7 +179,7 @@ class TestLimits:
         with pytest.raises(RpcFailure, match="filter not found"):
             await rpc("eth_getFilterChanges", first)
 
-    async def test_block_hashes_come_in_pieces(self, rpc: Caller, node: LoneNode) -> None:
+    async def test_block_filter_returns_hashes_in_pages(self, rpc: Caller, node: LoneNode) -> None:
         filter_id = await rpc("eth_newBlockFilter")
         hashes = ["0x" + node.include().block.hash.hex() for _ in range(3)]
         assert await rpc("eth_getFilterChanges", filter_id) == hashes[:2]
@@ -185,7 +187,7 @@ class TestLimits:
         assert await rpc("eth_getFilterChanges", filter_id) == []
 
 
-async def test_a_log_filter_tells_each_log_once(rpc: Caller, busy: LoneNode) -> None:
+async def test_log_filter_returns_each_log_once(rpc: Caller, busy: LoneNode) -> None:
     query = {"address": "0x" + ADDRESSES["Anchors"].hex()}
     filter_id = await rpc("eth_newFilter", query)
     assert await rpc("eth_getFilterChanges", filter_id) == []
@@ -201,7 +203,7 @@ async def test_a_log_filter_tells_each_log_once(rpc: Caller, busy: LoneNode) -> 
         await rpc("eth_getFilterChanges", filter_id)
 
 
-async def test_a_filter_from_the_past_tells_what_is_new(rpc: Caller, busy: LoneNode) -> None:
+async def test_filter_with_a_past_from_block_returns_only_new_logs_as_changes(rpc: Caller, busy: LoneNode) -> None:
     """eth_getFilterChanges omits earlier events, so a client that also calls eth_getFilterLogs gets each event once."""
     filter_id = await rpc("eth_newFilter", {"fromBlock": "0x0"})
     assert len(await rpc("eth_getFilterLogs", filter_id)) == 6
@@ -211,7 +213,7 @@ async def test_a_filter_from_the_past_tells_what_is_new(rpc: Caller, busy: LoneN
     assert log["blockNumber"] == "0x7"
 
 
-async def test_a_filter_from_the_future_waits_for_its_first_block(rpc: Caller, busy: LoneNode) -> None:
+async def test_filter_with_a_future_from_block_waits_for_that_block(rpc: Caller, busy: LoneNode) -> None:
     filter_id = await rpc("eth_newFilter", {"fromBlock": "0x8"})
     busy.include(anchor(busy, 7))
     assert await rpc("eth_getFilterChanges", filter_id) == []
@@ -230,7 +232,7 @@ async def test_a_filter_ends_with_its_last_block(rpc: Caller, busy: LoneNode) ->
     assert await rpc("eth_getFilterChanges", filter_id) == []
 
 
-async def test_a_filter_of_transactions_tells_each_once(rpc: Caller, node: LoneNode) -> None:
+async def test_transaction_filter_returns_each_hash_once(rpc: Caller, node: LoneNode) -> None:
     known = node.sign(ALICE, BOB.address)
     await rpc("eth_sendRawTransaction", "0x" + known.raw.hex())
     filter_id = await rpc("eth_newPendingTransactionFilter")
@@ -245,7 +247,7 @@ async def test_a_filter_of_transactions_tells_each_once(rpc: Caller, node: LoneN
         await rpc("eth_getFilterLogs", filter_id)
 
 
-async def test_two_polls_at_once_tell_nothing_twice(rpc: Caller, busy: LoneNode) -> None:
+async def test_concurrent_polls_return_no_log_twice(rpc: Caller, busy: LoneNode) -> None:
     filter_id = await rpc("eth_newFilter", {"fromBlock": "0x0"})
     for number in range(7, 13):
         busy.include(anchor(busy, number))

@@ -24,7 +24,7 @@ def raw(text: str) -> bytes:
     return bytes.fromhex(text[2:])
 
 
-async def test_validators(rpc: Caller, node: LoneNode) -> None:
+async def test_get_validators_returns_validators_quorum_and_gateways(rpc: Caller, node: LoneNode) -> None:
     node.include()
     expected = {
         "height": "0x1",
@@ -51,7 +51,7 @@ async def test_a_certificate_names_its_sealers(rpc: Caller, node: LoneNode) -> N
     assert await rpc("poa_getCertificate", "0x0") is None
 
 
-async def test_contracts(rpc: Caller) -> None:
+async def test_get_contracts_returns_addresses_and_abis(rpc: Caller) -> None:
     contracts = await rpc("poa_getContracts")
     assert {name: raw(contract["address"]) for name, contract in contracts.items()} == ADDRESSES
     assert {name: contract["abi"] for name, contract in contracts.items()} == {n: abi.json for n, abi in ABIS.items()}
@@ -65,7 +65,7 @@ def cast(node: LoneNode, election: int, *nullifiers: int) -> Any:
     return node.call_contract(GATEWAY_KEY, "Elections", "castBatch", election, packed)
 
 
-async def test_status_counts_what_is_final(rpc: Caller, node: LoneNode) -> None:
+async def test_status_counts_final_ballots_and_anchors(rpc: Caller, node: LoneNode) -> None:
     for election in (1, 2):
         arguments: tuple[object, ...] = (election, "Demo", ["yes", "no"], 3, 0, 0, 0, [], bytes(32))
         node.include(node.call_contract(GATEWAY_KEY, "Elections", "create", *arguments))
@@ -148,7 +148,7 @@ class TestPollLimits:
         assert len(await rpc("poa_getBlocks", 4, 64)) == 1  # at least one block, however large
         assert len(await rpc("poa_getBlocks", 3, 64)) == 1
 
-    async def test_waiting_is_bounded(self, rpc: Caller) -> None:
+    async def test_long_poll_wait_is_limited(self, rpc: Caller) -> None:
         started = time.monotonic()
         polls = await asyncio.gather(*(rpc("poa_getBlocks", 5, 1, 60_000) for _ in range(2)))
         assert polls == [[], []]

@@ -47,7 +47,7 @@ async def grown(node: LoneNode) -> dict[int, int]:
     return sizes
 
 
-async def test_heads_of_every_height_are_what_storage_proves(
+async def test_log_head_matches_the_storage_proof_at_every_height(
     rpc: Caller, node: LoneNode, grown: dict[int, int]
 ) -> None:
     hashes = [leaf_hash(ballots.leaf(node.chain.domain, 7, packed(number))) for number in range(200)]
@@ -62,7 +62,9 @@ async def test_heads_of_every_height_are_what_storage_proves(
     assert raw((await rpc("poa_getLog", "anchors"))["root"]) == EMPTY_ROOT
 
 
-async def test_inclusion_and_consistency_at_every_height(rpc: Caller, node: LoneNode, grown: dict[int, int]) -> None:
+async def test_inclusion_and_consistency_proofs_verify_at_every_height(
+    rpc: Caller, node: LoneNode, grown: dict[int, int]
+) -> None:
     roots = {size: raw((await rpc("poa_getLog", 7, hex(height)))["root"]) for height, size in grown.items()}
     for size, log_root in roots.items():
         for index in {0, size // 2, size - 1} - {-1} if size else ():
@@ -87,7 +89,7 @@ async def test_inclusion_and_consistency_at_every_height(rpc: Caller, node: Lone
             assert (await rpc("poa_getLogConsistency", 7, 0, None, hex(height)))["to"] == hex(size)
 
 
-async def test_leaves_give_the_root(
+async def test_paged_leaves_hash_to_the_log_root(
     rpc: Caller, node: LoneNode, grown: dict[int, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(poa_logs, "LEAVES_MAX", 64)
@@ -160,14 +162,16 @@ async def test_anchors_are_a_log_of_their_own(rpc: Caller, node: LoneNode) -> No
         ("poa_getLog", [True], "expected 'anchors' or an election's id"),
     ],
 )
-async def test_what_is_not_there_is_refused(
+async def test_unknown_logs_and_out_of_range_arguments_are_refused(
     rpc: Caller, grown: dict[int, int], method: str, params: list[object], words: str
 ) -> None:
     with pytest.raises(RpcFailure, match=words):
         await rpc(method, *params)
 
 
-async def test_changes_of_the_validators(rpc: Caller, node: LoneNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_get_validator_changes_lists_each_change_with_its_certificate(
+    rpc: Caller, node: LoneNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert await rpc("poa_getValidatorChanges", 0) == []
     for _ in range(4):
         node.include()

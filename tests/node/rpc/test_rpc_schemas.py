@@ -48,7 +48,7 @@ def test_every_method_is_described(methods: dict[str, Method]) -> None:
             jsonschema_rs.validator_for(param.kind.schema)
 
 
-def test_two_methods_of_one_name_are_a_mistake(node: LoneNode) -> None:
+def test_duplicate_method_name_is_an_error(node: LoneNode) -> None:
     with pytest.raises(ValueError, match="two methods are named"):
         registry([NodeMethods(node), NodeMethods(node)])
 

@@ -23,7 +23,7 @@ STRANGER = "127.0.0.2"
 
 
 @given(st.integers(1, 40), st.lists(st.integers(0, 6), max_size=200))
-def test_who_holds_less_than_an_even_share_is_admitted(places: int, wishes: list[int]) -> None:
+def test_client_below_its_fair_share_is_admitted(places: int, wishes: list[int]) -> None:
     shares, held = Shares(places), Counter[int]()
     for client in wishes:
         clients = len({*held, client})
@@ -38,7 +38,7 @@ def test_who_holds_less_than_an_even_share_is_admitted(places: int, wishes: list
     assert all(shares.take("0") for _ in range(places))
 
 
-async def test_a_lock_goes_from_client_to_client() -> None:
+async def test_fair_lock_serves_clients_round_robin() -> None:
     lock, order = FairLock(), list[str]()
 
     async def use(client: str) -> None:
@@ -55,7 +55,7 @@ async def test_a_lock_goes_from_client_to_client() -> None:
     assert not lock.locked()
 
 
-async def test_few_long_answers_of_a_client_are_in_the_making_at_a_time() -> None:
+async def test_few_long_responses_per_client_are_built_at_a_time() -> None:
     """Only a few answers per client are built at a time, because hundreds could fill the node's memory."""
     turns, begun, counts = Turns(), set[int](), list[int]()
 
@@ -76,7 +76,7 @@ async def test_few_long_answers_of_a_client_are_in_the_making_at_a_time() -> Non
 
 
 @pytest.mark.parametrize("passes", range(6))
-async def test_a_waiter_that_is_cancelled_takes_no_lock_along(passes: int) -> None:
+async def test_cancelled_waiter_does_not_keep_the_lock(passes: int) -> None:
     lock = FairLock()
 
     async def use() -> None:
@@ -102,7 +102,9 @@ async def begin_poll(caller: Caller, node: LoneNode) -> asyncio.Task[Any]:
 
 
 @pytest.mark.parametrize("limits", [Limits(filters_max=6, websockets_max=4, polls_waiting_max=4)])
-async def test_a_stranger_finds_a_place_beside_a_greedy_client(rpc: Caller, server_url: str, node: LoneNode) -> None:
+async def test_new_client_is_admitted_when_another_holds_all_slots(
+    rpc: Caller, server_url: str, node: LoneNode
+) -> None:
     for _ in range(6):
         await rpc("eth_newBlockFilter")
     with pytest.raises(RpcFailure, match="too many filters"):
@@ -124,7 +126,7 @@ async def test_a_stranger_finds_a_place_beside_a_greedy_client(rpc: Caller, serv
             await socket.close()
 
 
-async def test_a_filter_that_nobody_polls_keeps_no_transactions(rpc: Caller, node: LoneNode) -> None:
+async def test_transaction_filters_share_one_watcher_until_the_last_is_removed(rpc: Caller, node: LoneNode) -> None:
     """All filters share one list of new transactions, which is no longer kept once the last filter is gone."""
     ids = [await rpc("eth_newPendingTransactionFilter") for _ in range(3)]
     assert len(node.watchers) == 1
@@ -136,7 +138,7 @@ async def test_a_filter_that_nobody_polls_keeps_no_transactions(rpc: Caller, nod
     assert not node.watchers
 
 
-async def test_a_dear_call_is_made_apart_and_answers_the_same(
+async def test_expensive_call_runs_in_a_thread_with_the_same_result(
     rpc: Caller, node: LoneNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for number in range(1, 70):

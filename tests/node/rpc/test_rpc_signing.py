@@ -63,7 +63,7 @@ async def test_accounts_are_those_that_genesis_funds(rpc: Caller) -> None:
     assert await rpc("eth_accounts") == ["0x" + key.address.hex() for key in DEV_KEYS]
 
 
-async def test_sending_fills_in_what_is_left_out(rpc: Caller, node: LoneNode) -> None:
+async def test_send_transaction_fills_in_missing_fields(rpc: Caller, node: LoneNode) -> None:
     first = await rpc("eth_sendTransaction", {"from": DEV, "to": TO, "value": "0x1"})
     second = await rpc("eth_sendTransaction", {"from": DEV, "to": TO, "value": "0x2"})
     assert [(await rpc("eth_getTransactionByHash", sent))["nonce"] for sent in (first, second)] == ["0x0", "0x1"]
@@ -84,14 +84,14 @@ async def test_sending_fills_in_what_is_left_out(rpc: Caller, node: LoneNode) ->
 
 
 @pytest.mark.parametrize("fields", [{}, {"gasPrice": "0x7"}, {"accessList": [{"address": TO, "storageKeys": []}]}])
-async def test_signed_transactions_are_the_callers(rpc: Caller, fields: dict[str, object]) -> None:
+async def test_sign_transaction_signs_as_the_requested_account(rpc: Caller, fields: dict[str, object]) -> None:
     request = {"from": DEV, "to": TO, "gas": "0x7530", "value": "0x9", "nonce": "0x5", "data": "0x01", **fields}
     signed = await rpc("eth_signTransaction", request)
     assert Account.recover_transaction(signed["raw"]).lower() == DEV
     assert (signed["tx"]["nonce"], signed["tx"]["chainId"]) == ("0x5", hex(CHAIN_ID))
 
 
-async def test_messages_and_typed_data(rpc: Caller) -> None:
+async def test_message_and_typed_data_signatures_recover_to_the_account(rpc: Caller) -> None:
     signature = await rpc("eth_sign", DEV, "0x" + "tö".encode().hex())
     assert Account.recover_message(encode_defunct(text="tö"), signature=signature).lower() == DEV
     assert await rpc("personal_sign", "0x" + "tö".encode().hex(), DEV) == signature
@@ -110,7 +110,7 @@ async def test_messages_and_typed_data(rpc: Caller) -> None:
         ({"from": "Cow"}, "expected an object of type Person"),
     ],
 )
-def test_typed_data_that_does_not_fit_its_types(change: dict[str, object], expected: str) -> None:
+def test_typed_data_that_does_not_match_its_types_is_refused(change: dict[str, object], expected: str) -> None:
     document = json.loads(json.dumps(MAIL))
     document["message"] |= change
     with pytest.raises(BadValue) as refusal:
@@ -118,7 +118,7 @@ def test_typed_data_that_does_not_fit_its_types(change: dict[str, object], expec
     assert expected in str(refusal.value)
 
 
-async def test_strangers_accounts_and_chains_are_refused(rpc: Caller) -> None:
+async def test_unknown_account_wrong_chain_id_and_contract_creation_are_refused(rpc: Caller) -> None:
     with pytest.raises(RpcFailure, match="unknown account"):
         await rpc("eth_sendTransaction", {"from": TO, "to": DEV})
     with pytest.raises(RpcFailure, match="chainId does not match"):
@@ -128,7 +128,7 @@ async def test_strangers_accounts_and_chains_are_refused(rpc: Caller) -> None:
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "127.0.0.1"])
-async def test_off_loopback_or_unasked_there_are_no_accounts(node: LoneNode, host: str) -> None:
+async def test_dev_accounts_need_both_loopback_and_opt_in(node: LoneNode, host: str) -> None:
     server = RpcServer(node, (host, 0), dev_accounts=host == "0.0.0.0")
     methods = server._api.methods
     assert methods["eth_accounts"].handler() == []

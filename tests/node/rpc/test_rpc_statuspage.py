@@ -9,7 +9,7 @@ from tests.support.lone_node import Caller, LoneNode
 BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
 
 
-async def test_a_browser_is_told_how_the_node_is(server: RpcServer, server_url: str, node: LoneNode) -> None:
+async def test_status_page_is_served_only_to_browsers(server: RpcServer, server_url: str, node: LoneNode) -> None:
     async with httpx.AsyncClient(timeout=20) as client:
         answer = await client.get(server_url, headers=BROWSER)
         assert answer.status_code == 200
@@ -19,7 +19,7 @@ async def test_a_browser_is_told_how_the_node_is(server: RpcServer, server_url: 
         assert (await client.get(server_url)).status_code == 405  # only browsers get the page
 
 
-async def test_names_of_peers_are_text(rpc: Caller) -> None:
+async def test_status_page_escapes_node_and_peer_names(rpc: Caller) -> None:
     status, validators = await rpc("poa_status"), await rpc("poa_getValidators", "latest")
     peer = {"name": "<script>alert(1)</script>", "height": "0x5", "address": "0x" + "ab" * 20}
     page = status_page(status | {"peers": [peer], "name": "<b>"}, validators)

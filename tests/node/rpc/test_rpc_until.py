@@ -11,7 +11,7 @@ def soon(seconds: float) -> float:
     return asyncio.get_running_loop().time() + seconds
 
 
-async def test_who_does_not_wait_needs_no_timer(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_work_that_never_suspends_starts_no_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     async def work() -> int:
         return 7
 
@@ -19,7 +19,7 @@ async def test_who_does_not_wait_needs_no_timer(monkeypatch: pytest.MonkeyPatch)
     assert await run_until(soon(-1), work()) == 7
 
 
-async def test_who_waits_gets_what_it_waits_for_and_ends_as_it_ends() -> None:
+async def test_suspended_work_returns_its_result_or_raises_its_error() -> None:
     async def work(fails: bool) -> str:
         future: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         asyncio.get_running_loop().call_soon(future.set_result, "there")
@@ -35,7 +35,7 @@ async def test_who_waits_gets_what_it_waits_for_and_ends_as_it_ends() -> None:
         await run_until(soon(5), work(True))
 
 
-async def test_an_error_before_the_first_wait_is_the_callers() -> None:
+async def test_error_before_the_first_await_propagates() -> None:
     async def work() -> None:
         raise LookupError("at once")
 
@@ -43,7 +43,7 @@ async def test_an_error_before_the_first_wait_is_the_callers() -> None:
         await run_until(soon(5), work())
 
 
-async def test_who_waits_too_long_is_ended_and_cleans_up() -> None:
+async def test_work_past_its_deadline_is_cancelled_and_cleans_up() -> None:
     ended: list[str] = []
 
     async def work() -> None:

@@ -64,7 +64,7 @@ async def client(server_url: str, session: aiohttp.ClientSession) -> AsyncIterat
         yield Client(socket_)
 
 
-async def test_calls_batches_and_refusals(client: Client) -> None:
+async def test_websocket_answers_calls_batches_and_invalid_requests(client: Client) -> None:
     assert (await client.call("eth_blockNumber"))["result"] == "0x0"
     assert (await client.call("eth_nothing"))["error"]["code"] == -32601
     assert (await client.call("eth_subscribe", "newWorlds"))["error"]["code"] == -32602
@@ -92,7 +92,7 @@ async def test_heads_come_once_and_in_order(node: LoneNode, client: Client) -> N
     assert client._notifications == []
 
 
-async def test_event_logs_from_now_or_from_the_past(node: LoneNode, client: Client) -> None:
+async def test_log_subscription_starts_now_or_at_a_past_block(node: LoneNode, client: Client) -> None:
     node.include(
         node.call_contract(GATEWAY_KEY, "Elections", "create", 5, "Lunch", ["a", "b"], 3, 0, 0, 0, [], bytes(32))
     )
@@ -110,7 +110,7 @@ async def test_event_logs_from_now_or_from_the_past(node: LoneNode, client: Clie
     assert elsewhere != fresh
 
 
-async def test_waiting_transactions_by_hash_or_whole(node: LoneNode, client: Client) -> None:
+async def test_pending_transactions_are_sent_as_hashes_or_in_full(node: LoneNode, client: Client) -> None:
     hashes = await client.subscribe("newPendingTransactions")
     first = node.sign(ALICE, BOB.address)
     await client.call("eth_sendRawTransaction", "0x" + first.raw.hex())
@@ -122,7 +122,7 @@ async def test_waiting_transactions_by_hash_or_whole(node: LoneNode, client: Cli
     assert (await client.told(whole))["value"] == "0x3"
 
 
-async def test_syncing_tells_changes(node: LoneNode, client: Client) -> None:
+async def test_syncing_subscription_reports_start_and_end(node: LoneNode, client: Client) -> None:
     subscription = await client.subscribe("syncing")
     node.progress = Syncing(0, 1, 9)
     node.include()
@@ -135,7 +135,7 @@ async def test_syncing_tells_changes(node: LoneNode, client: Client) -> None:
     assert await client.told(subscription) is False
 
 
-async def test_a_long_call_holds_up_no_other(node: LoneNode, client: Client) -> None:
+async def test_long_call_does_not_block_other_calls(node: LoneNode, client: Client) -> None:
     poll = {"jsonrpc": "2.0", "id": "poll", "method": "poa_getBlocks", "params": [1, 1, 20_000]}
     await client.socket.send_str(json.dumps(poll))
     await asyncio.wait_for(node.polled.wait(), WITHIN_S)
@@ -156,7 +156,7 @@ async def test_limits_on_connections_and_subscriptions(
     assert refusal.value.status == 503
 
 
-async def test_pages_may_not_connect_and_plain_reads_are_told_how(
+async def test_unlisted_origin_gets_403_and_plain_get_gets_405(
     node: LoneNode, session: aiohttp.ClientSession, server_url: str
 ) -> None:
     with pytest.raises(aiohttp.WSServerHandshakeError) as refusal:
@@ -171,13 +171,13 @@ async def test_pages_may_not_connect_and_plain_reads_are_told_how(
     await server.stop()
 
 
-async def test_http_says_where_to_subscribe(rpc: Any) -> None:
+async def test_subscribe_over_http_points_to_websocket(rpc: Any) -> None:
     with pytest.raises(Exception, match="WebSocket"):
         await rpc("eth_subscribe", "newHeads")
 
 
 @pytest.mark.parametrize("limits", [Limits(subscription_lag_blocks_max=10)])
-async def test_who_lags_behind_the_head_is_dropped_with_the_reason(node: LoneNode, client: Client) -> None:
+async def test_lagging_subscriber_is_disconnected_with_a_reason(node: LoneNode, client: Client) -> None:
     await client.subscribe("newHeads")
     for _ in range(12):  # all at once, so that no notification is sent in between
         node.include()
@@ -188,7 +188,7 @@ async def test_who_lags_behind_the_head_is_dropped_with_the_reason(node: LoneNod
 
 
 @pytest.mark.parametrize("limits", [Limits(subscription_waiting_max=3)])
-async def test_more_new_transactions_than_may_wait(node: LoneNode, client: Client) -> None:
+async def test_subscriber_is_disconnected_when_its_transaction_queue_overflows(node: LoneNode, client: Client) -> None:
     await client.subscribe("newPendingTransactions")
     await node.submit([node.sign(ALICE, BOB.address).raw for _ in range(4)])
     message = await asyncio.wait_for(client.socket.receive(), WITHIN_S)
@@ -203,7 +203,7 @@ HANDSHAKE = (
 
 
 @pytest.mark.parametrize("limits", [Limits(send_timeout_s=0.3)])
-async def test_who_does_not_read_is_dropped_and_nothing_piles_up(
+async def test_client_that_does_not_read_is_disconnected(
     node: LoneNode, server_url: str, session: aiohttp.ClientSession
 ) -> None:
     big = node.sign(ALICE, BOB.address, bytes(100_000))
@@ -227,7 +227,7 @@ async def test_who_does_not_read_is_dropped_and_nothing_piles_up(
     deaf.close()
 
 
-async def test_stopping_tells_clients(node: LoneNode, session: aiohttp.ClientSession) -> None:
+async def test_shutdown_closes_websockets_with_going_away(node: LoneNode, session: aiohttp.ClientSession) -> None:
     server = RpcServer(node, ("127.0.0.1", 0))
     host, port = await server.start()
     async with session.ws_connect(f"http://{host}:{port}") as socket_:
