@@ -37,7 +37,7 @@ def test_jitter_shortens_by_half_at_most(jitter: float) -> None:
         assert full / 2 - 1 <= wait <= full
 
 
-def test_who_is_connected_or_being_dialled_is_not_dialled() -> None:
+def test_peer_is_not_dialled_while_connected_or_being_dialled() -> None:
     plan = plan_of()
     assert plan.take_due(now_ms=0) == [(PEER, 0)]
     assert plan.take_due(now_ms=100_000) == []
@@ -49,7 +49,7 @@ def test_who_is_connected_or_being_dialled_is_not_dialled() -> None:
     assert plan.take_due(now_ms=200_100) == [(PEER, 1)]
 
 
-def test_who_came_to_us_before_we_knew_where_to_dial_is_not_dialled() -> None:
+def test_peer_that_connected_before_it_was_wanted_is_not_dialled() -> None:
     plan = DialPlan(POLICY)
     plan.opened(PEER, now_ms=0)
     plan.want({PEER}, now_ms=0)
@@ -58,7 +58,7 @@ def test_who_came_to_us_before_we_knew_where_to_dial_is_not_dialled() -> None:
     assert plan.take_due(now_ms=100_100) == [(PEER, 0)]
 
 
-def test_sessions_that_do_not_last_count_as_failures() -> None:
+def test_short_sessions_count_as_failures() -> None:
     """Short sessions increase the back-off. Otherwise, two processes with the same key could reconnect nonstop."""
     plan = plan_of()
     for now_ms in range(0, 700, 100):
@@ -68,14 +68,14 @@ def test_sessions_that_do_not_last_count_as_failures() -> None:
     assert plan.take_due(now_ms=601 + 5_000) == [(PEER, 0)]
 
 
-def test_news_make_a_peer_due_at_once() -> None:
+def test_reset_backoff_makes_a_peer_due_immediately() -> None:
     plan = plan_of()
     failures(plan, 8, jitter=1.0)
     plan.hurry(PEER, now_ms=0)
     assert plan.take_due(now_ms=0) == [(PEER, 8)]
 
 
-def test_who_is_no_longer_wanted_is_forgotten() -> None:
+def test_unwanted_peer_is_forgotten() -> None:
     plan = plan_of(PEER, b"\x02" * 20)
     plan.want({b"\x02" * 20}, now_ms=0)
     assert plan.take_due(now_ms=0) == [(b"\x02" * 20, 0)]

@@ -44,7 +44,9 @@ def real_bootnode(folder: Path) -> tuple[Bootnode, Domain]:
     return Bootnode(BootnodeConfig(genesis=path, data=folder / "records.json")), domain_of(genesis)
 
 
-async def test_found_through_the_bootnode_and_without_it_after_a_restart(peer_group: PeerGroup, tmp_path: Path) -> None:
+async def test_peers_connect_through_the_bootnode_and_reconnect_without_it(
+    peer_group: PeerGroup, tmp_path: Path
+) -> None:
     bootnode, domain = real_bootnode(tmp_path)
     async with serving(bootnode.application()) as url:
         nodes = [await peer_group.start(number, domain=domain, bootnodes=[url]) for number in (1, 2, 3)]
@@ -62,7 +64,7 @@ async def test_found_through_the_bootnode_and_without_it_after_a_restart(peer_gr
     await until(lambda: all(again.address in node.connected_to() for node in nodes))
 
 
-async def test_a_restart_with_a_clock_that_was_ahead_announces_itself(peer_group: PeerGroup, tmp_path: Path) -> None:
+async def test_announcement_replaces_a_record_with_a_future_sequence(peer_group: PeerGroup, tmp_path: Path) -> None:
     """Sequence numbers are timestamps. A new record must replace an old one even if that is dated in the future."""
     bootnode, domain = real_bootnode(tmp_path)
     ahead = sign_record(
@@ -79,7 +81,7 @@ async def test_a_restart_with_a_clock_that_was_ahead_announces_itself(peer_group
     assert bootnode._table.records()[0].sequence == ahead.sequence + 1
 
 
-async def test_a_record_from_a_clock_that_was_ahead_is_replaced(
+async def test_record_is_signed_again_after_the_clock_is_set_back(
     peer_group: PeerGroup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A bootnode would refuse a record signed while the clock was 30 hours ahead, so the node signs a new record."""
@@ -93,7 +95,7 @@ async def test_a_record_from_a_clock_that_was_ahead_is_replaced(
     assert bootnode._table.put(record_document(record), now_s=int(time.time()))
 
 
-async def test_two_processes_with_one_key_learn_it_from_the_bootnode(peer_group: PeerGroup, tmp_path: Path) -> None:
+async def test_bootnode_reveals_two_processes_with_the_same_key(peer_group: PeerGroup, tmp_path: Path) -> None:
     bootnode, domain = real_bootnode(tmp_path)
     async with serving(bootnode.application()) as url:
         twins = [await peer_group.start(1, domain=domain, bootnodes=[url], remembers=False) for _ in range(2)]
@@ -121,7 +123,7 @@ def lie(answer: Respond) -> web.Application:
     return application
 
 
-async def test_a_lying_bootnode_vouches_for_nobody(peer_group: PeerGroup) -> None:
+async def test_forged_and_non_member_records_from_a_bootnode_are_ignored(peer_group: PeerGroup) -> None:
     """The node ignores forged records and strangers' records. It uses only a member's genuine record."""
     calls: list[str] = []
 
@@ -164,7 +166,7 @@ async def test_a_lying_bootnode_vouches_for_nobody(peer_group: PeerGroup) -> Non
     await forged_at.wait_closed()
 
 
-async def test_a_genuine_record_that_leads_to_somebody_else_gains_nothing(peer_group: PeerGroup) -> None:
+async def test_record_with_another_members_endpoint_opens_no_session(peer_group: PeerGroup) -> None:
     """A member lists another member's endpoint as its own. The dialled node must prove that it is the expected one."""
     second = await peer_group.start(2)
     expiry_s = int(time.time()) + 600
@@ -184,7 +186,7 @@ async def test_a_genuine_record_that_leads_to_somebody_else_gains_nothing(peer_g
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
-async def test_a_bootnode_cannot_send_us_elsewhere(peer_group: PeerGroup, method: str) -> None:
+async def test_bootnode_redirects_are_not_followed(peer_group: PeerGroup, method: str) -> None:
     """The node does not follow redirects, since a bootnode could use them to reach hosts on the node's network."""
     elsewhere: list[str] = []
     redirected = 0
@@ -217,7 +219,7 @@ async def flood(_request: web.Request) -> web.StreamResponse:
     return web.json_response({"records": [], "more": " " * ANSWER_BYTES_MAX})
 
 
-async def test_it_stops_though_a_peer_is_lost_in_that_moment(peer_group: PeerGroup) -> None:
+async def test_discovery_stops_even_if_woken_at_the_same_time(peer_group: PeerGroup) -> None:
     """`stop` must cancel the discovery task even if `hurry` wakes that task in the same pass of the event loop."""
 
     async def answer(_request: web.Request) -> web.Response:
@@ -254,7 +256,7 @@ async def test_a_bad_bootnode_does_no_harm(
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"\xff", b'{"version": 1, "genesisHash": "0x00", "peers": []}'])
-async def test_a_damaged_peers_file_is_no_obstacle(peer_group: PeerGroup, content: bytes) -> None:
+async def test_damaged_peers_file_is_ignored_and_rewritten(peer_group: PeerGroup, content: bytes) -> None:
     """The node learns its peers again, and writes a new file."""
     first = await peer_group.start(1)
     path = peer_group.folder / "peers-2.json"

@@ -21,12 +21,14 @@ def drain(decoder: FrameDecoder) -> list[tuple[FrameKind, bytes]]:
     return found
 
 
-def test_the_bytes_of_a_frame() -> None:
+def test_frame_encoding_matches_a_known_vector() -> None:
     assert encode_frame(FrameKind.CONSENSUS, b"abc").hex() == "00000003" + "11" + "616263"
 
 
 @given(frames, st.lists(st.integers(1, 400), max_size=60))
-def test_any_cut_of_the_stream_gives_the_same_frames(sent: list[tuple[FrameKind, bytes]], cuts: list[int]) -> None:
+def test_frames_decode_the_same_however_the_stream_is_split(
+    sent: list[tuple[FrameKind, bytes]], cuts: list[int]
+) -> None:
     stream = b"".join(encode_frame(kind, payload) for kind, payload in sent)
     decoder = FrameDecoder()
     found = []
@@ -39,7 +41,7 @@ def test_any_cut_of_the_stream_gives_the_same_frames(sent: list[tuple[FrameKind,
 
 
 @given(st.binary(max_size=600))
-def test_any_bytes_are_frames_or_an_error(data: bytes) -> None:
+def test_arbitrary_bytes_decode_to_frames_or_raise_malformed_frame(data: bytes) -> None:
     """The decoder never buffers more than one frame."""
     decoder = FrameDecoder()
     decoder.feed(data)
@@ -76,7 +78,7 @@ takes = st.tuples(st.just("take"), st.integers(1, 70))
 
 
 @given(st.lists(pushes | takes, max_size=60))
-def test_the_send_queue_is_two_lanes(steps: list[tuple[str, bool, bytes] | tuple[str, int]]) -> None:
+def test_outbox_sends_urgent_frames_before_bulk_frames(steps: list[tuple[str, bool, bytes] | tuple[str, int]]) -> None:
     """The queue finishes a frame that has begun. Then urgent frames go before bulk, and each kind stays in order."""
     outbox = Outbox(lane_bytes_max=150, lane_frames_max=5)
     urgent: deque[bytes] = deque()

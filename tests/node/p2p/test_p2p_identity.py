@@ -47,7 +47,7 @@ def test_every_node_makes_the_same_authority() -> None:
 AUTHORITY_HASH = "37ca311ffef1bcc837307001f8f9699b70f31d81fd2e5d58fcb71d638e8e7221"
 
 
-def test_the_digest_of_a_claim() -> None:
+def test_claim_digest_matches_its_specified_encoding() -> None:
     expected = keccak256(
         b"\x19psephos:tls:1" + (7770).to_bytes(8, "big") + bytes(range(32)) + b"\x05" * 32 + (99).to_bytes(8, "big")
     )
@@ -63,7 +63,7 @@ def test_a_leaf_of_another_network_proves_another_address_or_none(domain: Domain
 
 
 @given(st.binary(max_size=400))
-def test_any_bytes_prove_nothing(data: bytes) -> None:
+def test_arbitrary_bytes_are_refused_as_a_leaf_certificate(data: bytes) -> None:
     with pytest.raises(InvalidIdentity):
         read_leaf(data, DOMAIN)
 

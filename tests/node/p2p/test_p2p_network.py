@@ -65,7 +65,7 @@ async def test_the_largest_message_arrives_whole(peer_group: PeerGroup) -> None:
     assert second.received() == [(FrameKind.CONSENSUS, payload)]
 
 
-async def test_what_is_told_of_a_peer(peer_group: PeerGroup) -> None:
+async def test_peer_info_describes_the_session(peer_group: PeerGroup) -> None:
     first, second = await pair(peer_group)
     event = first.events[0]
     assert isinstance(event, Connected)
@@ -78,7 +78,7 @@ async def test_what_is_told_of_a_peer(peer_group: PeerGroup) -> None:
     await until(lambda: first.network.peers()[0].round_trip_ms is not None)
 
 
-async def test_our_own_mistakes_are_errors_here(peer_group: PeerGroup) -> None:
+async def test_invalid_outgoing_message_raises_local_error_and_keeps_the_session(peer_group: PeerGroup) -> None:
     first, second = await pair(peer_group)
     with pytest.raises(LocalError, match="STATUS"):
         first.network.send(second.address, FrameKind.STATUS, bytes(64 * 1024 + 1))
@@ -112,7 +112,7 @@ async def test_a_handler_that_refuses_a_message_drops_the_peer(peer_group: PeerG
     peer.close()
 
 
-async def test_what_arrives_after_the_end_is_not_read(peer_group: PeerGroup) -> None:
+async def test_data_after_the_session_ends_is_ignored(peer_group: PeerGroup) -> None:
     """asyncio and uvloop may both deliver buffered TLS data after a session has ended. That data is ignored."""
     first, second = await pair(peer_group)
     connection = first.network._peers[second.address]
@@ -140,7 +140,7 @@ async def test_malformed_frames_end_the_session(peer_group: PeerGroup, data: byt
     peer.close()
 
 
-async def test_a_peer_that_stops_is_dead_soon(peer_group: PeerGroup) -> None:
+async def test_frozen_peer_is_dropped_after_the_silence_limit(peer_group: PeerGroup) -> None:
     """As after SIGSTOP, the peer's socket stays open, but the peer neither reads nor answers."""
     first = await peer_group.start(1)
     peer = await hand_made(peer_group, first)
@@ -244,7 +244,7 @@ async def test_a_restarted_peer_replaces_its_old_connection(peer_group: PeerGrou
     new.close()
 
 
-async def test_of_two_processes_with_one_key_the_first_stays_until_it_is_gone(peer_group: PeerGroup) -> None:
+async def test_second_process_with_the_same_key_is_refused_until_the_first_ends(peer_group: PeerGroup) -> None:
     """Whichever side dialled, the second process is refused and reported. It takes over once the first has ended."""
     low, high = sorted((1, 2), key=lambda number: key_of(number).address)
     patient = replace(QUICK, dial=DialPolicy(first_ms=60_000, cap_ms=60_000))
@@ -262,7 +262,7 @@ async def test_of_two_processes_with_one_key_the_first_stays_until_it_is_gone(pe
 
 
 @pytest.mark.parametrize("_time", range(3))
-async def test_both_dial_at_once(peer_group: PeerGroup, _time: int) -> None:
+async def test_simultaneous_dials_leave_one_working_connection(peer_group: PeerGroup, _time: int) -> None:
     """Whichever connection wins, both sides keep the same one, and it works."""
     first, second = await pair(peer_group)
     ports = first.port, second.port
@@ -284,7 +284,9 @@ async def test_both_dial_at_once(peer_group: PeerGroup, _time: int) -> None:
     )
 
 
-async def test_a_renewed_leaf_drops_nobody(peer_group: PeerGroup, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_certificate_renewal_keeps_existing_sessions(
+    peer_group: PeerGroup, monkeypatch: pytest.MonkeyPatch
+) -> None:
     first, second = await pair(peer_group)
     before = first.network._current_credentials()
     real_time = time.time
@@ -297,7 +299,7 @@ async def test_a_renewed_leaf_drops_nobody(peer_group: PeerGroup, monkeypatch: p
     assert first.lost() == []
 
 
-async def test_a_clock_that_was_ahead_and_is_set_right_strands_nobody(
+async def test_certificate_is_reissued_after_the_clock_is_set_back(
     peer_group: PeerGroup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Peers refuse the node's certificate as not yet valid. Once its clock is right, the node makes a new one."""
@@ -343,7 +345,7 @@ async def test_one_member_cannot_hold_many_connections_without_a_hello(peer_grou
         peer.close()
 
 
-async def test_stop_is_complete(peer_group: PeerGroup, caplog: pytest.LogCaptureFixture) -> None:
+async def test_stop_leaves_no_task_socket_or_event(peer_group: PeerGroup, caplog: pytest.LogCaptureFixture) -> None:
     """No task, socket or event is left after `stop`."""
     caplog.set_level(logging.WARNING)
     first, second = await pair(peer_group)
@@ -359,7 +361,7 @@ async def test_stop_is_complete(peer_group: PeerGroup, caplog: pytest.LogCapture
         await asyncio.open_connection("127.0.0.1", port)
 
 
-async def test_stop_at_any_turn_of_the_loop_closes_what_was_accepted(peer_group: PeerGroup) -> None:
+async def test_stop_closes_a_connection_that_is_being_accepted(peer_group: PeerGroup) -> None:
     """The network stops while it accepts a connection. A socket left open would cause a warning, and fail the test."""
     for turns in range(12):
         node = await peer_group.start(1)
@@ -373,7 +375,7 @@ async def test_stop_at_any_turn_of_the_loop_closes_what_was_accepted(peer_group:
     gc.collect()
 
 
-async def test_stop_with_handshakes_under_way_both_ways(peer_group: PeerGroup) -> None:
+async def test_pending_handshakes_do_not_delay_stop(peer_group: PeerGroup) -> None:
     """Neither a silent caller nor an endpoint that never answers delays `stop`."""
     with socket.create_server(("127.0.0.1", 0)) as mute:
         endpoint = f"127.0.0.1:{mute.getsockname()[1]}"

@@ -48,7 +48,7 @@ def record_of(
     printable,
     printable,
 )
-def test_a_record_comes_back_through_json(
+def test_record_round_trips_through_json(
     listed: tuple[str, ...], sequence: int, expires_at_s: int, name: str, rpc_url: str
 ) -> None:
     record = sign_record(
@@ -63,7 +63,7 @@ def test_a_record_comes_back_through_json(
     assert parse_record(json.loads(json.dumps(record_document(record))), DOMAIN) == record
 
 
-def test_the_digest_of_a_record() -> None:
+def test_record_digest_matches_its_specified_encoding() -> None:
     record = sign_record(
         key_of(1), DOMAIN, endpoints=("a:1", "b:2"), sequence=5, expires_at_s=6, name="v", rpc_url="http://c"
     )
@@ -89,14 +89,14 @@ def test_the_digest_of_a_record() -> None:
         {"signature": record_of(2).signature},
     ],
 )
-def test_nothing_in_a_record_can_be_changed(change: dict[str, object]) -> None:
+def test_changing_any_field_invalidates_a_record(change: dict[str, object]) -> None:
     record = record_of(1)
     verify_record(record, DOMAIN)
     with pytest.raises(InvalidRecord):
         verify_record(replace(record, **change), DOMAIN)  # type: ignore[arg-type]
 
 
-def test_a_record_counts_on_one_network() -> None:
+def test_record_is_invalid_on_another_network() -> None:
     for other in (Domain(7771, DOMAIN.genesis_hash), Domain(7770, bytes(32))):
         with pytest.raises(InvalidRecord, match="did not sign"):
             verify_record(record_of(1), other)
@@ -128,20 +128,20 @@ def test_a_record_counts_on_one_network() -> None:
         ("signature", "0x"),
     ],
 )
-def test_a_field_out_of_bounds_is_named(field: str, value: object) -> None:
+def test_error_names_the_invalid_field(field: str, value: object) -> None:
     document = record_document(record_of(1)) | {field: value}
     with pytest.raises(InvalidRecord, match=field):
         parse_record(document, DOMAIN)
 
 
 @pytest.mark.parametrize("document", [None, [], {}, record_document(record_of(1)) | {"more": 1}])
-def test_what_is_no_record(document: object) -> None:
+def test_document_without_exactly_the_record_fields_is_refused(document: object) -> None:
     with pytest.raises(InvalidRecord, match="exactly the fields"):
         parse_record(document, DOMAIN)
 
 
 @given(st.recursive(st.none() | st.booleans() | st.integers() | st.text(), lambda inner: st.lists(inner), max_leaves=5))
-def test_any_field_is_fine_or_an_error(value: object) -> None:
+def test_arbitrary_field_value_parses_unchanged_or_is_refused(value: object) -> None:
     for field in record_document(record_of(1)):
         document = record_document(record_of(1)) | {field: value}
         try:
@@ -158,7 +158,7 @@ def test_any_field_is_fine_or_an_error(value: object) -> None:
         ("[::1]:65535", Endpoint("::1", 65535)),
     ],
 )
-def test_endpoints(text: str, endpoint: Endpoint) -> None:
+def test_valid_endpoints_are_parsed_and_formatted(text: str, endpoint: Endpoint) -> None:
     assert parse_endpoint(text) == endpoint
     assert str(endpoint) == text
 
@@ -191,13 +191,13 @@ def test_endpoints(text: str, endpoint: Endpoint) -> None:
         "a:1\n",
     ],
 )
-def test_what_is_no_endpoint(text: str) -> None:
+def test_malformed_endpoint_is_refused(text: str) -> None:
     with pytest.raises(InvalidEndpoint):
         parse_endpoint(text)
 
 
 @given(st.text(max_size=30))
-def test_an_endpoint_is_written_as_it_was_read(text: str) -> None:
+def test_endpoint_round_trips_through_text(text: str) -> None:
     try:
         endpoint = parse_endpoint(text)
     except InvalidEndpoint:
@@ -205,7 +205,7 @@ def test_an_endpoint_is_written_as_it_was_read(text: str) -> None:
     assert parse_endpoint(str(endpoint)) == endpoint
 
 
-def test_the_book_prefers_what_a_session_said_and_keeps_the_newest_record() -> None:
+def test_address_book_prefers_the_hello_endpoint_and_keeps_the_newest_record() -> None:
     book = AddressBook(DOMAIN)
     peer = key_of(1).address
     assert book.learn_record(record_of(1, "old:1", sequence=1))
@@ -221,7 +221,7 @@ def test_the_book_prefers_what_a_session_said_and_keeps_the_newest_record() -> N
     assert book.endpoints(peer) == ("heard:1",)
 
 
-def test_the_book_comes_back_from_its_document() -> None:
+def test_address_book_round_trips_through_json() -> None:
     book = AddressBook(DOMAIN)
     book.learn_record(record_of(1, "a:1"))
     book.learn_endpoint(key_of(2).address, "b:2")

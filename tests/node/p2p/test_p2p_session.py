@@ -43,7 +43,7 @@ def opened() -> Session:
     st.text(st.characters(categories=["L", "N", "P"]), max_size=64),
     st.sampled_from(["", "a:1", "[::1]:30303", "192.0.2.1:65535"]),
 )
-def test_a_hello_comes_back_as_it_was(spoken: list[int], height: int, name: str, endpoint: str) -> None:
+def test_hello_round_trips_through_its_encoding(spoken: list[int], height: int, name: str, endpoint: str) -> None:
     hello = Hello(spoken[0], spoken[1], height, name, endpoint, "client/2")
     assert decode_hello(encode_hello(hello)) == hello
 
@@ -95,13 +95,13 @@ def test_a_hello_of_a_later_version_may_look_different() -> None:
         7,
     ],
 )
-def test_what_is_no_hello(fields: object) -> None:
+def test_malformed_hello_is_refused(fields: object) -> None:
     with pytest.raises(PeerError):
         session().receive(encode_frame(FrameKind.HELLO, msgpack.packb(fields)), now_ms=0)
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_hello_or_an_error(data: bytes) -> None:
+def test_arbitrary_bytes_decode_to_a_hello_or_raise_peer_error(data: bytes) -> None:
     try:
         hello = decode_hello(data)
     except PeerError:
@@ -110,12 +110,12 @@ def test_any_bytes_are_a_hello_or_an_error(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("kind", sorted(set(FrameKind) - {FrameKind.HELLO}))
-def test_nothing_counts_before_hello(kind: FrameKind) -> None:
+def test_frame_before_the_hello_is_refused(kind: FrameKind) -> None:
     with pytest.raises(MalformedFrame, match="HELLO was expected"):
         session().receive(encode_frame(kind, b""), now_ms=0)
 
 
-def test_a_hello_with_messages_behind_it_in_one_read() -> None:
+def test_messages_in_the_same_read_as_the_hello_are_delivered() -> None:
     ours = session()
     data = session().opening() + encode_frame(FrameKind.STATUS, b"1") + encode_frame(FrameKind.BLOCKS, b"2")
     incoming = ours.receive(data, now_ms=0)
@@ -160,7 +160,7 @@ def test_silence_ends_a_session() -> None:
     assert ticks_until_timeout(opened()) == LIMITS.silence_ms_max + 250
 
 
-def test_no_hello_ends_a_session_though_the_peer_sends_bytes() -> None:
+def test_incomplete_hello_times_out_even_while_bytes_arrive() -> None:
     ours = session()
     hello = session().opening()
     for now_ms in range(0, 4000, 1000):
@@ -170,7 +170,7 @@ def test_no_hello_ends_a_session_though_the_peer_sends_bytes() -> None:
         ours.tick(now_ms=LIMITS.hello_ms_max + 1)
 
 
-def test_a_frame_that_drips_ends_a_session() -> None:
+def test_frame_that_arrives_too_slowly_ends_the_session() -> None:
     ours = opened()
     ours.receive(encode_frame(FrameKind.BLOCKS, bytes(1000))[:5], now_ms=0)
     for now_ms in range(1000, LIMITS.frame_ms_max + 1, 1000):
@@ -180,7 +180,7 @@ def test_a_frame_that_drips_ends_a_session() -> None:
         ours.tick(now_ms=LIMITS.frame_ms_max + 1)
 
 
-def test_our_own_sleep_is_not_the_peers_silence() -> None:
+def test_local_process_pause_does_not_count_as_peer_silence() -> None:
     """After our own process was stopped and continued (SIGSTOP, SIGCONT), peers get another chance to be heard."""
     ours = opened()
     ours.tick(now_ms=250)
@@ -210,7 +210,7 @@ def test_pausing_for_wait_ms_enforces_the_rate_limit(bursts: list[tuple[int, int
         assert wait_ms <= burst * 10 + 1
 
 
-def test_our_own_mistakes_are_local_errors() -> None:
+def test_invalid_outgoing_message_raises_local_error() -> None:
     with pytest.raises(LocalError, match="only by the session itself"):
         message_frame(FrameKind.PING, b"", CAPS)
     with pytest.raises(LocalError, match="at most"):

@@ -74,7 +74,7 @@ async def assert_refused(server: Node, context: ssl.SSLContext | None, data: byt
     assert server.network.peers() == []
 
 
-async def test_a_member_is_heard(peer_group: PeerGroup) -> None:
+async def test_member_with_a_valid_certificate_is_accepted(peer_group: PeerGroup) -> None:
     """Control case for the tests below: with a valid certificate, the message reaches the handler."""
     server = await peer_group.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
@@ -87,12 +87,12 @@ async def test_a_member_is_heard(peer_group: PeerGroup) -> None:
     await until(lambda: server.lost())
 
 
-async def test_1_stranger(peer_group: PeerGroup) -> None:
+async def test_1_non_member_is_refused(peer_group: PeerGroup) -> None:
     server = await peer_group.start(SERVER)
     await assert_refused(server, client_context(STRANGER))
 
 
-async def test_2_no_certificate(peer_group: PeerGroup) -> None:
+async def test_2_peer_without_a_certificate_is_refused(peer_group: PeerGroup) -> None:
     server = await peer_group.start(SERVER)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -100,7 +100,7 @@ async def test_2_no_certificate(peer_group: PeerGroup) -> None:
     await assert_refused(server, context)
 
 
-async def test_3_another_issuer(peer_group: PeerGroup) -> None:
+async def test_3_certificate_from_another_issuer_is_refused(peer_group: PeerGroup) -> None:
     """A member's certificate is refused if it was not issued by the network's certificate authority."""
     server = await peer_group.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
@@ -108,7 +108,7 @@ async def test_3_another_issuer(peer_group: PeerGroup) -> None:
     await assert_refused(server, leaf_context(leaf, session_key))
 
 
-async def test_4_a_claim_for_anothers_key(peer_group: PeerGroup) -> None:
+async def test_4_claim_copied_to_another_tls_key_is_refused(peer_group: PeerGroup) -> None:
     """An attacker copies a member's identity claim into a certificate for another TLS key, and is refused."""
     server = await peer_group.start(SERVER)
     thief = Ed25519PrivateKey.generate()
@@ -118,20 +118,20 @@ async def test_4_a_claim_for_anothers_key(peer_group: PeerGroup) -> None:
     await assert_refused(server, leaf_context(leaf, thief))
 
 
-async def test_4_the_servers_own_key(peer_group: PeerGroup) -> None:
+async def test_4_peer_with_the_servers_own_key_is_refused(peer_group: PeerGroup) -> None:
     """A caller that uses the server's own node key is refused, although that key belongs to a member."""
     server = await peer_group.start(SERVER)
     await assert_refused(server, client_context(SERVER))
 
 
 @pytest.mark.parametrize("life_s", [-1, -3600])
-async def test_5_expired(peer_group: PeerGroup, life_s: int) -> None:
+async def test_5_expired_certificate_is_refused(peer_group: PeerGroup, life_s: int) -> None:
     server = await peer_group.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
     await assert_refused(server, leaf_context(good_leaf(session_key, life_s=life_s), session_key))
 
 
-async def test_5_not_valid_for_longer_than_was_claimed(peer_group: PeerGroup) -> None:
+async def test_5_certificate_reissued_with_a_later_expiry_is_refused(peer_group: PeerGroup) -> None:
     """Anybody can reissue a certificate with a later expiry. It is refused, because the node key signs the expiry."""
     server = await peer_group.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
@@ -152,12 +152,12 @@ async def test_5_not_valid_for_longer_than_was_claimed(peer_group: PeerGroup) ->
 @pytest.mark.parametrize(
     "domain", [Domain(DOMAIN.chain_id, bytes(32)), Domain(DOMAIN.chain_id + 1, DOMAIN.genesis_hash)]
 )
-async def test_6_another_genesis(peer_group: PeerGroup, domain: Domain) -> None:
+async def test_6_peer_of_another_network_is_refused(peer_group: PeerGroup, domain: Domain) -> None:
     server = await peer_group.start(SERVER)
     await assert_refused(server, client_context(MEMBER, domain))
 
 
-async def test_7_tls_1_2(peer_group: PeerGroup) -> None:
+async def test_7_tls_1_2_is_refused(peer_group: PeerGroup) -> None:
     server = await peer_group.start(SERVER)
     context = client_context(MEMBER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -165,7 +165,7 @@ async def test_7_tls_1_2(peer_group: PeerGroup) -> None:
     await assert_refused(server, context)
 
 
-async def test_8_plain_text(peer_group: PeerGroup) -> None:
+async def test_8_plain_text_is_refused(peer_group: PeerGroup) -> None:
     server = await peer_group.start(SERVER)
     said = await asyncio.to_thread(attempt, server.port, None, hello_frame() + MESSAGE)
     assert said[:1] in (b"", b"\x15")  # at most a TLS alert
@@ -173,7 +173,7 @@ async def test_8_plain_text(peer_group: PeerGroup) -> None:
     assert server.network.peers() == []
 
 
-async def test_9_removed_member(peer_group: PeerGroup) -> None:
+async def test_9_removed_member_is_disconnected_and_refused(peer_group: PeerGroup) -> None:
     """A former member is disconnected, and cannot connect again."""
     server = await peer_group.start(SERVER)
     peer = HandMadePeer(server.port, client_context(MEMBER))
@@ -190,7 +190,7 @@ async def test_9_removed_member(peer_group: PeerGroup) -> None:
 
 
 @pytest.mark.parametrize(("oldest", "newest"), [(2, 2), (2, 9)])
-async def test_10_wrong_version(peer_group: PeerGroup, oldest: int, newest: int) -> None:
+async def test_10_peer_without_a_common_version_is_refused(peer_group: PeerGroup, oldest: int, newest: int) -> None:
     """Both sides state their versions. Without a common version, no message is accepted."""
     server = await peer_group.start(SERVER)
     said = await asyncio.to_thread(attempt, server.port, client_context(MEMBER), hello_frame(oldest, newest) + MESSAGE)
@@ -199,7 +199,7 @@ async def test_10_wrong_version(peer_group: PeerGroup, oldest: int, newest: int)
     assert server.network.peers() == []
 
 
-async def test_nothing_before_hello(peer_group: PeerGroup) -> None:
+async def test_messages_are_ignored_unless_a_hello_comes_first(peer_group: PeerGroup) -> None:
     """Messages of a member are ignored if its first message is not a hello."""
     server = await peer_group.start(SERVER)
     said = await asyncio.to_thread(attempt, server.port, client_context(MEMBER), MESSAGE + hello_frame())
@@ -207,7 +207,7 @@ async def test_nothing_before_hello(peer_group: PeerGroup) -> None:
     assert server.events == []
 
 
-async def test_the_dialler_checks_whom_it_reached(peer_group: PeerGroup) -> None:
+async def test_dialler_refuses_a_peer_other_than_the_one_dialled(peer_group: PeerGroup) -> None:
     """Member 3 answers where member 2 was expected. Its certificate is good, but this session is refused."""
     other = await peer_group.start(3)
     wrong = await peer_group.start(SERVER, knows=[(key_of(2).address, other.network.endpoint)])
