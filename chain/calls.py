@@ -8,7 +8,7 @@ from chain.contracts.context import BlockContext
 from chain.domain import Domain
 from chain.errors import InvalidTransaction, PeerError
 from chain.evm.frame import Tracer
-from chain.evm.room import contract_room, is_for_code
+from chain.evm.room import create_evm_budget, runs_evm_code
 from chain.evm.transaction import GAS_LIMIT_MAX
 from chain.outcome import CallResult
 from chain.processing import CREATION_REFUSED, NO_EVM, run_message
@@ -131,18 +131,18 @@ def _simulate(
     sender, to, value, gas = message.sender, message.to, message.value, message.gas
     state = State(reader, header.state_root)
     context = BlockContext(state, header.number, header.timestamp, domain, rules_of(state))
-    room = contract_room(context, header.miner, header.gas_limit, on_tick)
-    if not to and room is None:
+    budget = create_evm_budget(context, header.miner, header.gas_limit, on_tick)
+    if not to and budget is None:
         raise InvalidTransaction(CREATION_REFUSED, NO_EVM)
     for address, override in message.overrides.items():
         _apply(state, address, override)
-    if room is not None and is_for_code(state, to):
+    if budget is not None and runs_evm_code(state, to):
         gas = min(gas, GAS_LIMIT_MAX if in_transaction else CODE_GAS_MAX)
-        room.tracer = tracer
+        budget.tracer = tracer
         if not in_transaction:
-            room.gas_max = CODE_GAS_MAX
+            budget.gas_max = CODE_GAS_MAX
     else:
-        room = None
+        budget = None
     if gas < message.intrinsic_gas:
         raise InvalidTransaction("intrinsic gas too low", f"gas {gas}, minimum needed {message.intrinsic_gas}")
     if value and state.balance(sender) < value:
@@ -156,7 +156,7 @@ def _simulate(
         gas_limit=gas,
         intrinsic_gas=message.intrinsic_gas,
         in_transaction=in_transaction,
-        room=room,
+        room=budget,
     )
 
 

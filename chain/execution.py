@@ -12,7 +12,7 @@ from chain.domain import Domain
 from chain.errors import InvalidBlock, InvalidTransaction
 from chain.evm import terms
 from chain.evm.frame import Tracer
-from chain.evm.room import contract_room
+from chain.evm.room import create_evm_budget
 from chain.genesis import Genesis, validators_hash
 from chain.outcome import BuiltBlock, Executed
 from chain.processing import BlockRun, run_transaction
@@ -237,8 +237,8 @@ def _start(
     rules = rules_of(state)
     context = BlockContext(state, parent.number + 1, timestamp, domain, rules)
     registry.begin_block(context, override, upgraded)
-    room = contract_room(context, miner, parent.gas_limit)
-    if room is not None:
+    budget = create_evm_budget(context, miner, parent.gas_limit)
+    if budget is not None:
         terms.remember_parent(state, context.number, parent.hash)
     return BlockRun(
         context,
@@ -247,7 +247,7 @@ def _start(
         usable_gas(parent.gas_limit),
         rules.transaction_gas_max(parent.gas_limit),
         is_closed(state),
-        room,
+        budget,
     )
 
 

@@ -13,7 +13,7 @@ from chain.contracts.layout import StorageReader
 from chain.contracts.members import may_send
 from chain.contracts.trustees import is_trustee
 from chain.errors import InvalidTransaction
-from chain.evm.room import ContractRoom, is_for_code
+from chain.evm.room import EvmBudget, runs_evm_code
 from chain.evm.transaction import ContractMessage
 from chain.outcome import CallResult
 from chain.receipt import BLOOM_BYTES, EMPTY_BLOOM, EventLog, TransactionReceipt, logs_bits
@@ -52,7 +52,7 @@ class BlockRun:
     gas_max: int  # gas that the block may use
     asked_gas_max: int  # `gas_used` plus the next transaction's gas limit must not exceed this
     is_closed: bool  # whether only known accounts may send transactions; fixed by genesis
-    room: ContractRoom | None = None  # the gas budget for EVM code; None if the network has no EVM
+    room: EvmBudget | None = None  # the gas budget for EVM code; None if the network has no EVM
     gas_used: int = 0
     bloom_bits: int = 0
     receipts: list[TransactionReceipt] = field(default_factory=list)
@@ -135,7 +135,7 @@ def run_transaction(run: BlockRun, transaction: Transaction) -> None:
         check_secret_ballots(context, transaction)
     succeeded, event_logs = True, _NO_LOGS
     contract = run.contracts.get(to)
-    room = run.room if run.room is not None and is_for_code(state, to) else None
+    room = run.room if run.room is not None and runs_evm_code(state, to) else None
     if room is not None:
         room.check(state, transaction, gas_left)
     before = state.snapshot()
@@ -193,7 +193,7 @@ def run_message(
     gas_limit: int,
     intrinsic_gas: int,
     in_transaction: bool,
-    room: ContractRoom | None = None,
+    room: EvmBudget | None = None,
 ) -> CallResult:
     """Transfer `value` and call `to`. The sender must own `value`, and `gas_limit` must cover `intrinsic_gas`.
 

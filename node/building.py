@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 
 from chain.errors import InvalidTransaction
-from chain.evm.room import is_for_code
+from chain.evm.room import runs_evm_code
 from chain.state import State
 from chain.transaction import Transaction
 
@@ -37,7 +37,7 @@ class CodeTurns:
         held: list[Transaction] = []
         senders: set[bytes] = set()
         for transaction in transactions:
-            if transaction.sender in senders or is_for_code(state, transaction.to):
+            if transaction.sender in senders or runs_evm_code(state, transaction.to):
                 senders.add(transaction.sender)
                 if len(held) < HELD_MAX:
                     held.append(transaction)
@@ -51,7 +51,7 @@ class CodeTurns:
 
     def begin(self, transactions: Iterable[Transaction], state: State) -> None:
         """Start timing the execution of another proposer's block, if the block runs contract code."""
-        has_code = any(is_for_code(state, transaction.to) for transaction in transactions)
+        has_code = any(runs_evm_code(state, transaction.to) for transaction in transactions)
         self._began_ms = self._now_ms() if has_code else None
 
     def end(self, proposers: int = 1) -> None:

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Protocol
 
 from chain.errors import InvalidTransaction
-from chain.evm.room import check_contract_transaction, is_for_code
+from chain.evm.room import check_contract_transaction, runs_evm_code
 from chain.processing import check_sender, check_static, cost_max
 from chain.transaction import Transaction
 from node.parking import Parking
@@ -187,7 +187,7 @@ class Mempool:
         if transaction.hash in self._by_hash:
             raise InvalidTransaction("already known")
         check_static(transaction, chain_id=self._chain_id, gas_max=self._gas_max, may_create=self._runs_code)
-        if self._runs_code and is_for_code(state, transaction.to):
+        if self._runs_code and runs_evm_code(state, transaction.to):
             check_contract_transaction(state, transaction)
         address, nonce = transaction.sender, transaction.nonce
         check_sender(state, address)

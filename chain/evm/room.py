@@ -30,7 +30,7 @@ class CodeReader(StorageReader, Protocol):
 
 
 @dataclass(slots=True)
-class ContractRoom:
+class EvmBudget:
     """A block's remaining gas budgets for EVM code: one for computation and one for storing code.
 
     Running EVM code delays the ballots in the same block. The computation budget is therefore small, and independent of
@@ -80,9 +80,9 @@ class ContractRoom:
         )
 
 
-def contract_room(
+def create_evm_budget(
     context: BlockContext, miner: bytes, gas_limit: int, on_tick: Callable[[], None] = lambda: None
-) -> ContractRoom | None:
+) -> EvmBudget | None:
     """Create a block's gas budget for EVM code. Returns None if the network has no EVM."""
     state = context.state
     gas = terms.contract_gas(state)
@@ -97,10 +97,10 @@ def contract_room(
         block_hash=partial(terms.hash_of, state),
     )
     builtins = PRECOMPILES | natives_of(context, registry.contracts_of(context.rules.version))
-    return ContractRoom(block, builtins, gas, gas, on_tick=on_tick)
+    return EvmBudget(block, builtins, gas, gas, on_tick=on_tick)
 
 
-def is_for_code(state: CodeReader, to: bytes) -> bool:
+def runs_evm_code(state: CodeReader, to: bytes) -> bool:
     """Whether a transaction to this address runs a contract's code, or creates a contract."""
     return not to or (to not in _NATIVES and state.has_code(to))
 

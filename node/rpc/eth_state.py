@@ -14,7 +14,7 @@ from chain.contracts.contract import Abi
 from chain.contracts.registry import contracts_of
 from chain.errors import InvalidTransaction
 from chain.evm.reasons import solidity_reason
-from chain.evm.room import is_for_code
+from chain.evm.room import runs_evm_code
 from chain.hexes import data, quantity
 from chain.rules import NEWEST
 from chain.state import State, prove_account
@@ -175,7 +175,7 @@ class StateMethods:
         Calls that execute EVM code always run in a separate thread, with a time limit.
         """
         try:
-            if self._chain.genesis.evm is not None and self._is_for_code(header, message):
+            if self._chain.genesis.evm is not None and self._runs_evm_code(header, message):
                 on_tick = make_gil_yielder(time.monotonic() + self._limits.code_timeout_s)
                 return await self.code_thread.run(partial(simulate, message, on_tick))
             inline_gas = message.intrinsic_gas + INLINE_CALL_GAS_MAX
@@ -191,9 +191,9 @@ class StateMethods:
         except CallRefused as refusal:
             raise _refusal(message, refusal) from None
 
-    def _is_for_code(self, header: Header, message: CallMessage) -> bool:
+    def _runs_evm_code(self, header: Header, message: CallMessage) -> bool:
         overridden = message.overrides.get(message.to)
-        return is_for_code(State(self._chain, header.state_root), message.to) or (
+        return runs_evm_code(State(self._chain, header.state_root), message.to) or (
             overridden is not None and bool(overridden.code)
         )
 
