@@ -79,7 +79,7 @@ async def test_a_record_is_passed_on_unchanged(url: str) -> None:
     parse_record(document, DOMAIN)
 
 
-async def test_an_older_record_is_answered_with_the_sequence_that_stands(url: str) -> None:
+async def test_older_record_gets_409_with_the_stored_sequence(url: str) -> None:
     await post(url, json.dumps(document_of(sequence=7)).encode())
     status, answer = await post(url, json.dumps(document_of(sequence=6)).encode())
     assert (status, answer["sequence"]) == (409, 7)
@@ -88,7 +88,7 @@ async def test_an_older_record_is_answered_with_the_sequence_that_stands(url: st
 @pytest.mark.parametrize(
     "body", [b"", b"{", b"[]", b"1e999", b"\xff", b"[" * 4000, json.dumps(document_of(life_s=-5)).encode()]
 )
-async def test_what_is_no_record_is_refused_with_a_reason(url: str, body: bytes) -> None:
+async def test_invalid_record_is_refused_with_a_reason(url: str, body: bytes) -> None:
     status, answer = await post(url, body)
     assert status == 400
     assert answer["error"]
@@ -130,7 +130,7 @@ async def serving(folder: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
 
 @pytest.mark.parametrize(("coding", "status"), [("gzip", 400), ("deflate", 400), ("br", 415), ("zstd", 415)])
-async def test_a_body_that_cannot_be_unpacked_is_its_senders_mistake(
+async def test_undecodable_compressed_body_is_a_client_error(
     serving: tuple[str, int], coding: str, status: int
 ) -> None:
     url = "http://{}:{}/records".format(*serving)
@@ -139,7 +139,7 @@ async def test_a_body_that_cannot_be_unpacked_is_its_senders_mistake(
         assert (response.status, list(await response.json())) == (status, ["error"])
 
 
-async def test_who_sends_slowly_or_comes_too_often_is_cut_off(serving: tuple[str, int]) -> None:
+async def test_slow_and_excess_connections_are_closed(serving: tuple[str, int]) -> None:
     slow = [await asyncio.open_connection(*serving) for _ in range(12)]
     for _, writer in slow:
         writer.write(b"GET /records HTTP/1.1\r\nHost: ")
@@ -152,11 +152,11 @@ async def test_who_sends_slowly_or_comes_too_often_is_cut_off(serving: tuple[str
         writer.close()
 
 
-def test_a_slow_sender_is_gone_within_ten_seconds() -> None:
+def test_timeouts_disconnect_a_slow_sender_within_ten_seconds() -> None:
     assert server.HEAD_S_MAX + SWEEP_S + server.BODY_S_MAX + server.LINGERING_S < 10
 
 
-async def test_nothing_is_amplified(url: str) -> None:
+async def test_bootnode_cannot_be_used_for_traffic_amplification(url: str) -> None:
     """The response is shorter than the posted record and does not echo it. The record's endpoints are not dialled."""
     called: list[str] = []
 
@@ -262,7 +262,7 @@ async def test_a_process_keeps_its_records_and_stops_cleanly(folder: Path) -> No
         assert await asyncio.to_thread(process.wait, 20) == 0
 
 
-def test_a_damaged_table_is_no_obstacle(folder: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_bootnode_starts_despite_a_damaged_table_file(folder: Path, caplog: pytest.LogCaptureFixture) -> None:
     for content in (b"", b"{}", b"\xff"):
         (folder / "records.json").write_bytes(content)
         Bootnode(load_config(folder / "bootnode.toml"))

@@ -44,7 +44,7 @@ def put(table: RecordTable, record: PeerRecord) -> bool:
     return table.put(record_document(record), now_s=NOW_S)
 
 
-def test_the_newest_record_stands() -> None:
+def test_only_a_newer_record_replaces_the_stored_one() -> None:
     table = empty()
     assert put(table, record_of(0, sequence=5))
     assert not put(table, record_of(0, sequence=5))
@@ -57,7 +57,7 @@ def test_the_newest_record_stands() -> None:
     assert [record.endpoints for record in table.records()] == [("new:1",)]
 
 
-def test_expiry_is_checked_on_the_way_in() -> None:
+def test_put_refuses_an_expiry_in_the_past_or_too_far_ahead() -> None:
     table = empty()
     for expires_at_s in (NOW_S, NOW_S - 1, NOW_S + 5_001):
         with pytest.raises(RecordRefused, match="expiresAt"):
@@ -66,14 +66,14 @@ def test_expiry_is_checked_on_the_way_in() -> None:
     assert put(table, record_of(1, expires_at_s=NOW_S + 1))
 
 
-def test_many_keys_of_one_host_take_seats_from_each_other_alone() -> None:
+def test_host_with_many_keys_evicts_only_its_own_records() -> None:
     table = empty()
     for number, source in ((3, "a"), (4, "b"), *((number, "flood") for number in range(5, 11))):
         table.put(record_document(record_of(number)), now_s=NOW_S, source=source)
     assert {record.address for record in table.records()} == {KEYS[number].address for number in (3, 4, 9, 10)}
 
 
-def test_an_expired_record_is_still_a_hint() -> None:
+def test_expired_record_is_kept() -> None:
     table = empty()
     put(table, record_of(0, expires_at_s=NOW_S + 1))
     table.put(record_document(record_of(1, expires_at_s=NOW_S + 3_000)), now_s=NOW_S + 2_000)
@@ -92,7 +92,7 @@ numbers = st.tuples(st.integers(0, len(KEYS) - 1), st.integers(1, 4))
 
 
 @given(st.lists(numbers, max_size=60), st.integers(0, 5))
-def test_against_a_model(puts: list[tuple[int, int]], open_seats: int) -> None:
+def test_table_matches_a_reference_model(puts: list[tuple[int, int]], open_seats: int) -> None:
     """Each reserved address keeps its newest record. Of the other addresses, the most recently updated are kept."""
     table = empty(open_seats=open_seats)
     newest: dict[int, int] = {}
@@ -123,7 +123,7 @@ def test_against_a_model(puts: list[tuple[int, int]], open_seats: int) -> None:
     )
 
 
-def test_a_table_comes_back_from_its_document() -> None:
+def test_table_round_trips_through_json() -> None:
     table = empty()
     for number in range(6):
         put(table, record_of(number))
@@ -162,7 +162,7 @@ def largest(number: int) -> PeerRecord:
     )
 
 
-def test_strangers_cannot_make_the_listing_longer_than_nodes_read() -> None:
+def test_full_table_fits_the_response_size_limit_of_nodes() -> None:
     """Even a full table must fit the nodes' size limit. Otherwise, outsiders could make nodes reject the listing."""
     assert len(orjson.dumps(record_document(largest(1)))) < RECORD_DOCUMENT_BYTES_MAX
     (at_most,) = [each.le for each in TableLimitsConfig.model_fields["open_seats"].metadata if hasattr(each, "le")]
