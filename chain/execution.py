@@ -239,7 +239,7 @@ def _start(
     registry.begin_block(context, override, upgraded)
     budget = create_evm_budget(context, miner, parent.gas_limit)
     if budget is not None:
-        terms.remember_parent(state, context.number, parent.hash)
+        terms.store_parent_hash(state, context.number, parent.hash)
     return BlockRun(
         context,
         registry.contracts_of(rules.version),

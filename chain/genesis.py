@@ -19,7 +19,7 @@ from chain.contracts.members import VALIDATORS_MAX as VALIDATORS_MAX
 from chain.contracts.secret_elections import BALLOTS_MIN
 from chain.domain import Domain
 from chain.evm import terms
-from chain.evm.terms import ContractTerms
+from chain.evm.terms import EvmSettings
 from chain.outcome import Executed
 from chain.receipt import EMPTY_BLOOM
 from chain.rules import NEWEST, set_version
@@ -95,7 +95,7 @@ class Genesis:
     trustees: tuple[bytes, ...] = ()
     trustees_threshold: int = 0
     ballots_min: int = BALLOTS_MIN
-    evm: ContractTerms | None = None
+    evm: EvmSettings | None = None
 
 
 def parse_genesis(document: Mapping[str, object]) -> Genesis:
@@ -266,7 +266,7 @@ def _parse_secrecy(document: Mapping[str, object], rules: int) -> dict[str, Any]
     return {"trustees": members, "trustees_threshold": threshold, "ballots_min": ballots_min}
 
 
-def _evm(value: object, rules: int) -> ContractTerms:
+def _evm(value: object, rules: int) -> EvmSettings:
     """Parse the genesis field `evm`, an object with the optional fields `gas` and `deployers`."""
     if not isinstance(value, dict) or not value.keys() <= {"gas", "deployers"}:
         raise GenesisError(
@@ -276,8 +276,8 @@ def _evm(value: object, rules: int) -> ContractTerms:
         raise GenesisError("genesis field 'evm' needs 'rules' 2 or later: change 'rules' or omit this field")
     gas = _number(value.get("gas", terms.CONTRACT_GAS), "evm.gas", *terms.CONTRACT_GAS_RANGE)
     if "deployers" not in value:
-        return ContractTerms(gas)
-    return ContractTerms(gas, _addresses(value, "deployers", terms.DEPLOYERS_MAX, rules))
+        return EvmSettings(gas)
+    return EvmSettings(gas, _addresses(value, "deployers", terms.DEPLOYERS_MAX, rules))
 
 
 def _addresses(document: Mapping[str, object], name: str, count_max: int, rules: int) -> tuple[bytes, ...]:

@@ -10,7 +10,7 @@ from typing import Any
 
 import orjson
 
-from chain.evm.terms import ContractTerms
+from chain.evm.terms import EvmSettings
 from chain.genesis import Genesis, GenesisError, domain_of, genesis_document, parse_genesis
 from chain.rules import NEWEST
 from cluster.configs import render, render_client, secrets_folder
@@ -83,7 +83,7 @@ def _trustees(network: Network) -> dict[str, Any]:
     return {"trustees": members, "trustees_threshold": len(members) // 2 + 1, "ballots_min": 1}
 
 
-def _genesis(network: Network, client: str, accounts: tuple[bytes, ...] | None, evm: ContractTerms | None) -> Genesis:
+def _genesis(network: Network, client: str, accounts: tuple[bytes, ...] | None, evm: EvmSettings | None) -> Genesis:
     alloc = {bytes.fromhex(account[2:]): DEV_BALANCE_WEI for account in DEV_ACCOUNTS} if network.dev else {}
 
     def addresses(processes: Sequence[Process], *more: str) -> tuple[bytes, ...]:
@@ -118,7 +118,7 @@ def create(
     *,
     keys: bool = True,
     accounts: tuple[bytes, ...] | None = None,
-    evm: ContractTerms | None = None,
+    evm: EvmSettings | None = None,
 ) -> Network:
     """Write all files of `network` below `data_dir`. Returns the network with its accounts and its genesis hash.
 

@@ -12,7 +12,7 @@ from psephos.options import (
     add_network_options,
     read_accounts,
     read_chain_id,
-    read_contract_terms,
+    read_evm_settings,
     read_interval_ms,
 )
 
@@ -55,7 +55,7 @@ def run(options: argparse.Namespace) -> int:
     interval_ms = read_interval_ms(options)
     network = Network(read_chain_id(options), options.dev, interval_ms, tuple(processes))
     network = create(
-        options.data_dir, network, keys=False, accounts=read_accounts(options), evm=read_contract_terms(options)
+        options.data_dir, network, keys=False, accounts=read_accounts(options), evm=read_evm_settings(options)
     )
     print(f"{options.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}")
     for process in network:

@@ -11,7 +11,7 @@ from psephos.options import (
     add_local_options,
     add_network_options,
     read_accounts,
-    read_contract_terms,
+    read_evm_settings,
     read_new_network,
 )
 
@@ -41,7 +41,7 @@ def run(options: argparse.Namespace) -> int:
             return _show_addresses(options)
         raise ClusterError(f"{options.data_dir} already holds a network: choose another --data-dir")
     network = read_new_network(options, dev=options.dev, containers=options.containers, observer=options.observer)
-    network = create(options.data_dir, network, accounts=read_accounts(options), evm=read_contract_terms(options))
+    network = create(options.data_dir, network, accounts=read_accounts(options), evm=read_evm_settings(options))
     print(f"{options.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}")
     for process in network:
         print(f"  {process.name:<12} {process.url}  {process.address}".rstrip())

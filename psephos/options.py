@@ -4,7 +4,7 @@ import argparse
 from pathlib import Path
 
 from chain.address import parse_address
-from chain.evm.terms import ContractTerms
+from chain.evm.terms import EvmSettings
 from chain.genesis import CHAIN_ID_MAX
 from cluster.network import VALIDATORS_MAX, ClusterError, Network, Ports, local_network
 
@@ -158,7 +158,7 @@ def read_accounts(options: argparse.Namespace) -> tuple[bytes, ...] | None:
     return tuple(sorted(accounts)) if options.closed else None
 
 
-def read_contract_terms(options: argparse.Namespace) -> ContractTerms | None:
+def read_evm_settings(options: argparse.Namespace) -> EvmSettings | None:
     """The EVM settings of the new network; None without --evm. Raises ClusterError."""
     try:
         deployers = tuple(sorted({parse_address(text) for text in getattr(options, "deployer", ())}))
@@ -166,7 +166,7 @@ def read_contract_terms(options: argparse.Namespace) -> ContractTerms | None:
         raise ClusterError(f"--deployer: {error}") from None
     if deployers and not options.evm:
         raise ClusterError("--deployer applies only to a network with Solidity contracts: give --evm as well")
-    return ContractTerms(deployers=deployers or None) if options.evm else None
+    return EvmSettings(deployers=deployers or None) if options.evm else None
 
 
 def read_new_network(

@@ -15,7 +15,7 @@ from psephos.options import (
     add_data_dir,
     add_local_options,
     add_network_options,
-    read_contract_terms,
+    read_evm_settings,
     read_interval_ms,
     read_new_network,
     read_ports,
@@ -41,7 +41,7 @@ def run(options: argparse.Namespace) -> int:
     network = load(options.data_dir)
     if network is None:
         with console.status("making keys, genesis and configuration …"):
-            network = create(table.data_dir, read_new_network(options, dev=True), evm=read_contract_terms(options))
+            network = create(table.data_dir, read_new_network(options, dev=True), evm=read_evm_settings(options))
         console.print(
             f"[green]✓[/green] new network in {table.data_dir}: chain {network.chain_id}, "
             f"genesis {network.genesis_hash}",

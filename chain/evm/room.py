@@ -94,7 +94,7 @@ def create_evm_budget(
         miner=int.from_bytes(miner, "big"),
         gas_limit=gas_limit,
         chain_id=context.domain.chain_id,
-        block_hash=partial(terms.hash_of, state),
+        block_hash=partial(terms.block_hash_at, state),
     )
     builtins = PRECOMPILES | natives_of(context, registry.contracts_of(context.rules.version))
     return EvmBudget(block, builtins, gas, gas, on_tick=on_tick)

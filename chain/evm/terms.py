@@ -33,19 +33,19 @@ _GAS_SLOT, _LISTED_SLOT, _DEPLOYERS_SLOT = 15, 16, 17
 
 
 @dataclass(frozen=True, slots=True)
-class ContractTerms:
+class EvmSettings:
     """The EVM settings. `gas` is the budget per block. `deployers` is sorted; None means that anyone may deploy."""
 
     gas: int = CONTRACT_GAS
     deployers: tuple[bytes, ...] | None = None
 
 
-def initialise(state: State, terms: ContractTerms) -> None:
+def initialise(state: State, settings: EvmSettings) -> None:
     """Write the EVM settings into the genesis state, and install the standard contracts that Ethereum tools expect."""
-    state.set_storage(VALIDATORS, _GAS_SLOT, terms.gas)
-    if terms.deployers is not None:
+    state.set_storage(VALIDATORS, _GAS_SLOT, settings.gas)
+    if settings.deployers is not None:
         state.set_storage(VALIDATORS, _LISTED_SLOT, 1)
-        for deployer in terms.deployers:
+        for deployer in settings.deployers:
             state.set_storage(VALIDATORS, _deployer_slot(deployer), 1)
     for address, code in ((HISTORY, _HISTORY_CODE), (DEPLOYER_PROXY, _DEPLOYER_PROXY_CODE)):
         state.set_code(address, code)
@@ -62,12 +62,12 @@ def may_deploy(state: StorageReader, sender: bytes) -> bool:
     return not state.storage(VALIDATORS, _LISTED_SLOT) or state.storage(VALIDATORS, _deployer_slot(sender)) == 1
 
 
-def remember_parent(state: Slots, number: int, parent_hash: bytes) -> None:
+def store_parent_hash(state: Slots, number: int, parent_hash: bytes) -> None:
     """Store the hash of block `number - 1` in the contract of EIP-2935, where other contracts can read it."""
     state.set_storage(HISTORY, (number - 1) % HISTORY_BLOCKS, int.from_bytes(parent_hash, "big"))
 
 
-def hash_of(state: StorageReader, height: int) -> int:
+def block_hash_at(state: StorageReader, height: int) -> int:
     """The hash of the block at `height`, which must be one of the last HISTORY_BLOCKS blocks."""
     return state.storage(HISTORY, height % HISTORY_BLOCKS)
 

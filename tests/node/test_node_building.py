@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from chain.evm.terms import ContractTerms
+from chain.evm.terms import EvmSettings
 from chain.rules import NEWEST
 from node.building import ALONE_AFTER_MS, PAUSE, CodeTurns
 from tests.support.assembler import creation_of
@@ -10,7 +10,7 @@ from tests.support.chain import GENESIS, POOR, RICH, STRANGER, Chain
 
 
 def test_contracts_code_runs_behind_the_rest_and_beside_it_for_a_share_of_the_time() -> None:
-    chain, now_ms = Chain(replace(GENESIS, rules=NEWEST, evm=ContractTerms())), 0
+    chain, now_ms = Chain(replace(GENESIS, rules=NEWEST, evm=EvmSettings())), 0
     code = chain.sign(RICH, b"", creation_of(b"\0"))
     behind_code = chain.sign(RICH, STRANGER.address, ahead=1)
     other = chain.sign(POOR, STRANGER.address)

@@ -7,7 +7,7 @@ from chain.block import Block
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import ABI
 from chain.domain import Domain
-from chain.evm.terms import ContractTerms
+from chain.evm.terms import EvmSettings
 from chain.finality import Certificate, proposer, seal_digest
 from chain.genesis import Genesis
 from chain.rules import NEWEST
@@ -53,7 +53,7 @@ def foundation(count: int, candidates: int = 0, *, is_secret: bool = False) -> F
         validators=tuple(key.address for key in keys),
         gateways=tuple(sorted(key.address for key in GATEWAY_KEYS)),
         rules=NEWEST,
-        evm=ContractTerms(),
+        evm=EvmSettings(),
     )
     if is_secret:
         gateways = tuple(sorted((*genesis.gateways, ORGANISER_KEY.address, CHEAT_KEY.address)))

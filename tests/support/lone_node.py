@@ -14,7 +14,7 @@ import jwt
 
 from chain.contracts.registry import contracts_of
 from chain.errors import InvalidTransaction
-from chain.evm.terms import ContractTerms
+from chain.evm.terms import EvmSettings
 from chain.finality import Certificate, proposer, quorum, seal_digest
 from chain.genesis import Genesis
 from chain.outcome import Executed
@@ -76,7 +76,7 @@ class LoneNode:
     name = "validator-1"
     client_version = "psephos/test"
 
-    def __init__(self, chain_id: int = CHAIN_ID, evm: ContractTerms | None = None, rules: int = 1) -> None:
+    def __init__(self, chain_id: int = CHAIN_ID, evm: EvmSettings | None = None, rules: int = 1) -> None:
         self.address = VALIDATOR_KEYS[0].address
         self.database = MemoryDatabase()
         genesis = Genesis(

@@ -16,7 +16,7 @@ from web3._utils.contract_sources.contract_data.storage_contract import STORAGE_
 
 from chain.errors import InvalidTransaction
 from chain.evm.calls import created_address
-from chain.evm.terms import ContractTerms
+from chain.evm.terms import EvmSettings
 from node.rpc.server import RpcServer
 from tests.support.lone_node import ALICE, LoneNode
 
@@ -39,7 +39,7 @@ class QuietNode(LoneNode):
     client_version = "psephos/test/python"
 
     def __init__(self, quiet_s: float) -> None:
-        super().__init__(CHAIN_ID, ContractTerms())
+        super().__init__(CHAIN_ID, EvmSettings())
         self._quiet_s = quiet_s
         self._timer: asyncio.TimerHandle | None = None
 

@@ -9,7 +9,7 @@ from chain.calls import AccountOverride, CallMessage, CallRefused, call, estimat
 from chain.errors import InvalidBlock, InvalidTransaction
 from chain.evm import terms
 from chain.evm.calls import created_address
-from chain.evm.terms import ContractTerms
+from chain.evm.terms import EvmSettings
 from chain.evm.transaction import GAS_LIMIT_MAX
 from chain.execution import apply_block, build_block
 from chain.genesis import GenesisError, build_genesis, genesis_document, parse_genesis
@@ -35,7 +35,7 @@ from tests.support.chain import (
 GAS = 200_000
 COUNTER = assemble("0 SLOAD 1 ADD DUP1 0 SSTORE DUP1 0 MSTORE 7 32 0 LOG1 32 0 RETURN")
 SPINNER = assemble("again: @again JUMP")
-WITH_CODE = replace(GENESIS, rules=NEWEST, evm=ContractTerms())
+WITH_CODE = replace(GENESIS, rules=NEWEST, evm=EvmSettings())
 
 
 def create(chain: Chain, code: bytes, key: SigningKey = RICH, gas: int = GAS_LIMIT_MAX) -> bytes:
@@ -128,7 +128,7 @@ def test_the_largest_contract_fits_and_code_beyond_a_blocks_gas_waits() -> None:
 
 
 def test_only_those_on_the_list_create_contracts_by_whatever_way() -> None:
-    chain = Chain(replace(WITH_CODE, evm=ContractTerms(deployers=(RICH.address,))))
+    chain = Chain(replace(WITH_CODE, evm=EvmSettings(deployers=(RICH.address,))))
     assert create(chain, COUNTER)
     assert "authorized to create" in refusal_of(chain, chain.sign(POOR, b"", creation_of(COUNTER), gas_limit=GAS))
     salted = word(0) + creation_of(COUNTER)
@@ -218,12 +218,10 @@ def test_nobody_sends_what_it_does_not_own() -> None:
 
 
 def test_the_genesis_document_says_it_and_block_0_holds_it() -> None:
-    for evm in (ContractTerms(), ContractTerms(gas=10**6, deployers=(RICH.address,)), ContractTerms(deployers=())):
+    for evm in (EvmSettings(), EvmSettings(gas=10**6, deployers=(RICH.address,)), EvmSettings(deployers=())):
         genesis = replace(WITH_CODE, evm=evm)
         assert parse_genesis(genesis_document(genesis)).evm == evm
-    hashes = {
-        build_genesis(replace(WITH_CODE, evm=evm)).block.hash for evm in (None, ContractTerms(), ContractTerms(9**6))
-    }
+    hashes = {build_genesis(replace(WITH_CODE, evm=evm)).block.hash for evm in (None, EvmSettings(), EvmSettings(9**6))}
     assert len(hashes) == 3
     document = genesis_document(WITH_CODE)
     wrong: object

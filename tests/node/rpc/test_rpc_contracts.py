@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from eth_abi.abi import encode
 
-from chain.evm.terms import ContractTerms
+from chain.evm.terms import EvmSettings
 from node.rpc.limits import Limits
 from tests.support.assembler import assemble, creation_of
 from tests.support.lone_node import ALICE, BOB, Caller, LoneNode, RpcFailure
@@ -24,7 +24,7 @@ SPINNER = assemble("again: @again JUMP")
 
 @pytest.fixture
 async def node() -> LoneNode:
-    return LoneNode(evm=ContractTerms())
+    return LoneNode(evm=EvmSettings())
 
 
 @pytest.fixture
