@@ -93,7 +93,7 @@ async def front(anvil: Anvil) -> AsyncIterator[Callable[..., Any]]:
         await runner.cleanup()
 
 
-async def test_a_block_is_published_and_shown(anvil: Anvil, begin: Begin) -> None:
+async def test_block_is_published_and_its_evidence_is_written(anvil: Anvil, begin: Begin) -> None:
     harness = begin(anvil.url)
     assert (await harness.step(0)).startswith("sent block 1000")
     assert await harness.step(1) == "waiting until a public block includes the hash of block 1000"
@@ -113,7 +113,7 @@ async def test_a_block_is_published_and_shown(anvil: Anvil, begin: Begin) -> Non
     assert (await harness.step(5)).startswith("sent block 1001")
 
 
-async def test_fees_rise_beyond_the_offer_and_beyond_the_cap(anvil: Anvil, begin: Begin) -> None:
+async def test_publisher_raises_its_offer_and_waits_when_fees_exceed_the_cap(anvil: Anvil, begin: Begin) -> None:
     harness = begin(anvil.url)
     await harness.step(0)
     harness.height = 1500  # when the transaction is replaced, the new one names this block
@@ -136,7 +136,9 @@ async def test_fees_rise_beyond_the_offer_and_beyond_the_cap(anvil: Anvil, begin
     assert [one.named.height for one in harness.published()] == [2000, 3000]
 
 
-async def test_killed_between_signing_and_sending(anvil: Anvil, begin: Begin, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_crash_between_signing_and_sending_does_not_pay_twice(
+    anvil: Anvil, begin: Begin, monkeypatch: pytest.MonkeyPatch
+) -> None:
     harness = begin(anvil.url)
 
     async def die(_: object) -> None:
@@ -153,7 +155,7 @@ async def test_killed_between_signing_and_sending(anvil: Anvil, begin: Begin, mo
     assert await anvil("eth_getTransactionCount", ACCOUNT, "latest") == "0x1"
 
 
-async def test_the_state_is_lost_with_a_transaction_in_flight(anvil: Anvil, begin: Begin) -> None:
+async def test_publisher_replaces_its_pending_transaction_after_losing_its_state(anvil: Anvil, begin: Begin) -> None:
     harness = begin(anvil.url)
     await harness.step(0)
     harness.config.state.unlink()
@@ -167,7 +169,7 @@ async def test_the_state_is_lost_with_a_transaction_in_flight(anvil: Anvil, begi
     assert [one.named.height for one in harness.published()] == [1600]
 
 
-async def test_a_reorganisation_removes_it_and_a_pool_forgets_it(anvil: Anvil, begin: Begin) -> None:
+async def test_transaction_is_resent_after_a_mempool_drop_or_a_reorganisation(anvil: Anvil, begin: Begin) -> None:
     harness = begin(anvil.url)
     await harness.step(0)
     await anvil("anvil_dropAllTransactions")
@@ -181,7 +183,7 @@ async def test_a_reorganisation_removes_it_and_a_pool_forgets_it(anvil: Anvil, b
     assert len(harness.published()) == 1
 
 
-async def test_there_is_no_money(anvil: Anvil, begin: Begin) -> None:
+async def test_publisher_waits_until_its_account_is_funded(anvil: Anvil, begin: Begin) -> None:
     key = SigningKey(keccak256(b"poor"))
     harness = begin(anvil.url, key=key)
     assert "waiting for money" in await harness.step(0)
@@ -191,7 +193,9 @@ async def test_there_is_no_money(anvil: Anvil, begin: Begin) -> None:
     assert harness.publisher.affordable > 10
 
 
-async def test_somebody_else_has_the_key(anvil: Anvil, begin: Begin, caplog: pytest.LogCaptureFixture) -> None:
+async def test_publisher_reports_and_skips_a_nonce_that_somebody_else_used(
+    anvil: Anvil, begin: Begin, caplog: pytest.LogCaptureFixture
+) -> None:
     harness = begin(anvil.url)
     await harness.step(0)
     await anvil("anvil_dropAllTransactions")
@@ -204,7 +208,7 @@ async def test_somebody_else_has_the_key(anvil: Anvil, begin: Begin, caplog: pyt
     assert (await harness.step(3)).startswith("✓ published")
 
 
-async def test_one_of_three_endpoints_lies_and_then_is_down(
+async def test_publisher_tolerates_one_faulty_endpoint_of_three_but_not_two(
     anvil: Anvil, front: Callable[..., Any], begin: Begin
 ) -> None:
     liar, lying = await front(
@@ -226,7 +230,9 @@ async def test_one_of_three_endpoints_lies_and_then_is_down(
     assert len(harness.published()) == 1
 
 
-async def test_a_header_has_a_field_that_nobody_knows(anvil: Anvil, front: Callable[..., Any], begin: Begin) -> None:
+async def test_unknown_header_field_delays_the_evidence_but_not_the_publication(
+    anvil: Anvil, front: Callable[..., Any], begin: Begin
+) -> None:
     """After a fork, headers have an unknown field. Publications succeed, but only a newer program can prove them."""
 
     def strange(block: Any) -> Any:
@@ -245,7 +251,7 @@ async def test_a_header_has_a_field_that_nobody_knows(anvil: Anvil, front: Calla
 
 
 @pytest.mark.parametrize("anvil", [("--hardfork", "berlin")], indirect=True)
-async def test_a_chain_without_base_fees_and_without_finalized(anvil: Anvil, begin: Begin) -> None:
+async def test_publisher_supports_chains_without_base_fees_or_the_finalized_tag(anvil: Anvil, begin: Begin) -> None:
     harness = begin(anvil.url, confirmations=5)
     await harness.step(0)
     assert decode_transaction(bytes.fromhex(harness.publisher.state.sent[0].raw[2:])).type == 0

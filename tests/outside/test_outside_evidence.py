@@ -15,20 +15,20 @@ ANSWERS = json.loads((ROOT / "tests/data/public-chains/answers.json").read_text(
 
 
 @pytest.mark.parametrize("shown", ANSWERS["transactions"], ids=lambda shown: f"type {shown['type']}")
-def test_a_transaction_of_each_type_gets_its_hash(shown: dict[str, object]) -> None:
+def test_encoded_transaction_of_each_type_matches_its_hash(shown: dict[str, object]) -> None:
     assert "0x" + keccak256(encode_transaction(shown)).hex() == shown["hash"]
     with pytest.raises(BadEvidence):
         encode_transaction(shown | {"value": "0xffff"})
 
 
-def test_a_header_gets_its_hash_and_one_with_another_field_none() -> None:
+def test_encoded_header_matches_its_hash_and_unknown_fields_are_refused() -> None:
     block = ANSWERS["block"]
     assert "0x" + keccak256(encode_header(block)).hex() == block["hash"]
     with pytest.raises(BadEvidence, match="does not know"):
         encode_header(block | {"requestsHash": "0x" + "00" * 32})
 
 
-def test_a_transaction_is_shown_only_in_its_own_block() -> None:
+def test_transaction_is_provable_only_in_its_own_block() -> None:
     block = ANSWERS["block"]
     raw = [encode_transaction(shown) for shown in block["transactions"]]
     assert make_publication(1337, block, raw, keccak256(raw[0]), 21_000).index == 0
@@ -41,7 +41,7 @@ AMOUNTS = st.integers(0, 10**13)
 
 
 @given(st.none() | AMOUNTS, AMOUNTS, AMOUNTS, AMOUNTS, st.none() | st.tuples(AMOUNTS, AMOUNTS))
-def test_an_offer_is_taken_by_nodes_and_stays_below_the_cap(
+def test_offer_covers_market_and_replacement_fees_within_the_cap(
     base_fee: int | None, tip: int, price: int, cap: int, last: tuple[int, int] | None
 ) -> None:
     before = None if last is None else Offer(max(last), None if base_fee is None else min(last))

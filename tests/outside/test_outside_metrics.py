@@ -6,7 +6,7 @@ from outside.metrics import MIRRORED, serve_metric
 from tests.support.processes import free_ports
 
 
-async def test_a_value_is_told_as_soon_as_there_is_one() -> None:
+async def test_metric_is_omitted_until_it_has_a_value() -> None:
     known: list[int | None] = [None, 1_800_000_000]
     port = free_ports(1)
     async with (

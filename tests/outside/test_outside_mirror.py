@@ -108,7 +108,7 @@ async def check_roots(database: Database, node: LoneNode, *elections: int) -> No
     assert root_of(domain, anchors) == state.storage(ANCHORS, ROOT_SLOT)
 
 
-async def test_what_a_stranger_puts_on_the_chain_does_not_stop_it(network: Network, database: Database) -> None:
+async def test_mirror_copies_extreme_values_without_failing(network: Network, database: Database) -> None:
     """Extreme values: U+0000 in a title, an end date after the year 9999, non-UUID ids, and huge product counts."""
     node = network.node
     create(node, 1, "a\0title", closes_at=LATEST)
@@ -164,7 +164,9 @@ async def test_published_anchors_have_the_public_transaction(network: Network, d
     assert shown == [("completed", "polygon", 77, "0x" + "01" * 32), ("processing", None, None, None)]
 
 
-async def test_killed_at_random_it_has_each_record_once(network: Network, database: Database, tmp_path: Path) -> None:
+async def test_mirror_stores_each_record_once_despite_random_kills(
+    network: Network, database: Database, tmp_path: Path
+) -> None:
     """After several SIGKILLs while blocks arrive, logs rebuilt from the rows must have the chain's roots."""
     node, dice = network.node, random.Random(4)
     genesis = tmp_path / "genesis.json"
@@ -205,7 +207,7 @@ async def test_killed_at_random_it_has_each_record_once(network: Network, databa
     assert await database.rows("SELECT count(*), max(number) FROM blocks") == [(node.chain.head.number,) * 2]
 
 
-async def test_it_refuses_a_database_that_is_not_its_own(network: Network, database: Database) -> None:
+async def test_mirror_refuses_a_database_of_another_mirror_or_network(network: Network, database: Database) -> None:
     """A second mirror of the same database, or one of another network, must not repeat or overwrite rows."""
     node = network.node
     create(node, 1)
@@ -222,7 +224,7 @@ async def test_it_refuses_a_database_that_is_not_its_own(network: Network, datab
     await second.close()
 
 
-async def test_it_leaves_a_file_alone_that_is_no_database(tmp_path: Path) -> None:
+async def test_mirror_refuses_a_file_that_is_not_a_database(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("These are no tables. " * 100)
     notes = SqliteStore(tmp_path / "notes.txt")
     with pytest.raises(MirrorError, match="not a database"):

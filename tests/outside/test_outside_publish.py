@@ -51,7 +51,7 @@ async def harness(
         yield one
 
 
-async def test_from_a_ballot_to_a_public_block(
+async def test_ballot_receipt_verifies_against_a_public_block(
     network: Network,
     public: tuple[LoneNode, str],
     harness: PublisherHarness,
@@ -92,7 +92,7 @@ async def test_from_a_ballot_to_a_public_block(
     assert (holds, on_page.splitlines()[-2:]) == (True, steps[-2:])
 
 
-async def test_a_receipt_or_a_publication_of_something_else_does_not_pass(
+async def test_mismatched_receipt_or_publication_is_refused(
     network: Network,
     public: tuple[LoneNode, str],
     harness: PublisherHarness,
@@ -123,7 +123,7 @@ async def test_a_receipt_or_a_publication_of_something_else_does_not_pass(
         assert ask_pages([case])[case][0] is False
 
 
-async def test_a_second_public_block_for_the_same_height_is_not_taken_for_the_first(
+async def test_gateway_refuses_a_second_publication_of_the_same_height(
     network: Network, public: tuple[LoneNode, str], harness: PublisherHarness, begin: Callable[..., PublisherHarness]
 ) -> None:
     second = begin(public[1])
@@ -197,13 +197,13 @@ async def test_any_changed_part_of_a_publication_is_noticed(
         check_publication(sound, Domain(domain.chain_id, DOMAIN.genesis_hash))
 
 
-def test_the_page_knows_the_same_public_chains() -> None:
+def test_web_page_lists_the_same_public_chains_as_python() -> None:
     source = (PAGES / "publication.js").read_text()
     for chain_id, (name, explorer) in NETWORKS.items():
         assert f"  {chain_id}: ['{name}', '{explorer}'],\n" in source
 
 
-async def test_endpoints_are_tried_before_anything_is_sent(
+async def test_preflight_checks_endpoints_without_sending_a_transaction(
     public: tuple[LoneNode, str], begin: Callable[..., PublisherHarness]
 ) -> None:
     node, url = public
