@@ -110,7 +110,7 @@ Scenario = Callable[[NetworkClient], Awaitable[None]]
 
 
 async def play(table: ProcessTable, scenario: Scenario) -> RunResult:
-    """Run a scene under load; then check the history and every disk."""
+    """Run a scenario under load; then check the history and every disk."""
     network = require(table.data_dir)
     wire = NetworkClient(network)
 
