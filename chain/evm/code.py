@@ -1,4 +1,4 @@
-"""Divides contract code into basic blocks (`Piece`), so that static gas and stack depth are checked once per block.
+"""Divides contract code into basic blocks, so that static gas and stack depth are checked once per block.
 
 These checks run at the start of a basic block, so an exceptional halt may come a few instructions early. The result is
 the same, because a halt undoes the whole frame and consumes all its gas.
@@ -7,7 +7,7 @@ the same, because a halt undoes the whole frame and consumes all its gas.
 from collections.abc import Callable
 
 from chain.evm.arithmetic import push
-from chain.evm.frame import NOT_STORED, Halt, Piece, Step
+from chain.evm.frame import NOT_STORED, BasicBlock, Halt, Step
 from chain.evm.opcodes import INSTRUCTIONS, JUMP, JUMPDEST, JUMPI, PC, PUSH0, PUSH32, jumpi_to
 
 STACK_MAX = 1_024
@@ -34,17 +34,17 @@ def find_destinations(code: bytes) -> bytes:
 
 
 class Program:
-    """One contract's code. Each basic block (`Piece`) is decoded when it first runs.
+    """One contract's code. Each basic block is decoded when it first runs.
 
     `destinations` is the result of `find_destinations`. If it is None, it is computed at the first jump. With
-    `is_traced`, each piece holds a single instruction, so that the tracer sees every step.
+    `is_traced`, each basic block holds a single instruction, so that the tracer sees every step.
     """
 
-    __slots__ = ("_destinations", "_is_traced", "code", "pieces", "targets")
+    __slots__ = ("_destinations", "_is_traced", "basic_blocks", "code", "targets")
 
     def __init__(self, code: bytes, destinations: bytes | None = None, *, is_traced: bool = False) -> None:
         self.code = code
-        self.pieces: dict[int, Piece] = {}
+        self.basic_blocks: dict[int, BasicBlock] = {}
         self.targets: set[int] = set()  # jump destinations that `check_target` has already validated
         self._destinations = destinations
         self._is_traced = is_traced
@@ -62,17 +62,17 @@ class Program:
             self._destinations = find_destinations(self.code)
         return self._destinations[to >> 3] >> (to & 7) & 1 == 1
 
-    def make_piece(self, start: int) -> Piece:
+    def decode_basic_block(self, start: int) -> BasicBlock:
         """Decode the basic block at offset `start`. It stops before the next JUMPDEST, so that blocks never overlap."""
         code, size = self.code, len(self.code)
         pc, gas = start, 0
         while pc < size and code[pc] == JUMPDEST:
             pc += 1
             gas += 1
-        # Consecutive JUMPDESTs form a separate piece. Otherwise, the code after them would be prepared again for each
+        # Consecutive JUMPDESTs form a separate block. Otherwise, the code after them would be prepared again for each
         # JUMPDEST that is jumped to.
         if gas > 1 or (gas and self._is_traced):
-            return self._cache_piece(start, Piece(gas, 0, STACK_MAX, (), pc))
+            return self._cache_basic_block(start, BasicBlock(gas, 0, STACK_MAX, (), pc))
         steps: list[Step] = []
         height = lowest = highest = 0
         while True:
@@ -97,7 +97,7 @@ class Program:
             if _ENDS[opcode] or self._is_traced:
                 pc = self._fold_constant_jump(opcode, steps, pc)
                 break
-        return self._cache_piece(start, Piece(gas, -lowest, STACK_MAX - highest, tuple(steps), pc))
+        return self._cache_basic_block(start, BasicBlock(gas, -lowest, STACK_MAX - highest, tuple(steps), pc))
 
     def _fold_constant_jump(self, opcode: int, steps: list[Step], pc: int) -> int:
         """If `steps` ends with a PUSH and a jump, merge them into a direct jump. Returns the `pc` to continue at."""
@@ -112,9 +112,9 @@ class Program:
         steps.append((jumpi_to, to))
         return pc
 
-    def _cache_piece(self, start: int, piece: Piece) -> Piece:
-        self.pieces[start] = piece
-        return piece
+    def _cache_basic_block(self, start: int, basic_block: BasicBlock) -> BasicBlock:
+        self.basic_blocks[start] = basic_block
+        return basic_block
 
 
 class Programs:

@@ -39,7 +39,7 @@ Handler = Callable[["Frame", list[int], Any], None]  # runs an instruction on a 
 Step = tuple[Handler, Any]
 
 
-class Piece(NamedTuple):
+class BasicBlock(NamedTuple):
     """A basic block: instructions that run in sequence, the gas and stack that they need, and the next `pc`."""
 
     gas: int
@@ -52,10 +52,10 @@ class Piece(NamedTuple):
 class RunnableCode(Protocol):
     """The interface of contract code that is ready to run. `code.Program` implements it."""
 
-    pieces: dict[int, Piece]
+    basic_blocks: dict[int, BasicBlock]
     targets: set[int]  # jump destinations that `check_target` has already validated
 
-    def make_piece(self, start: int) -> Piece:
+    def decode_basic_block(self, start: int) -> BasicBlock:
         """Build the basic block that begins at the code offset `start`."""
 
     def check_target(self, to: int) -> None:

@@ -7,8 +7,8 @@ from chain.evm import calls
 from chain.evm.code import Program, Programs, find_destinations
 from chain.evm.frame import CALLING, ENDED, Ending, Frame, Halt, Tracer
 
-PIECES_PER_TICK = 256  # call `on_tick` after this many basic blocks (`frame.Piece`), about every 0.2 ms
-TURNS_PER_TICK = 32  # also call `on_tick` after this many frame switches (calls and returns)
+BASIC_BLOCKS_PER_TICK = 256  # call `on_tick` after this many basic blocks, about every 0.2 ms
+FRAME_SWITCHES_PER_TICK = 32  # also call `on_tick` after this many frame switches (calls and returns)
 _PROGRAMS = Programs()
 
 
@@ -22,7 +22,7 @@ def run(first: Frame) -> None:
     frames = [first]
     _begin(first)
     for turn in count(1):
-        if not turn % TURNS_PER_TICK:
+        if not turn % FRAME_SWITCHES_PER_TICK:
             first.execution.on_tick()
         frame = frames[-1]
         if frame.pc != ENDED:
@@ -86,15 +86,15 @@ def _interpret(frame: Frame) -> None:
     if execution.tracer is not None:
         _interpret_traced(frame, execution.tracer)
         return
-    pieces = program.pieces
+    basic_blocks = program.basic_blocks
     while True:
-        for _ in range(PIECES_PER_TICK):
-            piece = pieces.get(frame.pc)
-            if piece is None:
+        for _ in range(BASIC_BLOCKS_PER_TICK):
+            basic_block = basic_blocks.get(frame.pc)
+            if basic_block is None:
                 if frame.pc < 0:
                     return
-                piece = program.make_piece(frame.pc)
-            gas, stack_min, stack_max, steps, frame.pc = piece
+                basic_block = program.decode_basic_block(frame.pc)
+            gas, stack_min, stack_max, steps, frame.pc = basic_block
             frame.gas -= gas
             if frame.gas < 0:
                 raise Halt("out of gas")
@@ -109,15 +109,15 @@ def _interpret_traced(frame: Frame, tracer: Tracer) -> None:
     """Like `_interpret`, but call the tracer before and after each instruction."""
     program, stack = frame.program, frame.stack
     while frame.pc >= 0:
-        piece = program.pieces.get(frame.pc) or program.make_piece(frame.pc)
+        basic_block = program.basic_blocks.get(frame.pc) or program.decode_basic_block(frame.pc)
         tracer.before(frame, frame.pc)
         error = ""
         try:
-            frame.pc = piece.next_pc
-            frame.charge(piece.gas)
-            if not piece.stack_min <= len(stack) <= piece.stack_max:
+            frame.pc = basic_block.next_pc
+            frame.charge(basic_block.gas)
+            if not basic_block.stack_min <= len(stack) <= basic_block.stack_max:
                 raise Halt("stack underflow or overflow")
-            for handler, argument in piece.steps:
+            for handler, argument in basic_block.steps:
                 handler(frame, stack, argument)
         except Halt as halt:
             error = str(halt)

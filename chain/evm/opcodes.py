@@ -12,7 +12,7 @@ class Instruction(NamedTuple):
 
     `gas` is the constant part of its cost. `pops` and `pushes` count stack items. `argument` is passed to the handler.
 
-    `ends`: the instruction is the last of its basic block (`frame.Piece`), since it ends the frame, calls, jumps, or
+    `ends`: the instruction is the last of its basic block, since it ends the frame, calls, jumps, or
     needs to know the exact gas.
     """
 
