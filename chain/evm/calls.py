@@ -5,7 +5,7 @@
 
 from chain.evm.access import STIPEND, touch
 from chain.evm.arithmetic import Stack
-from chain.evm.frame import CALLING, NOT_STORED, Ending, Execution, Frame, Halt
+from chain.evm.frame import CALLING, NOT_STORED, Execution, Frame, FrameStatus, Halt
 from chain.state import EMPTY_CODE_HASH, Account
 from merkle import rlp
 from merkle.keccak import keccak256
@@ -17,7 +17,7 @@ DEPTH_MAX = 1_024
 CREATE_GAS = 32_000
 CODE_BYTE_GAS = 200
 # Call data of at least this size is passed as a memoryview. A copy would take time that no gas pays for.
-VIEWED_BYTES_MIN = 4_096
+MEMORYVIEW_BYTES_MIN = 4_096
 _NONCE_MAX = (1 << 64) - 1
 
 
@@ -53,7 +53,7 @@ def call(f: Frame, s: Stack, kind: str) -> None:
     address = code_address if kind in ("CALL", "STATICCALL") else f.address
     data: bytes | memoryview = b""
     if size:
-        data = memoryview(f.memory)[at : at + size] if size >= VIEWED_BYTES_MIN else bytes(f.memory[at : at + size])
+        data = memoryview(f.memory)[at : at + size] if size >= MEMORYVIEW_BYTES_MIN else bytes(f.memory[at : at + size])
     is_delegated = kind == "DELEGATECALL"
     child = Frame(
         f.execution,
@@ -114,8 +114,8 @@ def begin_creation(
 ) -> Frame | None:
     """The frame that runs init code. If the address already has a contract, returns None, and all the gas is lost."""
     state = execution.state
-    there = state.account(address)
-    if there.nonce or there.code_hash != EMPTY_CODE_HASH or there.storage_root != EMPTY_ROOT:
+    existing = state.account(address)
+    if existing.nonce or existing.code_hash != EMPTY_CODE_HASH or existing.storage_root != EMPTY_ROOT:
         return None
     frame = Frame(
         execution,
@@ -130,7 +130,7 @@ def begin_creation(
         gas=gas,
         depth=depth,
     )
-    state.set_account(address, Account(1, there.balance, there.storage_root, there.code_hash))
+    state.set_account(address, Account(1, existing.balance, existing.storage_root, existing.code_hash))
     state.change(execution.created, address, True)
     if value:
         state.add_balance(creator, -value)
@@ -141,9 +141,9 @@ def begin_creation(
 def finish(frame: Frame) -> None:
     """Finish a frame that has ended: store the code that the frame created, or undo its changes if it failed."""
     execution = frame.execution
-    if frame.is_creation and frame.status is Ending.SUCCEEDED:
+    if frame.is_creation and frame.status is FrameStatus.SUCCEEDED:
         _store_code(frame)
-    if frame.status is not Ending.SUCCEEDED:
+    if frame.status is not FrameStatus.SUCCEEDED:
         execution.state.revert(frame.snapshot)
         del execution.event_logs[frame.logs_count :]
     if isinstance(frame.data, memoryview):
@@ -156,7 +156,7 @@ def _store_code(frame: Frame) -> None:
     set_aside = min(cost, execution.code_gas)
     if len(code) > CODE_BYTES_MAX or code[:1] == b"\xef" or cost - set_aside > frame.gas:
         frame.gas = 0
-        frame.end(Ending.HALTED)
+        frame.end(FrameStatus.HALTED)
         return
     frame.gas -= cost - set_aside
     execution.code_gas -= set_aside
@@ -167,7 +167,7 @@ def _store_code(frame: Frame) -> None:
 def resume(f: Frame, child: Frame) -> None:
     """Resume the caller with the results of its call: the gas left, the output, and whether it succeeded."""
     f.gas += child.gas
-    succeeded = child.status is Ending.SUCCEEDED
+    succeeded = child.status is FrameStatus.SUCCEEDED
     f.returned = b"" if succeeded and child.is_creation else child.output
     f.pc = f.resume_pc
     if child.is_creation:

@@ -11,7 +11,7 @@ from chain.evm.frame import NOT_STORED, BasicBlock, Halt, Step
 from chain.evm.opcodes import INSTRUCTIONS, JUMP, JUMPDEST, JUMPI, PC, PUSH0, PUSH32, jumpi_to
 
 STACK_MAX = 1_024
-CODE_BYTES_KEPT = 2 << 20  # cache limit in bytes of code; prepared code needs up to 32 times as much memory
+CACHE_BYTES_MAX = 2 << 20  # cache limit in bytes of code; prepared code needs up to 32 times as much memory
 _ENDS = bytes(instruction.ends for instruction in INSTRUCTIONS)
 _GAS = tuple(instruction.gas for instruction in INSTRUCTIONS)
 _POPS = tuple(instruction.pops for instruction in INSTRUCTIONS)
@@ -117,8 +117,8 @@ class Program:
         return basic_block
 
 
-class Programs:
-    """A cache of programs by the hash of their code. It is emptied when it has more than CODE_BYTES_KEPT bytes.
+class ProgramCache:
+    """A cache of programs by the hash of their code. It is emptied when it has more than CACHE_BYTES_MAX bytes.
 
     Threads may share the cache without a lock: at worst, a thread makes a program again.
     """
@@ -134,7 +134,7 @@ class Programs:
         program = self._known.get(code_hash)
         if program is None:
             self._bytes_count += len(code)
-            if self._bytes_count > CODE_BYTES_KEPT:
+            if self._bytes_count > CACHE_BYTES_MAX:
                 self._known.clear()
                 self._bytes_count = len(code)
             program = self._known[code_hash] = Program(code, find(code_hash))

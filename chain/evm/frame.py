@@ -18,7 +18,7 @@ class Halt(Exception):
     """An exceptional halt (yellow paper 9.4.2): the frame's changes are undone, and its gas is lost."""
 
 
-class Ending(Enum):
+class FrameStatus(Enum):
     """How a frame ended."""
 
     SUCCEEDED = "success"
@@ -26,15 +26,15 @@ class Ending(Enum):
     HALTED = "exceptional halt"
 
 
-class BuiltinAnswer(NamedTuple):
+class BuiltinResult(NamedTuple):
     """The answer of a precompiled or native contract to a call."""
 
-    status: Ending
+    status: FrameStatus
     gas_left: int
     output: bytes
 
 
-Builtin = Callable[["Frame"], BuiltinAnswer]
+Builtin = Callable[["Frame"], BuiltinResult]
 Handler = Callable[["Frame", list[int], Any], None]  # runs an instruction on a stack, with a constant argument
 Step = tuple[Handler, Any]
 
@@ -207,7 +207,7 @@ class Frame:
         self.memory = bytearray()
         self.returned = b""  # the output of the last call
         self.output = b""
-        self.status = Ending.SUCCEEDED
+        self.status = FrameStatus.SUCCEEDED
         self.values = (
             int.from_bytes(address, "big"),
             int.from_bytes(caller, "big"),
@@ -259,6 +259,6 @@ class Frame:
         if self.is_static:
             raise Halt("write protection")
 
-    def end(self, status: Ending, output: bytes = b"") -> None:
+    def end(self, status: FrameStatus, output: bytes = b"") -> None:
         """End the frame with this status and output."""
         self.status, self.output, self.pc = status, output, ENDED

@@ -4,12 +4,12 @@ from itertools import count
 
 from chain import keyspace
 from chain.evm import calls
-from chain.evm.code import Program, Programs, find_destinations
-from chain.evm.frame import CALLING, ENDED, Ending, Frame, Halt, Tracer
+from chain.evm.code import Program, ProgramCache, find_destinations
+from chain.evm.frame import CALLING, ENDED, Frame, FrameStatus, Halt, Tracer
 
 BASIC_BLOCKS_PER_TICK = 256  # call `on_tick` after this many basic blocks, about every 0.2 ms
 FRAME_SWITCHES_PER_TICK = 32  # also call `on_tick` after this many frame switches (calls and returns)
-_PROGRAMS = Programs()
+_PROGRAMS = ProgramCache()
 
 
 def destinations_key(code_hash: bytes) -> bytes:
@@ -30,7 +30,7 @@ def run(first: Frame) -> None:
                 _interpret(frame)
             except Halt as halt:
                 frame.gas = 0
-                frame.end(Ending.HALTED)
+                frame.end(FrameStatus.HALTED)
                 frame.reason = str(halt)
         if frame.pc == CALLING and (child := frame.child) is not None:
             frame.child = None
@@ -39,7 +39,7 @@ def run(first: Frame) -> None:
             continue
         frames.pop()
         calls.finish(frame)
-        if frame.is_creation and frame.status is Ending.SUCCEEDED:
+        if frame.is_creation and frame.status is FrameStatus.SUCCEEDED:
             _keep_destinations(frame)
         if frame.execution.tracer is not None:
             frame.execution.tracer.leave(frame)
@@ -68,7 +68,7 @@ def _begin(frame: Frame) -> None:
         frame.gas = answer.gas_left
         frame.end(answer.status, answer.output)
     elif not frame.code:
-        frame.end(Ending.SUCCEEDED)
+        frame.end(FrameStatus.SUCCEEDED)
     else:
         if execution.tracer is not None:
             program = Program(frame.code, is_traced=True)

@@ -1,7 +1,7 @@
 """Instructions for memory, call data, code, return data, hashes and event logs."""
 
 from chain.evm.arithmetic import WORD_MAX, Stack
-from chain.evm.frame import Ending, Frame, Halt
+from chain.evm.frame import Frame, FrameStatus, Halt
 from chain.receipt import EventLog
 from merkle.keccak import keccak256
 
@@ -82,15 +82,15 @@ def log(f: Frame, s: Stack, topics_count: int) -> None:
 
 
 def stop(f: Frame, _s: Stack, _a: object) -> None:
-    f.end(Ending.SUCCEEDED)
+    f.end(FrameStatus.SUCCEEDED)
 
 
 def return_(f: Frame, s: Stack, _a: object) -> None:
-    f.end(Ending.SUCCEEDED, f.read(s.pop(), s.pop()))
+    f.end(FrameStatus.SUCCEEDED, f.read(s.pop(), s.pop()))
 
 
 def revert(f: Frame, s: Stack, _a: object) -> None:
-    f.end(Ending.REVERTED, f.read(s.pop(), s.pop()))
+    f.end(FrameStatus.REVERTED, f.read(s.pop(), s.pop()))
 
 
 def invalid(_f: Frame, _s: Stack, name: str) -> None:

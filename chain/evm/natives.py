@@ -6,7 +6,7 @@ from functools import partial
 from chain.contracts.context import BlockContext, Call, OutOfGas, Revert
 from chain.contracts.contract import Abi, NativeContract
 from chain.evm.access import COLD_SLOT_GAS
-from chain.evm.frame import Builtin, BuiltinAnswer, Ending, Frame
+from chain.evm.frame import Builtin, BuiltinResult, Frame, FrameStatus
 
 # The views that EVM contracts may call. They read little data, and are correct even while a block is being executed.
 VIEWS: Mapping[str, tuple[str, ...]] = {
@@ -19,7 +19,7 @@ VIEWS: Mapping[str, tuple[str, ...]] = {
 }
 
 
-def without_texts(abi: Abi, error: bytes) -> bytes:
+def blank_error_strings(abi: Abi, error: bytes) -> bytes:
     """Replace every string in an ABI-encoded error with the empty string.
 
     A contract may store the error. With the strings in it, rewording a message would change the state root.
@@ -31,7 +31,7 @@ def without_texts(abi: Abi, error: bytes) -> bytes:
     return abi.encode_error(name, *("" if isinstance(argument, str) else argument for argument in arguments))
 
 
-def _answer(block: BlockContext, contract: NativeContract, views: frozenset[bytes], frame: Frame) -> BuiltinAnswer:
+def _answer(block: BlockContext, contract: NativeContract, views: frozenset[bytes], frame: Frame) -> BuiltinResult:
     """Run a view function of a native contract.
 
     The caller pays the function's gas, plus the gas of one storage read for each returned word.
@@ -44,10 +44,12 @@ def _answer(block: BlockContext, contract: NativeContract, views: frozenset[byte
         output = contract.call(call)
         call.charge(COLD_SLOT_GAS * (len(output) // 32))
     except Revert as refusal:
-        return BuiltinAnswer(Ending.REVERTED, frame.gas - call.gas_used, without_texts(contract.abi, refusal.data))
+        return BuiltinResult(
+            FrameStatus.REVERTED, frame.gas - call.gas_used, blank_error_strings(contract.abi, refusal.data)
+        )
     except OutOfGas:
-        return BuiltinAnswer(Ending.HALTED, 0, b"")
-    return BuiltinAnswer(Ending.SUCCEEDED, frame.gas - call.gas_used, output)
+        return BuiltinResult(FrameStatus.HALTED, 0, b"")
+    return BuiltinResult(FrameStatus.SUCCEEDED, frame.gas - call.gas_used, output)
 
 
 def natives_of(block: BlockContext, contracts: Mapping[bytes, NativeContract]) -> dict[bytes, Builtin]:

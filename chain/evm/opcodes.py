@@ -73,7 +73,7 @@ def _jumpdest(_f: Frame, _s: Stack, _a: object) -> None:
 
 _a = arithmetic
 # Instructions that push one item, as (name, gas, pops, handler).
-_PLAIN: dict[int, tuple[str, int, int, Handler]] = {
+_PUSHING_ONE: dict[int, tuple[str, int, int, Handler]] = {
     0x01: ("ADD", 3, 2, _a.add),
     0x02: ("MUL", 5, 2, _a.mul),
     0x03: ("SUB", 3, 2, _a.sub),
@@ -112,7 +112,7 @@ _PLAIN: dict[int, tuple[str, int, int, Handler]] = {
     0x5C: ("TLOAD", 100, 1, access.tload),
 }
 # Instructions that push nothing, as (name, gas, pops, handler).
-_SILENT: dict[int, tuple[str, int, int, Handler]] = {
+_PUSHING_NOTHING: dict[int, tuple[str, int, int, Handler]] = {
     0x37: ("CALLDATACOPY", 3, 3, memory.calldatacopy),
     0x39: ("CODECOPY", 3, 3, memory.codecopy),
     0x3C: ("EXTCODECOPY", 0, 4, access.extcodecopy),
@@ -166,7 +166,7 @@ _OTHERS: dict[int, Instruction] = {
 
 def _table() -> tuple[Instruction, ...]:
     found = dict(_OTHERS)
-    for kinds, pushes in ((_PLAIN, 1), (_SILENT, 0)):
+    for kinds, pushes in ((_PUSHING_ONE, 1), (_PUSHING_NOTHING, 0)):
         for code, (name, gas, pops, handler) in kinds.items():
             found[code] = Instruction(name, gas, pops, pushes, handler)
     for code, value in _VALUES.items():

@@ -14,12 +14,12 @@ from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_ds
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from chain.errors import InvalidSignature
-from chain.evm.frame import Builtin, BuiltinAnswer, Ending, Frame
+from chain.evm.frame import Builtin, BuiltinResult, Frame, FrameStatus
 from chain.signing import HALF_ORDER, ORDER, recover
 
 _P256_MODULUS = (1 << 256) - (1 << 224) + (1 << 192) + (1 << 96) - 1
 _NUMBER_BYTES_MAX = 1_024  # the longest number that MODEXP accepts (EIP-7823)
-_HALTED = BuiltinAnswer(Ending.HALTED, 0, b"")
+_HALTED = BuiltinResult(FrameStatus.HALTED, 0, b"")
 _MISSING = {
     6: "ecAdd",
     7: "ecMul",
@@ -36,10 +36,10 @@ _MISSING = {
 }
 
 
-def _hash(base_gas: int, word_gas: int, function: Callable[[bytes], bytes], frame: Frame) -> BuiltinAnswer:
+def _hash(base_gas: int, word_gas: int, function: Callable[[bytes], bytes], frame: Frame) -> BuiltinResult:
     """Run a precompile that applies `function` to the call data. It costs `base_gas`, plus `word_gas` per word."""
     left = frame.gas - base_gas - word_gas * ((len(frame.data) + 31) >> 5)
-    return _HALTED if left < 0 else BuiltinAnswer(Ending.SUCCEEDED, left, function(bytes(frame.data)))
+    return _HALTED if left < 0 else BuiltinResult(FrameStatus.SUCCEEDED, left, function(bytes(frame.data)))
 
 
 def _ecrecover(data: bytes) -> bytes:
@@ -60,7 +60,7 @@ def _ripemd160(data: bytes) -> bytes:
     return bytes(12) + RIPEMD160.new(data).digest()
 
 
-def _modexp(frame: Frame) -> BuiltinAnswer:
+def _modexp(frame: Frame) -> BuiltinResult:
     """Modular exponentiation of big integers (EIP-198). The gas cost follows EIP-7883."""
     data = bytes(frame.data)
     base_size, exponent_size, modulus_size = (
@@ -81,7 +81,7 @@ def _modexp(frame: Frame) -> BuiltinAnswer:
     exponent = int.from_bytes(body[base_size:exponent_end], "big")
     modulus = int.from_bytes(body[exponent_end : exponent_end + modulus_size], "big")
     power = pow(base, exponent, modulus) if modulus else 0
-    return BuiltinAnswer(Ending.SUCCEEDED, left, power.to_bytes(modulus_size, "big"))
+    return BuiltinResult(FrameStatus.SUCCEEDED, left, power.to_bytes(modulus_size, "big"))
 
 
 def _p256_verify(data: bytes) -> bytes:
@@ -99,7 +99,7 @@ def _p256_verify(data: bytes) -> bytes:
     return (1).to_bytes(32, "big")
 
 
-def _missing(name: str, frame: Frame) -> BuiltinAnswer:
+def _missing(name: str, frame: Frame) -> BuiltinResult:
     frame.execution.missing = name
     return _HALTED
 

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from chain.evm.frame import Ending, Frame
+from chain.evm.frame import Frame, FrameStatus
 from chain.evm.opcodes import INSTRUCTIONS
 from chain.receipt import EventLog
 
@@ -125,7 +125,7 @@ class CallTracer:
         """Record the result of the call that has just ended."""
         call = self._open.pop()
         call.gas_used, call.output = call.gas - frame.gas, frame.output
-        if frame.status is not Ending.SUCCEEDED:
+        if frame.status is not FrameStatus.SUCCEEDED:
             call.error = frame.reason or frame.status.value
         logs = frame.execution.event_logs[frame.logs_count :]
         call.event_logs = tuple(log for log in logs if log.address == frame.address)

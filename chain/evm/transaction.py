@@ -6,7 +6,7 @@ from typing import NamedTuple
 from chain.evm import machine
 from chain.evm.access import delete_destroyed
 from chain.evm.calls import begin_creation, created_address
-from chain.evm.frame import BlockValues, Builtin, Ending, Execution, Frame, Tracer
+from chain.evm.frame import BlockValues, Builtin, Execution, Frame, FrameStatus, Tracer
 from chain.evm.precompiles import PRECOMPILES
 from chain.receipt import EventLog
 from chain.state import State
@@ -91,7 +91,7 @@ def execute(
         gas_left = frame.gas
     state.add_balance(message.sender, set_aside)
     used = needed = message.gas_limit - gas_left - execution.code_gas
-    succeeded = frame is not None and frame.status is Ending.SUCCEEDED
+    succeeded = frame is not None and frame.status is FrameStatus.SUCCEEDED
     if succeeded:
         used -= min(execution.counters["refund"], used // 5)  # EIP-3529
         delete_destroyed(execution)

@@ -17,7 +17,7 @@ from chain.contracts.contract import NativeContract
 from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.contracts.upgrade import NOTICE_BLOCKS, Upgrade, marker, read_marker, without_markers
 from chain.errors import InvalidBlock
-from chain.evm.natives import without_texts
+from chain.evm.natives import blank_error_strings
 from chain.execution import NeedsNewerRules, apply_block, build_block
 from chain.genesis import GenesisError, build_genesis, domain_of, genesis_document, parse_genesis
 from chain.outcome import Executed
@@ -99,7 +99,9 @@ def test_a_chain_that_0_1_0_made_gives_the_same_hashes() -> None:
         assert (answer.succeeded, answer.gas_used) == (made["succeeded"], made["gas"])
         outputs = answer.output, bytes.fromhex(made["output"])
         assert answer.succeeded is False or outputs[0] == outputs[1]
-        errors = [without_texts(ABIS[to], output) for output in outputs]  # error texts are not stored and may change
+        errors = [
+            blank_error_strings(ABIS[to], output) for output in outputs
+        ]  # error texts are not stored and may change
         assert errors[0] == errors[1]
     state = State(database, headers[-1].state_root)
     assert {address: state.code(bytes.fromhex(address)).hex() for address in document["codes"]} == document["codes"]
