@@ -11,16 +11,16 @@ from collections.abc import Iterator, Sequence
 from hashlib import sha256, shake_256
 
 from chain.secret.ballot import BallotForm, Ciphertext, InvalidBallot, add_ciphertexts, statements
-from chain.secret.edwards import COIN_BYTES, POINTS_MAX, Products, add_up, cancel, is_available
+from chain.secret.edwards import COEFFICIENT_BYTES, POINTS_MAX, Products, add_up, is_available, verify_zero_sum
 from chain.secret.group import GENERATOR, IDENTITY, ORDER
 from chain.secret.packed import check_packed, shape_of, split, split_integers, unpack_scalars
 
 POINTS_MIN = 150  # below this many points (about four five-option ballots), checking one by one is faster
 
-SUMMED_MIN = 4
-SUMMED_KEPT = 16
+FAST_SUM_BALLOTS_MIN = 4
+SUMS_CACHE_MAX = 16
 
-_summed: OrderedDict[bytes, list[bytes]] = OrderedDict()
+_sums_cache: OrderedDict[bytes, list[bytes]] = OrderedDict()
 """Caches the ciphertext sums of recently verified batches for `add_to_sums`. The key is the ciphertexts' hash.
 
 Threads share this dict, so no code may iterate over it.
@@ -38,13 +38,13 @@ def check_all_packed(
                 check_packed(election, ballot)
             except InvalidBallot as fault:
                 yield place, fault
-    elif points > POINTS_MAX or not _all_hold(election, ballots):
+    elif points > POINTS_MAX or not _verify_batch(election, ballots):
         half = len(ballots) // 2
         yield from check_all_packed(election, ballots[:half], first)
         yield from check_all_packed(election, ballots[half:], first + half)
 
 
-def _all_hold(election: BallotForm, ballots: Sequence[bytes]) -> bool:
+def _verify_batch(election: BallotForm, ballots: Sequence[bytes]) -> bool:
     """Verify all ballots in one combined equation. True means that all are valid; False is inconclusive.
 
     The equation's random coefficients are derived from a hash of the batch, so an attacker cannot choose them.
@@ -53,7 +53,7 @@ def _all_hold(election: BallotForm, ballots: Sequence[bytes]) -> bool:
     branches = [branch for claim in statements(election, "") for branch in claim.branches]
     known_count, points_count = 3 + 2 * shape.ciphertexts, shape.points
     seed = sha256(b"".join([election.fingerprint.encode(), *ballots])).digest()
-    known, committed, factors, coins = [], [], [], []
+    known, committed, factors, coefficients = [], [], [], []
     # The coefficients of the group's generator and of the election's public key in the combined equation.
     generator = key = 0
     for number, packed in enumerate(ballots):
@@ -63,8 +63,10 @@ def _all_hold(election: BallotForm, ballots: Sequence[bytes]) -> bool:
             return False
         if IDENTITY in split(packed[: 32 * (known_count - 2)], 32):
             return False  # as in `check_packed`, credentials and ciphertexts must not contain the identity point
-        stream = shake_256(seed + number.to_bytes(8, "little")).digest(COIN_BYTES * (2 + points_count - known_count))
-        draws = iter(split_integers(stream, COIN_BYTES))
+        stream = shake_256(seed + number.to_bytes(8, "little")).digest(
+            COEFFICIENT_BYTES * (2 + points_count - known_count)
+        )
+        draws = iter(split_integers(stream, COEFFICIENT_BYTES))
         alpha, beta = next(draws), next(draws)
         # `times` holds two multipliers per ciphertext, one for its alpha and one for its beta. The last pair belongs to
         # the sum of the options' ciphertexts, so that the index SUM (-1) selects it.
@@ -80,21 +82,21 @@ def _all_hold(election: BallotForm, ballots: Sequence[bytes]) -> bool:
         (last,), (challenge, response) = draws, proofs
         generator += last * response
         factors += [last * challenge, *times]
-        coins.append(stream[2 * COIN_BYTES :])
+        coefficients.append(stream[2 * COEFFICIENT_BYTES :])
         known.append(packed[: 32 * known_count])
         committed.append(packed[32 * known_count : 32 * points_count])
     known += [GENERATOR, election.key]
     scalars = b"".join([(-factor % ORDER).to_bytes(32, "little") for factor in [*factors, generator, key]])
     left = Products(b"".join(known), scalars, 32)
-    right = Products(b"".join(committed), b"".join(coins), COIN_BYTES)
-    more_coins = shake_256(seed).digest(COIN_BYTES * 8 * (left.scalar_bytes + right.scalar_bytes))
-    totals = cancel(left, right, more_coins, known_count)
+    right = Products(b"".join(committed), b"".join(coefficients), COEFFICIENT_BYTES)
+    randomness = shake_256(seed).digest(COEFFICIENT_BYTES * 8 * (left.scalar_bytes + right.scalar_bytes))
+    totals = verify_zero_sum(left, right, randomness, known_count)
     if totals is None:
         return False
     sums = totals[1:-2]  # keep the ciphertext columns; drop the credential (first) and the options' sum (last two)
-    _summed[_hash([ballot[32 : 32 + 32 * len(sums)] for ballot in ballots])] = sums
-    if len(_summed) > SUMMED_KEPT:
-        _summed.popitem(last=False)
+    _sums_cache[_hash([ballot[32 : 32 + 32 * len(sums)] for ballot in ballots])] = sums
+    if len(_sums_cache) > SUMS_CACHE_MAX:
+        _sums_cache.popitem(last=False)
     return True
 
 
@@ -108,9 +110,9 @@ def add_to_sums(sums: Sequence[Ciphertext], ballots: Sequence[bytes]) -> list[Ci
     Each item of `ballots` holds only a ballot's ciphertexts, concatenated as points: alpha, beta, alpha, beta, etc.
     """
     columns = 2 * len(sums)
-    if known := _summed.get(_hash(ballots)):
+    if known := _sums_cache.get(_hash(ballots)):
         ballots = [b"".join(known)]
-    elif len(ballots) >= SUMMED_MIN and is_available():
+    elif len(ballots) >= FAST_SUM_BALLOTS_MIN and is_available():
         size = POINTS_MAX // columns
         parts = [ballots[at : at + size] for at in range(0, len(ballots), size)]
         totals = [add_up(b"".join(part), columns) for part in parts]

@@ -15,7 +15,7 @@ from importlib import resources
 from typing import Any, NamedTuple
 
 P = 2**255 - 19
-COIN_BYTES = 16  # size of a random coefficient; with 128 bits, invalid data passes with probability 2^-128
+COEFFICIENT_BYTES = 16  # with random coefficients of 128 bits, invalid data passes with probability 2^-128
 POINTS_MAX = 8_192  # limit per call, so that the points fit into the CPU cache
 _MASK = 2**51 - 1
 _D = -121665 * pow(121666, -1, P) % P
@@ -51,7 +51,7 @@ def _set(name: str, words: Iterable[str]) -> str:
 
 
 # The carry out of the fifth word is multiplied by 19 and added to the first word, since 2^255 is 19 modulo p.
-_TAKE_BACK = f"""
+_FOLD_CARRY = f"""
 (local.set $r0 (i64.add (local.get $r0) (i64.mul (local.get $carry) (i64.const 19))))
 (local.set $r1 (i64.add (local.get $r1) (i64.shr_u (local.get $r0) (i64.const 51))))
 (local.set $r0 (i64.and (local.get $r0) (i64.const {_MASK})))"""
@@ -76,7 +76,7 @@ def _multiply(left: list[str], right: list[str]) -> str:
         code.append(f"""{"local.get $carry i64.const 0 i64.add128" if k else ""} local.set $high local.set $low
 (local.set $r{k} (i64.and (local.get $low) (i64.const {_MASK})))
 (local.set $carry (i64.or (i64.shr_u (local.get $low) (i64.const 51)) (i64.shl (local.get $high) (i64.const 13))))""")
-    return "\n".join([*code, _TAKE_BACK])
+    return "\n".join([*code, _FOLD_CARRY])
 
 
 def _reduce(words: list[str]) -> str:
@@ -88,7 +88,7 @@ def _reduce(words: list[str]) -> str:
 (local.set $r{i} (i64.and (local.get $r{i}) (i64.const {_MASK})))"""
         for i in range(5)
     ]
-    code += [*carry, _TAKE_BACK, "(local.set $carry (i64.const 19))"]  # r + 19 overflows 255 bits exactly if r >= p
+    code += [*carry, _FOLD_CARRY, "(local.set $carry (i64.const 19))"]  # r + 19 overflows 255 bits exactly if r >= p
     code += [f"(local.set $carry (i64.shr_u (i64.add {r} (local.get $carry)) (i64.const 51)))" for r in _words("r")]
     return "\n".join([*code, "(local.set $carry (i64.mul (local.get $carry) (i64.const 19)))", *carry])
 
@@ -231,27 +231,28 @@ class Products(NamedTuple):
     scalar_bytes: int
 
 
-def cancel(left: Products, right: Products, coins: bytes, columns: int = 1) -> list[bytes] | None:
+def verify_zero_sum(left: Products, right: Products, randomness: bytes, columns: int = 1) -> list[bytes] | None:
     """Check that all points are in the prime-order subgroup, and that the products scalar × point sum to zero.
 
     The left points form a table with `columns` columns, stored row by row. Returns the sum of each column, ignoring an
     incomplete last row. Returns None if the check fails or there is not enough memory.
 
-    `coins` holds COIN_BYTES random bytes for each bit position of the left and right scalars. Three inputs must be
-    unpredictable when the points are chosen: `coins`, the right scalars, and the XOR of any set of left scalars.
+    `randomness` holds COEFFICIENT_BYTES random bytes for each bit position of the left and right scalars.
+    Three inputs must be unpredictable when the points are chosen: `randomness`, the right scalars, and the XOR of any
+    set of left scalars.
 
     The subgroup check has two steps. First, for each bit position, it adds up the points whose scalar has that bit set.
     If any point is outside the subgroup, then at least one sum is outside it too. Second, it tests 128 random
     combinations of the sums. Each combination exposes a bad sum with a probability of 1/2.
     """
     with _instance() as module:
-        if module is None or not _cancel(module, left, right, coins):
+        if module is None or not _verify_zero_sum(module, left, right, randomness):
             return None
         return module.add_up(len(left.points) // 32, columns)
 
 
-def _cancel(module: _Instance, left: Products, right: Products, coins: bytes) -> bool:
-    """Do the checks of `cancel`. Afterwards, the module's memory holds the decoded left points."""
+def _verify_zero_sum(module: _Instance, left: Products, right: Products, randomness: bytes) -> bool:
+    """Do the checks of `verify_zero_sum`. Afterwards, the module's memory holds the decoded left points."""
     at, bits = _SUMS, []
     for points, scalars, size in (right, left):
         count = len(points) // 32
@@ -264,8 +265,8 @@ def _cancel(module: _Instance, left: Products, right: Products, coins: bytes) ->
         module.call("sum_by_bits", _POINTS, _INPUT, count, size, at)
         bits.append(8 * size)
         at += _POINT * 8 * size
-    if not module.call("cancel", _SUMS, bits[0], _SUMS + _POINT * bits[0], bits[1]):
+    if not module.call("is_zero_sum", _SUMS, bits[0], _SUMS + _POINT * bits[0], bits[1]):
         return False
-    module.write(_INPUT, coins)
-    module.call("sum_by_bits", _SUMS, _INPUT, sum(bits), COIN_BYTES, _TESTED)
-    return bool(module.call("in_subgroup", _TESTED, 8 * COIN_BYTES))
+    module.write(_INPUT, randomness)
+    module.call("sum_by_bits", _SUMS, _INPUT, sum(bits), COEFFICIENT_BYTES, _TESTED)
+    return bool(module.call("in_subgroup", _TESTED, 8 * COEFFICIENT_BYTES))

@@ -141,7 +141,7 @@
 
 ;; `left` and `right` are results of sum_by_bits. Multiply each sum for bit i by 2^i, and add up all the products.
 ;; Returns whether the total is the identity.
-(func (export "cancel") (param $left i32) (param $left_bits i32) (param $right i32) (param $right_bits i32) (result i32)
+(func (export "is_zero_sum") (param $left i32) (param $left_bits i32) (param $right i32) (param $right_bits i32) (result i32)
   (call $weigh (local.get $left) (global.get $point) (i32.const 32) (local.get $left_bits) (global.get $total))
   (call $weigh (local.get $right) (global.get $point) (i32.const 32) (local.get $right_bits) (global.get $other))
   (call $prepare (global.get $ready) (global.get $other))

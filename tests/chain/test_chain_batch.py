@@ -14,7 +14,7 @@ from chain.secret import batch, edwards, group
 from chain.secret import packed as packing
 from chain.secret.ballot import BallotForm, InvalidBallot
 from chain.secret.batch import check_all_packed
-from chain.secret.edwards import COIN_BYTES, P, Products, cancel
+from chain.secret.edwards import COEFFICIENT_BYTES, P, Products, verify_zero_sum
 from chain.secret.group import ORDER
 from chain.secret.packed import check_packed, encrypt_and_pack, shape_of, unpack_ballot
 from tests.support.ballots import draws, election
@@ -31,8 +31,8 @@ def products(points: list[bytes], scalars: list[int], size: int) -> Products:
     return Products(b"".join(points), b"".join(scalar.to_bytes(size, "little") for scalar in scalars), size)
 
 
-def coins() -> bytes:
-    return secrets.token_bytes(COIN_BYTES * 8 * (32 + 16))
+def randomness() -> bytes:
+    return secrets.token_bytes(COEFFICIENT_BYTES * 8 * (32 + 16))
 
 
 # --- points ------------------------------------------------------------------------------------------------------
@@ -45,7 +45,7 @@ def test_this_machine_checks_batches() -> None:
 @settings(max_examples=30, deadline=None)
 @given(st.lists(st.integers(1, ORDER - 1), min_size=1, max_size=30), st.data())
 def test_sums_of_products_are_libsodiums(secrets_: list[int], data: st.DataObject) -> None:
-    """For any scalars, even 0 and the largest, `cancel` accepts the sum that libsodium computes, and no other sum."""
+    """For any scalars, even 0 and the largest, `verify_zero_sum` accepts libsodium's sum and no other."""
     scalars = [data.draw(st.integers(0, 2**128 - 1) | st.sampled_from((0, 1, 2**128 - 1))) for _ in secrets_]
     points = list(map(group.multiply_base, secrets_))
     total = group.IDENTITY
@@ -54,24 +54,29 @@ def test_sums_of_products_are_libsodiums(secrets_: list[int], data: st.DataObjec
     if not group.is_valid_point(total):
         return
     for times, expected in ((ORDER - 1, True), (ORDER - 2, False), (8 * ORDER - 1, True)):
-        assert bool(cancel(products([total], [times], 32), products(points, scalars, 16), coins())) is expected
+        assert (
+            bool(verify_zero_sum(products([total], [times], 32), products(points, scalars, 16), randomness()))
+            is expected
+        )
 
 
-def is_taken(point: bytes) -> bool:
+def is_accepted_point(point: bytes) -> bool:
     """Whether a batch accepts `point` as a point of the group.
 
     The two products below add up to 8 · ORDER × `point`, which is the identity for every point on the curve. So the
     equation always holds, and only the check for group membership can fail.
     """
     scalar = secrets.randbits(128)
-    return bool(cancel(products([point], [8 * ORDER - scalar], 32), products([point], [scalar], 16), coins()))
+    return bool(
+        verify_zero_sum(products([point], [8 * ORDER - scalar], 32), products([point], [scalar], 16), randomness())
+    )
 
 
 @pytest.mark.parametrize("y", [*range(20), *range(P - 2, P + 19)])
 @pytest.mark.parametrize("sign", [0, 1])
 def test_edges_are_points_where_libsodium_says_so(y: int, sign: int) -> None:
     point = word(y | sign << 255)
-    assert is_taken(point) == (group.is_valid_point(point) or point == group.IDENTITY)
+    assert is_accepted_point(point) == (group.is_valid_point(point) or point == group.IDENTITY)
 
 
 def test_points_are_valid_where_libsodium_says_so() -> None:
@@ -81,7 +86,7 @@ def test_points_are_valid_where_libsodium_says_so() -> None:
     for _ in range(8):
         samples.append(point)
         point = group.add(point, TORSION)
-    verdicts = list(map(is_taken, samples))
+    verdicts = list(map(is_accepted_point, samples))
     assert verdicts == list(map(group.is_valid_point, samples))
     assert verdicts[-8:] == [True] + [False] * 7
 
@@ -111,7 +116,7 @@ def test_honest_ballots_hold_together_and_false_ones_are_named(blank: bool, opti
     count = batch.POINTS_MIN // shape_of(found).points + 2
     chosen = st.integers(low, found.question.max).map(range) | st.just(range(0 if blank else low))
     packed = [encrypt_and_pack(found, voter, data.draw(chosen), draws(voter)) for voter in range(1, count + 1)]
-    assert batch._all_hold(found, packed)
+    assert batch._verify_batch(found, packed)
     assert faults_together(found, packed) == {}
     place, at = data.draw(st.integers(0, count - 1)), data.draw(st.integers(0, len(packed[0]) - 1))
     spoiled = bytearray(packed[place])
@@ -185,7 +190,7 @@ def test_forged_ballots_are_refused_also_where_two_of_them_cancel(make: Callable
     packed[2], packed[5] = make(found), make(found)
     expected = faults_one_by_one(found, packed)
     assert list(expected) == [2, 5]
-    assert not batch._all_hold(found, packed)
+    assert not batch._verify_batch(found, packed)
     assert faults_together(found, packed) == expected
 
 
@@ -196,7 +201,7 @@ def test_a_batch_takes_the_identity_where_libsodium_does(numbers: tuple[int, ...
     packed = [with_randomness(found, *numbers), *(honest(found) for _ in range(7))]
     points = packed[0][: 32 * shape_of(found).points]
     assert group.IDENTITY in [points[at : at + 32] for at in range(0, len(points), 32)]
-    assert batch._all_hold(found, packed)
+    assert batch._verify_batch(found, packed)
     assert faults_one_by_one(found, packed) == {}
 
 
@@ -245,7 +250,7 @@ def test_where_nothing_runs_the_module_libsodium_does_it_all(monkeypatch: pytest
     packed = [honest(found) for _ in range(8)]
     packed[3] = packed[3][:-32] + word(5)
     monkeypatch.setattr(batch, "is_available", lambda: False)
-    monkeypatch.setattr(batch, "_all_hold", None)
+    monkeypatch.setattr(batch, "_verify_batch", None)
     assert list(dict(check_all_packed(found, packed))) == [3]
 
 
@@ -257,7 +262,7 @@ def test_where_no_memory_is_left_libsodium_does_it_all(monkeypatch: pytest.Monke
     sums = batch.add_to_sums([ballots.Ciphertext(group.GENERATOR, found.key)] * 3, points)
     monkeypatch.setattr(edwards, "_idle", [])
     monkeypatch.setattr(edwards, "_Instance", None)
-    assert not batch._all_hold(found, packed)
+    assert not batch._verify_batch(found, packed)
     assert faults_together(found, packed) == {}
     assert batch.add_to_sums([ballots.Ciphertext(group.GENERATOR, found.key)] * 3, points) == sums
 
