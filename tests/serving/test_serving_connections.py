@@ -53,7 +53,7 @@ def test_who_has_most_connections_makes_room() -> None:
 def test_who_sends_most_is_ended_where_all_send_too_much() -> None:
     """If unfinished requests together exceed the memory limit, the connection that has sent the most is closed."""
     guard = ConnectionGuard(connections_max=9, sender_s=9, idle_s=9, bytes_max=100)
-    make = guard.factory(RecordingProtocol)
+    make = guard.factory(DiscardingProtocol)
     opened = [(make(), Wire(f"10.0.0.{number}")) for number in range(4)]
     for (one, wire), size in zip(opened, (40, 50, 10, 5), strict=True):
         one.connection_made(wire)
@@ -76,7 +76,7 @@ async def test_of_too_many_unread_answers_the_largest_go() -> None:
     """Unread answers need a memory limit: each can be megabytes long, and a caller can request hundreds."""
     answered = list[asyncio.WriteTransport]()
 
-    class Talker(RecordingProtocol):
+    class Talker(DiscardingProtocol):
         def connection_made(self, transport: asyncio.BaseTransport) -> None:
             assert isinstance(transport, asyncio.WriteTransport)
             transport.write(bytes((24 - 4 * len(answered)) << 20))  # more than the system's buffers hold
@@ -99,7 +99,7 @@ async def test_stop_at_any_turn_of_the_loop_leaves_no_connection_open() -> None:
     for turns in range(12):
         guard = ConnectionGuard(connections_max=9, sender_s=9, idle_s=9)
         await guard.start()
-        server = await asyncio.get_running_loop().create_server(guard.factory(RecordingProtocol), "127.0.0.1", 0)
+        server = await asyncio.get_running_loop().create_server(guard.factory(DiscardingProtocol), "127.0.0.1", 0)
         with socket.create_connection(server.sockets[0].getsockname()) as caller:
             for _ in range(turns):
                 await asyncio.sleep(0)
@@ -112,7 +112,7 @@ async def test_stop_at_any_turn_of_the_loop_leaves_no_connection_open() -> None:
     gc.collect()  # an open transport would cause a warning, which fails the test
 
 
-class RecordingProtocol(asyncio.Protocol):
+class DiscardingProtocol(asyncio.Protocol):
     """Accepts all data, and ignores it."""
 
     def data_received(self, data: bytes) -> None:
