@@ -15,7 +15,7 @@ from cluster.chaos import report as chaosreport
 from cluster.chaos.attacks.admission import admitted
 from cluster.chaos.attacks.attacker import Attackers
 from cluster.chaos.attacks.catalogue import OBSERVER, TOGETHER, parse_attacks
-from cluster.chaos.attacks.ground import ground_of
+from cluster.chaos.attacks.ground import attack_target_of
 from cluster.chaos.attacks.siege import Siege
 from cluster.chaos.chaos import Chaos
 from cluster.chaos.faults import draw_plan, parse_kinds
@@ -114,13 +114,13 @@ def _run_faults(chaos: Chaos, options: argparse.Namespace, seed: int, kinds: Seq
 def _run_attacks(chaos: Chaos, options: argparse.Namespace, seed: int, names: Sequence[str]) -> RunResult:
     """Run attacks under load."""
     key = SigningKey(secrets.token_bytes(32))
-    ground = ground_of(chaos.network, chaos.genesis, key.secret)
+    target = attack_target_of(chaos.network, chaos.genesis, key.secret)
     chaos.tell(f"chaos: seed {seed}, {options.duration:g} s, attacks: {', '.join(names)}")
     with contextlib.ExitStack() as stack:
         if OBSERVER in names:
             chaos.tell("the validators restart, one after the other, to admit the attacking observer …")
             stack.enter_context(admitted(key.address, chaos.network, chaos.table))
-        siege = Siege(Attackers(ground), names, options.attack != TOGETHER, options.duration, chaos.tell)
+        siege = Siege(Attackers(target), names, options.attack != TOGETHER, options.duration, chaos.tell)
 
         async def disturb(_: Injector, load: Load) -> None:
             await siege.run(load)

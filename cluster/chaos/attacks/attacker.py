@@ -10,7 +10,7 @@ from dataclasses import replace
 from multiprocessing.connection import Connection
 
 from cluster.chaos.attacks.catalogue import ATTACKS
-from cluster.chaos.attacks.ground import Ground
+from cluster.chaos.attacks.ground import AttackTarget
 from cluster.network import ClusterError
 from serving.connections import raise_file_limit
 
@@ -21,7 +21,7 @@ START_S_MAX = 20.0  # how long an attacker may take to send its first message; a
 LATE_S = 5
 
 
-def _attack(name: str, ground: Ground, seconds: float, counts: Connection) -> None:
+def _attack(name: str, target: AttackTarget, seconds: float, counts: Connection) -> None:
     """The main function of an attacking process: attack and report the number of sent messages, until killed."""
     signal.alarm(int(START_S_MAX + seconds) + LATE_S)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the main process handles Ctrl-C
@@ -31,27 +31,27 @@ def _attack(name: str, ground: Ground, seconds: float, counts: Connection) -> No
 
     async def tell() -> None:
         while True:
-            counts.send(dict(ground.sent))
+            counts.send(dict(target.sent))
             await asyncio.sleep(TELL_S)
 
     async def work() -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(tell())
-            tasks.create_task(_attack_forever(name, ground))
+            tasks.create_task(_attack_forever(name, target))
 
     asyncio.run(work())
 
 
-async def _attack_forever(name: str, ground: Ground) -> None:
-    await ATTACKS[name].run(ground)
+async def _attack_forever(name: str, target: AttackTarget) -> None:
+    await ATTACKS[name].run(target)
     raise RuntimeError(f"the attack {name} ended too early")
 
 
 class Attackers:
     """Starts a process for each attack on one network."""
 
-    def __init__(self, ground: Ground) -> None:
-        self._ground = ground
+    def __init__(self, target: AttackTarget) -> None:
+        self._target = target
         # Use a fork server, so that attackers do not inherit this process's threads and sockets.
         self._context = multiprocessing.get_context("forkserver")
         self._context.set_forkserver_preload([__name__])
@@ -66,7 +66,7 @@ class Attackers:
         Returns the number of sent messages by kind. Raises ClusterError if the attack ends too early.
         """
         reader, writer = self._context.Pipe(duplex=False)
-        own = replace(self._ground, sent=self._ground.sent.copy())
+        own = replace(self._target, sent=self._target.sent.copy())
         process = self._context.Process(target=_attack, args=(name, own, seconds, writer), daemon=True)
         sent: dict[str, int] = {}
         try:

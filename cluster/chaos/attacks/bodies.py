@@ -5,7 +5,7 @@ from itertools import count
 
 import orjson
 
-from cluster.chaos.attacks.ground import Ground
+from cluster.chaos.attacks.ground import AttackTarget
 
 LANES = 16
 MEBIBYTE = 1 << 20
@@ -31,11 +31,11 @@ def _junk() -> tuple[bytes, ...]:
     )
 
 
-async def send_junk_bodies(ground: Ground) -> None:
+async def send_junk_bodies(target: AttackTarget) -> None:
     """Send random bytes, very long arrays and numbers, and batches of invalid votes."""
     junk, number = _junk(), count()
 
     def body() -> bytes:
         return junk[next(number) // len(PATHS) % len(junk)]
 
-    await ground.post(tuple(ground.gateway.url + path for path in PATHS), body, lanes=LANES)
+    await target.post(tuple(target.gateway.url + path for path in PATHS), body, lanes=LANES)

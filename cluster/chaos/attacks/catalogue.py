@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from cluster.chaos.attacks import bodies, connections, contracts, followers, peers, questions, transactions
-from cluster.chaos.attacks.ground import Ground
+from cluster.chaos.attacks.ground import AttackTarget
 from cluster.network import ClusterError
 
 ALL = "all"  # run each attack alone, then all together
@@ -18,7 +18,7 @@ class Attack:
     """One way to attack a network; `run` attacks until it is cancelled."""
 
     sentence: str
-    run: Callable[[Ground], Awaitable[None]]
+    run: Callable[[AttackTarget], Awaitable[None]]
 
 
 ATTACKS: Mapping[str, Attack] = MappingProxyType(

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from cluster.chaos.attacks.ground import RETRY_S, Door, Ground
+from cluster.chaos.attacks.ground import RETRY_S, AttackTarget, ListenAddress
 
 SLOW = 300  # number of unfinished HTTP requests to keep open per port
 IDLE = 1_500  # idle connections to each port
@@ -17,30 +17,30 @@ _CLIENT_HELLO = bytes.fromhex("16030100fe010000fa0303")  # the start of a 254-by
 Stay = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
-async def _occupy(ground: Ground, doors: tuple[Door, ...], count: int, stay: Stay) -> None:
-    """Keep `count` connections open to each port in `doors` until cancelled. Closed connections are replaced."""
+async def _occupy(target: AttackTarget, addresses: tuple[ListenAddress, ...], count: int, stay: Stay) -> None:
+    """Keep `count` connections open to each of `addresses` until cancelled. Closed connections are replaced."""
 
-    async def one(door: Door) -> None:
+    async def one(address: ListenAddress) -> None:
         while True:
             try:
-                reader, writer = await ground.open(door)
+                reader, writer = await target.open(address)
             except OSError:
-                ground.sent["refused"] += 1
+                target.sent["refused"] += 1
                 await asyncio.sleep(1)
                 continue
-            ground.sent["connections"] += 1
+            target.sent["connections"] += 1
             try:
                 await stay(reader, writer)
             except OSError:
-                ground.sent["closed by the network"] += 1
+                target.sent["closed by the network"] += 1
             finally:
                 writer.transport.abort()
             await asyncio.sleep(RETRY_S)
 
     async with asyncio.TaskGroup() as tasks:
         for _ in range(count):
-            for door in doors:
-                tasks.create_task(one(door))
+            for address in addresses:
+                tasks.create_task(one(address))
             await asyncio.sleep(0)  # lets the first tasks connect while others are created
 
 
@@ -53,12 +53,15 @@ async def _drip(head: bytes, rest: bytes, reader: asyncio.StreamReader, writer: 
         writer.write(rest)
 
 
-async def send_half_requests(ground: Ground) -> None:
+async def send_half_requests(target: AttackTarget) -> None:
     """Send HTTP requests that never end: half of them stop in the header, the others in the body (slowloris)."""
     await asyncio.gather(
-        _occupy(ground, ground.http_doors, SLOW // 2, lambda reader, writer: _drip(_HEAD, b"x", reader, writer)),
+        _occupy(target, target.http_addresses, SLOW // 2, lambda reader, writer: _drip(_HEAD, b"x", reader, writer)),
         _occupy(
-            ground, ground.http_doors, SLOW // 2, lambda reader, writer: _drip(_HEAD + b"\r\n{", b" ", reader, writer)
+            target,
+            target.http_addresses,
+            SLOW // 2,
+            lambda reader, writer: _drip(_HEAD + b"\r\n{", b" ", reader, writer),
         ),
     )
 
@@ -67,11 +70,11 @@ async def _read_to_end(reader: asyncio.StreamReader, _writer: asyncio.StreamWrit
     await reader.read()
 
 
-async def open_sockets(ground: Ground) -> None:
+async def open_sockets(target: AttackTarget) -> None:
     """Open thousands of connections to every port, and send nothing."""
-    await _occupy(ground, (*ground.http_doors, *ground.peers), IDLE, _read_to_end)
+    await _occupy(target, (*target.http_addresses, *target.peers), IDLE, _read_to_end)
 
 
-async def stall_handshakes(ground: Ground) -> None:
+async def stall_handshakes(target: AttackTarget) -> None:
     """Send only the first bytes of a TLS handshake to the p2p ports."""
-    await _occupy(ground, ground.peers, STALLED, lambda reader, writer: _drip(_CLIENT_HELLO, b"", reader, writer))
+    await _occupy(target, target.peers, STALLED, lambda reader, writer: _drip(_CLIENT_HELLO, b"", reader, writer))

@@ -11,7 +11,7 @@ import orjson
 from chain.evm.transaction import GAS_LIMIT_MAX
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
-from cluster.chaos.attacks.ground import Ground
+from cluster.chaos.attacks.ground import AttackTarget
 from cluster.chaos.attacks.transactions import send_transactions
 
 LANES = 8
@@ -32,20 +32,20 @@ _BODIES = {  # each value: a piece of EVM code, and how many times the loop's bo
 PROGRAMS = tuple(bytes.fromhex("5b" + body * times + "5f56") for body, times in _BODIES.values())
 
 
-async def send_endless_contracts(ground: Ground) -> None:
+async def send_endless_contracts(target: AttackTarget) -> None:
     """Send contract creations from new accounts. Each one uses up a block's whole gas allowance for contracts."""
     numbers = count()
 
     def make() -> bytes:
         key, program = SigningKey(os.urandom(32)), PROGRAMS[next(numbers) % len(PROGRAMS)]
         return sign_transaction(
-            key, chain_id=ground.domain.chain_id, nonce=0, to=b"", gas_limit=GAS_LIMIT_MAX, data=program
+            key, chain_id=target.domain.chain_id, nonce=0, to=b"", gas_limit=GAS_LIMIT_MAX, data=program
         ).raw
 
-    await send_transactions(ground, make, batch=BATCH)
+    await send_transactions(target, make, batch=BATCH)
 
 
-async def call_endless_contracts(ground: Ground) -> None:
+async def call_endless_contracts(target: AttackTarget) -> None:
     """Call eth_call and eth_estimateGas with the endless loops in PROGRAMS."""
     bodies = [
         orjson.dumps(
@@ -55,5 +55,5 @@ async def call_endless_contracts(ground: Ground) -> None:
         for method in ("eth_call", "eth_estimateGas")
     ]
     numbers = count()
-    urls = tuple(door.url for door in ground.nodes)
-    await ground.post(urls, lambda: bodies[next(numbers) % len(bodies)], lanes=LANES)
+    urls = tuple(address.url for address in target.nodes)
+    await target.post(urls, lambda: bodies[next(numbers) % len(bodies)], lanes=LANES)

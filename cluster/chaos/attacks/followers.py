@@ -6,7 +6,7 @@ import os
 import aiohttp
 import orjson
 
-from cluster.chaos.attacks.ground import RETRY_S, Ground
+from cluster.chaos.attacks.ground import RETRY_S, AttackTarget
 from cluster.chaos.attacks.transactions import send_from_new_accounts
 
 SOCKETS = 40  # WebSockets to each validator
@@ -17,30 +17,30 @@ BATCH = 250
 _KINDS: tuple[list[object], ...] = (["newPendingTransactions", True], ["newHeads"], ["logs", {}])
 
 
-async def leave_subscriptions_unread(ground: Ground) -> None:
+async def leave_subscriptions_unread(target: AttackTarget) -> None:
     """Open WebSockets with many subscriptions each. Send transactions to trigger notifications, but read none."""
 
     async def one(url: str) -> None:
         while True:
             try:
-                async with ground.session(1) as session, session.ws_connect(url, max_msg_size=0) as socket:
+                async with target.session(1) as session, session.ws_connect(url, max_msg_size=0) as socket:
                     for number in range(SUBSCRIPTIONS):
                         call = {"jsonrpc": "2.0", "id": number, "method": "eth_subscribe", "params": _KINDS[number % 3]}
                         await socket.send_bytes(orjson.dumps(call))
-                        ground.sent["subscriptions"] += 1
+                        target.sent["subscriptions"] += 1
                     transport = socket.get_extra_info("transport")
                     if transport is not None:
                         transport.pause_reading()
                     await asyncio.sleep(UNREAD_S)
             except (OSError, aiohttp.ClientError, TimeoutError):
-                ground.sent["refused"] += 1
+                target.sent["refused"] += 1
             await asyncio.sleep(RETRY_S)
 
-    sockets = (one(node.url) for node in ground.nodes for _ in range(SOCKETS))
-    await asyncio.gather(send_from_new_accounts(ground), *sockets)
+    sockets = (one(node.url) for node in target.nodes for _ in range(SOCKETS))
+    await asyncio.gather(send_from_new_accounts(target), *sockets)
 
 
-async def leave_filters_unpolled(ground: Ground) -> None:
+async def leave_filters_unpolled(target: AttackTarget) -> None:
     """Create filters of every kind, as many as a validator allows, and never poll them."""
     query = {"fromBlock": "earliest", "address": ["0x" + os.urandom(20).hex() for _ in range(100)]}
     makers: list[tuple[str, list[object]]] = [
@@ -55,7 +55,7 @@ async def leave_filters_unpolled(ground: Ground) -> None:
     body = orjson.dumps(calls)
 
     def make() -> bytes:
-        ground.sent["filters"] += BATCH
+        target.sent["filters"] += BATCH
         return body
 
-    await ground.post(tuple(node.url for node in ground.nodes), make, lanes=LANES)
+    await target.post(tuple(node.url for node in target.nodes), make, lanes=LANES)

@@ -25,7 +25,7 @@ TIMEOUT_S = 30.0
 RETRY_S = 0.05
 
 
-class Door(NamedTuple):
+class ListenAddress(NamedTuple):
     """An address and a TCP port at which a process of the network listens."""
 
     host: str
@@ -38,16 +38,16 @@ class Door(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Ground:
+class AttackTarget:
     """The local network under attack. `observer` is the private key of an account that may connect as an observer.
 
     The constructor raises ClusterError if any address is not a loopback address.
     """
 
-    nodes: tuple[Door, ...]
-    peers: tuple[Door, ...]
-    gateway: Door
-    bootnodes: tuple[Door, ...]
+    nodes: tuple[ListenAddress, ...]
+    peers: tuple[ListenAddress, ...]
+    gateway: ListenAddress
+    bootnodes: tuple[ListenAddress, ...]
     gateway_account: str
     domain: Domain
     gas_max: int
@@ -55,27 +55,27 @@ class Ground:
     sent: Counter[str] = field(default_factory=Counter)
 
     def __post_init__(self) -> None:
-        for door in (*self.nodes, *self.peers, self.gateway, *self.bootnodes):
-            if not _is_loopback(door.host):
-                raise ClusterError(f"attacks may only go to loopback addresses, not to {door.host}:{door.port}")
+        for address in (*self.nodes, *self.peers, self.gateway, *self.bootnodes):
+            if not _is_loopback(address.host):
+                raise ClusterError(f"attacks may only go to loopback addresses, not to {address.host}:{address.port}")
 
     @property
-    def http_doors(self) -> tuple[Door, ...]:
+    def http_addresses(self) -> tuple[ListenAddress, ...]:
         """Every port that speaks HTTP."""
         return (self.gateway, *self.nodes, *self.bootnodes)
 
     async def open(
-        self, door: Door, *, tls: ssl.SSLContext | None = None
+        self, address: ListenAddress, *, tls: ssl.SSLContext | None = None
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Open a connection from an address that no honest client uses. Raises OSError."""
-        if door not in (*self.http_doors, *self.peers):
-            raise ClusterError(f"{door} is not a port of this network")
-        return await asyncio.open_connection(*door, ssl=tls, local_addr=stranger())
+        if address not in (*self.http_addresses, *self.peers):
+            raise ClusterError(f"{address} is not a port of this network")
+        return await asyncio.open_connection(*address, ssl=tls, local_addr=random_source_address())
 
     @contextlib.asynccontextmanager
     async def session(self, connections: int) -> AsyncIterator[aiohttp.ClientSession]:
         """Open an HTTP session. To keep traffic on this machine, it ignores proxies, and `post` ignores redirects."""
-        connector = aiohttp.TCPConnector(limit=connections, local_addr=stranger())
+        connector = aiohttp.TCPConnector(limit=connections, local_addr=random_source_address())
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
         async with aiohttp.ClientSession(connector=connector, timeout=timeout, trust_env=False) as session:
             yield session
@@ -118,22 +118,22 @@ def _has_many_addresses() -> bool:
     return True
 
 
-def stranger() -> tuple[str, int] | None:
+def random_source_address() -> tuple[str, int] | None:
     """A source address that no honest client uses, so that limits per address hit only the attackers."""
     if not _has_many_addresses():
         return None
     return f"127.66.{random.randrange(256)}.{random.randrange(1, 255)}", 0  # nosec B311 # not used for security
 
 
-def ground_of(network: Network, genesis: Genesis, observer: bytes) -> Ground:
+def attack_target_of(network: Network, genesis: Genesis, observer: bytes) -> AttackTarget:
     """The target for attacks on `network`, which must have a gateway."""
     nodes = network.of_kind("validator", "observer")
     (gateway, *_) = network.of_kind("gateway")
-    return Ground(
-        nodes=tuple(Door(node.host, node.port) for node in nodes),
-        peers=tuple(Door(node.host, node.p2p_port) for node in nodes),
-        gateway=Door(gateway.host, gateway.port),
-        bootnodes=tuple(Door(bootnode.host, bootnode.port) for bootnode in network.of_kind("bootnode")),
+    return AttackTarget(
+        nodes=tuple(ListenAddress(node.host, node.port) for node in nodes),
+        peers=tuple(ListenAddress(node.host, node.p2p_port) for node in nodes),
+        gateway=ListenAddress(gateway.host, gateway.port),
+        bootnodes=tuple(ListenAddress(bootnode.host, bootnode.port) for bootnode in network.of_kind("bootnode")),
         gateway_account=gateway.address,
         domain=domain_of(genesis),
         gas_max=usable_gas(genesis.gas_limit),

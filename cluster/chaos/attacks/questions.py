@@ -7,7 +7,7 @@ import orjson
 
 from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.ballots import pack_record
-from cluster.chaos.attacks.ground import Ground
+from cluster.chaos.attacks.ground import AttackTarget
 from light.records import cast_batch
 
 LANES = 16
@@ -24,52 +24,52 @@ def _call(method: str, *params: object, number: int = 1) -> dict[str, object]:
 _ALL_LOGS = _call("eth_getLogs", {"fromBlock": "earliest", "toBlock": "latest"})
 
 
-async def _ask(ground: Ground, *bodies: bytes) -> None:
+async def _ask(target: AttackTarget, *bodies: bytes) -> None:
     """Send these request bodies to the validators in turn, over and over, until cancelled."""
     numbers = iter(range(1 << 62))
-    await ground.post(
-        tuple(door.url for door in ground.nodes), lambda: bodies[next(numbers) % len(bodies)], lanes=LANES
+    await target.post(
+        tuple(address.url for address in target.nodes), lambda: bodies[next(numbers) % len(bodies)], lanes=LANES
     )
 
 
-async def ask_for_all_logs(ground: Ground) -> None:
+async def ask_for_all_logs(target: AttackTarget) -> None:
     """Search the whole chain with eth_getLogs: one request matches all event logs, the other matches none."""
     nowhere = {"fromBlock": "earliest", "toBlock": "latest", "topics": [["0x" + os.urandom(32).hex()] * 100]}
-    await _ask(ground, orjson.dumps(_ALL_LOGS), orjson.dumps(_call("eth_getLogs", nowhere)))
+    await _ask(target, orjson.dumps(_ALL_LOGS), orjson.dumps(_call("eth_getLogs", nowhere)))
 
 
-def _large_call(ground: Ground) -> dict[str, object]:
+def _large_call(target: AttackTarget) -> dict[str, object]:
     """An eth_call that casts thousands of ballots as the gateway. This works because eth_call needs no signature."""
     records = [pack_record(os.urandom(32), os.urandom(32), 0, b"\0") for _ in range(BALLOTS)]
     request = {
-        "from": ground.gateway_account,
+        "from": target.gateway_account,
         "to": "0x" + ELECTIONS.hex(),
         "data": "0x" + cast_batch(1, records).hex(),
     }
     return _call("eth_call", request, "latest")
 
 
-async def ask_for_large_calls(ground: Ground) -> None:
+async def ask_for_large_calls(target: AttackTarget) -> None:
     """Call eth_call and eth_estimateGas with whole batches of ballots."""
-    call = _large_call(ground)
-    await _ask(ground, orjson.dumps(call), orjson.dumps(call | {"method": "eth_estimateGas"}))
+    call = _large_call(target)
+    await _ask(target, orjson.dumps(call), orjson.dumps(call | {"method": "eth_estimateGas"}))
 
 
 def _proof(number: int = 1) -> dict[str, object]:
     return _call("eth_getProof", "0x" + ANCHORS.hex(), ["0x" + os.urandom(32).hex()] * SLOTS, "latest", number=number)
 
 
-async def ask_for_proofs(ground: Ground) -> None:
+async def ask_for_proofs(target: AttackTarget) -> None:
     """Call eth_getProof with the maximum number of slots, and ask the gateway to build trees with all their proofs."""
     tree = {"leaves": [os.urandom(16).hex() for _ in range(LEAVES)]}
-    url = f"{ground.gateway.url}/v1/merkle/build"
-    both = _ask(ground, orjson.dumps(_proof())), ground.post((url,), lambda: orjson.dumps(tree), lanes=LANES)
+    url = f"{target.gateway.url}/v1/merkle/build"
+    both = _ask(target, orjson.dumps(_proof())), target.post((url,), lambda: orjson.dumps(tree), lanes=LANES)
     await asyncio.gather(*both)
 
 
-async def ask_in_batches(ground: Ground) -> None:
+async def ask_in_batches(target: AttackTarget) -> None:
     """Send JSON-RPC batches that are full of the most expensive calls."""
     logs = orjson.dumps([_ALL_LOGS | {"id": number} for number in range(BATCH)])
     proofs = orjson.dumps([_proof(number) for number in range(100)])
     statistics = [_call("poa_getStatistics", "earliest", "latest", number=number) for number in range(BATCH)]
-    await _ask(ground, logs, proofs, orjson.dumps(statistics))
+    await _ask(target, logs, proofs, orjson.dumps(statistics))

@@ -11,7 +11,7 @@ import orjson
 from chain.contracts.addresses import ELECTIONS
 from chain.signing import SigningKey
 from chain.transaction import TRANSACTION_BYTES_MAX, TRANSACTION_GAS, intrinsic_gas_of, sign_transaction
-from cluster.chaos.attacks.ground import Ground
+from cluster.chaos.attacks.ground import AttackTarget
 from light.records import cast_batch
 
 BATCH = 250  # transactions per request
@@ -30,47 +30,47 @@ def _batch(raws: list[bytes]) -> bytes:
     return orjson.dumps(calls)
 
 
-async def send_transactions(ground: Ground, make: Callable[[], bytes], *, batch: int = BATCH) -> None:
+async def send_transactions(target: AttackTarget, make: Callable[[], bytes], *, batch: int = BATCH) -> None:
     """Submit transactions to the validators in turn, `batch` in each request."""
 
     def body() -> bytes:
-        ground.sent["transactions"] += batch
+        target.sent["transactions"] += batch
         return _batch([make() for _ in range(batch)])
 
-    await ground.post(tuple(door.url for door in ground.nodes), body, lanes=LANES)
+    await target.post(tuple(address.url for address in target.nodes), body, lanes=LANES)
 
 
-def _transfer(ground: Ground, key: SigningKey, nonce: int, gas: int = TRANSACTION_GAS) -> bytes:
-    return sign_transaction(key, chain_id=ground.domain.chain_id, nonce=nonce, to=key.address, gas_limit=gas).raw
+def _transfer(target: AttackTarget, key: SigningKey, nonce: int, gas: int = TRANSACTION_GAS) -> bytes:
+    return sign_transaction(key, chain_id=target.domain.chain_id, nonce=nonce, to=key.address, gas_limit=gas).raw
 
 
-async def send_future_nonces(ground: Ground) -> None:
+async def send_future_nonces(target: AttackTarget) -> None:
     """Transfers with nonce 1 from accounts that never send nonce 0."""
-    await send_transactions(ground, lambda: _transfer(ground, SigningKey(os.urandom(32)), 1))
+    await send_transactions(target, lambda: _transfer(target, SigningKey(os.urandom(32)), 1))
 
 
-async def send_from_new_accounts(ground: Ground) -> None:
+async def send_from_new_accounts(target: AttackTarget) -> None:
     """Valid transfers of 0 wei, each from a new account."""
-    await send_transactions(ground, lambda: _transfer(ground, SigningKey(os.urandom(32)), 0))
+    await send_transactions(target, lambda: _transfer(target, SigningKey(os.urandom(32)), 0))
 
 
-async def send_large_calldata(ground: Ground) -> None:
+async def send_large_calldata(target: AttackTarget) -> None:
     """Send transactions of the maximum size. Each holds a batch of ballots that its sender has no right to cast."""
     data = cast_batch(1, [os.urandom(CALLDATA_BYTES - 256)])
-    gas = min(ground.gas_max, 2 * intrinsic_gas_of(data))
+    gas = min(target.gas_max, 2 * intrinsic_gas_of(data))
 
     def make() -> bytes:
         key = SigningKey(os.urandom(32))
         return sign_transaction(
-            key, chain_id=ground.domain.chain_id, nonce=0, to=ELECTIONS, gas_limit=gas, data=data
+            key, chain_id=target.domain.chain_id, nonce=0, to=ELECTIONS, gas_limit=gas, data=data
         ).raw
 
-    await send_transactions(ground, make, batch=1)
+    await send_transactions(target, make, batch=1)
 
 
-async def send_greedy_gas(ground: Ground) -> None:
+async def send_greedy_gas(target: AttackTarget) -> None:
     """Valid transfers that each ask for the gas of a whole block and use 21,000 of it."""
-    gas = min(GREEDY_GAS, ground.gas_max)
+    gas = min(GREEDY_GAS, target.gas_max)
     state = [SigningKey(os.urandom(32)), 0]  # an account, and its next nonce
 
     def make() -> bytes:
@@ -80,18 +80,18 @@ async def send_greedy_gas(ground: Ground) -> None:
         assert isinstance(key, SigningKey)
         assert isinstance(nonce, int)
         state[1] = nonce + 1
-        return _transfer(ground, key, nonce, gas)
+        return _transfer(target, key, nonce, gas)
 
-    await send_transactions(ground, make)
+    await send_transactions(target, make)
 
 
-async def send_bad_signatures(ground: Ground) -> None:
+async def send_bad_signatures(target: AttackTarget) -> None:
     """Send transfers with a corrupted signature. Recovering the sender either fails or yields a random account."""
-    raw = _transfer(ground, SigningKey(os.urandom(32)), 0)
+    raw = _transfer(target, SigningKey(os.urandom(32)), 0)
     # The transaction ends with the signature values r and s. Each has a length byte followed by 32 bytes.
     at = len(raw) - 64
 
     def make() -> bytes:
         return raw[:at] + os.urandom(1 + 30) + raw[at + 31 :]
 
-    await send_transactions(ground, make)
+    await send_transactions(target, make)

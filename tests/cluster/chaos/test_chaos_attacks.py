@@ -7,7 +7,7 @@ import pytest
 
 from chain.genesis import Genesis
 from cluster.chaos.attacks.catalogue import ATTACKS, parse_attacks
-from cluster.chaos.attacks.ground import Ground, ground_of
+from cluster.chaos.attacks.ground import AttackTarget, attack_target_of
 from cluster.chaos.attacks.siege import Bout, ballot_waits
 from cluster.chaos.attacks.verdict import MEMORY_MAX, judge, violations
 from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, LoggedAnchor, LoggedBallot, Outcome
@@ -18,23 +18,23 @@ GENESIS = Genesis(chain_id=1, timestamp=1, validators=(b"\1" * 20,))
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "OPERATIONS.md"
 
 
-def ground(network: Network) -> Ground:
-    return ground_of(network, GENESIS, b"")
+def target(network: Network) -> AttackTarget:
+    return attack_target_of(network, GENESIS, b"")
 
 
 def test_attacks_stay_on_this_machine() -> None:
     network = local_network(3, Ports(), chain_id=1, dev=True, block_interval_ms=100)
-    assert len(ground(network).http_doors) == 5
+    assert len(target(network).http_addresses) == 5
     for position in range(len(network.processes)):
         for host in ("192.0.2.1", "example.org", "0.0.0.0"):
             processes = list(network.processes)
             processes[position] = replace(processes[position], host=host)
             with pytest.raises(ClusterError, match=f"only go to loopback addresses, not to {host}"):
-                ground(replace(network, processes=tuple(processes)))
+                target(replace(network, processes=tuple(processes)))
 
 
 async def test_no_door_but_the_networks_own_is_opened() -> None:
-    own = ground(local_network(3, Ports(), chain_id=1, dev=True, block_interval_ms=100))
+    own = target(local_network(3, Ports(), chain_id=1, dev=True, block_interval_ms=100))
     with pytest.raises(ClusterError, match="not a port of this network"):
         await own.open(own.gateway._replace(port=22))
 
