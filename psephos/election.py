@@ -16,7 +16,7 @@ from rich.console import Console
 from rich.markup import escape
 
 from chain.secret.archive import InvalidArchive, read_archive
-from chain.secret.audit import Audited, audit_election, check_ballots
+from chain.secret.audit import AuditResult, audit_election, check_ballots
 from chain.secret.ballot import BallotForm, EncryptedBallot
 from cluster.network import ClusterError
 from light.archives import Archives
@@ -134,7 +134,7 @@ def _show_fault(options: argparse.Namespace, fault: str) -> None:
         Console(file=sys.stdout, soft_wrap=True).print(f"[red]✗[/] Not valid: {escape(fault)}")
 
 
-def _show(options: argparse.Namespace, audited: Audited) -> None:
+def _show(options: argparse.Namespace, audited: AuditResult) -> None:
     question, counts = audited.election.question, audited.counts
     names = ["(blank)"] * question.blank + list(question.options)
     if options.json:

@@ -52,8 +52,8 @@ from chain.secret.trustees import (
     TrusteeGroup,
     check_decryption,
     check_factors,
+    decrypt_sums,
     decryption_document,
-    open_sums,
     parse_decryption,
 )
 
@@ -230,7 +230,7 @@ def _count(call: Call, id_: int, counts: tuple[int, ...]) -> tuple[object, ...]:
     parts = {number: parse_decryption(text) for number, text in read_decryptions(state, secret).items()}
     group = TrusteeGroup(key.threshold, key.key, trustees.share_keys(state, key))
     try:
-        opened = open_sums([group], parts, read_sums(state, secret))
+        opened = decrypt_sums([group], parts, read_sums(state, secret))
     except InvalidDecryption as error:
         raise ABI.revert("NotNow", id_, str(error)) from None
     if [multiply_base(count) for count in counts] != opened:

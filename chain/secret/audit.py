@@ -27,7 +27,7 @@ from chain.secret.trustees import (
     TrusteeGroup,
     check_decryption,
     common_key,
-    open_sums,
+    decrypt_sums,
     parse_decryption,
     read_trustees,
 )
@@ -36,7 +36,7 @@ CheckBallots = Callable[[BallotForm, Sequence[EncryptedBallot]], None]
 """A function that checks signatures and proofs of ballots, perhaps in several processes. Raises InvalidBallot."""
 
 
-class Audited(NamedTuple):
+class AuditResult(NamedTuple):
     """An election that passed every check.
 
     `counted` is the number of ballots in the sum. `counts` has one number per option, or is None if there is no result
@@ -62,7 +62,7 @@ def check_ballots(election: BallotForm, ballots: Iterable[EncryptedBallot], firs
             raise InvalidBallot(f"ballot {number}: {error}") from None
 
 
-def audit_election(events: Sequence[Event], check: CheckBallots = check_ballots) -> Audited:
+def audit_election(events: Sequence[Event], check: CheckBallots = check_ballots) -> AuditResult:
     """Verify an election from the events of its archive. Raises InvalidArchive at the first fault."""
     try:
         return _audit(events, check)
@@ -74,7 +74,7 @@ def audit_election(events: Sequence[Event], check: CheckBallots = check_ballots)
         raise InvalidArchive(f"the archive has a malformed record: {type(error).__name__}: {error}") from None
 
 
-def _audit(events: Sequence[Event], check: CheckBallots) -> Audited:
+def _audit(events: Sequence[Event], check: CheckBallots) -> AuditResult:
     _check_order([event.kind for event in events])
     election, groups, weights = _read_setup(events[0])
     texts = [event.texts[0] for event in events if event.kind == "Ballot"]
@@ -87,12 +87,12 @@ def _audit(events: Sequence[Event], check: CheckBallots) -> Audited:
         total_weight = sum(weights[credential] for credential in counted)
         _check_tally(by_kind["EncryptedTally"], sums, len(counted), total_weight)
     if "Result" not in by_kind:
-        return Audited(election, len(ballots), len(counted), None)
-    opened = _open(election, groups, sums, [event for event in events if event.kind == "PartialDecryption"])
+        return AuditResult(election, len(ballots), len(counted), None)
+    opened = _decrypt_sums(election, groups, sums, [event for event in events if event.kind == "PartialDecryption"])
     (counts,) = json.loads(by_kind["Result"].texts[0])["result"]
     if [multiply_base(_read_count(count)) for count in counts] != opened:
         raise InvalidArchive(f"the result {counts} does not match the decrypted sums")
-    return Audited(election, len(ballots), len(counted), tuple(counts))
+    return AuditResult(election, len(ballots), len(counted), tuple(counts))
 
 
 def _check_order(kinds: Sequence[str]) -> None:
@@ -167,7 +167,7 @@ def _check_tally(event: Event, sums: Sequence[Ciphertext], counted: int, total_w
         raise InvalidArchive(f"the encrypted tally is not the sum of the {counted} ballots that count")
 
 
-def _open(
+def _decrypt_sums(
     election: BallotForm, groups: Sequence[TrusteeGroup], sums: Sequence[Ciphertext], events: Sequence[Event]
 ) -> list[bytes]:
     shares = [share for group in groups for share in group.shares]
@@ -187,4 +187,4 @@ def _open(
             check_decryption(election, shares[owner - 1], sums, decryptions[owner])
         except InvalidDecryption as error:
             raise InvalidDecryption(f"trustee {owner}: {error}") from None
-    return open_sums(groups, decryptions, sums)
+    return decrypt_sums(groups, decryptions, sums)

@@ -202,11 +202,11 @@ def encrypt_with_commitments(
     randoms = [draw() for _ in marks]
     ciphertexts = tuple(encrypt(election.key, mark, random) for mark, random in zip(marks, randoms, strict=True))
     values = dict(enumerate(marks)) | {SUM: sum(marks[question.blank :])}
-    hidden = dict(enumerate(randoms)) | {SUM: sum(randoms[question.blank :])}
+    randomness = dict(enumerate(randoms)) | {SUM: sum(randoms[question.blank :])}
     public = multiply_base(credential)
     proofs, commitments = [], []
     for statement in _bound_statements(election, public, ciphertexts):
-        proof, made = _prove(election.key, statement, values, hidden, draw)
+        proof, made = _prove(election.key, statement, values, randomness, draw)
         proofs.append(proof)
         commitments += made
     unsigned = EncryptedBallot(public, ciphertexts, tuple(proofs), Proof(0, 0))
@@ -221,29 +221,29 @@ def encrypt(key: bytes, value: int, random: int) -> Ciphertext:
 
 
 def _prove(
-    key: bytes, statement: ProvenClaim, values: Mapping[int, int], hidden: Mapping[int, int], draw: Draw
+    key: bytes, statement: ProvenClaim, values: Mapping[int, int], randomness: Mapping[int, int], draw: Draw
 ) -> tuple[tuple[Proof, ...], list[bytes]]:
     """Prove that one branch is true, without showing which. Returns the proof and its commitments.
 
     The proofs of the other branches are simulated. The true branch's challenge is then chosen so that all challenges
     add up to the hash of the commitments.
 
-    `values` maps each ciphertext to the number that it encrypts, and `hidden` maps it to its randomness r.
+    `values` maps each ciphertext to the number that it encrypts, and `randomness` maps it to its randomness r.
     Knowing r is a shortcut that avoids multiplying the ciphertext. For a simulated challenge c and response z, the two
     commitments are (z + c r) G and (z + c r) Y + c d G, where d is the encrypted value minus the claimed value.
     """
     true = next(i for i, (which, value) in enumerate(statement.branches) if values[which] == value)
-    invented = [Proof(draw(), draw()) for _ in statement.branches]
+    simulated = [Proof(draw(), draw()) for _ in statement.branches]
     nonce = draw()
     commitments: list[bytes] = []
-    for i, ((which, value), (challenge, response)) in enumerate(zip(statement.branches, invented, strict=True)):
-        exponent = nonce if i == true else response + challenge * hidden[which]
+    for i, ((which, value), (challenge, response)) in enumerate(zip(statement.branches, simulated, strict=True)):
+        exponent = nonce if i == true else response + challenge * randomness[which]
         shift = 0 if i == true else challenge * (values[which] - value)
         commitments += [multiply_base(exponent), add(multiply(exponent, key), multiply_base(shift))]
     whole = hash_to_scalar(statement.prefix + ",".join(map(point_text, commitments)))
-    rest = (whole - sum(proof.challenge for i, proof in enumerate(invented) if i != true)) % ORDER
-    invented[true] = Proof(rest, (nonce - hidden[statement.branches[true][0]] * rest) % ORDER)
-    return tuple(invented), commitments
+    rest = (whole - sum(proof.challenge for i, proof in enumerate(simulated) if i != true)) % ORDER
+    simulated[true] = Proof(rest, (nonce - randomness[statement.branches[true][0]] * rest) % ORDER)
+    return tuple(simulated), commitments
 
 
 # --- a ballot's text ---------------------------------------------------------------------------------------------
@@ -287,13 +287,13 @@ def read_ballot(election: BallotForm, text: str) -> EncryptedBallot:
 
     Raises InvalidBallot. `check_signature` and `check_proofs` check the signature and the proofs.
     """
-    ballot = take_ballot(election, text)
+    ballot = read_ballot_leniently(election, text)
     if ballot_text(election, ballot) != text:
         raise InvalidBallot("the ballot is not in its canonical form (order of fields, spaces)")
     return ballot
 
 
-def take_ballot(election: BallotForm, text: str) -> EncryptedBallot:
+def read_ballot_leniently(election: BallotForm, text: str) -> EncryptedBallot:
     """Like `read_ballot`, but accept any whitespace and field order, because clients format their JSON differently.
 
     Raises InvalidBallot.
@@ -307,8 +307,8 @@ def take_ballot(election: BallotForm, text: str) -> EncryptedBallot:
         ballot = EncryptedBallot(
             read_point(document["credential"]),
             tuple(Ciphertext(read_point(one["alpha"]), read_point(one["beta"])) for one in answer["choices"]),
-            tuple(tuple(map(_take_proof, row)) for row in rows),
-            _take_proof(document["signature"]["proof"]),
+            tuple(tuple(map(_read_proof_leniently, row)) for row in rows),
+            _read_proof_leniently(document["signature"]["proof"]),
         )
     except (ValueError, KeyError, TypeError, RecursionError) as error:
         raise InvalidBallot(f"this is not a Belenios ballot: {type(error).__name__}: {error}") from None
@@ -319,7 +319,7 @@ def take_ballot(election: BallotForm, text: str) -> EncryptedBallot:
     return ballot
 
 
-def _take_proof(document: Any) -> Proof:
+def _read_proof_leniently(document: Any) -> Proof:
     return read_proof({name: document[name] for name in ("challenge", "response")})
 
 

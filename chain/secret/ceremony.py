@@ -107,7 +107,7 @@ def deal(secrets: Secrets, certificates: Sequence[str], draw: Draw) -> Dealing:
     """
     points = list(map(multiply_base, secrets.polynomial))
     shares = tuple(
-        _encrypt(_value(secrets.polynomial, number), key, _place(secrets.number, number), draw())
+        _encrypt(_evaluate_polynomial(secrets.polynomial, number), key, _place(secrets.number, number), draw())
         for number, key in enumerate(_encryption_keys(certificates, len(secrets.polynomial)), 1)
     )
     return Dealing(_signed(secrets, _points_message(points), draw), shares)
@@ -257,7 +257,7 @@ def _encryption_keys(certificates: Sequence[str], threshold: int) -> list[bytes]
     return [read_point(json.loads(document["message"])["encryption"]) for document in documents]
 
 
-def _value(polynomial: Sequence[int], number: int) -> int:
+def _evaluate_polynomial(polynomial: Sequence[int], number: int) -> int:
     value = 0
     for coefficient in reversed(polynomial):  # Horner's rule
         value = (value * number + coefficient) % ORDER

@@ -136,7 +136,7 @@ def split_integers(data: bytes, size: int) -> list[int]:
     return list(map(int.from_bytes, split(data[::-1], size)))[::-1]
 
 
-def packed_in(election: BallotForm, text: str) -> bytes | None:
+def decode_packed(election: BallotForm, text: str) -> bytes | None:
     """Decode a packed ballot from Base64; None if `text` is Belenios' JSON instead.
 
     Checks only the packed ballot's length. Raises InvalidBallot.

@@ -270,7 +270,7 @@ def parse_decryption(text: str) -> Decryption:
         return Decryption(tuple(map(read_point, factors)), tuple(map(read_proof, proofs)))
 
 
-def open_sums(
+def decrypt_sums(
     groups: Sequence[TrusteeGroup], decryptions: Mapping[int, Decryption], sums: Sequence[Ciphertext]
 ) -> list[bytes]:
     """Combine the partial decryptions of enough trustees. Returns each decrypted number n as n × generator.
@@ -282,11 +282,11 @@ def open_sums(
     first = 1
     for group in groups:
         numbers = range(first, first + len(group.shares))
-        there = [number for number in numbers if number in decryptions][: group.threshold]
-        if len(there) < group.threshold:
-            raise InvalidDecryption(f"{len(there)} trustees have decrypted, but {group.threshold} are needed")
-        for number in there:
-            weight = _lagrange(number - first + 1, [other - first + 1 for other in there])
+        present = [number for number in numbers if number in decryptions][: group.threshold]
+        if len(present) < group.threshold:
+            raise InvalidDecryption(f"{len(present)} trustees have decrypted, but {group.threshold} are needed")
+        for number in present:
+            weight = _lagrange(number - first + 1, [other - first + 1 for other in present])
             factors = decryptions[number].factors
             points = [subtract(point, multiply(weight, factor)) for point, factor in zip(points, factors, strict=True)]
         first += len(group.shares)
@@ -304,7 +304,7 @@ def check_counts(
     shares = [share for group in groups for share in group.shares]
     for number, decryption in decryptions.items():
         check_decryption(election, shares[number - 1], sums, decryption)
-    if open_sums(groups, decryptions, sums) != list(map(multiply_base, counts)):
+    if decrypt_sums(groups, decryptions, sums) != list(map(multiply_base, counts)):
         raise InvalidDecryption(f"the partial decryptions do not give the counts {list(counts)}")
 
 

@@ -10,11 +10,11 @@ from chain.contracts.elections import KIND_SECRET
 from chain.contracts.secrecy import known_election
 from chain.secret.ballot import BallotForm as Encryption
 from chain.secret.ballot import EncryptedBallot as SecretBallot
-from chain.secret.ballot import InvalidBallot, check_signature, derive_credential, take_ballot
+from chain.secret.ballot import InvalidBallot, check_signature, derive_credential, read_ballot_leniently
 from chain.secret.batch import check_all_packed
 from chain.secret.codes import public_credential
 from chain.secret.group import ORDER, multiply_base
-from chain.secret.packed import check_and_pack, encrypt_and_pack, packed_in, unpack_ballot
+from chain.secret.packed import check_and_pack, decode_packed, encrypt_and_pack, unpack_ballot
 from gateway.api.requests import VoteRequest
 from gateway.elections.nullifier import ElectionKey, InvalidId
 from gateway.elections.voters import Voters
@@ -96,7 +96,7 @@ async def secret_ballot(
         admit(nullifier)
         choices = _chosen(election.options, vote)
         content = await compute(_encrypt, encryption, credential, choices)
-    elif (packed := _packed_in(encryption, vote.encrypted_vote)) is None:
+    elif (packed := _decode_packed(encryption, vote.encrypted_vote)) is None:
         made = await compute(_read, encryption, code, vote.encrypted_vote)
         nullifier = made.credential
         await _check_listed(voters, election, secret, nullifier)
@@ -160,9 +160,9 @@ def _encrypt(encryption: Encryption, credential: int, choices: Sequence[int]) ->
         raise Problem(422, "choice-outside", f"{error}.") from None
 
 
-def _packed_in(encryption: Encryption, text: str) -> bytes | None:
+def _decode_packed(encryption: Encryption, text: str) -> bytes | None:
     try:
-        return packed_in(encryption, text)
+        return decode_packed(encryption, text)
     except InvalidBallot as error:
         raise _invalid(error) from None
 
@@ -188,7 +188,7 @@ def _wrong_credential() -> Problem:
 def _read(encryption: Encryption, code: str, text: str) -> SecretBallot:
     """Read a ballot that was encrypted elsewhere, and check that it is the voter's."""
     try:
-        made = take_ballot(encryption, text)
+        made = read_ballot_leniently(encryption, text)
         check_signature(encryption, made)
     except InvalidBallot as error:
         raise _invalid(error) from None

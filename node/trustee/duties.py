@@ -22,8 +22,8 @@ from chain.secret.trustees import (
     TrusteeGroup,
     count_of,
     decrypt,
+    decrypt_sums,
     decryption_document,
-    open_sums,
     parse_decryption,
     prove_factors,
 )
@@ -158,7 +158,7 @@ def _count(
     if len(said) < key.threshold:
         return None
     group = TrusteeGroup(key.threshold, key.key, trustees.share_keys(state, key))
-    opened = open_sums([group], {number: parse_decryption(text) for number, text in said.items()}, sums)
+    opened = decrypt_sums([group], {number: parse_decryption(text) for number, text in said.items()}, sums)
     counts = [count_of(point, ballots) for point in opened]
     if None in counts:  # this can happen only if a quorum of validators accepted false proofs
         return None

@@ -24,10 +24,10 @@ from chain.secret.ballot import (
     derive_credential,
     encrypt_ballot,
     read_ballot,
+    read_ballot_leniently,
     read_election,
-    take_ballot,
 )
-from chain.secret.packed import check_and_pack, check_packed, packed_in, shape_of, unpack_ballot
+from chain.secret.packed import check_and_pack, check_packed, decode_packed, shape_of, unpack_ballot
 from chain.secret.trustees import (
     Decryption,
     InvalidDecryption,
@@ -39,8 +39,8 @@ from chain.secret.trustees import (
     common_key,
     count_of,
     decrypt,
+    decrypt_sums,
     decryption_document,
-    open_sums,
     parse_decryption,
     prove_factors,
     read_trustees,
@@ -122,7 +122,7 @@ def test_the_sum_of_any_ballots_decrypts_to_their_count(made: tuple[BallotForm, 
     for number, part in parts.items():
         check_decryption(found, publics[number], sums, part)
     trustees = [TrusteeGroup(2, found.key, tuple(publics.values()))]
-    assert [count_of(point, len(votes)) for point in open_sums(trustees, parts, sums)] == expected
+    assert [count_of(point, len(votes)) for point in decrypt_sums(trustees, parts, sums)] == expected
     check_counts(found, trustees, sums, parts, expected)
     with pytest.raises(InvalidDecryption, match="do not give the counts"):
         check_counts(found, trustees, sums, parts, [expected[0] + 1, *expected[1:]])
@@ -159,7 +159,7 @@ def test_encrypters_may_write_a_ballots_json_as_they_like() -> None:
         json.dumps(reversed_fields(document)),
         text.replace("/", "\\/"),
     ):
-        assert take_ballot(found, written) == ballot
+        assert read_ballot_leniently(found, written) == ballot
         with pytest.raises(InvalidBallot):  # `read_ballot` is for archives, and accepts only canonical JSON
             read_ballot(found, written)
 
@@ -181,7 +181,7 @@ def test_an_encrypter_is_told_what_it_does_wrong(change: dict[str, Any], fault: 
     if "signature" in change:
         change = {"signature": document["signature"] | change["signature"]}
     with pytest.raises(InvalidBallot, match=fault):
-        take_ballot(found, json.dumps(document | change))
+        read_ballot_leniently(found, json.dumps(document | change))
 
 
 def test_an_encrypter_may_send_the_packed_form_in_base64() -> None:
@@ -189,11 +189,11 @@ def test_an_encrypter_may_send_the_packed_form_in_base64() -> None:
     ballot = encrypt_ballot(found, 5, [1], draws(1))
     packed = check_and_pack(found, ballot)
     written = base64.b64encode(packed).decode()
-    assert packed_in(found, written + "\n") == packed
-    assert packed_in(found, "\ufeff" + ballot_text(found, ballot)) is None
+    assert decode_packed(found, written + "\n") == packed
+    assert decode_packed(found, "\ufeff" + ballot_text(found, ballot)) is None
     for bad, fault in ((written[:-4], "bytes, expected"), (written[1:], "in Base64"), ("é", "in Base64")):
         with pytest.raises(InvalidBallot, match=fault):
-            packed_in(found, bad)
+            decode_packed(found, bad)
 
 
 def test_a_ballot_counts_in_its_own_election_and_for_its_own_voter_alone() -> None:
@@ -249,10 +249,10 @@ def test_a_ceremony_makes_a_key_whose_shares_decrypt(count: int, threshold: int)
     sums = list(encrypt_ballot(found, 5, [1], draw).ciphertexts)
     enough = range(count - threshold + 1, count + 1)
     parts = {n: decrypt(found, shares[n - 1], groups[0].shares[n - 1], sums, draw) for n in enough}
-    assert [count_of(point, 1) for point in open_sums(groups, parts, sums)] == [0, 1, 0]
+    assert [count_of(point, 1) for point in decrypt_sums(groups, parts, sums)] == [0, 1, 0]
     del parts[count]
     with pytest.raises(InvalidDecryption):
-        open_sums(groups, parts, sums)
+        decrypt_sums(groups, parts, sums)
 
 
 def test_a_hollow_proof_of_decryption_is_found_by_the_second_one() -> None:

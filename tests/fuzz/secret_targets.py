@@ -14,8 +14,8 @@ from chain.secret.ballot import (
     ballot_text,
     check_proofs,
     check_signature,
+    read_ballot_leniently,
     read_election,
-    take_ballot,
 )
 from chain.secret.packed import check_packed, unpack_ballot
 from chain.secret.trustees import InvalidDecryption, InvalidTrustees, parse_decryption, read_trustees
@@ -54,7 +54,7 @@ def check_ballots(data: bytes) -> None:
     text = data.decode(errors="replace")
     for election, case in _vectors():
         try:
-            ballot = take_ballot(election, text)
+            ballot = read_ballot_leniently(election, text)
             check_signature(election, ballot)
             check_proofs(election, ballot)
         except InvalidBallot:
