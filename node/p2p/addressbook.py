@@ -12,13 +12,13 @@ PEERS_MAX = 1024
 FORMAT_VERSION = 1
 
 
-class ForeignBook(ValueError):
+class InvalidAddressBook(ValueError):
     """A stored address book belongs to another network, has another format, or is damaged."""
 
 
 @dataclass(slots=True)
 class _Entry:
-    heard: str = ""  # the endpoint that the authenticated peer gave in its hello
+    hello_endpoint: str = ""  # the endpoint that the authenticated peer gave in its hello
     record: PeerRecord | None = None
 
 
@@ -41,9 +41,9 @@ class AddressBook:
     def learn_endpoint(self, address: bytes, endpoint: str) -> bool:
         """Keep the endpoint that a peer gave in its hello. Returns whether it is new."""
         entry = self._entry(address)
-        if entry is None or not endpoint or entry.heard == endpoint:
+        if entry is None or not endpoint or entry.hello_endpoint == endpoint:
             return False
-        entry.heard = endpoint
+        entry.hello_endpoint = endpoint
         return True
 
     def _entry(self, address: bytes) -> _Entry | None:
@@ -57,7 +57,9 @@ class AddressBook:
         entry = self._entries.get(address)
         if entry is None:
             return ()
-        known = ((entry.heard,) if entry.heard else ()) + (entry.record.endpoints if entry.record else ())
+        known = ((entry.hello_endpoint,) if entry.hello_endpoint else ()) + (
+            entry.record.endpoints if entry.record else ()
+        )
         return tuple(dict.fromkeys(known))
 
     def addresses(self) -> set[bytes]:
@@ -72,7 +74,7 @@ class AddressBook:
             "peers": [
                 {
                     "address": "0x" + address.hex(),
-                    "endpoint": entry.heard,
+                    "endpoint": entry.hello_endpoint,
                     "record": record_document(entry.record) if entry.record else None,
                 }
                 for address, entry in sorted(self._entries.items())
@@ -80,20 +82,20 @@ class AddressBook:
         }
 
     def load(self, document: object) -> None:
-        """Load a saved address book. Raises ForeignBook at the first damaged entry, but keeps the earlier entries."""
+        """Load a saved address book. Raises InvalidAddressBook at the first damaged entry, but keeps earlier ones."""
         if not isinstance(document, Mapping) or document.get("version") != FORMAT_VERSION:
-            raise ForeignBook(f"expected an address book of version {FORMAT_VERSION}")
+            raise InvalidAddressBook(f"expected an address book of version {FORMAT_VERSION}")
         genesis_hash = "0x" + self._domain.genesis_hash.hex()
         if document.get("genesisHash") != genesis_hash:
-            raise ForeignBook(f"genesisHash is {document.get('genesisHash')!r}, expected {genesis_hash}")
+            raise InvalidAddressBook(f"genesisHash is {document.get('genesisHash')!r}, expected {genesis_hash}")
         peers = document.get("peers")
         if not isinstance(peers, list) or len(peers) > PEERS_MAX:
-            raise ForeignBook(f"peers: expected a list of at most {PEERS_MAX}")
+            raise InvalidAddressBook(f"peers: expected a list of at most {PEERS_MAX}")
         for peer in peers:
             try:
                 self._load_peer(peer)
             except (PeerError, KeyError, TypeError, ValueError) as error:
-                raise ForeignBook(f"a peer's entry is damaged: {error}") from None
+                raise InvalidAddressBook(f"a peer's entry is damaged: {error}") from None
 
     def _load_peer(self, peer: Mapping[str, object]) -> None:
         address, endpoint = bytes.fromhex(str(peer["address"])[2:]), str(peer["endpoint"])

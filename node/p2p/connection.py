@@ -62,7 +62,7 @@ class PeerConnection(asyncio.Protocol):
         self._host = host
         self.dialled = dialled
         self.identity: PeerIdentity | None = None
-        self.settled: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self.open_result: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """True once the session has opened, False if the connection ended before that."""
         self._is_over = False
         self.bytes_received = 0
@@ -72,7 +72,7 @@ class PeerConnection(asyncio.Protocol):
         self._session: Session | None = None
         self._outbox = Outbox(lane_bytes_max=host.policy.lane_bytes_max, lane_frames_max=host.policy.lane_frames_max)
         self._flush_is_due = False
-        self._resting = False
+        self._is_reading_paused = False
         self._blocked_at_ms: int | None = None  # when the write buffer became full; None while it has room
 
     # Methods that asyncio calls
@@ -109,8 +109,8 @@ class PeerConnection(asyncio.Protocol):
             if incoming.opened:
                 self._connected_at_s = int(time.time())
                 self._host.opened(self)
-                if not self.settled.done():
-                    self.settled.set_result(not self.is_over())
+                if not self.open_result.done():
+                    self.open_result.set_result(not self.is_over())
             if incoming.answer:
                 self._queue(incoming.answer, urgent=True)
             for kind, payload in incoming.messages:
@@ -151,8 +151,8 @@ class PeerConnection(asyncio.Protocol):
         self._is_over = True
         if self._transport is not None:
             self._transport.abort()
-        if not self.settled.done():
-            self.settled.set_result(False)
+        if not self.open_result.done():
+            self.open_result.set_result(False)
         self._host.ended(self, reason)
 
     def send_frame(self, frame: bytes, kind: FrameKind) -> bool:
@@ -224,13 +224,13 @@ class PeerConnection(asyncio.Protocol):
 
     def _pause_reading(self, wait_ms: int) -> None:
         """Stop reading for `wait_ms`, so that TCP back-pressure slows the peer down."""
-        if self._transport is None or self.is_over() or self._resting:
+        if self._transport is None or self.is_over() or self._is_reading_paused:
             return
-        self._resting = True
+        self._is_reading_paused = True
         self._transport.pause_reading()
         asyncio.get_running_loop().call_later(wait_ms / 1000, self._resume_reading)
 
     def _resume_reading(self) -> None:
-        self._resting = False
+        self._is_reading_paused = False
         if self._transport is not None and not self.is_over() and not self._transport.is_closing():
             self._transport.resume_reading()

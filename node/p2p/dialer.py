@@ -42,7 +42,7 @@ class Dialer:
         self._is_wanted = is_wanted
         self._peers_file = peers_file
         self._book = AddressBook(domain)
-        self._book_has_news = False
+        self._book_is_dirty = False
         self._saving: asyncio.Task[None] | None = None
         self._plan = DialPlan(policy.dial)
         self._attempts: set[asyncio.Task[None]] = set()
@@ -59,20 +59,20 @@ class Dialer:
         await asyncio.gather(*self._attempts, return_exceptions=True)
         if self._saving is not None:
             await self._saving
-        if self._book_has_news:
+        if self._book_is_dirty:
             await self._save()
 
     def learn_record(self, record: PeerRecord) -> None:
         """Add a verified peer record to the address book, unless `is_wanted` rejects that peer."""
         if self._is_wanted(record.address) and self._book.learn_record(record):
-            self._book_has_news = True
-            self._plan.hurry(record.address, now_ms=monotonic_ms())
+            self._book_is_dirty = True
+            self._plan.reset_backoff(record.address, now_ms=monotonic_ms())
 
     def opened(self, peer: bytes, endpoint: str) -> None:
         """Record an open session, whichever side dialled. The peer says that it can be dialled at `endpoint`."""
         self._plan.opened(peer, now_ms=monotonic_ms())
         if self._book.learn_endpoint(peer, endpoint):
-            self._book_has_news = True
+            self._book_is_dirty = True
 
     def closed(self, peer: bytes) -> None:
         """Record that the session with a peer has ended, so that the peer can be dialled again."""
@@ -87,7 +87,7 @@ class Dialer:
             task = asyncio.create_task(self._dial(peer, endpoints[attempt % len(endpoints)]))
             self._attempts.add(task)
             task.add_done_callback(self._attempts.discard)
-        if self._book_has_news and (self._saving is None or self._saving.done()):
+        if self._book_is_dirty and (self._saving is None or self._saving.done()):
             self._saving = asyncio.create_task(self._save())
 
     async def _dial(self, peer: bytes, text: str) -> None:
@@ -102,17 +102,17 @@ class Dialer:
                     ssl=self._credentials().client,
                     server_hostname="",
                 )
-            is_open = await connection.settled
+            is_open = await connection.open_result
         except (OSError, ValueError) as error:  # ValueError: a host name that cannot be encoded
             _log.debug("cannot reach 0x%s at %s: %s", peer.hex(), text, error)
             is_open = False
         if is_open:
-            self._plan.ended(peer)
+            self._plan.succeeded(peer)
         else:
             self._plan.failed(peer, now_ms=monotonic_ms(), jitter=random.random())  # nosec B311 # only jitter
 
     async def _save(self) -> None:
-        self._book_has_news = False
+        self._book_is_dirty = False
         if self._peers_file is None:
             return
         try:

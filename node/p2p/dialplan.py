@@ -41,7 +41,7 @@ class DialPlan:
         for peer in self._targets.keys() - peers:
             del self._targets[peer]
 
-    def hurry(self, peer: bytes, *, now_ms: int) -> None:
+    def reset_backoff(self, peer: bytes, *, now_ms: int) -> None:
         """Forget the peer's failures, since it has a new endpoint."""
         target = self._targets.get(peer)
         if target is not None:
@@ -51,7 +51,7 @@ class DialPlan:
     def take_due(self, *, now_ms: int) -> list[tuple[bytes, int]]:
         """Return (peer, attempt number) for each peer to dial now. Callers use the number to rotate through endpoints.
 
-        A peer is not returned again until `failed` or `ended` is called for it.
+        A peer is not returned again until `failed` or `succeeded` is called for it.
         """
         due: list[tuple[bytes, int]] = []
         for peer, target in self._targets.items():
@@ -84,7 +84,7 @@ class DialPlan:
         target.failures = 1 if steady else target.failures + 1
         target.due_ms = now_ms + self._delay_ms(target.failures, jitter)
 
-    def ended(self, peer: bytes) -> None:
+    def succeeded(self, peer: bytes) -> None:
         """Record that an attempt to connect has succeeded."""
         target = self._targets.get(peer)
         if target is not None:

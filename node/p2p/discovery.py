@@ -55,7 +55,7 @@ class Discovery:
         self._endpoint = ""
         self._record: PeerRecord | None = None
         self._delay_ms = policy.announce_first_ms
-        self._hurry = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._failing: set[str] = set()
         self._announced: set[str] = set()  # the bootnodes that have accepted a record from this process
         self._task: asyncio.Task[None] | None = None
@@ -72,22 +72,22 @@ class Discovery:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
 
-    def hurry(self) -> None:
+    def wake(self) -> None:
         """Query the bootnodes again soon, because a peer has disconnected and may return at another endpoint."""
         self._delay_ms = self._policy.announce_first_ms
-        self._hurry.set()
+        self._wakeup.set()
 
     async def _run(self) -> None:
         timeout = aiohttp.ClientTimeout(total=self._policy.bootnode_ms_max / 1000)
         async with aiohttp.ClientSession(timeout=timeout) as client:
             while True:
-                self._hurry.clear()
+                self._wakeup.clear()
                 await asyncio.gather(*(self._ask(client, url) for url in self._bootnodes))
                 delay_s = self._delay_ms * (0.5 + 0.5 * random.random()) / 1000  # nosec B311 # jitter only
                 self._delay_ms = min(self._delay_ms * 2, self._policy.announce_cap_ms)
                 try:
                     async with asyncio.timeout(delay_s):  # Python 3.11's wait_for can swallow a cancellation
-                        await self._hurry.wait()
+                        await self._wakeup.wait()
                 except TimeoutError:
                     continue
                 await asyncio.sleep(self._delay_ms / 1000)

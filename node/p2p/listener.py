@@ -23,12 +23,12 @@ class PeerListener:
         bind: tuple[str, int],
         policy: NetworkPolicy,
         credentials: Callable[[], Credentials],
-        greet: Callable[[], PeerConnection],
+        make_connection: Callable[[], PeerConnection],
     ) -> None:
         self._bind = bind
         self._policy = policy
         self._credentials = credentials
-        self._greet = greet
+        self._make_connection = make_connection
         self._socket: socket.socket | None = None
         self.port = bind[1]
         """The listening TCP port. If it is 0, `start` replaces it with the port that the system chose."""
@@ -82,14 +82,14 @@ class PeerListener:
             self.refused(f"too many handshakes in progress ({len(self._handshakes)})")
             return
         accepted.setblocking(False)
-        task = asyncio.create_task(self._shake_hands(accepted))
+        task = asyncio.create_task(self._handshake(accepted))
         self._handshakes.add(task)
         task.add_done_callback(self._handshakes.discard)
 
-    async def _shake_hands(self, accepted: socket.socket) -> None:
+    async def _handshake(self, accepted: socket.socket) -> None:
         try:
             await asyncio.get_running_loop().connect_accepted_socket(
-                self._greet,
+                self._make_connection,
                 accepted,
                 ssl=self._credentials().server,
                 ssl_handshake_timeout=self._policy.handshake_ms_max / 1000,

@@ -29,7 +29,7 @@ from serving.endpoint import Endpoint, is_wildcard
 
 STOP_S_MAX = 2.0
 STOPPING = "we are stopping"
-SPARE = "these two nodes already have another connection"
+DUPLICATE = "these two nodes already have another connection"
 TWIN = "another process with the same key is already connected and responsive"
 TWIN_S = 60  # how long a twin (a second process with the same key) is reported after it was last seen
 _log = logging.getLogger(__name__)
@@ -89,7 +89,7 @@ class PeerNetwork:
         # For each address, the monotonic time (s) at which a second process with the same key was last refused.
         self._twins: dict[bytes, float] = {}
         # Events not yet emitted. They go out in the next pass of the event loop, or before the next Connected event.
-        self._gone: list[Disconnected] = []
+        self._pending_disconnects: list[Disconnected] = []
         self._ticking: asyncio.Task[None] | None = None
         self._running = False
         self._listener = PeerListener(
@@ -199,7 +199,7 @@ class PeerNetwork:
                 is_twin = connection.identity != existing.identity
                 if is_twin:
                     self._twins[peer] = time.monotonic()
-                connection.end(TWIN if is_twin else SPARE)
+                connection.end(TWIN if is_twin else DUPLICATE)
                 return
             existing.end("replaced by another connection between these two nodes")
         self._peers[peer] = connection
@@ -238,7 +238,7 @@ class PeerNetwork:
         """Forget a connection. If it was the peer's active session, emit a Disconnected event."""
         peer = connection.identity.address if connection.identity else connection.dialled
         if peer is None or self._peers.get(peer) is not connection:
-            if connection.dialled is None and reason not in (STOPPING, SPARE):
+            if connection.dialled is None and reason not in (STOPPING, DUPLICATE):
                 self._listener.refused(reason)
             else:
                 _log.debug("a connection ended unused: %s", reason)
@@ -247,9 +247,9 @@ class PeerNetwork:
         if not self._running:
             return
         self._dialer.closed(peer)
-        self._discovery.hurry()
+        self._discovery.wake()
         _log.info("disconnected from 0x%s: %s", peer.hex(), reason)
-        self._gone.append(Disconnected(peer, reason))
+        self._pending_disconnects.append(Disconnected(peer, reason))
         asyncio.get_running_loop().call_soon(self._emit_disconnects)
 
     def released(self, connection: PeerConnection) -> None:
@@ -263,7 +263,7 @@ class PeerNetwork:
             self._on_event(event)
 
     def _emit_disconnects(self) -> None:
-        gone, self._gone = self._gone, []
+        gone, self._pending_disconnects = self._pending_disconnects, []
         for event in gone:
             self._emit(event)
 
@@ -293,4 +293,4 @@ class PeerNetwork:
 
 
 def _waits_for_hello(connection: PeerConnection, address: bytes) -> bool:
-    return not connection.is_over() and not connection.settled.done() and connection.has_address(address)
+    return not connection.is_over() and not connection.open_result.done() and connection.has_address(address)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import orjson
 
-from node.p2p.addressbook import AddressBook, ForeignBook
+from node.p2p.addressbook import AddressBook, InvalidAddressBook
 from serving.files import write_atomically
 
 FILE_BYTES_MAX = 8 * 1024 * 1024
@@ -16,11 +16,11 @@ def load_peers(path: Path, book: AddressBook) -> None:
     """Load the peers file into `book`. A missing or damaged file is not an error, since it holds only hints."""
     try:
         if path.stat().st_size > FILE_BYTES_MAX:
-            raise ForeignBook(f"larger than {FILE_BYTES_MAX} bytes")
+            raise InvalidAddressBook(f"larger than {FILE_BYTES_MAX} bytes")
         book.load(orjson.loads(path.read_bytes()))
     except FileNotFoundError:
         return
-    except (OSError, orjson.JSONDecodeError, ForeignBook) as error:
+    except (OSError, orjson.JSONDecodeError, InvalidAddressBook) as error:
         _log.warning("%s cannot be used, so peers will be discovered again: %s", path, error)
 
 

@@ -42,7 +42,7 @@ def test_peer_is_not_dialled_while_connected_or_being_dialled() -> None:
     assert plan.take_due(now_ms=0) == [(PEER, 0)]
     assert plan.take_due(now_ms=100_000) == []
     plan.opened(PEER, now_ms=100_000)
-    plan.ended(PEER)
+    plan.succeeded(PEER)
     assert plan.take_due(now_ms=200_000) == []
     plan.closed(PEER, now_ms=200_000, jitter=1.0)
     assert plan.take_due(now_ms=200_099) == []
@@ -71,7 +71,7 @@ def test_short_sessions_count_as_failures() -> None:
 def test_reset_backoff_makes_a_peer_due_immediately() -> None:
     plan = plan_of()
     failures(plan, 8, jitter=1.0)
-    plan.hurry(PEER, now_ms=0)
+    plan.reset_backoff(PEER, now_ms=0)
     assert plan.take_due(now_ms=0) == [(PEER, 8)]
 
 
@@ -79,14 +79,14 @@ def test_unwanted_peer_is_forgotten() -> None:
     plan = plan_of(PEER, b"\x02" * 20)
     plan.want({b"\x02" * 20}, now_ms=0)
     assert plan.take_due(now_ms=0) == [(b"\x02" * 20, 0)]
-    plan.ended(PEER)
+    plan.succeeded(PEER)
     plan.failed(PEER, now_ms=0, jitter=0)
     plan.closed(PEER, now_ms=0, jitter=0)
     plan.opened(PEER, now_ms=0)
     assert plan.take_due(now_ms=10_000) == []
 
 
-steps = st.lists(st.tuples(st.sampled_from(["dial", "fail", "open", "end", "close", "hurry"]), st.integers(0, 6_000)))
+steps = st.lists(st.tuples(st.sampled_from(["dial", "fail", "open", "end", "close", "reset"]), st.integers(0, 6_000)))
 
 
 @given(steps)
@@ -106,11 +106,11 @@ def test_a_wanted_peer_is_always_due_within_the_cap(order: list[tuple[str, int]]
             plan.opened(PEER, now_ms=now_ms)
             is_open = True
         elif step == "end" and is_busy:
-            plan.ended(PEER)
+            plan.succeeded(PEER)
             is_busy = False
         elif step == "close" and is_open:
             plan.closed(PEER, now_ms=now_ms, jitter=0.5)
             is_open = False
-        elif step == "hurry":
-            plan.hurry(PEER, now_ms=now_ms)
+        elif step == "reset":
+            plan.reset_backoff(PEER, now_ms=now_ms)
     assert bool(plan.take_due(now_ms=now_ms + POLICY.cap_ms)) is not (is_busy or is_open)

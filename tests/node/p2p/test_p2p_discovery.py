@@ -220,7 +220,7 @@ async def flood(_request: web.Request) -> web.StreamResponse:
 
 
 async def test_discovery_stops_even_if_woken_at_the_same_time(peer_group: PeerGroup) -> None:
-    """`stop` must cancel the discovery task even if `hurry` wakes that task in the same pass of the event loop."""
+    """`stop` must cancel the discovery task even if `wake` wakes that task in the same pass of the event loop."""
 
     async def answer(_request: web.Request) -> web.Response:
         return web.json_response({"records": []})
@@ -230,7 +230,7 @@ async def test_discovery_stops_even_if_woken_at_the_same_time(peer_group: PeerGr
         discovery = node.network._discovery
         await until(lambda: discovery._record is not None)
         await asyncio.sleep(0.1)  # lets the first poll finish, so that the discovery task is sleeping
-        discovery.hurry()
+        discovery.wake()
         async with asyncio.timeout(5):
             await discovery.stop()
 

@@ -21,7 +21,7 @@ from chain.domain import Domain
 from chain.signing import recover
 from merkle import rlp
 from merkle.keccak import keccak256
-from node.p2p.addressbook import PEERS_MAX, AddressBook, ForeignBook
+from node.p2p.addressbook import PEERS_MAX, AddressBook, InvalidAddressBook
 from serving.endpoint import Endpoint
 from tests.support.peers import DOMAIN, key_of
 
@@ -256,6 +256,6 @@ def test_a_foreign_or_forged_book_is_refused() -> None:
         good | {"peers": [entry | {"endpoint": "nowhere"}]},
         good | {"peers": [entry | {"record": forged}]},
     ):
-        with pytest.raises(ForeignBook):
+        with pytest.raises(InvalidAddressBook):
             book.load(document)
     assert book.addresses() == set()
