@@ -313,7 +313,7 @@ class Anchorage:
         denials = 0
         while denials < DENIALS_MAX:
             try:
-                standing = await self._core.chain.anchor(batch_id, sure=True)
+                standing = await self._core.chain.anchor(batch_id, by_quorum=True)
                 denials += standing is None
             except NoValidator:
                 standing = None

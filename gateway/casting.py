@@ -96,7 +96,7 @@ async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
 async def _find_on_chain(core: Core, ballot: Ballot) -> ChainRecord | None:
     try:
         async with core.late_lookup_slots:
-            return await core.chain.ballot(ballot.election, nullifier=ballot.nullifier, sure=True)
+            return await core.chain.ballot(ballot.election, nullifier=ballot.nullifier, by_quorum=True)
     except NoValidator as error:
         detail = f"The election has ended, and no validator can confirm whether this ballot was recorded: {error}."
         raise Problem(503, "no-validator", detail) from None

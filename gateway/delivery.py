@@ -375,7 +375,7 @@ class Delivery:
 
     async def _find_anchor(self, item: Item, anchor: Anchor) -> None:
         """Check a validator's claim that a batch is anchored already; then settle, reject or retry the anchor."""
-        on_chain = await self._retry_query(lambda: self._chain.anchor(anchor.batch_id, sure=True))
+        on_chain = await self._retry_query(lambda: self._chain.anchor(anchor.batch_id, by_quorum=True))
         if on_chain is None:
             self._back_off(item, "one validator says that the batch is anchored, but a quorum says that it is not")
         elif (difference := anchor_difference(on_chain.record, anchor)) is not None:
@@ -403,7 +403,7 @@ class Delivery:
 
     async def _settle_or_reject(self, item: Item, ballot: Ballot, reason: str) -> None:
         """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
-        ask = partial(self._chain.ballot, ballot.election, nullifier=ballot.nullifier, sure=True)
+        ask = partial(self._chain.ballot, ballot.election, nullifier=ballot.nullifier, by_quorum=True)
         on_chain = await self._retry_query(ask)
         if on_chain is None or not isinstance(on_chain.record, Ballot):
             self._reject(item, reason)
@@ -425,7 +425,7 @@ class Delivery:
         data: bytes | None = None
         for _ in range(ATTEMPTS_MAX):
             try:
-                data = await self._chain.refusal(self._address, parcel.to, parcel.data, height)
+                data = await self._chain.revert_data(self._address, parcel.to, parcel.data, height)
                 break
             except NoValidator as fault:
                 log.debug("asking again: %s", fault)

@@ -73,7 +73,7 @@ class Archives:
             return archive
 
     async def _write(self, election: ElectionDefinition, secret: Secrecy, is_over: bool) -> Archive:
-        found = await self._chain.proven(lambda slots: read_secret(slots, election.id))
+        found = await self._chain.read_storage(lambda slots: read_secret(slots, election.id))
         if found is None:
             raise NoValidator(f"election {election.id} is not secret at the verified head")
         encryption = known_election(secret.text)
@@ -84,7 +84,7 @@ class Archives:
             return await asyncio.to_thread(_write_file, election.closes_at, iter([setup]))
         with tempfile.TemporaryFile() as contents:
             cast = await self._copy_ballots(election.id, contents)
-            sums, decryptions = await self._chain.proven(
+            sums, decryptions = await self._chain.read_storage(
                 lambda slots: (read_sums(slots, found), read_decryptions(slots, found))
             )
             setup = setup_event(secret.text, trustees, listed if found.has_codes else cast)

@@ -11,7 +11,7 @@ from chain.transaction import decode_transaction
 from light.follower import Follower, read_change
 from light.pool import Pool, Validator
 from light.proofs import FinalBlock, NotProven, check_validators, receipt_at
-from light.reads import ChainReader, ChainRecord, price_of
+from light.reads import ChainReader, ChainRecord, effective_gas_price
 from light.receipt import SETS_MAX, LogHead, Receipt, SlotProof, StorageProof, ValidatorSet
 from light.receipt_check import leaf_data, log_contract, log_in_state, verify_head, verify_receipt
 from light.records import Ballot, Place, accepted_index, ballots_of, read_cast_event
@@ -343,7 +343,9 @@ def ballot_in(block: FinalBlock, election: int, transaction_hash: bytes, index: 
         for place, ballot in enumerate(ballots_of(transaction.to, transaction.data)):
             if cast.outcomes[place] == Outcome.ACCEPTED and accepted_index(cast, place) == index:
                 where = Place(block.header.number, block.header.hash, transaction_hash)
-                return ChainRecord(ballot, index, where, block.header.timestamp, gas_used, price_of(block, transaction))
+                return ChainRecord(
+                    ballot, index, where, block.header.timestamp, gas_used, effective_gas_price(block, transaction)
+                )
     return None
 
 

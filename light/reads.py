@@ -55,7 +55,7 @@ BLOCKS_KEPT = 16
 BLOCKS_AT_ONCE = 4
 PROOF_SLOTS_MAX = 64
 _BY_RECORD = "ballotByRecordId"
-SETTLE_S = 3.0  # how long our head may take to reach a block that a validator already has
+HEAD_WAIT_S = 3.0  # how long our head may take to reach a block that a validator already has
 
 
 class Reverted(RuntimeError):
@@ -103,10 +103,10 @@ class ChainReader:
         """The proven definition of an election at the verified head; None if it is proven not to exist.
 
         If `known` holds a previously proven definition, only the mutable fields are read.
-        Raises NoValidator if a validator reports the election, but no verified block contains it within SETTLE_S.
+        Raises NoValidator if a validator reports the election, but it is in no verified block within HEAD_WAIT_S.
         """
         loop = asyncio.get_running_loop()
-        end_s = loop.time() + SETTLE_S
+        end_s = loop.time() + HEAD_WAIT_S
         while True:
             header = self._follower.head.header
 
@@ -131,11 +131,11 @@ class ChainReader:
         return int(_decoded("election", result)[6]) != ElectionState.UNKNOWN
 
     async def ballot(
-        self, election: int, *, nullifier: bytes = b"", record_id: bytes = b"", sure: bool = False
+        self, election: int, *, nullifier: bytes = b"", record_id: bytes = b"", by_quorum: bool = False
     ) -> ChainRecord | None:
         """Look up a ballot by nullifier or record id, and verify it. Returns None if no responding validator has it.
 
-        With `sure`, None is returned only if a quorum reports the ballot as missing. Fewer reports raise NoValidator.
+        With `by_quorum`, None means that a quorum reports the ballot as missing. Fewer reports raise NoValidator.
         """
         name, key = ("ballotByNullifier", nullifier) if nullifier else (_BY_RECORD, record_id)
 
@@ -143,18 +143,18 @@ class ChainReader:
             # Use the caller's nullifier if there is one: the validator's answer may have a wrong one.
             return self._find_ballot(block, election, nullifier or bytes(stored[1]), record_id)
 
-        return await self._look_up(ELECTIONS, name, ELECTIONS_ABI.encode_call(name, election, key), find, sure)
+        return await self._look_up(ELECTIONS, name, ELECTIONS_ABI.encode_call(name, election, key), find, by_quorum)
 
-    async def anchor(self, batch_id: bytes, *, sure: bool = False) -> ChainRecord | None:
+    async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> ChainRecord | None:
         """Look up a batch's anchor, and verify it. Returns None if no responding validator has it.
 
-        With `sure`, None is returned only if a quorum reports the anchor as missing. Fewer reports raise NoValidator.
+        With `by_quorum`, None means that a quorum reports the anchor as missing. Fewer reports raise NoValidator.
         """
 
         def find(block: FinalBlock, stored: Any) -> ChainRecord:
             return self._find_anchor(block, batch_id)
 
-        return await self._look_up(ANCHORS, "anchorOf", ANCHORS_ABI.encode_call("anchorOf", batch_id), find, sure)
+        return await self._look_up(ANCHORS, "anchorOf", ANCHORS_ABI.encode_call("anchorOf", batch_id), find, by_quorum)
 
     async def anchor_count(self) -> int:
         """Return the number of anchors at the verified head, checked with a storage proof."""
@@ -209,7 +209,7 @@ class ChainReader:
         (total,) = await self._slots(header, ELECTIONS, [IDS_SLOT])
         return total, await self._slots(header, ELECTIONS, [data_slot(IDS_SLOT) + place for place in places(total)])
 
-    async def elections_with(self, record_ids: Mapping[int, bytes]) -> list[int]:
+    async def find_elections_by_record(self, record_ids: Mapping[int, bytes]) -> list[int]:
         """Ask one validator which elections contain a given ballot. The answer is not proven.
 
         `record_ids` maps each election id to the record id to look for.
@@ -228,7 +228,7 @@ class ChainReader:
             raise NoValidator(f"{validator.node.node_id}: {failure}") from None
         return [election for election, is_there in zip(record_ids, told, strict=True) if is_there]
 
-    async def located(self, transaction_hash: bytes) -> tuple[FinalBlock, int] | None:
+    async def find_transaction(self, transaction_hash: bytes) -> tuple[FinalBlock, int] | None:
         """Find a transaction. Returns its verified block and its position, or None if a quorum reports it as unknown.
 
         Raises NoValidator if too few validators answer.
@@ -276,7 +276,7 @@ class ChainReader:
             tuple(counts), sealed_count, root.to_bytes(32, "big"), header.number, header.hash, header.timestamp
         )
 
-    async def proven(self, reading: Callable[[ProvenSlots], T]) -> T:
+    async def read_storage(self, reading: Callable[[ProvenSlots], T]) -> T:
         """Call `reading`, a function that reads contract storage, and return its result.
 
         Every slot that the function reads is proven against the verified head's state root.
@@ -307,7 +307,7 @@ class ChainReader:
                 return 0, [], {}
             return secret.ceremony, read_sums(slots, secret), read_decryptions(slots, secret)
 
-        ceremony, sums, parts = await self.proven(reading)
+        ceremony, sums, parts = await self.read_storage(reading)
         form = known_election(known.text)
         groups = read_trustees(await self.trustees(ceremony, form.key))
         decryptions = {number: parse_decryption(text) for number, text in parts.items()}
@@ -318,7 +318,7 @@ class ChainReader:
 
         The credentials are sorted by their hex encoding.
         """
-        count, commitment = await self.proven(lambda slots: read_credentials_hash(slots, election))
+        count, commitment = await self.read_storage(lambda slots: read_credentials_hash(slots, election))
         found, hash_ = b"", bytes(32)
         for chunk in range(-(-count // CREDENTIALS_AT_ONCE)):
             call = SECRET_ABI.encode_call("credentials", election, chunk)
@@ -328,7 +328,7 @@ class ChainReader:
             raise NoValidator("a validator's list of credentials differs from the chain's")
         return [found[at : at + 32][::-1] for at in range(0, len(found), 32)]
 
-    async def refusal(self, sender: bytes, to: bytes, data: bytes, height: int) -> bytes | None:
+    async def revert_data(self, sender: bytes, to: bytes, data: bytes, height: int) -> bytes | None:
         """Repeat a call on a block's state. Returns its revert data, or None if it succeeds. Not proven."""
         try:
             await self._view(to, data, sender=sender, block=hex(height))
@@ -370,7 +370,7 @@ class ChainReader:
         raise Reverted(data)
 
     async def _look_up(
-        self, to: bytes, name: str, data: bytes, find: Callable[[FinalBlock, Any], ChainRecord], sure: bool
+        self, to: bytes, name: str, data: bytes, find: Callable[[FinalBlock, Any], ChainRecord], by_quorum: bool
     ) -> ChainRecord | None:
         """Look up a record with a contract's view function. Returns None if there is no such record.
 
@@ -398,7 +398,7 @@ class ChainReader:
             except (RpcFailure, NoValidator) as fault:
                 faults.append(str(fault))
         # If a validator pointed to the wrong block, its answer is ignored. The remaining answers may still suffice.
-        needed = quorum(self._pool.set_size) if sure else 1
+        needed = quorum(self._pool.set_size) if by_quorum else 1
         if denials < needed:
             raise NoValidator(_too_few_denials("record", denials, needed, faults))
         return None
@@ -427,7 +427,7 @@ class ChainReader:
             self._blocks.move_to_end(height)
             return cached
         # A validator may be a block ahead of us. That block is final, too, and will arrive here soon.
-        if not await self._follower.wait_for(height, SETTLE_S):
+        if not await self._follower.wait_for(height, HEAD_WAIT_S):
             raise NoValidator(f"block {height} has not been seen here yet")
         block = await self._follower.fetch(height)
         self._blocks[height] = block
@@ -450,7 +450,7 @@ class ChainReader:
                 if wanted and cast.outcomes[place] == 0:
                     index = accepted_index(cast, place)
                     where = Place(block.header.number, block.header.hash, transaction.hash)
-                    price = price_of(block, transaction)
+                    price = effective_gas_price(block, transaction)
                     return ChainRecord(ballot, index, where, block.header.timestamp, gas_used, price)
         raise NoValidator(f"a validator wrongly claims that the ballot is in block {block.header.number}")
 
@@ -464,7 +464,7 @@ class ChainReader:
                 if anchored.batch_id == batch_id:
                     where = Place(block.header.number, block.header.hash, transaction.hash)
                     record = Anchor(batch_id, anchored.merkle_root, anchored.leaf_count, anchored.algorithm)
-                    price = price_of(block, transaction)
+                    price = effective_gas_price(block, transaction)
                     return ChainRecord(record, anchored.index, where, block.header.timestamp, gas_used, price)
         raise NoValidator(f"a validator wrongly claims that the anchor is in block {block.header.number}")
 
@@ -477,7 +477,7 @@ def _hex(data: bytes) -> str:
     return "0x" + data.hex()
 
 
-def price_of(block: FinalBlock, transaction: Transaction) -> int:
+def effective_gas_price(block: FinalBlock, transaction: Transaction) -> int:
     """The price that the sender paid for a unit of gas, in wei (EIP-1559)."""
     base_fee = block.header.base_fee_per_gas
     return base_fee + transaction.effective_tip(base_fee)

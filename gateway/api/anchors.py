@@ -112,7 +112,7 @@ async def show(request: web.Request) -> web.Response:
     item = gateway.book.anchor(batch_id)
     if item is not None and item.durable and item.place is None and isinstance(item.record, Anchor):
         return answer(gateway.anchorage.view(item.record, item, None))
-    standing = await gateway.chain.anchor(batch_id, sure=True)
+    standing = await gateway.chain.anchor(batch_id, by_quorum=True)
     if standing is None or not isinstance(standing.record, Anchor):
         raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
     return answer(gateway.anchorage.view(standing.record, item, standing))
@@ -127,7 +127,7 @@ async def retry(request: web.Request) -> web.Response:
     batch_id = gateway.anchorage.batch_id(batch_in(request, "anchor_id"))
     item = gateway.book.anchor(batch_id)
     if item is None or not item.durable:
-        if await gateway.chain.anchor(batch_id, sure=True) is not None:
+        if await gateway.chain.anchor(batch_id, by_quorum=True) is not None:
             raise Problem(400, "not-failed", "This anchor is completed.")
         raise Problem(404, "unknown-anchor", f"There is no anchor with the id {request.match_info['anchor_id']}.")
     if item.failed is not None:

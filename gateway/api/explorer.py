@@ -134,7 +134,7 @@ async def transaction(request: web.Request) -> web.Response:
     hash_ = hash_of(request.match_info["hash"], "hash")
     explorer.charge(request, TRANSACTION_PRICE)
     async with explorer.lookup_slots:
-        located = await gateway.chain.located(hash_)
+        located = await gateway.chain.find_transaction(hash_)
         if located is None:
             raise Problem(
                 404, "unknown-transaction", "According to a quorum of validators, no final block has this transaction."

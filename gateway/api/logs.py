@@ -168,7 +168,7 @@ async def anchor_receipt(request: web.Request) -> web.Response:
     item = gateway.book.anchor(batch_id)
     if item is not None and item.durable and item.pending:
         return _pending({"batch_id": show_batch_id(batch_id)})
-    on_chain = await gateway.chain.anchor(batch_id, sure=True)
+    on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
     if on_chain is None:
         raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
     return answer(receipt_document(await _receipt(request, on_chain, checkpoint)))
@@ -185,14 +185,14 @@ async def _by_transaction_id(request: web.Request, gateway: Gateway, election: i
         if item.pending:
             return _pending({"transaction_id": transaction_id, "election_id": show_election_id(election)})
         if item.place is not None:  # search by nullifier: the chain may have the ballot under another record id
-            on_chain = await gateway.chain.ballot(election, nullifier=item.record.nullifier, sure=True)
+            on_chain = await gateway.chain.ballot(election, nullifier=item.record.nullifier, by_quorum=True)
             if on_chain is not None:
                 return on_chain
     else:
         definition = await gateway.elections.get(election)
         if definition is not None and not gateway.elections.key_fits(definition):
             raise key_mismatch()
-    on_chain = await gateway.chain.ballot(election, record_id=record_id, sure=True)
+    on_chain = await gateway.chain.ballot(election, record_id=record_id, by_quorum=True)
     if on_chain is None:
         raise Problem(404, "unknown-ballot", "No ballot of this election has this transaction_id.")
     return on_chain

@@ -249,7 +249,7 @@ async def _anchors(body: ProofBody, gateway: Gateway) -> list[_Anchored]:
         found.append(_Anchored(receipt.record, words, {"block_number": number}))
     if body.batch_id is not None:
         batch_id = parse_batch_id(body.batch_id)
-        on_chain = await gateway.chain.anchor(batch_id, sure=True)
+        on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
         if on_chain is None or not isinstance(on_chain.record, Anchor):
             raise InvalidProof(f"there is no anchor of batch {show_batch_id(batch_id)}")
         number = on_chain.place.block_number

@@ -116,7 +116,7 @@ async def verify_anchor(request: web.Request) -> web.Response:
     wanted = hash_in(request, "merkle_root")
     waits = item is not None and item.durable and item.pending
     # Look up refused anchors, too: the chain then has a different anchor for the batch, and the roots can be compared.
-    on_chain = None if waits else await gateway.chain.anchor(batch_id, sure=True)
+    on_chain = None if waits else await gateway.chain.anchor(batch_id, by_quorum=True)
     if on_chain is None or not isinstance(on_chain.record, Anchor):
         if item is not None and item.durable and recorded is not None:
             shown = gateway.anchorage.view(recorded, item, None)
@@ -159,7 +159,7 @@ async def verify_transaction(request: web.Request) -> web.Response:
     """Whether a transaction is final, in which block, and who sealed it. If it is unknown, `valid` is false."""
     gateway = request.app[GATEWAY]
     transaction_hash = hash_of(request.match_info["tx_id"], "tx_id")
-    located = await gateway.chain.located(transaction_hash)
+    located = await gateway.chain.find_transaction(transaction_hash)
     if located is None:
         return answer(_not_final(gateway, transaction_hash))
     block, position = located

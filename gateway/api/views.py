@@ -101,7 +101,7 @@ async def chain_status(core: Core, election: int, transaction_id: str, shown: di
     fits = definition is None or core.elections.key_fits(definition)
     record_ids = _record_ids(core, election, transaction_id)
     for record_id in record_ids if fits else record_ids[1:]:
-        on_chain = await core.chain.ballot(election, record_id=record_id, sure=True)
+        on_chain = await core.chain.ballot(election, record_id=record_id, by_quorum=True)
         if on_chain is not None:
             shown |= record_view(on_chain.record, on_chain.place, on_chain.index)
             since = confirmations(core, on_chain.place.block_number)

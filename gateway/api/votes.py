@@ -217,7 +217,7 @@ async def _status_by_hash(
     gateway: Gateway, election: int, transaction_hash: bytes, shown: dict[str, Any]
 ) -> dict[str, Any] | None:
     """Get a chain transaction's status. Returns None if it is unknown, or has no ballots of this election."""
-    located = await gateway.chain.located(transaction_hash)
+    located = await gateway.chain.find_transaction(transaction_hash)
     if located is None:
         return None
     block, position = located

@@ -47,7 +47,7 @@ async def _by_hash(core: Core, logs: Logs, text: str) -> AsyncIterator[dict[str,
         hash_ = parse_hash(text)
     except ValueError:
         return
-    located = await core.chain.located(hash_)
+    located = await core.chain.find_transaction(hash_)
     if located is not None:
         yield _hit("transaction", f"/tx/0x{hash_.hex()}", f"Transaction in block {located[0].header.number}")
         return
@@ -70,7 +70,7 @@ async def _ballots(core: Core, record_id_in: Callable[[int], bytes]) -> AsyncIte
     """The ballots found by record id. `record_id_in` takes an election's id, and returns the record id to look for."""
     _, elections = await core.chain.election_ids(lambda total: range(max(total - ELECTIONS_SEARCHED, 0), total))
     wanted = {election: record_id_in(election) for election in elections}
-    for election in await core.chain.elections_with(wanted):
+    for election in await core.chain.find_elections_by_record(wanted):
         on_chain = await core.chain.ballot(election, record_id=wanted[election])
         if on_chain is not None:
             path = f"/tx/0x{on_chain.place.transaction_hash.hex()}"

@@ -212,11 +212,11 @@ class Told:
     def __init__(self, reason: bytes) -> None:
         self.reason = reason
 
-    async def refusal(self, *_: object) -> bytes:
+    async def revert_data(self, *_: object) -> bytes:
         return self.reason
 
-    async def anchor(self, batch_id: bytes, *, sure: bool = False) -> None:
-        assert sure, "one validator's word is not enough"
+    async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> None:
+        assert by_quorum, "one validator's word is not enough"
 
 
 async def failed(delivery: Delivery, items: list[Item], to: bytes) -> None:

@@ -132,6 +132,6 @@ async def test_a_refusal_that_cannot_be_read_is_no_answer() -> None:
     """The gateway treats unreadable revert data like a missing answer, so that it asks the validators again."""
     chain = ChainReader(cast(Pool, cast(Any, Refusing())), cast(Any, None))
     with pytest.raises(NoValidator, match="is not hex data"):
-        await chain.refusal(bytes(20), bytes(20), b"", 1)
+        await chain.revert_data(bytes(20), bytes(20), b"", 1)
     with pytest.raises(NoValidator, match="is not hex data"):
         await chain._is_election_reported(1)
