@@ -16,7 +16,7 @@ from cluster.chaos.attacks.admission import admitted
 from cluster.chaos.attacks.attacker import Attackers
 from cluster.chaos.attacks.catalogue import OBSERVER, TOGETHER, parse_attacks
 from cluster.chaos.attacks.ground import attack_target_of
-from cluster.chaos.attacks.siege import Siege
+from cluster.chaos.attacks.siege import AttackRunner
 from cluster.chaos.chaos import Chaos
 from cluster.chaos.faults import draw_plan, parse_kinds
 from cluster.chaos.injector import Injector
@@ -120,10 +120,10 @@ def _run_attacks(chaos: Chaos, options: argparse.Namespace, seed: int, names: Se
         if OBSERVER in names:
             chaos.tell("the validators restart, one after the other, to admit the attacking observer …")
             stack.enter_context(admitted(key.address, chaos.network, chaos.table))
-        siege = Siege(Attackers(target), names, options.attack != TOGETHER, options.duration, chaos.tell)
+        runner = AttackRunner(Attackers(target), names, options.attack != TOGETHER, options.duration, chaos.tell)
 
         async def disturb(_: Injector, load: Load) -> None:
-            await siege.run(load)
+            await runner.run(load)
             stack.close()  # revoke the observer's admission; each validator applies this at its next restart
 
         work = chaos.run(
@@ -135,5 +135,5 @@ def _run_attacks(chaos: Chaos, options: argparse.Namespace, seed: int, names: Se
             waits_s=ATTACKED_WAITS_S,
         )
         result = uvloop.run(work)
-    result.bouts = siege.bouts
+    result.phases = runner.phases
     return result

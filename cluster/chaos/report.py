@@ -11,7 +11,7 @@ from typing import Any
 from rich.console import Console
 
 from cluster.chaos.attacks import verdict
-from cluster.chaos.attacks.siege import Bout
+from cluster.chaos.attacks.siege import AttackPhase
 from cluster.chaos.faults import KINDS
 from cluster.chaos.history import BallotRequest, DiskContents, Violation
 from cluster.chaos.injector import Done
@@ -45,7 +45,7 @@ class RunResult:
     settled_s: float | None = None  # the time from the load's end to recovery; None: no recovery
     ended_s: float = 0.0
     done: list[Done] = field(default_factory=list)
-    bouts: list[Bout] = field(default_factory=list)
+    phases: list[AttackPhase] = field(default_factory=list)
     heights: list[HeightSample] = field(default_factory=list)
     usages: list[Usage] = field(default_factory=list)
     disks: list[DiskContents] = field(default_factory=list)
@@ -58,7 +58,7 @@ def make(result: RunResult, network: Network) -> dict[str, Any]:
     submitted = [request for request in load.requests if request.kind == "submit"]
     waits_ms = sorted(1000 * (r.ended_s - r.started_s) for r in submitted if r.outcome == "ok")
     longest_s, at_s = _longest_wait(result)
-    attacks = verdict.judge(result.bouts, load.requests, load.anchors, result.usages, result.disks)
+    attacks = verdict.judge(result.phases, load.requests, load.anchors, result.usages, result.disks)
     violations = [*result.violations, *verdict.violations(attacks)]
     return {
         "verdict": "broken" if violations else "kept",

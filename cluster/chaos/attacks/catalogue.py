@@ -17,7 +17,7 @@ OBSERVER = "observer"
 class Attack:
     """One way to attack a network; `run` attacks until it is cancelled."""
 
-    sentence: str
+    description: str
     run: Callable[[AttackTarget], Awaitable[None]]
 
 

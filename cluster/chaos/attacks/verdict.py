@@ -7,13 +7,13 @@ from typing import Any
 from rich.console import Console
 
 from cluster.chaos.attacks.attacker import START_S_MAX
-from cluster.chaos.attacks.siege import QUIET, RECOVERY_S_MAX, WAIT_S_MAX, Bout, ballot_waits
+from cluster.chaos.attacks.siege import CONTROL_PHASE, RECOVERY_S_MAX, WAIT_S_MAX, AttackPhase, ballot_latencies
 from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, Violation, lost
 from cluster.chaos.sampler import Usage
 
 MEMORY_MAX = 1 << 30  # limit on the resident memory of each process, in bytes
 MIB = 1 << 20
-BOUND = (
+LIMITS_TEXT = (
     f"99% of honest ballots are final within {WAIT_S_MAX:g} s, none is lost, each process uses less than "
     f"{MEMORY_MAX // MIB} MiB, and the network recovers within {RECOVERY_S_MAX:g} s after the attack"
 )
@@ -21,34 +21,34 @@ Row = dict[str, Any]
 
 
 def judge(
-    bouts: Sequence[Bout],
+    phases: Sequence[AttackPhase],
     requests: Sequence[BallotRequest],
     anchors: Sequence[AnchorRequest],
     usages: Sequence[Usage],
     disks: Sequence[DiskContents],
 ) -> list[Row]:
     """Return one report row for each attack phase. A row's `breaches` lists the limits that were exceeded."""
-    return [_row(bout, requests, anchors, usages, disks) for bout in bouts]
+    return [_row(phase, requests, anchors, usages, disks) for phase in phases]
 
 
 def _row(
-    bout: Bout,
+    phase: AttackPhase,
     requests: Sequence[BallotRequest],
     anchors: Sequence[AnchorRequest],
     usages: Sequence[Usage],
     disks: Sequence[DiskContents],
 ) -> Row:
-    begin_s, end_s = bout.began_s, bout.ended_s
-    waits = ballot_waits(requests, begin_s, end_s)
+    begin_s, end_s = phase.began_s, phase.ended_s
+    waits = ballot_latencies(requests, begin_s, end_s)
     p99 = waits[int(len(waits) * 0.99)] if waits else float("inf")
     own = [request for request in requests if begin_s <= request.started_s < end_s]
     missing = lost(own, [one for one in anchors if begin_s <= one.started_s < end_s], disks)
     memory: dict[str, int] = defaultdict(int)
     for usage in usages:
-        if begin_s <= usage.at_s <= end_s + (bout.well_s or 0):
+        if begin_s <= usage.at_s <= end_s + (phase.recovery_s or 0):
             memory[usage.name] = max(memory[usage.name], usage.resident_bytes)
     breaches = []
-    if bout.name != QUIET and not bout.sent:
+    if phase.name != CONTROL_PHASE and not phase.sent:
         breaches.append("idle")
     elif p99 > WAIT_S_MAX:
         breaches.append("slow")
@@ -56,19 +56,19 @@ def _row(
         breaches.append("lost")
     if any(peak > MEMORY_MAX for peak in memory.values()):
         breaches.append("memory")
-    if bout.well_s is None or bout.well_s > RECOVERY_S_MAX:
+    if phase.recovery_s is None or phase.recovery_s > RECOVERY_S_MAX:
         breaches.append("recovery")
     return {
-        "attack": bout.name,
+        "attack": phase.name,
         "seconds": round(end_s - begin_s, 1),
-        "sent": bout.sent,
+        "sent": phase.sent,
         "ballots": len(waits),
         "p50_ms": _ms(waits[len(waits) // 2] if waits else float("inf")),
         "p99_ms": _ms(p99),
         "slowest_ms": _ms(waits[-1] if waits else float("inf")),
         "lost": missing,
         "peak_mib": {name: round(peak / MIB) for name, peak in memory.items()},
-        "well_after_s": None if bout.well_s is None else round(bout.well_s, 1),
+        "well_after_s": None if phase.recovery_s is None else round(phase.recovery_s, 1),
         "breaches": breaches,
     }
 
@@ -143,7 +143,7 @@ def show(console: Console, rows: Sequence[Row]) -> None:
         text = "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
         broken = number and rows[number - 1]["breaches"]
         console.print(text, style="red" if broken else None, soft_wrap=True, markup=False, highlight=False)
-    console.print(f"\nThe limits for each attack: {BOUND}.", soft_wrap=True)
+    console.print(f"\nThe limits for each attack: {LIMITS_TEXT}.", soft_wrap=True)
     if rows[0]["breaches"]:
         console.print(
             "The limits were exceeded even without an attack (first row), so this machine is too busy for a valid "

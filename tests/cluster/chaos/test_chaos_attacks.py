@@ -8,7 +8,7 @@ import pytest
 from chain.genesis import Genesis
 from cluster.chaos.attacks.catalogue import ATTACKS, parse_attacks
 from cluster.chaos.attacks.ground import AttackTarget, attack_target_of
-from cluster.chaos.attacks.siege import Bout, ballot_waits
+from cluster.chaos.attacks.siege import AttackPhase, ballot_latencies
 from cluster.chaos.attacks.verdict import MEMORY_MAX, judge, violations
 from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, LoggedAnchor, LoggedBallot, Outcome
 from cluster.chaos.sampler import Usage
@@ -46,7 +46,7 @@ def test_attacks_go_by_name_and_are_documented() -> None:
         parse_attacks("meteor")
     text = DOCUMENT.read_text()
     for name, attack in ATTACKS.items():
-        assert f"| `{name}` | {attack.sentence} |" in text
+        assert f"| `{name}` | {attack.description} |" in text
 
 
 def request(name: str, began_s: float, ended_s: float, outcome: Outcome) -> BallotRequest:
@@ -63,7 +63,7 @@ def test_a_ballot_waits_from_its_first_sending_until_its_caller_knows() -> None:
         request("second", 1.2, 1.3, "refused"),
         request("never", 1.5, 9.0, "pending"),
     ]
-    assert ballot_waits(requests, 1.0, 2.0) == pytest.approx([0.1, 0.1, 3.0, float("inf")])
+    assert ballot_latencies(requests, 1.0, 2.0) == pytest.approx([0.1, 0.1, 3.0, float("inf")])
 
 
 def test_each_part_of_the_bound_is_judged() -> None:
@@ -73,10 +73,10 @@ def test_each_part_of_the_bound_is_judged() -> None:
     anchors = [AnchorRequest(anchor, 1.0, 1.1, "pending")]
     disk = DiskContents("validator-1", (), tuple(ballots), (), anchors=(anchor,))
     usage = Usage(1.5, "validator-1", 7, MEMORY_MAX, 9)
-    bout = Bout("gas", 1.0, 2.0, 0.5, {"transactions": 1})
+    phase = AttackPhase("gas", 1.0, 2.0, 0.5, {"transactions": 1})
 
     def breaches(**changed: object) -> list[str]:
-        given = {"bouts": [bout], "requests": requests, "anchors": anchors, "usages": [usage], "disks": [disk]}
+        given = {"phases": [phase], "requests": requests, "anchors": anchors, "usages": [usage], "disks": [disk]}
         (row,) = judge(**{**given, **changed})  # type: ignore[arg-type]
         assert len(violations([row])) == len(row["breaches"])
         found: list[str] = row["breaches"]
@@ -87,5 +87,5 @@ def test_each_part_of_the_bound_is_judged() -> None:
     assert breaches(disks=[replace(disk, ballots=tuple(ballots[1:]))]) == ["lost"]
     assert breaches(disks=[disk, replace(disk, anchors=())]) == ["lost"]
     assert breaches(usages=[replace(usage, resident_bytes=MEMORY_MAX + 1)]) == ["memory"]
-    assert breaches(bouts=[replace(bout, sent={})]) == ["idle"]
-    assert breaches(bouts=[replace(bout, well_s=None)]) == ["recovery"]
+    assert breaches(phases=[replace(phase, sent={})]) == ["idle"]
+    assert breaches(phases=[replace(phase, recovery_s=None)]) == ["recovery"]
