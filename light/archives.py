@@ -10,8 +10,8 @@ from weakref import WeakValueDictionary
 from chain.contracts.ballots import RECORD_HEAD_BYTES, leaf_prefix
 from chain.contracts.elections import ElectionState
 from chain.contracts.secrecy import (
-    known_election,
     read_decryptions,
+    read_election_cached,
     read_secret,
     read_sums,
 )
@@ -76,7 +76,7 @@ class Archives:
         found = await self._chain.read_storage(lambda slots: read_secret(slots, election.id))
         if found is None:
             raise NoValidator(f"election {election.id} is not secret at the verified head")
-        encryption = known_election(secret.text)
+        encryption = read_election_cached(secret.text)
         trustees = await self._chain.trustees(found.ceremony, encryption.key)
         listed = await self._chain.credentials(election.id)
         if not is_over:
@@ -118,7 +118,7 @@ def _events(
     ballots: int,
 ) -> Iterator[Event]:
     """All events of an election that is over, in Belenios' order."""
-    encryption = known_election(secret.text)
+    encryption = read_election_cached(secret.text)
     size = shape_of(encryption).bytes_count
     yield setup
     contents.seek(0)

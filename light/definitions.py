@@ -195,7 +195,7 @@ async def _read_secrecy(slots: ProvenSlots, id_: int, kinds: int, domain: Domain
     return await slots.read(prove, reading)
 
 
-def _read_trustees(proven: ProvenSlots, secret: secrecy.Secret) -> tuple[int, int, int]:
+def _read_trustees(proven: ProvenSlots, secret: secrecy.SecretElectionInfo) -> tuple[int, int, int]:
     """Return the fields `trustees`, `trustees_needed` and `trustees_done` of `Secrecy`."""
     found = trustees.read_ceremony(proven, secret.ceremony or trustees.newest(proven))
     if found is None:

@@ -16,11 +16,11 @@ from chain.contracts.layout import data_slot
 from chain.contracts.members import Role, membership_slot
 from chain.contracts.secrecy import ABI as SECRET_ABI
 from chain.contracts.secrecy import (
-    CREDENTIALS_AT_ONCE,
+    CREDENTIALS_PER_CHUNK,
     credentials_hash,
-    known_election,
     read_credentials_hash,
     read_decryptions,
+    read_election_cached,
     read_secret,
     read_sums,
 )
@@ -308,7 +308,7 @@ class ChainReader:
             return secret.ceremony, read_sums(slots, secret), read_decryptions(slots, secret)
 
         ceremony, sums, parts = await self.read_storage(reading)
-        form = known_election(known.text)
+        form = read_election_cached(known.text)
         groups = read_trustees(await self.trustees(ceremony, form.key))
         decryptions = {number: parse_decryption(text) for number, text in parts.items()}
         await compute(check_counts, form, groups, sums, decryptions, known.counts or ())
@@ -320,7 +320,7 @@ class ChainReader:
         """
         count, commitment = await self.read_storage(lambda slots: read_credentials_hash(slots, election))
         found, hash_ = b"", bytes(32)
-        for chunk in range(-(-count // CREDENTIALS_AT_ONCE)):
+        for chunk in range(-(-count // CREDENTIALS_PER_CHUNK)):
             call = SECRET_ABI.encode_call("credentials", election, chunk)
             (part,) = SECRET_ABI.decode_result("credentials", await self._view(SECRET_ELECTIONS, call))
             found, hash_ = found + part, credentials_hash(hash_, part)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from rich.console import Console
 
-from chain.contracts.secrecy import CREDENTIALS_AT_ONCE, uuid_of
+from chain.contracts.secrecy import CREDENTIALS_PER_CHUNK, uuid_of
 from chain.contracts.secret_elections import CREDENTIALS_MAX
 from chain.secret.codes import CODES, public_credential, read_code, write_code
 from chain.secret.group import point_text
@@ -131,8 +131,8 @@ def _register_voters(gateway: GatewayClient, id_: int, listed: list[str]) -> Non
     with progress("codes") as bar:
         (task,) = bar.task_ids
         bar.update(task, total=len(listed))
-        for at in range(shown["credential_count"], len(listed), CREDENTIALS_AT_ONCE):
-            chunk = listed[at : at + CREDENTIALS_AT_ONCE]
+        for at in range(shown["credential_count"], len(listed), CREDENTIALS_PER_CHUNK):
+            chunk = listed[at : at + CREDENTIALS_PER_CHUNK]
             is_last = at + len(chunk) == len(listed)
             gateway.post(f"{path}/credentials", {"credentials": chunk, "final": is_last})
             bar.update(task, completed=at + len(chunk))

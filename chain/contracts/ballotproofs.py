@@ -14,7 +14,7 @@ from chain.contracts.ballots import (
 )
 from chain.contracts.context import BlockContext, Revert
 from chain.contracts.elections import ABI, KIND_SECRET, may_cast, read_election
-from chain.contracts.secrecy import encrypted_election
+from chain.contracts.secrecy import read_ballot_form
 from chain.domain import Domain
 from chain.errors import InvalidTransaction
 from chain.rules import rules_of
@@ -43,7 +43,7 @@ def unchecked_ballots(state: State, domain: Domain, transaction: Transaction) ->
     election = read_election(state, int.from_bytes(data[4:36], "big"))
     if election is None or not election.kinds >> KIND_SECRET & 1 or not may_cast(state, election, transaction.sender):
         return None
-    found = encrypted_election(state, domain, election.id)
+    found = read_ballot_form(state, domain, election.id)
     if found is None or transaction.checked_for == found.fingerprint:
         return None
     try:

@@ -45,7 +45,7 @@ from chain.contracts.elections import (
 )
 from chain.contracts.flatlog import INDEX_BYTES
 from chain.contracts.layout import data_slot
-from chain.contracts.secrecy import Secret, add_ballots, content_bytes, is_listed, require_secret
+from chain.contracts.secrecy import SecretElectionInfo, add_ballots, content_bytes, is_listed, require_secret
 from chain.domain import Domain
 from chain.receipt import EventLog
 from chain.state import State
@@ -199,7 +199,7 @@ class _BallotBox:
         self._open_allowed = bool(election.kinds & 1)
         self._closed_kind = KIND_SEALED
         self._closed_sizes = range(1, call.block.rules.sealed_bytes_max + 1 if election.kinds & 2 else 1)
-        self._secret: Secret | None = None
+        self._secret: SecretElectionInfo | None = None
         self._by_nullifier = flatlog.id_prefix(election.number)
         self._by_record_id = flatlog.record_id_prefix(election.number)
         self._leaf_prefix = b"\0" + leaf_prefix(call.block.domain, election.id)

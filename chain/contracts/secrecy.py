@@ -3,10 +3,10 @@
 Storage of the SecretElections contract, in Solidity's layout:
 
     slot 0  uint256 ballotsMin                  the lowest `ballotsMin` that an election may have
-    slot 1  mapping(uint256 => Secret) elections
+    slot 1  mapping(uint256 => SecretElectionInfo) elections
     slot 2  uint256[] ids                       in the order of creation
 
-    struct Secret {
+    struct SecretElectionInfo {
         uint8 min; uint8 max; uint8 flags;          // +0, from the lowest byte on; flags: see `Flag`
         uint32 ballotsMin; uint64 ceremony;         //     ceremony 0 means: use the network's first key
         uint64 credentialCount;                     //     how many credentials are listed, if the election has codes
@@ -40,7 +40,7 @@ from chain.state import State
 
 BALLOTS_MIN_SLOT, ELECTIONS_SLOT, IDS_SLOT = range(3)
 HEAD, SUMS, DECRYPTED, DECRYPTIONS, COUNTS, DELIVERED, LAST_CREDENTIAL, CREDENTIALS_HASH = range(8)
-CREDENTIALS_AT_ONCE = 1_000
+CREDENTIALS_PER_CHUNK = 1_000
 _BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 
 ABI = load_abi("SecretElections")
@@ -56,7 +56,7 @@ class Flag(IntFlag):
 
 
 @dataclass(frozen=True, slots=True)
-class Secret:
+class SecretElectionInfo:
     """The fields in a secret election's first storage slot. `ceremony` is 0 until the network has its first key."""
 
     id: int
@@ -91,13 +91,13 @@ class Secret:
 # --- reading -----------------------------------------------------------------------------------------------------
 
 
-def read_secret(state: Slots, id_: int) -> Secret | None:
+def read_secret(state: Slots, id_: int) -> SecretElectionInfo | None:
     """The secret election `id_`; None if that election is not secret or does not exist."""
     base = mapping_slot(id_, ELECTIONS_SLOT)
     head = state.storage(SECRET_ELECTIONS, base)
     if not head:
         return None
-    return Secret(
+    return SecretElectionInfo(
         id=id_,
         base=base,
         min=head & 0xFF,
@@ -124,7 +124,7 @@ def uuid_of(domain: Domain, id_: int) -> str:
     return text
 
 
-def election_text(state: Slots, domain: Domain, secret: Secret) -> str | None:
+def election_text(state: Slots, domain: Domain, secret: SecretElectionInfo) -> str | None:
     """The election in Belenios' JSON format; None until there is a key. Every ballot's proofs commit to this text."""
     key = trustees.read_ceremony(state, secret.ceremony)
     found = elections.definition(state, secret.id)
@@ -146,18 +146,18 @@ def election_text(state: Slots, domain: Domain, secret: Secret) -> str | None:
     return compact_json(document)
 
 
-known_election = lru_cache(maxsize=256)(read_election)
+read_election_cached = lru_cache(maxsize=256)(read_election)
 """A cached version of `read_election`. The same election texts are parsed repeatedly."""
 
 
-def encrypted_election(state: Slots, domain: Domain, id_: int) -> BallotForm | None:
+def read_ballot_form(state: Slots, domain: Domain, id_: int) -> BallotForm | None:
     """Return the BallotForm of the election `id_`, or None if the election is not secret or has no key yet."""
     secret = read_secret(state, id_)
     text = None if secret is None else election_text(state, domain, secret)
-    return None if text is None else known_election(text)
+    return None if text is None else read_election_cached(text)
 
 
-def is_listed(state: State, secret: Secret, credential: bytes) -> bool:
+def is_listed(state: State, secret: SecretElectionInfo, credential: bytes) -> bool:
     """Whether a public credential may vote. The list is sorted, so this is a binary search."""
     if not secret.has_codes:
         return True
@@ -174,7 +174,7 @@ def is_listed(state: State, secret: Secret, credential: bytes) -> bool:
     return False
 
 
-def credentials(state: State, secret: Secret) -> list[bytes]:
+def credentials(state: State, secret: SecretElectionInfo) -> list[bytes]:
     """The public credentials that may vote, sorted by hex encoding; empty if the election has no codes."""
     chunks = (state.record(chunk_key(state, secret, chunk)) or b"" for chunk in range(_chunk_count(secret)))
     return [point[::-1] for point in split_words(b"".join(chunks))]
@@ -196,12 +196,12 @@ def credentials_hash(before: bytes, texts: bytes) -> bytes:
     return sha256(before + texts).digest()
 
 
-def _chunk_count(secret: Secret) -> int:
-    return -(-secret.credential_count // CREDENTIALS_AT_ONCE)
+def _chunk_count(secret: SecretElectionInfo) -> int:
+    return -(-secret.credential_count // CREDENTIALS_PER_CHUNK)
 
 
-def chunk_key(state: State, secret: Secret, chunk: int) -> bytes:
-    """The database key of a chunk of CREDENTIALS_AT_ONCE credentials. Chunks are stored outside the state trie."""
+def chunk_key(state: State, secret: SecretElectionInfo, chunk: int) -> bytes:
+    """The database key of a chunk of CREDENTIALS_PER_CHUNK credentials. Chunks are stored outside the state trie."""
     found = elections.require_election(state, secret.id)
     return flatlog.codes_prefix(found.number) + chunk.to_bytes(4, "big")
 
@@ -210,20 +210,20 @@ def split_words(words: bytes) -> list[bytes]:
     return [words[at : at + 32] for at in range(0, len(words), 32)]
 
 
-def read_sums(state: Slots, secret: Secret) -> list[Ciphertext]:
+def read_sums(state: Slots, secret: SecretElectionInfo) -> list[Ciphertext]:
     """The encrypted totals that the trustees decrypt: the element-wise sum of all ballots' ciphertexts."""
     points = _read_words(state, secret.base + SUMS)
     return [Ciphertext(*points[at : at + 2]) for at in range(0, len(points), 2)]
 
 
-def read_decryptions(state: Slots, secret: Secret) -> dict[int, str]:
+def read_decryptions(state: Slots, secret: SecretElectionInfo) -> dict[int, str]:
     """Map each trustee's number (from 1) to its partial decryption, in the text format of archives."""
     said, first = state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED), data_slot(secret.base + DECRYPTIONS)
     places = [place for place in range(said.bit_length()) if said >> place & 1]
     return {place + 1: read_string(state, SECRET_ELECTIONS, first + place) for place in places}
 
 
-def read_counts(state: Slots, secret: Secret) -> tuple[int, ...] | None:
+def read_counts(state: Slots, secret: SecretElectionInfo) -> tuple[int, ...] | None:
     """The final counts; None until they are known. If blank ballots are allowed, their count comes first."""
     slot = secret.base + COUNTS
     size = state.storage(SECRET_ELECTIONS, slot)
@@ -243,7 +243,7 @@ def write_words(state: Slots, slot: int, words: Sequence[int]) -> None:
         state.set_storage(SECRET_ELECTIONS, data_slot(slot) + place, word)
 
 
-def is_open(secret: Secret) -> bool:
+def is_open(secret: SecretElectionInfo) -> bool:
     """Whether a secret election can accept ballots, ignoring its opening and closing times.
 
     The trustees' key must exist. If the election uses codes, its credential list must be complete. The election stops
@@ -253,24 +253,24 @@ def is_open(secret: Secret) -> bool:
     return bool(secret.ceremony) and listed and Flag.DELIVERED not in secret.flags
 
 
-def is_over(state: State, secret: Secret, timestamp: int) -> bool:
+def is_over(state: State, secret: SecretElectionInfo, timestamp: int) -> bool:
     """Whether no more ballots can arrive, so that the sum may be decrypted. Always False for a cancelled election."""
     now = elections.require_election(state, secret.id).state_at(timestamp)
     return now is ElectionState.CLOSED or (now is ElectionState.DELIVERING and Flag.DELIVERED in secret.flags)
 
 
-def is_finished(state: State, secret: Secret, timestamp: int) -> bool:
+def is_finished(state: State, secret: SecretElectionInfo, timestamp: int) -> bool:
     """Whether the trustees' work is over: the election is counted, cancelled, or ended with too few ballots."""
     if read_counts(state, secret) is not None or elections.require_election(state, secret.id).cancelled:
         return True
     return is_over(state, secret, timestamp) and elections.ballot_count(state, secret.id) < secret.ballots_min
 
 
-def write_secret(state: State, secret: Secret) -> None:
+def write_secret(state: State, secret: SecretElectionInfo) -> None:
     state.set_storage(SECRET_ELECTIONS, secret.base + HEAD, secret.head())
 
 
-def require_secret(state: State, id_: int) -> Secret:
+def require_secret(state: State, id_: int) -> SecretElectionInfo:
     """The secret election `id_`. Reverts with NotSecret if that election is not secret."""
     secret = read_secret(state, id_)
     if secret is None:
@@ -281,7 +281,7 @@ def require_secret(state: State, id_: int) -> Secret:
 def content_bytes(state: Slots, domain: Domain, id_: int) -> int:
     """The length in bytes of each ballot of a secret election; 0 if the election cannot accept secret ballots now."""
     secret = read_secret(state, id_)
-    found = encrypted_election(state, domain, id_) if secret and is_open(secret) else None
+    found = read_ballot_form(state, domain, id_) if secret and is_open(secret) else None
     return 0 if found is None else shape_of(found).bytes_count
 
 

@@ -19,8 +19,8 @@ from chain.contracts.secrecy import (
     ABI,
     BALLOTS_MIN_SLOT,
     COUNTS,
-    CREDENTIALS_AT_ONCE,
     CREDENTIALS_HASH,
+    CREDENTIALS_PER_CHUNK,
     DECRYPTED,
     DECRYPTIONS,
     DELIVERED,
@@ -29,13 +29,13 @@ from chain.contracts.secrecy import (
     LAST_CREDENTIAL,
     SUMS,
     Flag,
-    Secret,
+    SecretElectionInfo,
     chunk_key,
     credentials_hash,
     election_text,
-    encrypted_election,
     is_open,
     is_over,
+    read_ballot_form,
     read_counts,
     read_decryptions,
     read_sums,
@@ -104,7 +104,7 @@ def _create(
     elections.create(call, id_, title, options, 1 << KIND_SECRET, *schedule, is_secret=True)
     flags = Flag.BLANK * blank | Flag.CODES * codes
     base, ceremony = mapping_slot(id_, ELECTIONS_SLOT), trustees.key_in_force(state)
-    write_secret(state, Secret(id_, base, min_, max_, Flag(flags), ballots_min, ceremony, 0))
+    write_secret(state, SecretElectionInfo(id_, base, min_, max_, Flag(flags), ballots_min, ceremony, 0))
     number = state.storage(SECRET_ELECTIONS, IDS_SLOT)
     state.set_storage(SECRET_ELECTIONS, IDS_SLOT, number + 1)
     state.set_storage(SECRET_ELECTIONS, data_slot(IDS_SLOT) + number, id_)
@@ -125,10 +125,10 @@ def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> tupl
         raise ABI.revert("NotNow", id_, "the list of credentials is complete, so no more can be added")
     count = len(points) // 32
     call.charge(_CREDENTIAL_GAS * count)
-    if len(points) % 32 or not (count == CREDENTIALS_AT_ONCE or (is_last and 0 < count < CREDENTIALS_AT_ONCE)):
+    if len(points) % 32 or not (count == CREDENTIALS_PER_CHUNK or (is_last and 0 < count < CREDENTIALS_PER_CHUNK)):
         raise ABI.revert(
             "InvalidCredentials",
-            f"{len(points)} bytes, expected {CREDENTIALS_AT_ONCE} credentials of 32 bytes (fewer if last chunk)",
+            f"{len(points)} bytes, expected {CREDENTIALS_PER_CHUNK} credentials of 32 bytes (fewer if last chunk)",
         )
     if secret.credential_count + count > CREDENTIALS_MAX:
         raise ABI.revert("InvalidCredentials", f"an election can have at most {CREDENTIALS_MAX} credentials")
@@ -138,7 +138,7 @@ def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> tupl
         raise ABI.revert("InvalidCredentials", "credentials must be in ascending order, without repeats")
     if not all(map(is_valid_point, split_words(points))):
         raise ABI.revert("InvalidCredentials", "a credential is not a point of the group")
-    state.set_record(chunk_key(state, secret, secret.credential_count // CREDENTIALS_AT_ONCE), b"".join(texts))
+    state.set_record(chunk_key(state, secret, secret.credential_count // CREDENTIALS_PER_CHUNK), b"".join(texts))
     state.set_storage(SECRET_ELECTIONS, secret.base + LAST_CREDENTIAL, int.from_bytes(texts[-1], "big"))
     slot = secret.base + CREDENTIALS_HASH
     hash_ = credentials_hash(state.storage(SECRET_ELECTIONS, slot).to_bytes(32, "big"), b"".join(texts))
@@ -169,15 +169,15 @@ def _delivered(call: Call, id_: int) -> tuple[object, ...]:
     return ()
 
 
-def _delivered_slot(secret: Secret, registrar: bytes) -> int:
+def _delivered_slot(secret: SecretElectionInfo, registrar: bytes) -> int:
     return mapping_slot(int.from_bytes(registrar, "big"), secret.base + DELIVERED)
 
 
-def _require_decryptable(call: Call, id_: int) -> tuple[Secret, Ceremony, BallotForm]:
+def _require_decryptable(call: Call, id_: int) -> tuple[SecretElectionInfo, Ceremony, BallotForm]:
     """Return the election's state, key ceremony and ballot form. Reverts unless the sum may be decrypted now."""
     state, domain = call.block.state, call.block.domain
     secret = require_secret(state, id_)
-    key, found = trustees.read_ceremony(state, secret.ceremony), encrypted_election(state, domain, id_)
+    key, found = trustees.read_ceremony(state, secret.ceremony), read_ballot_form(state, domain, id_)
     if key is None or found is None or not is_over(state, secret, call.block.timestamp):
         raise ABI.revert("NotNow", id_, "ballots may still arrive")
     if elections.ballot_count(state, id_) < secret.ballots_min:

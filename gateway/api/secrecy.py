@@ -7,7 +7,7 @@ from aiohttp import web
 from pydantic import Field
 
 from chain.contracts.addresses import SECRET_ELECTIONS
-from chain.contracts.secrecy import ABI, CREDENTIALS_AT_ONCE, known_election
+from chain.contracts.secrecy import ABI, CREDENTIALS_PER_CHUNK, read_election_cached
 from chain.secret.group import read_point
 from gateway.api import answers
 from gateway.api.common import GATEWAY, answer, election_id_of, read_body, wait_s
@@ -46,7 +46,7 @@ class CredentialsBody(Body):
 
     credentials: Annotated[
         list[Annotated[str, Field(pattern="^[0-9a-f]{64}$")]],
-        Field(min_length=1, max_length=CREDENTIALS_AT_ONCE, description="public keys only, in Belenios' format"),
+        Field(min_length=1, max_length=CREDENTIALS_PER_CHUNK, description="public keys only, in Belenios' format"),
     ]
     final: Annotated[bool, Field(description="whether the list is complete, so that the election can open")] = False
 
@@ -74,7 +74,7 @@ async def credential(request: web.Request) -> web.Response:
         code = gateway.elections.key(election.id).voter_code(body.voter_id)
     except InvalidId as error:
         raise Problem(422, "not-valid", f"{error}.") from None
-    return answer({"credential": code, "uuid": known_election(secret.text).uuid, "election": secret.text})
+    return answer({"credential": code, "uuid": read_election_cached(secret.text).uuid, "election": secret.text})
 
 
 @operation(
@@ -136,7 +136,7 @@ async def archive(request: web.Request) -> web.StreamResponse:
     election, secret = await _secret(gateway, request)
     if not secret.text:
         raise Problem(409, "no-key", "The trustees have not made their key yet.")
-    name = known_election(secret.text).uuid
+    name = read_election_cached(secret.text).uuid
     archive = await request.app[ARCHIVES].write(election, secret)
     response = web.StreamResponse()
     response.content_type = "application/x-tar"

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 from chain.contracts.elections import KIND_SECRET
-from chain.contracts.secrecy import known_election
+from chain.contracts.secrecy import read_election_cached
 from chain.secret.ballot import BallotForm as Encryption
 from chain.secret.ballot import EncryptedBallot as SecretBallot
 from chain.secret.ballot import InvalidBallot, check_signature, derive_credential, read_ballot_leniently
@@ -83,7 +83,7 @@ async def secret_ballot(
     """
     if not secret.is_open:
         raise Problem(409, "election-not-open", _why_closed(secret), state="scheduled")
-    encryption = known_election(secret.text)
+    encryption = read_election_cached(secret.text)
     transaction_id = vote.transaction_id or str(uuid.uuid4())
     try:
         code, record_id = _code(key, secret, vote), key.record_id(transaction_id)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 
 from chain.contracts import elections, secrecy, trustees
 from chain.contracts.addresses import SECRET_ELECTIONS, TRUSTEES
-from chain.contracts.secrecy import Secret
+from chain.contracts.secrecy import SecretElectionInfo
 from chain.contracts.trustees import Ceremony, Phase
 from chain.domain import Domain
 from chain.secret import ceremony
@@ -135,11 +135,11 @@ def _forget(newest: Ceremony | None, needed: set[int], kept: Kept) -> Duty | Non
 
 
 def _count(
-    state: State, domain: Domain, timestamp: int, secret: Secret, address: bytes, kept: Kept, draw: Draw
+    state: State, domain: Domain, timestamp: int, secret: SecretElectionInfo, address: bytes, kept: Kept, draw: Draw
 ) -> Duty | None:
     """Decrypt this trustee's part of a finished election's sum. Once there are enough parts, publish the counts."""
     key = trustees.read_ceremony(state, secret.ceremony)
-    found = secrecy.encrypted_election(state, domain, secret.id)
+    found = secrecy.read_ballot_form(state, domain, secret.id)
     ballots = elections.ballot_count(state, secret.id)
     if key is None or found is None or address not in key.members:
         return None

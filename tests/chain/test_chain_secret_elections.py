@@ -180,7 +180,7 @@ def test_a_trustee_speaks_once_and_in_turn() -> None:
 def test_an_election_made_before_the_first_key_opens_once_there_is_one() -> None:
     chain = SecretChain()
     assert chain.create().succeeded
-    assert secrecy.encrypted_election(chain.state(), chain.domain, 1) is None
+    assert secrecy.read_ballot_form(chain.state(), chain.domain, 1) is None
     chain.propose(TRUSTED[:2])
     chain.make_key()
     assert chain.cast(chain.ballot(1, [0])) == [Outcome.ACCEPTED]

@@ -104,7 +104,7 @@ class SecretElection:
             rules: tuple[object, ...] = (1, 1, False, False, 1, 0, WALL_START_S + 86_400, 0, [], bytes(32))
             data = secrecy.ABI.encode_call("create", ID, "secret", OPTIONS, *rules)
             return self._send(process, ORGANISER_KEY, SECRET_ELECTIONS, data)
-        found, election = secrecy.encrypted_election(state, domain, ID), elections.require_election(state, ID)
+        found, election = secrecy.read_ballot_form(state, domain, ID), elections.require_election(state, ID)
         if found is None or election.state_at(process.ledger.head.timestamp) is not ElectionState.OPEN:
             return None
         if not self._ballots:
@@ -176,7 +176,7 @@ class SecretElection:
         process.submit([transaction.raw], lambda _outcomes: None)
 
 
-def _digest(state: State, secret: secrecy.Secret) -> bytes:
+def _digest(state: State, secret: secrecy.SecretElectionInfo) -> bytes:
     return b"".join(point for one in secrecy.read_sums(state, secret) for point in one)
 
 

@@ -84,7 +84,7 @@ class SecretChain(Chain):
         return self.send(GATEWAY, SECRET_ELECTIONS, "create", id_, *values.values())
 
     def election(self, id_: int = 1) -> BallotForm:
-        found = secrecy.encrypted_election(self.state(), self.domain, id_)
+        found = secrecy.read_ballot_form(self.state(), self.domain, id_)
         assert found is not None
         return found
 

@@ -88,7 +88,7 @@ class Trustees:
             bytes(32),
         )
         assert self.chain.send(GATEWAY, SECRET_ELECTIONS, "create", id_, *values).succeeded
-        found = secrecy.encrypted_election(self.chain.state(), self.chain.domain, id_)
+        found = secrecy.read_ballot_form(self.chain.state(), self.chain.domain, id_)
         assert found is not None
         made = [check_and_pack(found, encrypt_ballot(found, self.draw(), [choice], self.draw)) for choice in choices]
         packed = b"".join(pack_record(one[:32], word(self.draw()), 2, one) for one in made)
