@@ -47,7 +47,7 @@ from light.identifiers import show_election_id
 from light.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
 from light.records import Place
 from light.recount import Auditor
-from light.state import VerifiedState, first_state
+from light.state import VerifiedState, genesis_state
 from serving.keyfiles import SecretError, load_key, read_secret
 from serving.settings import ConfigError, load_genesis
 
@@ -195,7 +195,7 @@ class BlockchainClient:
             ballots_min=genesis.ballots_min,
         )
         self._core_settings = core_settings
-        self._state = first_state(None, domain, genesis)
+        self._state = genesis_state(None, domain, genesis)
         self._runtime: _ClientRuntime | None = None
         self._parent_runtime: _ClientRuntime | None = None
         self._changing = threading.Lock()

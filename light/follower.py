@@ -65,7 +65,7 @@ class Follower:
         self._wants_blocks = wants_blocks
         self._task: asyncio.Task[None] | None = None
         self._advanced = asyncio.Event()
-        sets.override_after(head.header)  # the operator may have added an override since this head was stored
+        sets.apply_override_after(head.header)  # the operator may have added an override since this head was stored
         self.head = VerifiedHead(head.header, sets.latest)
         self.sets = sets
         self.first_header = first_header  # the header of block 0
@@ -238,7 +238,7 @@ class Follower:
             return False
         sets = self.sets.copy()
         await self._prove_changes(sets, validator, header.number - 1)
-        check_final(blocks[0], sets.decide(header), self.domain)
+        check_final(blocks[0], sets.resolve_sealers(header), self.domain)
         before, self.sets = self.sets, sets
         try:
             await self._advance(blocks[0], validator)
@@ -279,9 +279,9 @@ class Follower:
             if not isinstance(named, list):
                 raise NotProven("answered poa_getValidators without the next validators")
             validators = tuple(hex_bytes(address) for address in named)
-            self.sets.note(block.header, validators)
+            self.sets.record_next(block.header, validators)
             log.info("%d validators are active, starting at height %d", len(validators), block.header.number + 1)
-        self.sets.override_after(block.header)
+        self.sets.apply_override_after(block.header)
         self.head = VerifiedHead(block.header, self.sets.latest)
         self._fresh_at = time.monotonic() if block.header.number >= self._pool.best_height() else None
         self._pool.note_head(block.header.number, self.sets.latest)

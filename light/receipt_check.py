@@ -19,7 +19,7 @@ from chain.override import Override
 from light.proofs import check_validators, slot_from_proof
 from light.receipt import InvalidReceipt, LogHead, Receipt, StorageProof
 from light.records import Anchor, Ballot
-from light.validator_sets import deciders
+from light.validator_sets import required_sealers
 from merkle import log, patricia, rlp
 from merkle.keccak import keccak256
 
@@ -165,7 +165,7 @@ def _check_seals(
     name: str,
     overrides: Sequence[Override],
 ) -> Iterator[Step]:
-    validators, override = deciders(header, validators, overrides)
+    validators, override = required_sealers(header, validators, overrides)
     if override is not None:
         yield Step(
             f"After a loss of quorum, your override appointed {_count(validators)} for block {header.number}.",

@@ -10,7 +10,7 @@ from light.follower import Follower
 from light.pool import NoValidator, Pool, ValidatorNode
 from light.reads import ChainReader
 from light.rpc_client import RpcClient
-from light.state import first_state
+from light.state import genesis_state
 
 TIMEOUT_S = 10.0  # a call for many large blocks may take long on a busy machine
 PROBE_INTERVAL_S = 1.0
@@ -27,7 +27,7 @@ class Source:
         self.domain = domain_of(genesis)
         self._rpc = RpcClient(connections_max=4 * len(nodes), hosts=len(nodes))
         self.pool = Pool(nodes, self._rpc, self.domain, timeout_s=TIMEOUT_S, probe_interval_s=PROBE_INTERVAL_S)
-        state = first_state(None, self.domain, genesis, overrides)
+        state = genesis_state(None, self.domain, genesis, overrides)
         self.follower = Follower(
             self.pool,
             self.domain,

@@ -43,7 +43,7 @@ class VerifiedState:
         self._next: asyncio.Task[None] | None = None
         self._writing = asyncio.Lock()
 
-    async def tell(self, id_: int, tally: ProvenTally) -> ProvenTally:
+    async def save_tally(self, id_: int, tally: ProvenTally) -> ProvenTally:
         """Save a tally to disk, and return the tally to show: this one, or a newer one that was shown earlier.
 
         Saving first ensures that the gateway never shows an older tally after a crash, even if the validators are
@@ -100,7 +100,7 @@ class VerifiedState:
         write_atomically(self._path, json.dumps(document))
 
 
-def first_state(
+def genesis_state(
     path: Path | None, domain: Domain, genesis: Genesis, overrides: tuple[Override, ...] = ()
 ) -> VerifiedState:
     """The state of a gateway that has seen only the genesis document and the overrides that it was given."""
@@ -111,7 +111,7 @@ def first_state(
 
 def load_state(path: Path, domain: Domain, genesis: Genesis, overrides: tuple[Override, ...] = ()) -> VerifiedState:
     """The state in the file. If there is no usable file, the state at the start of the chain."""
-    state = first_state(path, domain, genesis, overrides)
+    state = genesis_state(path, domain, genesis, overrides)
     with contextlib.suppress(FileNotFoundError):
         try:
             document = json.loads(path.read_text(encoding="utf-8"))
@@ -146,11 +146,13 @@ def _plain(value: Any) -> dict[str, Any]:
     return {name: plain(item) for name, item in asdict(value).items()}
 
 
-_LATER = ("secret", "codes", "texts")  # election fields that are missing from state files written by version 0.1.0
+_OPTIONAL_FIELDS = ("secret", "codes", "texts")  # election fields that state files of version 0.1.0 lack
 
 
 def _election(item: dict[str, Any]) -> ElectionDefinition:
-    values = {field.name: item[field.name] for field in fields(ElectionDefinition) if field.name not in _LATER}
+    values = {
+        field.name: item[field.name] for field in fields(ElectionDefinition) if field.name not in _OPTIONAL_FIELDS
+    }
     values |= {"codes": item.get("codes", 0), "texts": item.get("texts", "")}
     if (secret := item.get("secret")) is not None:
         counts = secret["counts"]

@@ -21,7 +21,7 @@ def check_overrides(overrides: Iterable[Override], genesis_hash: bytes) -> None:
         verify_override(override)
 
 
-def deciders(
+def required_sealers(
     header: Header, validators: tuple[bytes, ...], overrides: Iterable[Override]
 ) -> tuple[tuple[bytes, ...], Override | None]:
     """Return the validator set that must seal `header`, and the override that applies to `header`.
@@ -55,20 +55,20 @@ class ValidatorSets:
         """Return the validator set at `height` (1 or more). For a height not yet verified, return the newest set."""
         return self._sets[max(bisect_right(self._heights, height) - 1, 0)]
 
-    def note(self, header: Header, validators: tuple[bytes, ...]) -> None:
+    def record_next(self, header: Header, validators: tuple[bytes, ...]) -> None:
         """Record the validator set for the block after `header`. Raises NotProven if the set does not match `header`.
 
         `header` must be verified. If an override starts at the next block, its validators are recorded instead.
         """
         check_validators(header, validators)
-        self._enter(header.number + 1, validators)
-        self.override_after(header)
+        self._set_from(header.number + 1, validators)
+        self.apply_override_after(header)
 
-    def override_after(self, header: Header) -> None:
+    def apply_override_after(self, header: Header) -> None:
         """Apply the override, if any, that starts after this verified header: record its validators as the next set."""
         override = override_after(header, self.overrides)
         if override is not None:
-            self._enter(header.number + 1, override.validators)
+            self._set_from(header.number + 1, override.validators)
 
     def check_overrides_fit(self, head: Header) -> None:
         """Raise OverrideError if an override contradicts the verified blocks up to `head`.
@@ -83,22 +83,22 @@ class ValidatorSets:
                     f"{head.number}). The quorum was not lost, so do not use this override"
                 )
 
-    def _enter(self, height: int, validators: tuple[bytes, ...]) -> None:
+    def _set_from(self, height: int, validators: tuple[bytes, ...]) -> None:
         if self._heights[-1] == height:  # an override replaces the set that the header names
             self._sets[-1] = validators
         elif validators != self._sets[-1]:
             self._heights.append(height)
             self._sets.append(validators)
 
-    def decide(self, header: Header) -> tuple[bytes, ...]:
+    def resolve_sealers(self, header: Header) -> tuple[bytes, ...]:
         """Return the validator set that must seal `header`. If that set comes from an override, also record it.
 
         `header` must come after all known changes of the validator set.
         """
-        deciding, override = deciders(header, self._sets[-1], self.overrides)
+        sealers, override = required_sealers(header, self._sets[-1], self.overrides)
         if override is not None:
-            self._enter(header.number, deciding)
-        return deciding
+            self._set_from(header.number, sealers)
+        return sealers
 
     def prove(self, header: Header, certificate: Certificate, validators: tuple[bytes, ...], domain: Domain) -> None:
         """Verify and record a change of the validator set. Raises PeerError if its certificate is invalid.
@@ -107,8 +107,8 @@ class ValidatorSets:
         """
         if header.number < self._heights[-1]:
             raise NotProven(f"the validator set change in block {header.number} is not newer than the last known one")
-        verify_certificate(certificate, header, self.decide(header), domain)
-        self.note(header, validators)
+        verify_certificate(certificate, header, self.resolve_sealers(header), domain)
+        self.record_next(header, validators)
 
     def entries(self) -> list[tuple[int, tuple[bytes, ...]]]:
         """The (first height, validators) pairs, in the format that the constructor takes."""

@@ -361,12 +361,14 @@ class Elections:
             remembered = self._state.tallies.get(id_)
             if remembered is None:
                 raise
-            return TallyResult(election, await self._state.tell(id_, remembered), False, self._is_verified(election))
+            return TallyResult(
+                election, await self._state.save_tally(id_, remembered), False, self._is_verified(election)
+            )
         if id_ not in self._state.tallies and len(self._state.tallies) >= ELECTIONS_KEPT:
             self._state.tallies.pop(next(iter(self._state.tallies)))
         if not self._is_verified(election) and election.secret is not None:
             await self._verify(election.id, election.secret)
-        return TallyResult(election, await self._state.tell(id_, tally), True, self._is_verified(election))
+        return TallyResult(election, await self._state.save_tally(id_, tally), True, self._is_verified(election))
 
     def _is_verified(self, election: ElectionDefinition) -> bool:
         return election.secret is None or election.secret.counts is None or election.id in self._verified

@@ -137,7 +137,7 @@ def test_override_files_are_checked_before_they_are_believed(tmp_path: Path) -> 
     with pytest.raises(ConfigError, match="another network"):
         load_overrides([path], replace(GENESIS, chain_id=1))
     with pytest.raises(NotProven):
-        ValidatorSets([(1, FIRST)], (override,)).note(world.headers[1], tuple(OTHERS))
+        ValidatorSets([(1, FIRST)], (override,)).record_next(world.headers[1], tuple(OTHERS))
 
 
 def test_an_override_of_a_quorum_that_was_not_lost_is_refused() -> None:

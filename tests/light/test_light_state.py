@@ -28,24 +28,24 @@ def tally(block: int, *counts: int) -> ProvenTally:
 async def test_a_tally_is_durable_before_it_is_told(tmp_path: Path) -> None:
     state = state_in(tmp_path)
     for block in range(1, 6):
-        told = await state.tell(7, tally(block, block, 0))
+        told = await state.save_tally(7, tally(block, block, 0))
         assert state_in(tmp_path).tallies == {7: told}
 
 
 async def test_an_older_tally_gives_way_to_the_one_told_before_a_crash(tmp_path: Path) -> None:
-    newest = await state_in(tmp_path).tell(7, tally(9, 4, 5))
+    newest = await state_in(tmp_path).save_tally(7, tally(9, 4, 5))
     restarted = state_in(tmp_path)  # the saved head is older than the tally
-    assert await restarted.tell(7, tally(3, 1, 1)) == newest
-    assert await restarted.tell(8, tally(3, 2, 0)) == tally(3, 2, 0)
+    assert await restarted.save_tally(7, tally(3, 1, 1)) == newest
+    assert await restarted.save_tally(8, tally(3, 2, 0)) == tally(3, 2, 0)
     assert state_in(tmp_path).tallies == {7: newest, 8: tally(3, 2, 0)}
 
 
 async def test_what_is_written_fits_together_although_the_follower_is_further(tmp_path: Path) -> None:
     state = state_in(tmp_path)
-    told = await state.tell(7, tally(1, 1, 0))
+    told = await state.save_tally(7, tally(1, 1, 0))
     # The follower has seen the validators change at height 50, but the saved head is older than that.
     state.sets = ValidatorSets([(1, state.head.validators), (50, (b"\x03" * 20,))])
-    newer = await state.tell(7, tally(2, 2, 0))
+    newer = await state.save_tally(7, tally(2, 2, 0))
     assert newer != told
     again = state_in(tmp_path)
     assert (again.tallies, again.head, again.sets.latest) == ({7: newer}, state.head, state.head.validators)
@@ -62,22 +62,22 @@ async def test_all_who_are_told_at_once_wait_for_the_disk(tmp_path: Path, monkey
 
     monkeypatch.setattr(state, "_write", counted)
 
-    async def tell(id_: int) -> None:
-        told = await state.tell(id_, tally(2, id_))
+    async def save_and_check(id_: int) -> None:
+        told = await state.save_tally(id_, tally(2, id_))
         assert state_in(tmp_path).tallies[id_] == told
 
-    await asyncio.gather(*(tell(id_ % 20) for id_ in range(100)))
+    await asyncio.gather(*(save_and_check(id_ % 20) for id_ in range(100)))
     assert 1 <= len(writes) <= 3
-    await tell(3)
+    await save_and_check(3)
     assert len(writes) <= 3  # nothing has changed, so nothing is written
 
 
 async def test_a_proven_tally_is_told_although_the_disk_refuses(tmp_path: Path) -> None:
     state = state_in(tmp_path)
     state._path = tmp_path / "missing" / "verified.json"
-    assert await state.tell(7, tally(1, 1)) == tally(1, 1)
+    assert await state.save_tally(7, tally(1, 1)) == tally(1, 1)
     with pytest.raises(FileNotFoundError):
         await state.save()
     state._path = tmp_path / "verified.json"
-    assert await state.tell(7, replace(tally(1, 1))) == tally(1, 1)
+    assert await state.save_tally(7, replace(tally(1, 1))) == tally(1, 1)
     assert state_in(tmp_path).tallies == {7: tally(1, 1)}

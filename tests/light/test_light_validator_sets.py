@@ -134,5 +134,5 @@ def test_a_history_is_a_copy_of_its_own() -> None:
     sets = ValidatorSets([(1, (A,))])
     header = replace(small_world().headers[3])
     with pytest.raises(PeerError):
-        sets.copy().note(header, (B,))
+        sets.copy().record_next(header, (B,))
     assert sets.entries() == [(1, (A,))]
