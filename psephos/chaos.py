@@ -100,7 +100,7 @@ def _lock_data_dir(table: ProcessTable) -> Iterator[None]:
 def _run_faults(chaos: Chaos, options: argparse.Namespace, seed: int, kinds: Sequence[str]) -> RunResult:
     """Cause random faults under load."""
     plan = draw_plan(seed, options.duration * FAULTS_SHARE, kinds, chaos.network, every_s=options.every)
-    chaos.tell(f"chaos: seed {seed}, {options.duration:g} s, {len(plan)} faults")
+    chaos.print_progress(f"chaos: seed {seed}, {options.duration:g} s, {len(plan)} faults")
     work = chaos.run(
         lambda injector, _: injector.run(plan),
         seed=seed,
@@ -115,12 +115,14 @@ def _run_attacks(chaos: Chaos, options: argparse.Namespace, seed: int, names: Se
     """Run attacks under load."""
     key = SigningKey(secrets.token_bytes(32))
     target = attack_target_of(chaos.network, chaos.genesis, key.secret)
-    chaos.tell(f"chaos: seed {seed}, {options.duration:g} s, attacks: {', '.join(names)}")
+    chaos.print_progress(f"chaos: seed {seed}, {options.duration:g} s, attacks: {', '.join(names)}")
     with contextlib.ExitStack() as stack:
         if OBSERVER in names:
-            chaos.tell("the validators restart, one after the other, to admit the attacking observer …")
+            chaos.print_progress("the validators restart, one after the other, to admit the attacking observer …")
             stack.enter_context(admitted(key.address, chaos.network, chaos.table))
-        runner = AttackRunner(Attackers(target), names, options.attack != TOGETHER, options.duration, chaos.tell)
+        runner = AttackRunner(
+            Attackers(target), names, options.attack != TOGETHER, options.duration, chaos.print_progress
+        )
 
         async def disturb(_: Injector, load: Load) -> None:
             await runner.run(load)

@@ -142,8 +142,8 @@ async def run_once(found: Comparison, node: str, mode: str, number: int, count: 
     found.runs[node, mode, number] = run.figures
 
 
-async def compare(found: Comparison, count: int, runs: int, tell: Callable[[], None]) -> None:
-    """Measure both nodes alternately, so that other load affects them alike. Calls `tell` after each run."""
+async def compare(found: Comparison, count: int, runs: int, save_results: Callable[[], None]) -> None:
+    """Measure both nodes alternately, so that other load affects them alike. Calls `save_results` after each run."""
     for number in range(1, runs + 1):
         for mode in MODES:
             for node in (PSEPHOS, ANVIL):
@@ -155,7 +155,7 @@ async def compare(found: Comparison, count: int, runs: int, tell: Callable[[], N
                     print(f"  ✗ {error}", flush=True)
                 else:
                     print(f"  {_rate(found.runs[node, mode, number]):,.0f} transfers a second", flush=True)
-                tell()
+                save_results()
 
 
 def _median(values: list[float], form: str) -> str:
@@ -215,7 +215,7 @@ def main() -> int:
         parser.error(f"--count must be at least {2 * BATCH}, and --runs at least 1")
     found, where = Comparison(), tables.machine_line()
 
-    def tell() -> None:
+    def save_results() -> None:
         if options.write:
             tables.put(REPORT, TABLE_BEGINS, TABLE_ENDS, text_of(found, options.count, where))
 
@@ -224,7 +224,7 @@ def main() -> int:
     except ClusterError as error:
         print(f"✗ {error}", file=sys.stderr)
         return 1
-    uvloop.run(compare(found, options.count, options.runs, tell))
+    uvloop.run(compare(found, options.count, options.runs, save_results))
     print("\n" + text_of(found, options.count, where))
     if options.json is not None:
         options.json.write_text(json.dumps(document(found), indent=1) + "\n")

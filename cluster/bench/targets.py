@@ -367,11 +367,11 @@ def text_of(found: Mapping[str, Found], rows: Sequence[Row], where: str, before:
 
 
 class RunSeries:
-    """Runs the commands of several rows one after the other, and calls `tell` after each run."""
+    """Runs the commands of several rows one after the other, and calls `save_results` after each run."""
 
-    def __init__(self, rows: Sequence[Row], runs: int, ends_s: float, tell: Callable[[], None]) -> None:
+    def __init__(self, rows: Sequence[Row], runs: int, ends_s: float, save_results: Callable[[], None]) -> None:
         """`ends_s` is the deadline on the time.monotonic clock. Runs that would probably end later are skipped."""
-        self._ends_s, self._tell = ends_s, tell
+        self._ends_s, self._save_results = ends_s, save_results
         self._left = [*rows] * runs
         self._count = len(self._left)
         self._again: set[str] = set()
@@ -386,7 +386,7 @@ class RunSeries:
                 found.left_out += 1
                 continue
             self._run_row(row, found)
-            self._tell()
+            self._save_results()
 
     def _run_row(self, row: Row, found: Found) -> None:
         number = len(found.took_s) + 1
@@ -435,14 +435,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     where, before = tables.machine_line(), earlier_lines(REPORT) if options.write else {}
     shown_rows = every if options.write else rows
 
-    def tell() -> None:
+    def save_results() -> None:
         if options.write:
             tables.put(REPORT, TABLE_BEGINS, TABLE_ENDS, text())
 
     def text() -> str:
         return text_of(session.found, shown_rows, where, before)
 
-    session = RunSeries(rows, options.runs, time.monotonic() + 60 * options.within, tell)
+    session = RunSeries(rows, options.runs, time.monotonic() + 60 * options.within, save_results)
     try:
         session.run()
     except KeyboardInterrupt:

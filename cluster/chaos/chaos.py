@@ -59,7 +59,7 @@ class Chaos:
         """
         key = self._key(await self._create_election())
         load = Load(self._gateway.url, key, seed, rate, clients, waits_s)
-        injector = Injector(self.network, self.table, load.now_s, self.tell)
+        injector = Injector(self.network, self.table, load.now_s, self.print_progress)
         sampler = NetworkSampler(self.network, self.table, load, load.now_s)
         result = RunResult(seed, load, duration_s, done=injector.done, heights=sampler.heights, usages=sampler.usages)
         try:
@@ -81,7 +81,7 @@ class Chaos:
         result.violations += check(load.requests, load.tallies, result.disks, load.anchors)
         return result
 
-    def tell(self, line: str) -> None:
+    def print_progress(self, line: str) -> None:
         """Print a line about the progress of the run."""
         self._console.print(line, soft_wrap=True, highlight=False)
 
@@ -153,7 +153,7 @@ class Chaos:
 
     async def _read_disks(self, election: int, result: RunResult) -> None:
         for validator in self.network.of_kind("validator"):
-            self.tell(f"reading the database of {validator.name} after killing it …")
+            self.print_progress(f"reading the database of {validator.name} after killing it …")
             folder = self.table.folder(validator) / "chain"
             disk = await asyncio.to_thread(read_disk, validator.name, folder, self.genesis, election)
             result.disks.append(disk)

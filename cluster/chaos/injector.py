@@ -26,13 +26,13 @@ class Done:
 
 
 class Injector:
-    """Injects the faults of one plan. `now_s` returns the elapsed time. `tell` prints a line about each fault."""
+    """Injects the faults of one plan. `now_s` returns the elapsed time. `print_progress` reports each fault."""
 
     def __init__(
-        self, network: Network, table: ProcessTable, now_s: Callable[[], float], tell: Callable[[str], None]
+        self, network: Network, table: ProcessTable, now_s: Callable[[], float], print_progress: Callable[[str], None]
     ) -> None:
         self._network, self._table = network, table
-        self._now_s, self._tell = now_s, tell
+        self._now_s, self._print_progress = now_s, print_progress
         # Use a single thread, so that nothing changes the process table while a call waits for a process to end.
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="inject")
         self._holds: dict[str, int] = {}
@@ -60,7 +60,9 @@ class Injector:
         await asyncio.sleep(fault.at_s - self._now_s())
         began_s = self._now_s()
         with self.holding(fault.targets):
-            self._tell(f"{began_s:6.1f} s  {fault.kind}: {', '.join(fault.targets)}, for {fault.lasts_s:.1f} s")
+            self._print_progress(
+                f"{began_s:6.1f} s  {fault.kind}: {', '.join(fault.targets)}, for {fault.lasts_s:.1f} s"
+            )
             await asyncio.gather(*(self._inject(fault, name) for name in fault.targets))
             await asyncio.sleep(began_s + fault.lasts_s - self._now_s())
             await asyncio.gather(*(self._undo(fault, name) for name in fault.targets))
@@ -109,7 +111,7 @@ class Injector:
     def _restart_if_dead(self, name: str) -> None:
         if not self._holds.get(name) and self._table.state(name) == "stopped":
             self.deaths.append(f"{name} {self._table.exit_reason(name)}")
-            self._tell(f"{self._now_s():6.1f} s  {self.deaths[-1]}")
+            self._print_progress(f"{self._now_s():6.1f} s  {self.deaths[-1]}")
             self._start(name)
 
     async def heal(self) -> None:

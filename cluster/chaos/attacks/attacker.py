@@ -15,28 +15,28 @@ from cluster.network import ClusterError
 from serving.connections import raise_file_limit
 
 NICE = 19  # the lowest priority, since attackers share the cores with the attacked network
-TELL_S = 0.1  # how often an attacker reports its message counts
+REPORT_INTERVAL_S = 0.1  # how often an attacker reports its message counts
 START_S_MAX = 20.0  # how long an attacker may take to send its first message; a busy machine delays it
 # In case the parent process dies, each attacker kills itself by SIGALRM this many seconds after its time limit.
-LATE_S = 5
+ALARM_MARGIN_S = 5
 
 
 def _attack(name: str, target: AttackTarget, seconds: float, counts: Connection) -> None:
     """The main function of an attacking process: attack and report the number of sent messages, until killed."""
-    signal.alarm(int(START_S_MAX + seconds) + LATE_S)
+    signal.alarm(int(START_S_MAX + seconds) + ALARM_MARGIN_S)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the main process handles Ctrl-C
     logging.disable()  # otherwise, asyncio would log each connection that the network ends
     os.nice(NICE)
     raise_file_limit()
 
-    async def tell() -> None:
+    async def send_counts() -> None:
         while True:
             counts.send(dict(target.sent))
-            await asyncio.sleep(TELL_S)
+            await asyncio.sleep(REPORT_INTERVAL_S)
 
     async def work() -> None:
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(tell())
+            tasks.create_task(send_counts())
             tasks.create_task(_attack_forever(name, target))
 
     asyncio.run(work())
@@ -75,7 +75,7 @@ class Attackers:
             now_s = asyncio.get_running_loop().time
             until_s = now_s() + START_S_MAX
             while (left_s := until_s - now_s()) > 0:
-                await asyncio.sleep(min(TELL_S, left_s))
+                await asyncio.sleep(min(REPORT_INTERVAL_S, left_s))
                 while reader.poll():
                     before, sent = sent, reader.recv()
                     if sent and not before:

@@ -66,7 +66,7 @@ class AttackRunner:
     names: Sequence[str]
     alone: bool
     duration_s: float
-    tell: Callable[[str], None]
+    print_progress: Callable[[str], None]
     phases: list[AttackPhase] = field(default_factory=list)
 
     async def run(self, load: Load) -> None:
@@ -85,7 +85,7 @@ class AttackRunner:
 
     async def _run_phase(self, title: str, names: Sequence[str], seconds: float, load: Load) -> None:
         seconds = max(SECONDS_MIN, seconds)
-        self.tell(f"{load.now_s():6.1f} s  {title}, for {seconds:.1f} s")
+        self.print_progress(f"{load.now_s():6.1f} s  {title}, for {seconds:.1f} s")
         begun_s: list[float] = []
         sent: Counter[str] = Counter()
         attacks = (self.attackers.attack(name, seconds, lambda: begun_s.append(load.now_s())) for name in names)
