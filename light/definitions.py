@@ -201,7 +201,7 @@ def _read_trustees(proven: ProvenSlots, secret: secrecy.SecretElectionInfo) -> t
     if found is None:
         return 0, 0, 0
     opened = proven.storage(SECRET_ELECTIONS, secret.base + secrecy.DECRYPTED)
-    return len(found.members), found.threshold, (opened if secret.ceremony else found.said).bit_count()
+    return len(found.members), found.threshold, (opened if secret.ceremony else found.sent_bits).bit_count()
 
 
 async def refresh_election(

@@ -218,8 +218,11 @@ def read_sums(state: Slots, secret: SecretElectionInfo) -> list[Ciphertext]:
 
 def read_decryptions(state: Slots, secret: SecretElectionInfo) -> dict[int, str]:
     """Map each trustee's number (from 1) to its partial decryption, in the text format of archives."""
-    said, first = state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED), data_slot(secret.base + DECRYPTIONS)
-    places = [place for place in range(said.bit_length()) if said >> place & 1]
+    decrypted_bits, first = (
+        state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED),
+        data_slot(secret.base + DECRYPTIONS),
+    )
+    places = [place for place in range(decrypted_bits.bit_length()) if decrypted_bits >> place & 1]
     return {place + 1: read_string(state, SECRET_ELECTIONS, first + place) for place in places}
 
 

@@ -196,8 +196,8 @@ def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> tuple[obj
     secret, key, found = _require_decryptable(call, id_)
     if call.sender not in key.members:
         raise ABI.revert("NotTrustee", call.sender)
-    place, said = key.members.index(call.sender), state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED)
-    if said >> place & 1:
+    place, decrypted_bits = key.members.index(call.sender), state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED)
+    if decrypted_bits >> place & 1:
         raise ABI.revert("NotNow", id_, "this trustee has decrypted already")
     public, sums = trustees.share_keys(state, key)[place], read_sums(state, secret)
     try:
@@ -210,9 +210,9 @@ def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> tuple[obj
     except (InvalidDecryption, UnicodeDecodeError) as error:
         raise ABI.revert("InvalidDecryption", str(error)) from None
     write_string(state, SECRET_ELECTIONS, data_slot(secret.base + DECRYPTIONS) + place, text)
-    said |= 1 << place
-    state.set_storage(SECRET_ELECTIONS, secret.base + DECRYPTED, said)
-    _emit(call, "Decrypted", id_, call.sender, said.bit_count(), key.threshold)
+    decrypted_bits |= 1 << place
+    state.set_storage(SECRET_ELECTIONS, secret.base + DECRYPTED, decrypted_bits)
+    _emit(call, "Decrypted", id_, call.sender, decrypted_bits.bit_count(), key.threshold)
     return ()
 
 

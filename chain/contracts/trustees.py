@@ -11,7 +11,7 @@ new key is confirmed. Storage, in Solidity's layout:
     slot 4  mapping(uint256 => Ceremony) ceremonies    from 1
 
     struct Ceremony {
-        uint8 phase; uint8 threshold; uint240 said;    // +0; one bit per trustee, set by its message in this round
+        uint8 phase; uint8 threshold; uint240 sent;    // +0; one bit per trustee, set by its message in this round
         address[] members;                             // +1
         bytes32 key;                                   // +2
         bytes[] certificates; bytes32[] commitments;   // +3, +4, indexed by the member's position
@@ -52,11 +52,11 @@ _HEAD, _MEMBERS, _KEY, _CERTIFICATES, _COMMITMENTS, _POINTS, _SHARES, _CONFIRMAT
 )
 MEMBERS_MAX = 32
 COMPLAINTS_MAX = 3  # complaints allowed per trustee; the count is reset when validators elect trustees
-# A trustee may connect and send transactions if it belongs to one of the last RECENT ceremonies.
-RECENT = 16
+# A trustee may connect and send transactions if it belongs to one of the last RECENT_CEREMONIES ceremonies.
+RECENT_CEREMONIES = 16
 PART_BYTES_MAX = 8_192  # size limit for a certificate, a confirmation or a polynomial's points
 _VIEW_GAS = 5_000
-_SAY_GAS = 2_000_000  # pays for checking a message: at most a few hundred point multiplications
+_MESSAGE_GAS = 2_000_000  # pays for checking a message: at most a few hundred point multiplications
 _BYTE_GAS = 700  # for each stored byte; on Ethereum, storing 32 bytes costs 20,000 gas
 
 ABI = load_abi("Trustees")
@@ -76,12 +76,12 @@ class Phase(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Ceremony:
-    """The state of a ceremony. `said` has bit n set if the member at position n has sent this round's message."""
+    """The state of a ceremony. `sent_bits` has bit n set if the member at position n has sent this round's message."""
 
     number: int
     phase: Phase
     threshold: int
-    said: int
+    sent_bits: int
     members: tuple[bytes, ...]
     key: bytes
 
@@ -90,7 +90,7 @@ class Ceremony:
         """The members that have not yet sent their message for this round."""
         if self.phase not in (Phase.COMMIT, Phase.DEAL, Phase.CONFIRM):
             return ()
-        return tuple(member for place, member in enumerate(self.members) if not self.said >> place & 1)
+        return tuple(member for place, member in enumerate(self.members) if not self.sent_bits >> place & 1)
 
 
 # --- reading -----------------------------------------------------------------------------------------------------
@@ -156,19 +156,19 @@ def document(state: Slots, found: Ceremony) -> str:
 
 
 def is_trustee(state: StorageReader, address: bytes) -> bool:
-    """Whether the address is a trustee in one of the last RECENT ceremonies."""
+    """Whether the address is a trustee in one of the last RECENT_CEREMONIES ceremonies."""
     last = newest(state)
-    found = (read_ceremony(state, number) for number in range(last, max(last - RECENT, 0), -1))
+    found = (read_ceremony(state, number) for number in range(last, max(last - RECENT_CEREMONIES, 0), -1))
     return any(one is not None and address in one.members for one in found)
 
 
 def complaints(state: Slots, found: Ceremony) -> tuple[list[int], list[int]]:
     """Return two lists: how many complaints each member has made, and has received, since the set was elected."""
-    said = state.storage(TRUSTEES, _base(found.number) + _COMPLAINTS)
-    made, met = (
-        [said >> 4 * (first + place) & 15 for place in range(len(found.members))] for first in (0, MEMBERS_MAX)
+    counters = state.storage(TRUSTEES, _base(found.number) + _COMPLAINTS)
+    made, received = (
+        [counters >> 4 * (first + place) & 15 for place in range(len(found.members))] for first in (0, MEMBERS_MAX)
     )
-    return made, met
+    return made, received
 
 
 def _base(number: int) -> int:
@@ -259,9 +259,9 @@ def _store_part(call: Call, found: Ceremony, place: int, which: int, part: bytes
 
 def _mark_sent(call: Call, found: Ceremony, place: int) -> bool:
     """Record that a member has sent its message. If this completes the round, advance the phase and return True."""
-    said = found.said | 1 << place
-    is_last = said == (1 << len(found.members)) - 1
-    phase, bits = (found.phase + 1, 0) if is_last else (found.phase, said)
+    sent_bits = found.sent_bits | 1 << place
+    is_last = sent_bits == (1 << len(found.members)) - 1
+    phase, bits = (found.phase + 1, 0) if is_last else (found.phase, sent_bits)
     call.block.state.set_storage(TRUSTEES, _base(found.number) + _HEAD, phase | found.threshold << 8 | bits << 16)
     return is_last
 
@@ -324,16 +324,16 @@ def _complain(call: Call, number: int, dealer: int) -> tuple[object, ...]:
         raise ABI.revert("NotTrustee", call.sender)
     if not 1 <= dealer <= len(found.members):
         raise ABI.revert("InvalidPart", f"dealer {dealer}, expected 1 to {len(found.members)}")
-    made, met = complaints(call.block.state, found)
+    made, received = complaints(call.block.state, found)
     place = found.members.index(call.sender)
     if made[place] >= COMPLAINTS_MAX:
         raise ABI.revert("TooManyComplaints", call.sender, made[place])
     made[place] += 1
-    met[dealer - 1] = min(met[dealer - 1] + 1, 15)
-    said = sum(count << 4 * at for at, count in enumerate(made))
-    said += sum(count << 4 * at for at, count in enumerate(met, MEMBERS_MAX))
+    received[dealer - 1] = min(received[dealer - 1] + 1, 15)
+    counters = sum(count << 4 * at for at, count in enumerate(made))
+    counters += sum(count << 4 * at for at, count in enumerate(received, MEMBERS_MAX))
     _emit(call, "ShareRejected", number, call.sender, found.members[dealer - 1])
-    _start_ceremony(call, found.members, found.threshold, said)
+    _start_ceremony(call, found.members, found.threshold, counters)
     return ()
 
 
@@ -389,11 +389,11 @@ CONTRACT = NativeContract(
     ABI,
     TRUSTEES,
     {
-        "propose": ABI.bind("propose", _SAY_GAS, _propose),
-        "commit": ABI.bind("commit", _SAY_GAS, _commit),
-        "deal": ABI.bind("deal", _SAY_GAS, _deal),
-        "confirm": ABI.bind("confirm", _SAY_GAS, _confirm),
-        "complain": ABI.bind("complain", _SAY_GAS, _complain),
+        "propose": ABI.bind("propose", _MESSAGE_GAS, _propose),
+        "commit": ABI.bind("commit", _MESSAGE_GAS, _commit),
+        "deal": ABI.bind("deal", _MESSAGE_GAS, _deal),
+        "confirm": ABI.bind("confirm", _MESSAGE_GAS, _confirm),
+        "complain": ABI.bind("complain", _MESSAGE_GAS, _complain),
         "ceremonyCount": ABI.bind("ceremonyCount", _VIEW_GAS, _ceremony_count),
         "keyInForce": ABI.bind("keyInForce", _VIEW_GAS, _key_in_force),
         "ceremony": ABI.bind("ceremony", _VIEW_GAS, _ceremony),
