@@ -20,11 +20,11 @@ from node.storage.leveldb import DatabaseError, LevelDB
 from node.storage.recordindex import RecordIndex
 from node.storage.store import Store
 
-_FAULTS_MAX = 20
+_PROBLEMS_MAX = 20
 
 
 @dataclass(slots=True)
-class _Reading:
+class _DiskScan:
     """Collects the findings during one pass over the chain."""
 
     store: Store
@@ -33,17 +33,17 @@ class _Reading:
     hashes: list[bytes] = field(default_factory=list)
     ballots: list[LoggedBallot] = field(default_factory=list)
     anchors: list[LoggedAnchor] = field(default_factory=list)
-    faults: list[str] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
 
-    def fault(self, text: str) -> None:
-        if len(self.faults) < _FAULTS_MAX:
-            self.faults.append(text)
+    def add_problem(self, text: str) -> None:
+        if len(self.problems) < _PROBLEMS_MAX:
+            self.problems.append(text)
 
 
 def read_disk(name: str, folder: Path, genesis: Genesis, election: int) -> DiskContents:
     """Read the chain and one election's ballots from the LevelDB `folder`. The validator `name` must be stopped.
 
-    This checks every certificate, every link from block to block, and the log's root. In the result, `faults` lists
+    This checks every certificate, every link from block to block, and the log's root. In the result, `problems` lists
     the errors found.
     """
     try:
@@ -51,95 +51,95 @@ def read_disk(name: str, folder: Path, genesis: Genesis, election: int) -> DiskC
     except DatabaseError as error:
         return DiskContents(name, (), (), (), (str(error),))
     try:
-        return _read(name, _Reading(Store(database), domain_of(genesis), election))
+        return _read(name, _DiskScan(Store(database), domain_of(genesis), election))
     except (LedgerError, PeerError) as error:
         return DiskContents(name, (), (), (), (f"the chain cannot be read: {error}",))
     finally:
         database.close()
 
 
-def _read(name: str, reading: _Reading) -> DiskContents:
-    store = reading.store
+def _read(name: str, scan: _DiskScan) -> DiskContents:
+    store = scan.store
     parent: Header | None = None
     for height in range(store.head_height() + 1):
         block, receipts = store.block(height), store.receipts(height)
         if block is None or receipts is None:
-            reading.fault(f"block {height} is missing below the head")
+            scan.add_problem(f"block {height} is missing below the head")
             break
-        _check_block(reading, block, parent)
-        _collect_ballots(reading, block, receipts)
+        _check_block(scan, block, parent)
+        _collect_ballots(scan, block, receipts)
         anchored = (one for receipt in receipts if receipt.event_logs for one in read_anchored(receipt))
-        reading.anchors.extend(LoggedAnchor(one.batch_id, one.merkle_root) for one in anchored)
-        reading.hashes.append(block.hash)
+        scan.anchors.extend(LoggedAnchor(one.batch_id, one.merkle_root) for one in anchored)
+        scan.hashes.append(block.hash)
         parent = block.header
-    counts = _check_log(reading, parent) if parent is not None else ()
-    found = tuple(reading.hashes), tuple(reading.ballots), counts, tuple(reading.faults), tuple(reading.anchors)
+    counts = _check_log(scan, parent) if parent is not None else ()
+    found = tuple(scan.hashes), tuple(scan.ballots), counts, tuple(scan.problems), tuple(scan.anchors)
     return DiskContents(name, *found)
 
 
-def _check_block(reading: _Reading, block: Block, parent: Header | None) -> None:
+def _check_block(scan: _DiskScan, block: Block, parent: Header | None) -> None:
     """Check a block's link to its parent, its indexes and its certificate."""
-    height, store = block.number, reading.store
+    height, store = block.number, scan.store
     if store.height_of(block.hash) != height:
-        reading.fault(f"block {height} is not found by its hash")
+        scan.add_problem(f"block {height} is not found by its hash")
     if parent is None:
-        if block.hash != reading.domain.genesis_hash:
-            reading.fault("block 0 is another network's")
+        if block.hash != scan.domain.genesis_hash:
+            scan.add_problem("block 0 is another network's")
         return
     if block.header.parent_hash != parent.hash or height != parent.number + 1:
-        reading.fault(f"block {height} does not follow block {parent.number}")
+        scan.add_problem(f"block {height} does not follow block {parent.number}")
     certificate = store.certificate(height)
     if certificate is None:
-        reading.fault(f"block {height} has no certificate")
+        scan.add_problem(f"block {height} has no certificate")
         return
     try:
-        verify_certificate(certificate, block.header, store.validators(height), reading.domain)
+        verify_certificate(certificate, block.header, store.validators(height), scan.domain)
     except PeerError as error:
-        reading.fault(f"block {height}: {error}")
+        scan.add_problem(f"block {height}: {error}")
 
 
-def _collect_ballots(reading: _Reading, block: Block, receipts: tuple[TransactionReceipt, ...]) -> None:
+def _collect_ballots(scan: _DiskScan, block: Block, receipts: tuple[TransactionReceipt, ...]) -> None:
     """Collect a block's accepted ballots from its calldata and events. `_check_log` compares them with the log."""
     for index, (transaction, receipt) in enumerate(zip(block.transactions, receipts, strict=True)):
-        if reading.store.locate(transaction.hash) != (block.number, index):
-            reading.fault(f"transaction 0x{transaction.hash.hex()} of block {block.number} is not found by its hash")
+        if scan.store.locate(transaction.hash) != (block.number, index):
+            scan.add_problem(f"transaction 0x{transaction.hash.hex()} of block {block.number} is not found by its hash")
         try:
             cast = read_cast(transaction, receipt)
         except LedgerError as error:
-            reading.fault(f"block {block.number}: {error}")
+            scan.add_problem(f"block {block.number}: {error}")
             continue
-        if cast is None or cast.election != reading.election:
+        if cast is None or cast.election != scan.election:
             continue
-        if cast.first_index != len(reading.ballots):
-            reading.fault(f"block {block.number}: ballot index {cast.first_index}, expected {len(reading.ballots)}")
+        if cast.first_index != len(scan.ballots):
+            scan.add_problem(f"block {block.number}: ballot index {cast.first_index}, expected {len(scan.ballots)}")
         for record, outcome in zip(cast.records, cast.outcomes, strict=True):
             if outcome is ballots.Outcome.ACCEPTED:
                 found = LoggedBallot(record.nullifier, record.record_id, record.content, block.number, transaction.hash)
-                reading.ballots.append(found)
+                scan.ballots.append(found)
 
 
-def _check_log(reading: _Reading, head: Header) -> tuple[int, ...]:
+def _check_log(scan: _DiskScan, head: Header) -> tuple[int, ...]:
     """Compare the election's log with the ballots found in the blocks. Return the contract's tally."""
-    ids = RecordIndex(reading.store.database)
+    ids = RecordIndex(scan.store.database)
     for _ in ids.fill():  # load the whole index first: this detects corruption and speeds up lookups
         pass
     state = State(ids, head.state_root)
-    election = read_election(state, reading.election)
+    election = read_election(state, scan.election)
     if election is None:
-        reading.fault(f"there is no election {reading.election}")
+        scan.add_problem(f"there is no election {scan.election}")
         return ()
     size_slot, root_slot = log_slots(election.id)
     size, root = state.storage(ELECTIONS, size_slot), state.storage(ELECTIONS, root_slot)
-    if size != len(reading.ballots):
-        reading.fault(f"the log has {size} ballots, the blocks have {len(reading.ballots)}")
-    prefix = ballots.leaf_prefix(reading.domain, election.id)
+    if size != len(scan.ballots):
+        scan.add_problem(f"the log has {size} ballots, the blocks have {len(scan.ballots)}")
+    prefix = ballots.leaf_prefix(scan.domain, election.id)
     leaves = []
-    for index, ballot in enumerate(reading.ballots):
+    for index, ballot in enumerate(scan.ballots):
         stored = ballots.ballot_by_nullifier(state, election, ballot.nullifier)
         if stored != (index, ballot.nullifier, ballot.record_id, 0, ballot.content, ballot.block_number):
-            reading.fault(f"ballot {index} differs between the log and block {ballot.block_number}")
+            scan.add_problem(f"ballot {index} differs between the log and block {ballot.block_number}")
         record = ballots.pack_record(ballot.nullifier, ballot.record_id, 0, ballot.content)
         leaves.append(log.leaf_hash(prefix + record))
     if leaves and log.root(leaves) != root.to_bytes(32, "big"):
-        reading.fault("the log's root does not match its ballots")
+        scan.add_problem("the log's root does not match its ballots")
     return tuple(ballots.read_tally(state, election).counts)

@@ -87,7 +87,7 @@ class DiskContents:
     hashes: tuple[bytes, ...]
     ballots: tuple[LoggedBallot, ...]
     counts: tuple[int, ...]
-    faults: tuple[str, ...] = ()  # faults found while reading the disk
+    problems: tuple[str, ...] = ()  # found while reading the disk
     anchors: tuple[LoggedAnchor, ...] = ()
 
 
@@ -98,7 +98,7 @@ class Violation(NamedTuple):
     detail: str
 
 
-Found = Iterator[str]
+ViolationDetails = Iterator[str]
 
 
 def check(
@@ -126,7 +126,9 @@ def check(
     return [Violation(rule, detail) for rule, broken in rules for detail in broken()]
 
 
-def lost(requests: Sequence[BallotRequest], anchors: Sequence[AnchorRequest], disks: Sequence[DiskContents]) -> int:
+def count_lost(
+    requests: Sequence[BallotRequest], anchors: Sequence[AnchorRequest], disks: Sequence[DiskContents]
+) -> int:
     """The number of acknowledged ballots and anchors that a disk lacks or has twice, summed over all disks."""
     return sum(1 for _ in chain(_check_acknowledged(requests, disks), _check_anchors(anchors, disks)))
 
@@ -135,15 +137,15 @@ def _short(data: bytes) -> str:
     return f"0x{data.hex()[:16]}…"
 
 
-def _check_readable(disks: Sequence[DiskContents]) -> Found:
+def _check_readable(disks: Sequence[DiskContents]) -> ViolationDetails:
     if not disks:
         yield "no disk was read"
     for disk in disks:
-        for fault in disk.faults:
-            yield f"{disk.name}: {fault}"
+        for problem in disk.problems:
+            yield f"{disk.name}: {problem}"
 
 
-def _check_same_chain(disks: Sequence[DiskContents]) -> Found:
+def _check_same_chain(disks: Sequence[DiskContents]) -> ViolationDetails:
     """All disks have the same block at each height. Only the last blocks may be missing on some disks."""
     for disk in disks[1:]:
         first = disks[0]
@@ -153,7 +155,7 @@ def _check_same_chain(disks: Sequence[DiskContents]) -> Found:
                 break  # all later blocks differ, too
 
 
-def _check_unique(disks: Sequence[DiskContents]) -> Found:
+def _check_unique(disks: Sequence[DiskContents]) -> ViolationDetails:
     for disk in disks:
         for what, values in (
             ("voter", Counter(ballot.nullifier for ballot in disk.ballots)),
@@ -170,14 +172,14 @@ def _counts(ballots: Iterable[LoggedBallot], options: int) -> tuple[int, ...]:
     return tuple(counted[bytes((option,))] for option in range(options))
 
 
-def _check_tally(disks: Sequence[DiskContents]) -> Found:
+def _check_tally(disks: Sequence[DiskContents]) -> ViolationDetails:
     for disk in disks:
         counts = _counts(disk.ballots, len(disk.counts))
         if counts != disk.counts:
             yield f"{disk.name}: the contract's tally is {disk.counts}, but the ballots in the log add up to {counts}"
 
 
-def _check_sent(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_sent(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> ViolationDetails:
     sent = {(request.nullifier, request.record_id, request.content) for request in requests if request.kind == "submit"}
     for disk in disks:
         for ballot in disk.ballots:
@@ -185,7 +187,7 @@ def _check_sent(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]
                 yield f"{disk.name}: nobody sent record {_short(ballot.record_id)} with content {ballot.content.hex()}"
 
 
-def _check_acknowledged(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_acknowledged(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> ViolationDetails:
     """Each disk has every ballot that was answered with `ok` or `pending`.
 
     A `pending` ballot may be missing if another ballot of the same voter was recorded instead.
@@ -204,7 +206,7 @@ def _check_acknowledged(requests: Sequence[BallotRequest], disks: Sequence[DiskC
             )
 
 
-def _check_anchors(requests: Sequence[AnchorRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_anchors(requests: Sequence[AnchorRequest], disks: Sequence[DiskContents]) -> ViolationDetails:
     for disk in disks:
         counts = Counter(disk.anchors)
         for request in requests:
@@ -215,7 +217,7 @@ def _check_anchors(requests: Sequence[AnchorRequest], disks: Sequence[DiskConten
                 )
 
 
-def _check_refused(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_refused(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> ViolationDetails:
     refused = {request.record_id: request for request in requests if request.outcome == "refused"}
     for disk in disks:
         for ballot in disk.ballots:
@@ -226,7 +228,7 @@ def _check_refused(requests: Sequence[BallotRequest], disks: Sequence[DiskConten
                 )
 
 
-def _check_receipts(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_receipts(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> ViolationDetails:
     for request in requests:
         if request.outcome != "ok":
             continue
@@ -253,7 +255,7 @@ def _misplaced(record_id: bytes, place: ReceiptPlace, disk: DiskContents) -> str
     return ""
 
 
-def _check_never_denied(requests: Sequence[BallotRequest]) -> Found:
+def _check_never_denied(requests: Sequence[BallotRequest]) -> ViolationDetails:
     """An acknowledged record is never reported as `absent` later. A final record is never `refused` later."""
     acknowledged: dict[bytes, float] = {}
     final: dict[bytes, float] = {}
@@ -272,7 +274,7 @@ def _check_never_denied(requests: Sequence[BallotRequest]) -> Found:
             )
 
 
-def _check_order(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> Found:
+def _check_order(requests: Sequence[BallotRequest], disks: Sequence[DiskContents]) -> ViolationDetails:
     """If ballot A was confirmed before ballot B was first sent, then B is not in an earlier block than A."""
     begun: dict[bytes, float] = {}
     for request in requests:
@@ -299,7 +301,7 @@ def _check_order(requests: Sequence[BallotRequest], disks: Sequence[DiskContents
                 )
 
 
-def _check_tallies_grow(tallies: Sequence[TallyRead]) -> Found:
+def _check_tallies_grow(tallies: Sequence[TallyRead]) -> ViolationDetails:
     """If reading A ended before reading B began, then B shows neither lower counts nor a lower height than A."""
     by_end = sorted(tallies, key=lambda tally: tally.ended_s)
     most: list[int] = []
@@ -317,7 +319,7 @@ def _check_tallies_grow(tallies: Sequence[TallyRead]) -> Found:
             yield f"at {tally.started_s:.3f} s, the tally went back from block {height} to block {tally.block_number}"
 
 
-def _check_reported_tallies(tallies: Sequence[TallyRead], disks: Sequence[DiskContents]) -> Found:
+def _check_reported_tallies(tallies: Sequence[TallyRead], disks: Sequence[DiskContents]) -> ViolationDetails:
     """Each disk agrees with every tally that clients read. At least one disk must have the tally's block."""
     longest = max((len(disk.hashes) for disk in disks), default=0)
     for disk in disks:

@@ -8,7 +8,7 @@ from rich.console import Console
 
 from cluster.chaos.attacks.attacker import START_S_MAX
 from cluster.chaos.attacks.siege import CONTROL_PHASE, RECOVERY_S_MAX, WAIT_S_MAX, AttackPhase, ballot_latencies
-from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, Violation, lost
+from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, Violation, count_lost
 from cluster.chaos.sampler import Usage
 
 MEMORY_MAX = 1 << 30  # limit on the resident memory of each process, in bytes
@@ -42,7 +42,7 @@ def _row(
     waits = ballot_latencies(requests, begin_s, end_s)
     p99 = waits[int(len(waits) * 0.99)] if waits else float("inf")
     own = [request for request in requests if begin_s <= request.started_s < end_s]
-    missing = lost(own, [one for one in anchors if begin_s <= one.started_s < end_s], disks)
+    missing = count_lost(own, [one for one in anchors if begin_s <= one.started_s < end_s], disks)
     memory: dict[str, int] = defaultdict(int)
     for usage in usages:
         if begin_s <= usage.at_s <= end_s + (phase.recovery_s or 0):

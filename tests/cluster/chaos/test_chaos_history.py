@@ -216,7 +216,7 @@ def _fork(run: Run) -> None:
 
 
 def _unreadable(run: Run) -> None:
-    run.others[0] = replace(run.others[0], faults=("block 3 has no certificate",))
+    run.others[0] = replace(run.others[0], problems=("block 3 has no certificate",))
 
 
 @pytest.mark.parametrize(

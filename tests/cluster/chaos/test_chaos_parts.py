@@ -68,7 +68,7 @@ def test_a_disk_is_read_and_proven(tmp_path: Path) -> None:
     second = chain.grow(ABI.encode_call("cast", ELECTION, number(3), number(14), 0, b"\x02"))
     chain.database.close()
     disk = read_disk("validator-1", chain.folder, chain.genesis, ELECTION)
-    assert disk.faults == ()
+    assert disk.problems == ()
     assert len(disk.hashes) == 5
     assert disk.counts == (1, 0, 2)
     assert disk.ballots == (
@@ -84,20 +84,20 @@ def test_what_is_wrong_on_a_disk_is_told(tmp_path: Path) -> None:
     chain.cast([(number(1), number(11), 0), (number(2), number(12), 2)])
     chain.grow(sealers=1)
     locked = read_disk("validator-1", chain.folder, chain.genesis, ELECTION)
-    assert "another process uses" in locked.faults[0]
+    assert "another process uses" in locked.problems[0]
     # Damage two entries: a ballot's number within its block, and the height that belongs to the newest block's hash.
     records = chain.database.scan(keyspace.RECORD, b"\xff")
     ((key, row),) = [pair for pair in records if pair[1].startswith(number(1) + number(11))]
     assert row[75] != 1
     chain.database.write({key: row[:75] + b"\x01" + row[76:], b"h" + chain.ledger.head.hash: number(1)[-8:]})
     chain.database.close()
-    faults = "\n".join(read_disk("validator-1", chain.folder, chain.genesis, ELECTION).faults)
-    assert "ballot 0 differs between the log and block 2" in faults
-    assert "block 3 is not found by its hash" in faults
-    assert "block 3: " in faults.replace("block 3 is", "")  # block 3's certificate has one seal, and needs two
-    assert read_disk("v", chain.folder, chain.genesis, 77).faults[-1] == "there is no election 77"
+    problems = "\n".join(read_disk("validator-1", chain.folder, chain.genesis, ELECTION).problems)
+    assert "ballot 0 differs between the log and block 2" in problems
+    assert "block 3 is not found by its hash" in problems
+    assert "block 3: " in problems.replace("block 3 is", "")  # block 3's certificate has one seal, and needs two
+    assert read_disk("v", chain.folder, chain.genesis, 77).problems[-1] == "there is no election 77"
     stranger = replace(chain.genesis, chain_id=8)
-    assert "block 0 is another network's" in read_disk("v", chain.folder, stranger, ELECTION).faults
+    assert "block 0 is another network's" in read_disk("v", chain.folder, stranger, ELECTION).problems
 
 
 # -- the chart -------------------------------------------------------------------------------------------------------
