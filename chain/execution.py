@@ -18,7 +18,7 @@ from chain.outcome import BuiltBlock, Executed
 from chain.processing import BlockRun, run_transaction
 from chain.receipt import BLOOM_BYTES, TransactionReceipt
 from chain.rules import NEWEST, UnknownRules, rules_of
-from chain.state import Reader, State, Values
+from chain.state import Reader, State, StateValues
 from chain.stored import block_key, pack_stored
 from chain.transaction import Transaction, usable_gas
 from merkle.patricia import EMPTY_ROOT, ordered_root
@@ -87,7 +87,7 @@ def apply_block(
     domain: Domain,
     validators: Sequence[bytes],
     override: Sequence[bytes] | None = None,
-    known: Values | None = None,
+    known: StateValues | None = None,
 ) -> Executed:
     """Execute a block and check everything except its certificate. `parent` must be the head of `reader`'s database.
 
@@ -144,7 +144,7 @@ def build_block(
     genesis: Genesis,
     domain: Domain,
     override: Sequence[bytes] | None = None,
-    known: Values | None = None,
+    known: StateValues | None = None,
     upgrade_ready: Callable[[int], bool] = lambda _: True,
     on_tick: Callable[[], None] = lambda: None,
 ) -> BuiltBlock:
@@ -251,7 +251,9 @@ def _start(
     )
 
 
-_Consequences = tuple[tuple[TransactionReceipt, ...], tuple[bytes, ...], dict[bytes, bytes], tuple[bytes, ...], Values]
+_Consequences = tuple[
+    tuple[TransactionReceipt, ...], tuple[bytes, ...], dict[bytes, bytes], tuple[bytes, ...], StateValues
+]
 
 
 def _finish(run: BlockRun, parent: Header, transactions_root: bytes, timestamp: int) -> tuple[Header, _Consequences]:

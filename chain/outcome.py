@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from chain.block import Block
 from chain.errors import InvalidTransaction
 from chain.receipt import TransactionReceipt
-from chain.state import Values
+from chain.state import StateValues
 from chain.transaction import Transaction
 
 
@@ -24,7 +24,7 @@ class Executed:
     encoded_receipts: tuple[bytes, ...]
     writes: dict[bytes, bytes]
     next_validators: tuple[bytes, ...]
-    changed: Values
+    changed: StateValues
 
 
 @dataclass(frozen=True)

@@ -40,15 +40,15 @@ class Account(NamedTuple):
 EMPTY_ACCOUNT = Account(0, 0, patricia.EMPTY_ROOT, EMPTY_CODE_HASH)
 
 
-class Values(NamedTuple):
+class StateValues(NamedTuple):
     """The values of accounts, and of storage slots by address and slot number, after one block."""
 
     accounts: dict[bytes, Account]
     slots: dict[tuple[bytes, int], int]
 
-    def then(self, changed: "Values") -> "Values":
+    def with_changes(self, changed: "StateValues") -> "StateValues":
         """Return a copy of these values with `changed`, the changes of the next block, applied."""
-        return Values(self.accounts | changed.accounts, self.slots | changed.slots)
+        return StateValues(self.accounts | changed.accounts, self.slots | changed.slots)
 
 
 def decode_account(data: bytes) -> Account:
@@ -76,7 +76,7 @@ class State:
     Addresses have 20 bytes, balances are in wei, and slots and their values are 256-bit numbers.
     """
 
-    def __init__(self, reader: Reader, root: bytes, known: Values | None = None) -> None:
+    def __init__(self, reader: Reader, root: bytes, known: StateValues | None = None) -> None:
         """Open the state that `reader` holds under the state root `root` (32 bytes).
 
         `known` is a cache of values under that root. This State adds every value that it reads to the cache.
@@ -84,7 +84,7 @@ class State:
         self._reader = reader
         self._root = root
         # A cache of values read from the database. The changed values below take precedence.
-        self._accounts_read, self._storage_read = known or Values({}, {})
+        self._accounts_read, self._storage_read = known or StateValues({}, {})
         self._accounts: dict[bytes, Account] = {}
         self._storage: dict[tuple[bytes, int], int] = {}
         self._records: dict[bytes, bytes] = {}
@@ -93,7 +93,7 @@ class State:
         self._block_read: tuple[int, list[bytes]] = (-1, [])  # height and transactions of the last block read
         self._calldata_read: tuple[int, int, bytes] = (-1, -1, b"")
         self.block_bytes_read = 0  # bytes of blocks that `calldata()` has read from the database
-        self.changed = Values({}, {})  # the changes of the whole block, once `commit` has run
+        self.changed = StateValues({}, {})  # the changes of the whole block, once `commit` has run
 
     # Accounts
 
@@ -275,7 +275,7 @@ class State:
                 raise LedgerError(f"account 0x{address.hex()} has storage, but no nonce, balance or code")
             else:
                 changes[keccak256(address)] = b""
-        self.changed = Values(accounts, self._storage)
+        self.changed = StateValues(accounts, self._storage)
         root, nodes = patricia.update(self._node, self._root, changes)
         for node_hash, node in nodes.items():
             writes[keyspace.TRIE_NODE + node_hash] = node

@@ -15,7 +15,7 @@ from chain.outcome import BuiltBlock, Executed
 from chain.override import Override, OverrideError, override_after, verify_override
 from chain.receipt import EventLog, TransactionReceipt
 from chain.rules import Rules, rules_of
-from chain.state import State, Values
+from chain.state import State, StateValues
 from chain.transaction import Transaction
 from node.consensus.evidence import Evidence
 from node.storage.pruning import oldest_state
@@ -57,7 +57,7 @@ class Ledger:
         self._recent: OrderedDict[int, tuple[Block, tuple[TransactionReceipt, ...]]] = OrderedDict()
         self._recent_bytes = 0
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
-        self._known = Values({}, {})  # cached values of the state after the head; a new object for each head
+        self._known = StateValues({}, {})  # cached values of the state after the head; a new object for each head
         first = build_genesis(genesis)
         self.domain = Domain(genesis.chain_id, first.block.hash)
         found = self._store.genesis_hash()
@@ -160,7 +160,7 @@ class Ledger:
         self._choose_next(executed.next_validators)
         self._executed.clear()
         self._keep_recent(block, executed.receipts)
-        self._known = self._known.then(executed.changed)
+        self._known = self._known.with_changes(executed.changed)
         self._read_rules()
 
     def _read_rules(self) -> None:
@@ -218,13 +218,13 @@ class Ledger:
         """A copy of the state after the head: changes to it affect nothing else."""
         return State(self, self.head.state_root, self._values())
 
-    def _values(self) -> Values:
+    def _values(self) -> StateValues:
         """The cache of accounts and storage slots in the head's state.
 
         The cache is cleared when it exceeds KNOWN_MAX, because it is copied for each new block.
         """
         if max(len(self._known.accounts), len(self._known.slots)) > KNOWN_MAX:
-            self._known = Values({}, {})
+            self._known = StateValues({}, {})
         return self._known
 
     def header(self, height: int) -> Header | None:

@@ -17,7 +17,7 @@ from chain.outcome import CallResult, Executed
 from chain.receipt import TransactionReceipt
 from chain.rules import NEWEST
 from chain.signing import SigningKey
-from chain.state import State, Values
+from chain.state import State, StateValues
 from chain.transaction import Transaction, sign_transaction
 
 KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 9)), key=lambda key: key.address)
@@ -50,7 +50,7 @@ class Chain:
         self.now = genesis.timestamp
         self.validators = genesis.validators  # the validators of the next height
         self.dropped: list[tuple[Transaction, InvalidTransaction]] = []
-        self.known = Values({}, {})  # a cache like the ledger's
+        self.known = StateValues({}, {})  # a cache like the ledger's
 
     @property
     def head(self) -> Header:
@@ -102,7 +102,7 @@ class Chain:
     def keep(self, executed: Executed) -> None:
         """Make a block the head."""
         self.database.update(executed.writes)
-        self.known = self.known.then(executed.changed)
+        self.known = self.known.with_changes(executed.changed)
         self.validators = executed.next_validators
         self.blocks.append(executed.block)
         self.receipts.append(executed.receipts)
