@@ -8,7 +8,7 @@ from typing import TypeVar
 from chain.contracts import elections, secrecy, trustees, voter_codes
 from chain.contracts.addresses import ELECTIONS, SECRET_ELECTIONS
 from chain.domain import Domain
-from light.identifiers import spelled_alike
+from light.identifiers import normalise_name
 
 T = TypeVar("T")
 
@@ -92,8 +92,8 @@ def option_number(options: Sequence[str], choice: int | str) -> int | None:
         if choice in options:
             return options.index(choice)
         if not choice.isascii():
-            wanted = spelled_alike(choice)
-            alike = [number for number, option in enumerate(options) if spelled_alike(option) == wanted]
+            wanted = normalise_name(choice)
+            alike = [number for number, option in enumerate(options) if normalise_name(option) == wanted]
             return alike[0] if len(alike) == 1 else None
         if not _DIGITS.fullmatch(choice) or any(option.isdecimal() for option in options):
             return None

@@ -8,9 +8,9 @@ from typing import Any
 
 JSON_SAFE_MAX = (1 << 53) - 1  # JavaScript and other readers of JSON round larger numbers (RFC 8259, section 6)
 ELECTION_ID_MAX = (1 << 256) - 1
-IDS_AT_HAND = 1_000
+ID_CACHE_SIZE = 1_000
 
-AS_DIGITS = "JavaScript rounds numbers above 2^53 - 1: send the digits as a string"
+UNSAFE_NUMBER_MESSAGE = "JavaScript rounds numbers above 2^53 - 1: send the digits as a string"
 ELECTION_ID_EXPECTED = "a whole number from 0 to 2^256 - 1, in decimal digits or 0x hex, or a UUID"
 HASH_EXPECTED = "64 hex digits, with or without 0x"
 
@@ -36,7 +36,7 @@ def whole_number(value: Any) -> Any:
     if isinstance(value, float) and value.is_integer():
         value = int(value)
     if isinstance(value, int) and abs(value) > JSON_SAFE_MAX:
-        raise ValueError(AS_DIGITS)
+        raise ValueError(UNSAFE_NUMBER_MESSAGE)
     return value
 
 
@@ -107,13 +107,13 @@ def uuid_text(digits: str) -> str:
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
 
-@lru_cache(IDS_AT_HAND)
+@lru_cache(ID_CACHE_SIZE)
 def anchor_id(batch_id: bytes) -> str:
     """Derive an anchor's id from its batch id, so that every gateway reports the same id."""
     return _uuid5(batch_id[:16], b"psephos:anchor")
 
 
-@lru_cache(IDS_AT_HAND)
+@lru_cache(ID_CACHE_SIZE)
 def job_id(batch_id: bytes) -> str:
     """The id of the job that anchors the batch. Each batch has one job."""
     return _uuid5(batch_id[:16], b"psephos:job")
@@ -137,6 +137,6 @@ def parse_hash(text: str) -> bytes:
     return bytes.fromhex(text[-64:])
 
 
-def spelled_alike(name: str) -> str:
+def normalise_name(name: str) -> str:
     """Normalise a name (Unicode NFC) for comparison. For example, `é` can be written as one code point or as two."""
     return unicodedata.normalize("NFC", name)

@@ -136,13 +136,13 @@ def check_proof(proof: TreeProof) -> Step:
 
 def check_match(proof: TreeProof, anchor: Receipt) -> Step:
     """Check that the anchor has the root of this batch. Raises InvalidReceipt."""
-    reason = mismatch(anchor.record, proof.root, proof.size, proof.algorithm)
+    reason = explain_mismatch(anchor.record, proof.root, proof.size, proof.algorithm)
     if reason is not None:
         raise InvalidReceipt("the batch and its anchor", reason)
     return Step("The anchor has the root of the product's batch.", (("batch root", proof.root.hex()),))
 
 
-def mismatch(anchor: object, root: bytes, size: int | None, algorithm: str | None) -> str | None:
+def explain_mismatch(anchor: object, root: bytes, size: int | None, algorithm: str | None) -> str | None:
     """Explain why an anchor does not match a batch. Returns None if it matches.
 
     `size` and `algorithm` are not compared if they are None. The algorithm is also ignored if the anchor names an

@@ -121,7 +121,7 @@ ELECTIONS_ABI = elections.ABI
 ANCHORS_ABI = anchors.ABI
 SECRET_ABI = secrecy.ABI
 CODES_ABI = voter_codes.ABI
-_CALLED = (ELECTIONS_ABI, ANCHORS_ABI, SECRET_ABI, CODES_ABI)
+_ABIS = (ELECTIONS_ABI, ANCHORS_ABI, SECRET_ABI, CODES_ABI)
 _CAST_BATCH = ELECTIONS_ABI.functions["castBatch"].id
 _CAST = ELECTIONS_ABI.functions["cast"].id
 _BALLOTS_CAST = ELECTIONS_ABI.events["BallotsCast"].id
@@ -129,7 +129,7 @@ _ANCHOR = ANCHORS_ABI.functions["anchor"].id
 _ANCHORED = ANCHORS_ABI.events["Anchored"].id
 _WORD = b"\xa0"  # in RLP: 32 bytes follow
 # The start of an Anchored event in RLP: the contract's address, then the beginning of a list of three topics.
-_ANCHORED_BEGINS = b"\x94" + ANCHORS + b"\xf8\x63" + _WORD + _ANCHORED + _WORD
+_ANCHORED_PREFIX = b"\x94" + ANCHORS + b"\xf8\x63" + _WORD + _ANCHORED + _WORD
 _BYTES_GAS = 16  # for each non-zero byte of calldata (EIP-2028)
 _BASE_GAS = 21_000
 _SPARE_GAS = 300_000
@@ -192,10 +192,10 @@ def anchored_index(receipt: bytes, batch_id: bytes) -> int | None:
     This searches the raw bytes, because decoding would take fourteen times as long. The search is safe: the receipt is
     certified, and the pattern occurs only at the start of the receipt's single event log.
     """
-    at = receipt.find(_ANCHORED_BEGINS + batch_id + _WORD)
+    at = receipt.find(_ANCHORED_PREFIX + batch_id + _WORD)
     if at < 0:
         return None
-    begin = at + len(_ANCHORED_BEGINS) + len(batch_id) + len(_WORD)
+    begin = at + len(_ANCHORED_PREFIX) + len(batch_id) + len(_WORD)
     return int.from_bytes(receipt[begin : begin + 32], "big")
 
 
@@ -221,8 +221,8 @@ def accepted_index(cast: CastOutcome, position: int) -> int:
 
 
 def read_revert(data: bytes) -> tuple[str, tuple[object, ...]] | None:
-    """Decode revert data into the error's name and arguments. Returns None if no ABI in `_CALLED` defines the error."""
-    return next((error for abi in _CALLED if (error := abi.decode_error(data))), None)
+    """Decode revert data into the error's name and arguments. Returns None if no ABI in `_ABIS` defines the error."""
+    return next((error for abi in _ABIS if (error := abi.decode_error(data))), None)
 
 
 def is_too_early(data: bytes) -> bool:

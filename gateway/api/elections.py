@@ -20,7 +20,7 @@ from gateway.journal.book import Item
 from gateway.problems import Problem, election_exists, key_mismatch, not_valid, refusal
 from gateway.service import Gateway
 from light.definitions import ElectionDefinition, Secrecy
-from light.identifiers import ELECTION_ID_PATTERN, show_election_id, spelled_alike
+from light.identifiers import ELECTION_ID_PATTERN, normalise_name, show_election_id
 from light.pool import NoValidator
 
 _KIND_NAMES = {number: name for name, number in KINDS.items()}
@@ -142,10 +142,10 @@ async def _existing(gateway: Gateway, body: ElectionBody, key_check: bytes) -> w
 
 def _matches_request(election: ElectionDefinition, body: ElectionBody) -> bool:
     """Whether an existing election matches the request. An election that was closed early still matches."""
-    words = [spelled_alike(word) for word in (body.title, *body.options)]
+    words = [normalise_name(word) for word in (body.title, *body.options)]
     grace_s = election.delivery_grace_s if body.delivery_grace_s is None else body.delivery_grace_s
     wanted = (words, KINDS[body.kinds], body.opens_at or 0, grace_s)
-    words = [spelled_alike(word) for word in (election.title, *election.options)]
+    words = [normalise_name(word) for word in (election.title, *election.options)]
     found = (words, election.kinds, election.opens_at, election.delivery_grace_s)
     registrars = set(map(parse_address, body.registrars))
     if found != wanted or set(election.registrars) != registrars or election.texts != write_texts(body.texts):

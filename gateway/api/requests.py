@@ -33,10 +33,10 @@ from light.identifiers import (
     JSON_SAFE_MAX,
     UUID_PATTERN,
     election_id_of_text,
+    normalise_name,
     parse_election_id,
     parse_hash,
     parse_uuid,
-    spelled_alike,
     uuid_text,
     whole_number,
 )
@@ -328,7 +328,7 @@ class ElectionBody(Body):
     def _check_consistency(self) -> "ElectionBody":
         if self.closes_at and self.closes_at <= (self.opens_at or 0):
             raise ValueError(f"'closes_at' ({self.closes_at}) is not after 'opens_at' ({self.opens_at})")
-        if len({spelled_alike(option).strip() for option in self.options}) != len(self.options):
+        if len({normalise_name(option).strip() for option in self.options}) != len(self.options):
             raise ValueError("'options' has a duplicate name, or two that look alike")
         if self.kinds == "secret":
             if not self.closes_at:

@@ -28,7 +28,7 @@ from gateway.api.requests import (
 from gateway.problems import Problem
 from gateway.service import Gateway
 from light.identifiers import parse_hash
-from light.product import mismatch, steps_for
+from light.product import explain_mismatch, steps_for
 from light.receipt import InvalidReceipt, Receipt, parse
 from light.receipt_check import verify_receipt
 from light.records import Anchor
@@ -226,7 +226,7 @@ def _check(body: ProofBody, anchors: Sequence[_Anchored], shown: dict[str, Any])
         raise InvalidProof(f"the proof leads to the root {root.hex()}, not to {wanted.hex()}")
     shown["checked"].append("the proof leads from the leaf to the root")
     for one in anchors:
-        reason = mismatch(one.record, root, body.tree_size, how.name)
+        reason = explain_mismatch(one.record, root, body.tree_size, how.name)
         if reason is not None:
             raise InvalidProof(reason)
         shown["checked"].append(one.words)
