@@ -61,7 +61,9 @@ class Chaos:
         load = Load(self._gateway.url, key, seed, rate, clients, waits_s)
         injector = Injector(self.network, self.table, load.now_s, self.print_progress)
         sampler = NetworkSampler(self.network, self.table, load, load.now_s)
-        result = RunResult(seed, load, duration_s, done=injector.done, heights=sampler.heights, usages=sampler.usages)
+        result = RunResult(
+            seed, load, duration_s, injected=injector.injected, heights=sampler.heights, usages=sampler.usages
+        )
         try:
             async with asyncio.TaskGroup() as tasks:
                 watchers = [tasks.create_task(sampler.run()), tasks.create_task(injector.watch(WATCH_S))]

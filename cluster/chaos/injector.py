@@ -17,7 +17,7 @@ STOP_GRACE_S = 15.0
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class InjectedFault:
     """A fault that was carried out, with its actual start and end times."""
 
     fault: Fault
@@ -36,7 +36,7 @@ class Injector:
         # Use a single thread, so that nothing changes the process table while a call waits for a process to end.
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="inject")
         self._holds: dict[str, int] = {}
-        self.done: list[Done] = []
+        self.injected: list[InjectedFault] = []
         self.deaths: list[str] = []  # processes that exited unexpectedly
 
     async def run(self, plan: Sequence[Fault]) -> None:
@@ -66,7 +66,7 @@ class Injector:
             await asyncio.gather(*(self._inject(fault, name) for name in fault.targets))
             await asyncio.sleep(began_s + fault.lasts_s - self._now_s())
             await asyncio.gather(*(self._undo(fault, name) for name in fault.targets))
-        self.done.append(Done(fault, began_s, self._now_s()))
+        self.injected.append(InjectedFault(fault, began_s, self._now_s()))
 
     async def _inject(self, fault: Fault, name: str) -> None:
         if fault.action == "stop":

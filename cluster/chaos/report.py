@@ -14,7 +14,7 @@ from cluster.chaos.attacks import verdict
 from cluster.chaos.attacks.siege import AttackPhase
 from cluster.chaos.faults import KINDS
 from cluster.chaos.history import BallotRequest, DiskContents, Violation
-from cluster.chaos.injector import Done
+from cluster.chaos.injector import InjectedFault
 from cluster.chaos.load import Load
 from cluster.chaos.sampler import HeightSample, Usage
 from cluster.chart import COLOURS, Band, Curve, Panel, draw
@@ -44,7 +44,7 @@ class RunResult:
     faults_end_s: float = 0.0
     settled_s: float | None = None  # the time from the load's end to recovery; None: no recovery
     ended_s: float = 0.0
-    done: list[Done] = field(default_factory=list)
+    injected: list[InjectedFault] = field(default_factory=list)
     phases: list[AttackPhase] = field(default_factory=list)
     heights: list[HeightSample] = field(default_factory=list)
     usages: list[Usage] = field(default_factory=list)
@@ -68,7 +68,7 @@ def make(result: RunResult, network: Network) -> dict[str, Any]:
         "seed": result.seed,
         "duration_s": result.duration_s,
         "election_id": load.key.election,
-        "faults": dict(Counter(done.fault.kind for done in result.done)),
+        "faults": dict(Counter(injected.fault.kind for injected in result.injected)),
         "requests": len(load.requests),
         "anchors": len(load.anchors),
         "outcomes": dict(Counter(request.outcome for request in load.requests)),
@@ -153,11 +153,11 @@ def picture(result: RunResult, network: Network) -> bytes:
         Panel("ballots", [Curve("in the tally", tallies, _TALLY), Curve("confirmed", confirmed, _CONFIRMED)]),
     ]
     bands = [
-        Band(target, done.began_s, done.ended_s, _FAULT_COLOURS[done.fault.kind])
-        for done in result.done
-        for target in done.fault.targets
+        Band(target, injected.began_s, injected.ended_s, _FAULT_COLOURS[injected.fault.kind])
+        for injected in result.injected
+        for target in injected.fault.targets
     ]
-    used = {done.fault.kind for done in result.done}
+    used = {injected.fault.kind for injected in result.injected}
     legend = [(kind, _FAULT_COLOURS[kind]) for kind in KINDS if kind in used]
     kept = "BROKEN" if result.violations else "kept"
     title = f"psephos chaos, seed {result.seed}: {len(result.load.requests)} requests, promises {kept}"

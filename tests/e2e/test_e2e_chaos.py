@@ -92,7 +92,7 @@ async def test_two_hundred_kills_lose_nothing_and_leak_nothing(cluster: Cluster)
     finally:
         await asyncio.to_thread(stop_all, table, network)
     assert not result.violations, "\n".join(map(str, result.violations))
-    assert len(result.done) == KILLS
+    assert len(result.injected) == KILLS
     assert len({usage.pid for usage in result.usages}) > KILLS / 2
     check_growth(result)
 

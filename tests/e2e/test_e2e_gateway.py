@@ -100,6 +100,8 @@ async def test_guarantees_hold_in_each_order_of_killing_gateway_and_validators(c
     finally:
         await asyncio.to_thread(stop_all, table, network)
     assert not result.violations, "\n".join(map(str, result.violations))
-    assert [fault.fault.targets[0] for fault in result.done] == [name for order in orders for name in reversed(order)]
+    assert [fault.fault.targets[0] for fault in result.injected] == [
+        name for order in orders for name in reversed(order)
+    ]
     assert len({request.outcome for request in result.load.requests}) > 2, "answers were of several kinds"
     await asyncio.to_thread(cluster.psephos, "journal", "verify", folder)
