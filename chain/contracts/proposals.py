@@ -112,19 +112,19 @@ class Proposal:
         return ProposalStatus.STALE if late or changed > self.changes else ProposalStatus.OPEN
 
 
-def count(state: Slots) -> int:
+def proposal_count(state: Slots) -> int:
     """How many proposals there have been."""
     return state.storage(VALIDATORS, _PROPOSALS)
 
 
-def needed(state: Slots) -> int:
+def votes_needed(state: Slots) -> int:
     """The number of votes needed to pass a proposal: a strict majority of the validators."""
     return len(members.next_validators(state)) // 2 + 1
 
 
 def read(state: Slots, index: int) -> Proposal | None:
     """The proposal with this index."""
-    if index >= count(state):
+    if index >= proposal_count(state):
         return None
     slot = _slot(index)
     first, second, third = (state.storage(VALIDATORS, slot + i) for i in range(3))
@@ -150,7 +150,7 @@ def open_proposal(
     state: Slots, kind: ProposalKind, account: bytes, replacement: bytes, *, proposer: bytes, timestamp: int
 ) -> Proposal:
     """Store a new proposal without votes."""
-    index = count(state)
+    index = proposal_count(state)
     proposal = Proposal(index, kind, account, members.changes(state), replacement, timestamp, proposer)
     state.set_storage(VALIDATORS, _PROPOSALS, index + 1)
     state.set_storage(VALIDATORS, _latest_slot(kind, account, replacement), index + 1)
@@ -170,7 +170,7 @@ def votes(state: Slots, index: int) -> list[ProposalVote]:
     return [ProposalVote(_address(value), value >> 160) for value in values]
 
 
-def counts(state: Slots, vote: ProposalVote) -> bool:
+def is_vote_valid(state: Slots, vote: ProposalVote) -> bool:
     """Whether a vote still counts. It counts only if the voter has remained a validator since voting."""
     voter = members.membership(state, Role.VALIDATOR, vote.voter)
     return voter.member and vote.changes >= voter.changed
@@ -178,7 +178,7 @@ def counts(state: Slots, vote: ProposalVote) -> bool:
 
 def counted_voters(state: Slots, index: int) -> list[bytes]:
     """The validators whose votes on a proposal are still valid."""
-    return [vote.voter for vote in votes(state, index) if counts(state, vote)]
+    return [vote.voter for vote in votes(state, index) if is_vote_valid(state, vote)]
 
 
 def add_vote(state: Slots, index: int, voter: bytes) -> None:

@@ -91,7 +91,7 @@ def _cast(call: Call, proposal: Proposal) -> None:
     """
     state = call.block.state
     voters = proposals.counted_voters(state, proposal.index)
-    needed = proposals.needed(state)
+    needed = proposals.votes_needed(state)
     if call.sender not in voters:
         proposals.add_vote(state, proposal.index, call.sender)
         voters.append(call.sender)
@@ -181,12 +181,12 @@ def _chain_id(call: Call) -> tuple[object, ...]:
 
 
 def _proposal_count(call: Call) -> tuple[object, ...]:
-    return (proposals.count(call.block.state),)
+    return (proposals.proposal_count(call.block.state),)
 
 
 def _proposals(call: Call, first: int, count: int) -> tuple[object, ...]:
     state = call.block.state
-    end = min(proposals.count(state), first + min(count, PAGE_MAX))
+    end = min(proposals.proposal_count(state), first + min(count, PAGE_MAX))
     return ([_proposal_view(call, index) for index in range(first, end)],)
 
 
@@ -204,15 +204,15 @@ def _proposal_view(call: Call, index: int) -> tuple[object, ...]:
         int(proposal.status(state, call.block.timestamp)),
         proposal.decided_at,
         len(proposals.counted_voters(state, index)),
-        proposals.needed(state),
+        proposals.votes_needed(state),
     )
 
 
 def _votes(call: Call, index: int) -> tuple[object, ...]:
     state = call.block.state
-    if index >= proposals.count(state):
+    if index >= proposals.proposal_count(state):
         raise ABI.revert("UnknownProposal", index)
-    return ([(vote.voter, proposals.counts(state, vote)) for vote in proposals.votes(state, index)],)
+    return ([(vote.voter, proposals.is_vote_valid(state, vote)) for vote in proposals.votes(state, index)],)
 
 
 CONTRACT = NativeContract(
