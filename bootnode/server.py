@@ -128,11 +128,11 @@ class Bootnode:
     @web.middleware
     async def _track_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Tell the connection guard when a request begins and ends."""
-        connection = self._guard.begin(request)
+        connection = self._guard.begin_request(request)
         try:
             return await handler(request)
         finally:
-            self._guard.end(connection)
+            self._guard.end_request(connection)
 
     async def _fill_metrics(self, page: Page) -> None:
         """Write the bootnode's metrics to `page`."""

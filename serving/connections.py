@@ -18,15 +18,15 @@ from serving.frames import Frames
 from serving.stopping import StopSignal
 
 SWEEP_S = 0.5
-TURNS_TO_END = 4  # event loop iterations needed to refuse and close a new connection
+LOOP_TURNS_TO_CLOSE = 4  # event loop iterations needed to refuse and close a new connection
 BYTES_MAX = 256 << 20
 
 
-class Guarded(asyncio.Protocol):
+class GuardedConnection(asyncio.Protocol):
     """Wraps the HTTP protocol of one connection, and records when the connection last made progress."""
 
     __slots__ = (
-        "_guard", "_inner", "address", "frames", "is_ending", "paused_at", "received_bytes", "requests", "since",
+        "_guard", "_inner", "address", "frames", "is_aborted", "paused_at", "received_bytes", "requests", "since",
         "started", "transport",
     )  # fmt: skip
 
@@ -39,7 +39,7 @@ class Guarded(asyncio.Protocol):
         self.received_bytes = 0  # the bytes of requests that are arriving or being answered
         self.paused_at: float | None = None
         self.address = ""  # the peer's IP address
-        self.is_ending = False  # the connection was aborted, and is not closed yet
+        self.is_aborted = False  # the connection was aborted, and is not closed yet
         # Set only for a WebSocket. Slow readers of a WebSocket are disconnected by its handler, not by this guard.
         self.frames: Frames | None = None
 
@@ -53,31 +53,31 @@ class Guarded(asyncio.Protocol):
         self._inner.connection_made(transport)
 
     def data_received(self, data: bytes) -> None:
-        self._guard.arrived(self, len(data))
+        self._guard.count_received(self, len(data))
         if self.frames is not None:
-            self._follow(self.frames, data)
+            self._track_frames(self.frames, data)
         elif not self.requests and not self.started:
             self.started, self.since = True, time.monotonic()
-        if self._guard.holds(self):
+        if self._guard.is_admitted(self):
             self._inner.data_received(data)
 
     def upgrade(self, early: bytes) -> None:
         """Treat the connection as a WebSocket from now on. `early` is the data that followed the upgrade request."""
         self.frames = Frames()
-        self._follow(self.frames, early)
+        self._track_frames(self.frames, early)
 
-    def _follow(self, frames: Frames, data: bytes) -> None:
+    def _track_frames(self, frames: Frames, data: bytes) -> None:
         """Track a WebSocket's message boundaries, and record when the current message began to arrive."""
         messages = frames.messages
         frames.feed(data)
-        if frames.messages != messages or not frames.is_inside:
-            self._guard.forget(self)
+        if frames.messages != messages or not frames.is_mid_message:
+            self._guard.reset_received(self)
             self.started = False
-        if frames.is_inside and not self.started:
+        if frames.is_mid_message and not self.started:
             self.started, self.since = True, time.monotonic()
 
     def eof_received(self) -> bool | None:
-        return self._inner.eof_received() if self._guard.holds(self) else None
+        return self._inner.eof_received() if self._guard.is_admitted(self) else None
 
     def connection_lost(self, error: Exception | None) -> None:
         if self._guard.release(self):
@@ -96,7 +96,7 @@ class Guarded(asyncio.Protocol):
         """Bytes of answers that wait here until the client reads them."""
         return 0 if self.transport is None else self.transport.get_write_buffer_size()
 
-    def is_due(self, now: float, sender_s: float, idle_s: float) -> bool:
+    def is_timed_out(self, now: float, sender_s: float, idle_s: float) -> bool:
         """Whether the connection has exceeded a time limit, and must end."""
         if self.frames is not None:
             if self.transport is not None and not self.transport.is_reading():
@@ -110,7 +110,7 @@ class Guarded(asyncio.Protocol):
 
 
 class ConnectionGuard:
-    """Limits the connections of one server: each gets a `Guarded` protocol.
+    """Limits the connections of one server: each gets a `GuardedConnection` protocol.
 
     Args:
         connections_max: the maximum number of open connections.
@@ -137,11 +137,11 @@ class ConnectionGuard:
         self._per_address_max = connections_max if per_address_max is None else per_address_max
         self._bytes_max, self._stop = bytes_max, stop
         self.received_bytes = 0
-        self._connections: dict[Guarded, None] = {}
+        self._connections: dict[GuardedConnection, None] = {}
         self._counts: Counter[str] = Counter()  # by address
-        self._by_transport: dict[asyncio.BaseTransport, Guarded] = {}
+        self._by_transport: dict[asyncio.BaseTransport, GuardedConnection] = {}
         self._task: asyncio.Task[None] | None = None
-        self._is_over = False
+        self._is_stopped = False
 
     def __len__(self) -> int:
         return len(self._connections)
@@ -157,27 +157,27 @@ class ConnectionGuard:
             response.force_close()
         return response
 
-    def factory(self, make: Callable[[], asyncio.Protocol]) -> Callable[[], Guarded]:
+    def factory(self, make: Callable[[], asyncio.Protocol]) -> Callable[[], GuardedConnection]:
         """Wrap a factory of HTTP protocols, so that each connection is guarded."""
-        return lambda: Guarded(self, make())
+        return lambda: GuardedConnection(self, make())
 
     async def start(self) -> None:
         self._task = asyncio.create_task(self._sweep(), name="connections")
 
     async def stop(self) -> None:
         """End all remaining connections, and refuse any that were accepted while the listening socket was closing."""
-        self._is_over = True
+        self._is_stopped = True
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
         for connection in list(self._connections):
-            self._end(connection)
-        for _ in range(TURNS_TO_END):
+            self._abort(connection)
+        for _ in range(LOOP_TURNS_TO_CLOSE):
             await asyncio.sleep(0)
 
-    def admit(self, connection: Guarded) -> bool:
+    def admit(self, connection: GuardedConnection) -> bool:
         """Admit a connection, evicting an idle one if a limit is reached. Returns False if that is not possible."""
-        if self._is_over:
+        if self._is_stopped:
             return False
         if self._counts[connection.address] >= self._per_address_max:
             if not self._evict_idle(one for one in self._connections if one.address == connection.address):
@@ -190,27 +190,27 @@ class ConnectionGuard:
             self._by_transport[connection.transport] = connection
         return True
 
-    def _evict_idle(self, connections: Iterable[Guarded]) -> bool:
+    def _evict_idle(self, connections: Iterable[GuardedConnection]) -> bool:
         """Evict one idle connection. Returns False if none is idle.
 
         Picks the address with the most connections, and then its connection that has been idle the longest. Connections
         that are already closing are skipped, so that each new connection evicts a different one.
         """
-        waiting = (one for one in connections if not one.requests and not one.is_ending)
+        waiting = (one for one in connections if not one.requests and not one.is_aborted)
         idle = min(waiting, key=lambda one: (-self._counts[one.address], one.since), default=None)
         if idle is None:
             return False
-        self._end(idle)
+        self._abort(idle)
         return True
 
-    def holds(self, connection: Guarded) -> bool:
+    def is_admitted(self, connection: GuardedConnection) -> bool:
         return connection in self._connections
 
-    def release(self, connection: Guarded) -> bool:
+    def release(self, connection: GuardedConnection) -> bool:
         """Forget a connection. Returns whether it had been admitted."""
         if connection.transport is not None:
             self._by_transport.pop(connection.transport, None)
-        self.forget(connection)
+        self.reset_received(connection)
         if connection not in self._connections:
             return False
         del self._connections[connection]
@@ -219,51 +219,51 @@ class ConnectionGuard:
             del self._counts[connection.address]
         return True
 
-    def begin(self, request: web.Request) -> Guarded | None:
+    def begin_request(self, request: web.Request) -> GuardedConnection | None:
         """Record that a request's headers have arrived. Returns its connection."""
-        return self.begin_over(request.transport)
+        return self.begin_request_on(request.transport)
 
-    def begin_over(self, transport: asyncio.BaseTransport | None) -> Guarded | None:
-        """Like `begin`, but finds the connection by its transport."""
+    def begin_request_on(self, transport: asyncio.BaseTransport | None) -> GuardedConnection | None:
+        """Like `begin_request`, but finds the connection by its transport."""
         connection = self._by_transport.get(transport) if transport is not None else None
         if connection is not None:
             connection.requests += 1
         return connection
 
-    def arrived(self, connection: Guarded, count: int) -> None:
+    def count_received(self, connection: GuardedConnection, count: int) -> None:
         """Count received bytes. If the total exceeds `bytes_max`, close the connection that holds the most bytes."""
         connection.received_bytes += count
         self.received_bytes += count
         if self.received_bytes > self._bytes_max:
-            self._end(max(self._connections, key=lambda one: one.received_bytes, default=connection))
+            self._abort(max(self._connections, key=lambda one: one.received_bytes, default=connection))
 
-    def forget(self, connection: Guarded) -> None:
+    def reset_received(self, connection: GuardedConnection) -> None:
         """Stop counting the bytes that this connection has received so far."""
         self.received_bytes -= connection.received_bytes
         connection.received_bytes = 0
 
-    def left_s(self, request: web.Request) -> float:
+    def body_timeout_s(self, request: web.Request) -> float:
         """The seconds left for the request's body to arrive. Headers and body share one time limit."""
         connection = self._by_transport.get(request.transport) if request.transport is not None else None
         return self._sender_s - (time.monotonic() - connection.since if connection is not None else 0)
 
-    def upgraded(self, request: web.Request) -> None:
+    def mark_websocket(self, request: web.Request) -> None:
         """Treat the connection as a WebSocket from now on. Each message has the same timeout as a request."""
         connection = self._by_transport.get(request.transport) if request.transport is not None else None
         if connection is not None:
             # aiohttp keeps the bytes that arrived right after the upgrade request in `_message_tail`.
             connection.upgrade(getattr(request.protocol, "_message_tail", b""))
 
-    def end(self, connection: Guarded | None) -> None:
+    def end_request(self, connection: GuardedConnection | None) -> None:
         """Record that a request of this connection has been answered."""
         if connection is not None:
             connection.requests -= 1
-            self.forget(connection)
+            self.reset_received(connection)
             connection.started, connection.since = False, time.monotonic()
 
-    def _end(self, connection: Guarded) -> None:
-        connection.is_ending = True
-        self.forget(connection)
+    def _abort(self, connection: GuardedConnection) -> None:
+        connection.is_aborted = True
+        self.reset_received(connection)
         if connection.transport is not None:
             connection.transport.abort()
 
@@ -274,8 +274,8 @@ class ConnectionGuard:
             for connection in sorted(
                 self._connections, key=lambda one: (one.unread_bytes, now - (one.paused_at or now))
             ):
-                if unread_bytes > self._bytes_max or connection.is_due(now, self._sender_s, self._idle_s):
-                    self._end(connection)
+                if unread_bytes > self._bytes_max or connection.is_timed_out(now, self._sender_s, self._idle_s):
+                    self._abort(connection)
                 unread_bytes += connection.unread_bytes
 
 

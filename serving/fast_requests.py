@@ -28,7 +28,7 @@ class PendingRequest:
 
     def __init__(self, handler: "FastHandler", message: RawRequestMessage) -> None:
         self.message = message
-        self.connection = handler.guard.begin_over(handler.transport)
+        self.connection = handler.guard.begin_request_on(handler.transport)
         self.task: asyncio.Task[None] | None = None  # the task that answers this request, if any
 
 
@@ -123,7 +123,7 @@ class FastHandler(web.RequestHandler):
     def answer(self, pending: PendingRequest, status: int, body: bytes, headers: str = "") -> None:
         """Send a response with a JSON body or no body. `headers` holds extra header lines, each ending in CRLF."""
         self._pending = None
-        self.guard.end(pending.connection)
+        self.guard.end_request(pending.connection)
         if self.transport is not None:
             if status != web.HTTPNoContent.status_code:
                 headers = f"Content-Type: {JSON}\r\n{headers}Content-Length: {len(body)}\r\n"
@@ -144,7 +144,7 @@ class FastHandler(web.RequestHandler):
             self._messages.appendleft((pending.message, _refilled(b"", self)))
             self._waiter.set_result(None)
             return
-        self.guard.end(pending.connection)
+        self.guard.end_request(pending.connection)
         if self._handler_waiter is not None:
             self._handler_waiter.set_result(None)
 

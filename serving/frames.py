@@ -17,7 +17,7 @@ class Frames:
         self._is_fragmented = False  # the current message continues in another frame
 
     @property
-    def is_inside(self) -> bool:
+    def is_mid_message(self) -> bool:
         """Whether the stream is in the middle of a frame or of a fragmented message."""
         return bool(self._head) or self._opened or self._is_fragmented
 

@@ -74,7 +74,7 @@ async def read_raw(request: web.Request) -> bytes:
     """The body's bytes. Raises Problem 400, 408, 413 or 415."""
     try:
         # The request's headers and body share one time limit, so the body gets only the remaining time.
-        return await read_body_bytes(request, request.app[GUARD].left_s(request))
+        return await read_body_bytes(request, request.app[GUARD].body_timeout_s(request))
     except BodyRefused as refused:
         raise Problem(refused.status, refused.code, refused.reason) from None
 
@@ -178,7 +178,7 @@ async def problems(
 
     `began_s` (from time.perf_counter) and `request_id` are set if the fast lane has handed the request over.
     """
-    connection = request.app[GUARD].begin(request)
+    connection = request.app[GUARD].begin_request(request)
     began_s = time.perf_counter() if began_s is None else began_s
     status = 500
     try:
@@ -186,7 +186,7 @@ async def problems(
         status = response.status
         return response
     finally:
-        request.app[GUARD].end(connection)
+        request.app[GUARD].end_request(connection)
         resource = request.match_info.route.resource
         route = f"{request.method} {resource.canonical}" if resource else "unmatched"
         request.app[CALLS].note(route, time.perf_counter() - began_s, failures=int(status >= 500))

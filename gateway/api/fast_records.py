@@ -223,5 +223,5 @@ def problems_or_rest(request: web.Request, handler: Handler) -> Awaitable[web.St
     if not isinstance(connection, FastRecordHandler) or not isinstance(record := connection.handed_over, PendingRecord):
         return problems(request, handler)
     connection.handed_over = None
-    connection.guard.end(record.connection)  # the fast lane had marked the connection as busy to keep it open
+    connection.guard.end_request(record.connection)  # the fast lane had marked the connection as busy to keep it open
     return problems(request, record.rest, record.began_s, record.request_id)

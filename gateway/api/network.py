@@ -47,7 +47,7 @@ async def live(request: web.Request) -> web.StreamResponse:
     if not slots.take(client):
         raise Problem(503, "too-many-viewers", "Too many viewers are receiving live updates. Reload this page later.")
     try:
-        request.app[GUARD].upgraded(request)
+        request.app[GUARD].mark_websocket(request)
         await socket.prepare(request)
         await _serve(socket, request.app)
     finally:

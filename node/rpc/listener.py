@@ -142,7 +142,7 @@ class RpcListener:
     async def _admit(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Check that a request may use this listener. Its connection counts as busy until it is answered."""
         REQUEST_ID.set(read_request_id(request.headers.get(REQUEST_ID_HEADER)))
-        connection = self._guard.begin(request)
+        connection = self._guard.begin_request(request)
         CLIENT.set(connection.address if connection is not None else "")
         try:
             if not self._hosts.allow(request.headers.get(hdrs.HOST)):
@@ -157,7 +157,7 @@ class RpcListener:
                     return response
             return self._guard.end_if_stopping(await handler(request))
         finally:
-            self._guard.end(connection)
+            self._guard.end_request(connection)
 
     async def _post(self, request: web.Request) -> web.Response:
         # Requiring JSON blocks cross-site requests (CSRF): browsers send this content type only with CORS permission.
@@ -165,7 +165,7 @@ class RpcListener:
         if request.headers.get(hdrs.CONTENT_TYPE) != JSON and request.content_type != JSON:
             return refusal(415, f"invalid content type {request.content_type}: only {JSON} is supported")
         try:
-            body = await read_body(request, self._guard.left_s(request))
+            body = await read_body(request, self._guard.body_timeout_s(request))
         except BodyRefused as refused:  # the client's fault: the body is invalid, too slow, or cut off
             response = refusal(refused.status, refused.reason)
             response.headers.update(refused.headers)
@@ -201,7 +201,7 @@ class RpcListener:
         return web.Response(text=status_page(status, validators), content_type="text/html", headers=HEADERS)
 
     async def _serve_websocket(self, request: web.Request) -> web.StreamResponse:
-        self._guard.upgraded(request)
+        self._guard.mark_websocket(request)
         subscriptions = self._api.subscriptions()
         methods = dict(self._methods) | methods_of(subscriptions)
         dispatcher = Dispatcher(methods, self._limits, self._operator_only, self._calls, self._api.turns)

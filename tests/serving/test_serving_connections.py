@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from serving.connections import ConnectionGuard, Guarded, stop_listening
+from serving.connections import ConnectionGuard, GuardedConnection, stop_listening
 from tests.support.gateway_network import until
 
 
@@ -26,7 +26,7 @@ class Wire(asyncio.Transport):
 def test_many_at_once_stay_within_the_bounds(connections_max: int, per_address_max: int, addresses: int) -> None:
     guard = ConnectionGuard(connections_max=connections_max, per_address_max=per_address_max, sender_s=9, idle_s=9)
     make = guard.factory(asyncio.Protocol)
-    opened: list[tuple[Guarded, Wire]] = []
+    opened: list[tuple[GuardedConnection, Wire]] = []
     for number in range(10):
         opened.append((make(), Wire(f"10.0.0.{number % addresses}")))
         opened[-1][0].connection_made(opened[-1][1])
@@ -45,7 +45,7 @@ def test_who_has_most_connections_makes_room() -> None:
     for one, wire in opened:
         one.connection_made(wire)
         for ended, its in opened:
-            if its.aborted and guard.holds(ended):
+            if its.aborted and guard.is_admitted(ended):
                 ended.connection_lost(None)
     assert [wire.aborted for _, wire in opened] == [0, *[1] * 5, *[0] * 3, 0]
 
@@ -60,7 +60,7 @@ def test_who_sends_most_is_ended_where_all_send_too_much() -> None:
         one.data_received(bytes(size))
     assert [wire.aborted for _, wire in opened] == [0, 1, 0, 0]
     assert guard.received_bytes == 55
-    guard.end(opened[0][0])  # the first request has been answered
+    guard.end_request(opened[0][0])  # the first request has been answered
     assert guard.received_bytes == 15
     opened[2][0].data_received(bytes(84))
     opened[3][0].data_received(b" ")

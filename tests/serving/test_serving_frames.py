@@ -41,4 +41,4 @@ def test_cut_anywhere(sent: list[tuple[bytes, bool, bool]], data: st.DataObject)
                 break
             if is_data:
                 messages, is_fragmented = messages + is_final, not is_final
-        assert (followed.messages, followed.is_inside) == (messages, is_fragmented or is_cut)
+        assert (followed.messages, followed.is_mid_message) == (messages, is_fragmented or is_cut)
