@@ -13,7 +13,7 @@ from cluster.bench.filling import BALLOTS_A_TRANSACTION, check_logs, new_filler
 from cluster.bench.follower import FinalityWatcher, log_reader
 from cluster.bench.run import make_final
 from cluster.bench.testbed import Testbed
-from cluster.bench.wire import Caller, RpcFailed
+from cluster.bench.wire import RpcCaller, RpcFailed
 from cluster.network import ClusterError
 from node.rpc.dev_accounts import COUNT as SENDERS
 
@@ -80,7 +80,7 @@ async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
     before = machine.snapshot(pids)
     began = time.perf_counter()
     identity = table.start(victim)
-    caller = Caller(victim.url, timeout_s=5.0)
+    caller = RpcCaller(victim.url, timeout_s=5.0)
     answers_s, height, moved = 0.0, -1, began
     heights = [(0.0, 0)]
     while height < head:

@@ -16,7 +16,7 @@ from cluster.bench.generator import Requests
 from cluster.bench.run import make_final
 from cluster.bench.testbed import Testbed
 from cluster.bench.votes import OPTIONS
-from cluster.bench.wire import Caller, HttpTarget
+from cluster.bench.wire import HttpTarget, RpcCaller
 from cluster.network import ClusterError
 from node.rpc.dev_accounts import MNEMONIC, derive
 
@@ -30,7 +30,7 @@ CREATE_WITHIN_S = 20.0
 
 
 @dataclass(slots=True)
-class Filler:
+class BallotFiller:
     """Casts sealed ballots of `ballot_bytes` bytes into one election. `count` is the number prepared so far."""
 
     bed: Testbed
@@ -55,7 +55,7 @@ class Filler:
             self.keys[sender], chain_id=self.chain_id, nonce=nonce, to=ELECTIONS, gas_limit=gas, data=data
         )
 
-    async def create(self, caller: Caller) -> None:
+    async def create(self, caller: RpcCaller) -> None:
         """Create the election. Raises ClusterError."""
         registrars = [key.address for key in self.keys]
         arguments = (self.election, "Benchmark", list(OPTIONS), 3, 0, 0, 0, registrars, bytes(32))
@@ -94,11 +94,11 @@ class Filler:
         )
 
 
-async def new_filler(bed: Testbed, ballot_bytes: int = BALLOT_BYTES) -> Filler:
-    """Create an empty election, and return a `Filler` that casts ballots in it."""
+async def new_filler(bed: Testbed, ballot_bytes: int = BALLOT_BYTES) -> BallotFiller:
+    """Create an empty election, and return a `BallotFiller` that casts ballots in it."""
     caller = bed.caller()
     try:
-        filler = Filler(bed, int(await caller.call("eth_chainId"), 16), time.time_ns() // 1_000_000, ballot_bytes)
+        filler = BallotFiller(bed, int(await caller.call("eth_chainId"), 16), time.time_ns() // 1_000_000, ballot_bytes)
         await filler.create(caller)
     finally:
         caller.close()

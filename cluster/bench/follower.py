@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 
 from cluster.bench.figures import reached_s
 from cluster.bench.machine import ProcessUsage, Snapshot, snapshot
-from cluster.bench.wire import Caller, RpcFailed
+from cluster.bench.wire import RpcCaller, RpcFailed
 
 INTERVAL_S = 0.02
 USAGE_INTERVAL_S = 0.25
 FIRST_WITHIN_S = 20.0
 
-Read = Callable[[Caller], Awaitable[tuple[int, int]]]  # returns a validator's height and its number of final records
+Read = Callable[[RpcCaller], Awaitable[tuple[int, int]]]  # returns a validator's height and its number of final records
 
 
 def log_reader(log: int | str) -> Read:
@@ -25,7 +25,7 @@ def log_reader(log: int | str) -> Read:
     name = log if isinstance(log, str) else hex(log)
     known: dict[str, tuple[int, int]] = {}  # height and size of the log, by the node's URL
 
-    async def read(caller: Caller) -> tuple[int, int]:
+    async def read(caller: RpcCaller) -> tuple[int, int]:
         height = int(await caller.call("eth_blockNumber"), 16)
         if height != known.get(caller.url, (-1, 0))[0]:
             head = await caller.call("poa_getLog", name)
@@ -42,7 +42,7 @@ def transactions_reader(first_height: int) -> Read:
     """
     totals = {first_height - 1: 0}  # the number of transactions up to each height
 
-    async def read(caller: Caller) -> tuple[int, int]:
+    async def read(caller: RpcCaller) -> tuple[int, int]:
         height = int(await caller.call("eth_blockNumber"), 16)
         if height < first_height:
             return height, 0
@@ -56,10 +56,10 @@ def transactions_reader(first_height: int) -> Read:
 
 
 @dataclass(slots=True)
-class Watched:
+class WatchedNode:
     """A polled node and the history of its height. `required` becomes False if the node is killed on purpose."""
 
-    caller: Caller
+    caller: RpcCaller
     required: bool = True
     height: int = 0
     records: int = 0
@@ -73,7 +73,7 @@ class FinalityWatcher:
     """
 
     def __init__(self, urls: Mapping[str, str], read: Read, pids: Mapping[str, int]) -> None:
-        self.nodes = {name: Watched(Caller(url, timeout_s=10.0)) for name, url in urls.items()}
+        self.nodes = {name: WatchedNode(RpcCaller(url, timeout_s=10.0)) for name, url in urls.items()}
         self.pids = dict(pids)
         self.final: list[tuple[float, int]] = []
         self.snapshots: list[Snapshot] = []
@@ -90,7 +90,7 @@ class FinalityWatcher:
         self._tasks = [asyncio.create_task(self._poll(node)) for node in self.nodes.values()]
         self._tasks.append(asyncio.create_task(self._sample_usage()))
 
-    async def _read_first_state(self, node: Watched) -> tuple[int, int]:
+    async def _read_first_state(self, node: WatchedNode) -> tuple[int, int]:
         """Read a node's first state. Retries on failure, since a lagging node may not have the new election yet."""
         deadline_s = time.perf_counter() + FIRST_WITHIN_S
         while True:
@@ -134,14 +134,14 @@ class FinalityWatcher:
         """The time at which `height` was final on all required nodes; infinity if it never was."""
         return max(reached_s(node.heights, height) for node in self.nodes.values() if node.required)
 
-    async def _poll(self, node: Watched) -> None:
+    async def _poll(self, node: WatchedNode) -> None:
         while True:
             if node.required:
                 with contextlib.suppress(RpcFailed):
                     self._record_height(node, *await self._read(node.caller))
             await asyncio.sleep(INTERVAL_S)
 
-    def _record_height(self, node: Watched, height: int, records: int) -> None:
+    def _record_height(self, node: WatchedNode, height: int, records: int) -> None:
         if height == node.height and node.heights:
             return
         now = time.perf_counter()

@@ -9,7 +9,7 @@ from rich.console import Console
 from rich.table import Table
 
 from cluster.bench import machine
-from cluster.bench.filling import BALLOTS_A_TRANSACTION, REGISTRARS, Filler, check_logs, new_filler
+from cluster.bench.filling import BALLOTS_A_TRANSACTION, REGISTRARS, BallotFiller, check_logs, new_filler
 from cluster.bench.follower import FinalityWatcher, log_reader
 from cluster.bench.speed import SpeedProbe
 from cluster.bench.testbed import Testbed
@@ -70,7 +70,7 @@ def _disk_sizes(bed: Testbed) -> dict[str, int]:
 
 
 async def _measure_chunk(
-    filler: Filler, follower: FinalityWatcher, pids: dict[str, int], count: int, probe: SpeedProbe
+    filler: BallotFiller, follower: FinalityWatcher, pids: dict[str, int], count: int, probe: SpeedProbe
 ) -> dict[str, float]:
     """Cast `count` ballots, signed before the clock starts, and measure what they cost the validators.
 

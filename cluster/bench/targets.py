@@ -68,7 +68,7 @@ class Row:
 
 
 @dataclass(slots=True)
-class Found:
+class RowResults:
     """The runs of a row: the figures of successful runs, the errors of failed ones, and the duration of each."""
 
     figures: list[dict[str, Any]] = field(default_factory=list)
@@ -318,7 +318,7 @@ def at_full_speed(target: Target, figures: Sequence[dict[str, Any]], full_ms: fl
     return f"{statistics.median(parts):.2f}", shown(full, target.unit)
 
 
-def lines_of(row: Row, found: Found, before: Mapping[str, str], full_ms: float) -> Iterator[str]:
+def lines_of(row: Row, found: RowResults, before: Mapping[str, str], full_ms: float) -> Iterator[str]:
     """Yield a table line for each target of a row. An unmeasured target keeps its previous line from `before`."""
     command = " ".join(row.command).replace("-P -m psephos", "psephos").replace("-m cluster.", "python -m cluster.")
     for target in row.targets:
@@ -336,7 +336,7 @@ def lines_of(row: Row, found: Found, before: Mapping[str, str], full_ms: float) 
         yield tables.row([*cells, *at_full_speed(target, found.figures, full_ms), runs, f"`{command}`"])
 
 
-def remarks_of(row: Row, found: Found) -> Iterator[str]:
+def remarks_of(row: Row, found: RowResults) -> Iterator[str]:
     """Remarks that a reader needs to judge a row's figures."""
     if found.left_out:
         yield f"{row.name}: {len(found.figures)} runs, {found.left_out} fewer than wanted: the time limit was reached."
@@ -355,14 +355,14 @@ def earlier_lines(path: Path) -> dict[str, str]:
     return {line.split("|")[1].strip(): line for line in lines if line.startswith("| ") and line.count("|") > 2}
 
 
-def text_of(found: Mapping[str, Found], rows: Sequence[Row], where: str, before: Mapping[str, str]) -> str:
+def text_of(found: Mapping[str, RowResults], rows: Sequence[Row], where: str, before: Mapping[str, str]) -> str:
     """Render the table, followed by the description of the machine and the remarks."""
     lines = [tables.row(HEADINGS), "|" + "---|" * len(HEADINGS)]
     remarks: list[str] = []
     full_ms = min((speed.fast_ms for one in found.values() for speed in speeds_of(one.figures)), default=0.0)
     for row in rows:
-        lines += lines_of(row, found.get(row.name, Found()), before, full_ms)
-        remarks += remarks_of(row, found.get(row.name, Found()))
+        lines += lines_of(row, found.get(row.name, RowResults()), before, full_ms)
+        remarks += remarks_of(row, found.get(row.name, RowResults()))
     return "\n".join([*lines, "", where, "", *(f"- {' '.join(remark.split())}" for remark in remarks)]).strip()
 
 
@@ -375,7 +375,7 @@ class RunSeries:
         self._left = [*rows] * runs
         self._count = len(self._left)
         self._again: set[str] = set()
-        self.found = {row.name: Found() for row in rows}
+        self.found = {row.name: RowResults() for row in rows}
 
     def run(self) -> None:
         """Do all runs. The first failed run of each row is repeated at the end."""
@@ -388,7 +388,7 @@ class RunSeries:
             self._run_row(row, found)
             self._save_results()
 
-    def _run_row(self, row: Row, found: Found) -> None:
+    def _run_row(self, row: Row, found: RowResults) -> None:
         number = len(found.took_s) + 1
         print(f"{time.strftime('%H:%M:%S')} {self._count - len(self._left)} of {self._count}: {row.name} …", flush=True)
         began_s = time.monotonic()

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from cluster.bench.follower import names_of
-from cluster.bench.wire import Caller
+from cluster.bench.wire import RpcCaller
 from cluster.creation import create
 from cluster.network import ClusterError, Network, Ports, Process, ProcessKind, local_network
 from cluster.probe import Prober
@@ -62,9 +62,9 @@ class Testbed:
         part: Mapping[ProcessKind, str] = {"validator": "chain", "gateway": "journal"}
         return {one.name: self.table.folder(one) / part[one.kind] for one in self.network if one.kind in part}
 
-    def caller(self, name: str = "") -> Caller:
+    def caller(self, name: str = "") -> RpcCaller:
         """A JSON-RPC client for the validator `name`, or for the first one if no name is given."""
-        return Caller(self.rpc_urls[name or next(iter(self.rpc_urls))])
+        return RpcCaller(self.rpc_urls[name or next(iter(self.rpc_urls))])
 
     def is_running(self, name: str) -> bool:
         """Whether a process should answer; False once a benchmark has killed it."""

@@ -10,7 +10,7 @@ from chain.transaction import Transaction, sign_transaction
 from cluster.bench.follower import FinalityWatcher, transactions_reader
 from cluster.bench.generator import Generator, Requests
 from cluster.bench.run import Check, Latencies, Workload
-from cluster.bench.wire import Caller, HttpTarget, RpcFailed
+from cluster.bench.wire import HttpTarget, RpcCaller, RpcFailed
 from cluster.network import ClusterError
 from merkle.keccak import keccak256
 from node.rpc.dev_accounts import COUNT as SENDERS
@@ -76,7 +76,7 @@ def judge(status: int, body: bytes) -> int:
     return body.count(b'"result":"0x') + body.count(b'"result": "0x') if status == 200 else 0
 
 
-async def _nonces(caller: Caller, senders: int) -> list[int]:
+async def _nonces(caller: RpcCaller, senders: int) -> list[int]:
     addresses = ["0x" + key.address.hex() for key in derive(MNEMONIC, senders)]
     found = [int(await caller.call("eth_getTransactionCount", address, "latest"), 16) for address in addresses]
     poor = [address for address in addresses if not int(await caller.call("eth_getBalance", address, "latest"), 16)]
@@ -85,7 +85,7 @@ async def _nonces(caller: Caller, senders: int) -> list[int]:
     return found
 
 
-async def _read_sink_balance(caller: Caller) -> int:
+async def _read_sink_balance(caller: RpcCaller) -> int:
     """The total balance of the accounts that receive the transfers (SINKS), in wei."""
     return sum([int(await caller.call("eth_getBalance", "0x" + sink.hex(), "latest"), 16) for sink in SINKS])
 
@@ -95,11 +95,11 @@ def _latencies(hashes: Sequence[Sequence[bytes]], url: str, first_height: int) -
 
     async def latencies(generator: Generator, follower: FinalityWatcher) -> list[float]:
         due = {hash_: generator.due[number] for number, group in enumerate(hashes) for hash_ in group}
-        callers = [Caller(url) for _ in range(READ_AT_ONCE)]
+        callers = [RpcCaller(url) for _ in range(READ_AT_ONCE)]
         last = min(node.height for node in follower.nodes.values() if node.required)
         found: list[float] = []
 
-        async def read(caller: Caller, heights: Sequence[int]) -> None:
+        async def read(caller: RpcCaller, heights: Sequence[int]) -> None:
             for height in heights:
                 block = await caller.call("eth_getBlockByNumber", hex(height), False)
                 final_s = follower.reached_s(height)
@@ -122,7 +122,7 @@ def _check(urls: Sequence[str], before_wei: int, expected: int) -> Check:
 
     async def check() -> list[str]:
         problems = []
-        callers = [Caller(url) for url in urls]
+        callers = [RpcCaller(url) for url in urls]
         try:
             lowest = min([int(await caller.call("eth_blockNumber"), 16) for caller in callers])
             blocks = [await caller.call("eth_getBlockByNumber", hex(lowest), False) for caller in callers]
@@ -147,7 +147,7 @@ async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, cl
     size = batch if mode == "batch" else 1
     senders = min(clients, SENDERS)
     count -= count % size
-    caller = Caller(urls[0])
+    caller = RpcCaller(urls[0])
     try:
         chain_id = int(await caller.call("eth_chainId"), 16)
         nonces = await _nonces(caller, senders)

@@ -139,7 +139,7 @@ class RpcFailed(ClusterError):
     """A JSON-RPC call that was refused or not answered."""
 
 
-class Caller:
+class RpcCaller:
     """Sends JSON-RPC calls one after the other over a persistent connection, and reconnects after a loss."""
 
     def __init__(self, url: str, *, timeout_s: float = 60.0) -> None:

@@ -18,7 +18,7 @@ from chain.transaction import decode_transaction
 from cluster.bench import anchors, figures, machine, testbed, transactions, votes
 from cluster.bench.follower import FinalityWatcher, log_reader, transactions_reader
 from cluster.bench.generator import Generator, Requests
-from cluster.bench.wire import Caller, HttpTarget, RpcFailed
+from cluster.bench.wire import HttpTarget, RpcCaller, RpcFailed
 from merkle.keccak import keccak256
 from psephos.cli import main
 
@@ -226,7 +226,7 @@ async def test_a_lost_connection_is_replaced_and_its_request_sent_again() -> Non
 async def test_a_caller_tells_what_was_refused() -> None:
     said = iter([b'{"result": 7}', b'{"error": {"code": 1, "message": "not so"}}', b"", b'{"result": 8}'])
     async with server(lambda _number, _body: (0, http(body) if (body := next(said)) else b"")) as (endpoint, _):
-        caller = Caller(f"http://127.0.0.1:{endpoint.port}/x")
+        caller = RpcCaller(f"http://127.0.0.1:{endpoint.port}/x")
         assert await caller.call("a") == 7
         with pytest.raises(RpcFailed, match="not so"):
             await caller.call("b")
@@ -253,7 +253,7 @@ async def test_a_node_that_is_a_block_behind_is_waited_for() -> None:
         await follower.start()
         assert follower.records == 5
         await follower.stop()
-        caller = Caller(url)
+        caller = RpcCaller(url)
         assert await transactions_reader(9)(caller) == (1, 0)
         caller.close()
 

@@ -133,7 +133,7 @@ def test_a_target_is_held_against_its_bound() -> None:
         "resident_bytes": {"validator-1": 200e6},
         "restarted_bytes": 251e6,
     }
-    found = targets.Found([medians, {**medians, "ratio": 1.1}, {**medians, "ratio": 1.4}])
+    found = targets.RowResults([medians, {**medians, "ratio": 1.1}, {**medians, "ratio": 1.4}])
     cells = [[cell.strip() for cell in line.split("|")] for line in targets.lines_of(row, found, {}, 0.0)]
     assert [line[5] for line in cells] == ["✗", "✓", "✗", "–"]  # "–": this target was not measured
     assert cells[0][3:5] == ["**1.30×**", "1.10 – 1.40×"]
@@ -148,12 +148,12 @@ def test_a_rate_says_what_slowed_cores_took_from_it() -> None:
     runs: list[dict[str, Any]] = [
         {"rate": 750.0, "speed": Speed(2.0, 1.8)}, {"rate": 500.0, "speed": Speed(3.0, 1.5)}, {"rate": 1_100.0},
     ]  # fmt: skip
-    lines = targets.text_of({"one": targets.Found(runs[:2])}, [row], "", {}).splitlines()[2:4]
+    lines = targets.text_of({"one": targets.RowResults(runs[:2])}, [row], "", {}).splitlines()[2:4]
     cells = [[cell.strip() for cell in line.split("|")] for line in lines]
     # A fixed piece of work takes 1.5 ms at full speed, but took 2 and 3 ms in these runs. So the measured rates, 750
     # and 500 a second, both stand for 1,000 a second at full speed.
     assert [line[6:8] for line in cells] == [["0.62", "1,000/s"], ["0.62", ""]]
-    lines = targets.text_of({"one": targets.Found(runs)}, [row], "", {}).splitlines()[2:3]
+    lines = targets.text_of({"one": targets.RowResults(runs)}, [row], "", {}).splitlines()[2:3]
     assert lines[0].split("|")[7].strip() == "", "a run that does not tell is not guessed at"
 
 
@@ -161,10 +161,10 @@ def test_growth_says_what_it_had_been_at_one_speed() -> None:
     (row,) = [row for row in targets.ROWS if row.name == "growth"]
     growth = replace(row, targets=row.targets[:1])
     run: dict[str, Any] = {"ratio": 1.3, "ratio_at_equal_speed": 1.1, "speed": Speed(2.0, 1.5)}
-    cells = [cell.strip() for cell in next(targets.lines_of(growth, targets.Found([run] * 2), {}, 1.5)).split("|")]
+    cells = [cell.strip() for cell in next(targets.lines_of(growth, targets.RowResults([run] * 2), {}, 1.5)).split("|")]
     assert cells[3:8] == ["**1.30×**", "1.30 – 1.30×", "✗", "0.75", "1.10×"], "the verdict is the measured one's"
     earlier = {"ratio": 1.3, "speed": Speed(2.0, 1.5)}
-    assert next(targets.lines_of(growth, targets.Found([earlier]), {}, 1.5)).split("|")[7].strip() == ""
+    assert next(targets.lines_of(growth, targets.RowResults([earlier]), {}, 1.5)).split("|")[7].strip() == ""
 
 
 def test_the_cores_speed_is_sampled_while_something_else_runs() -> None:
