@@ -25,8 +25,8 @@ from merkle.trienode import (
     Node,
     Short,
     decode,
-    seal,
-    seal_root,
+    hash_root,
+    make_ref,
     string,
 )
 
@@ -77,7 +77,7 @@ def ordered_root(values: Sequence[bytes]) -> bytes:
         elif refs:
             branch = [EMPTY] * (first - begin) + refs
             parts.append((_index_path(first)[:-1], branch + [EMPTY] * (17 - len(branch))))
-    return seal_root(_join(sorted(parts, key=itemgetter(0)), 0), None)
+    return hash_root(_join(sorted(parts, key=itemgetter(0)), 0), None)
 
 
 def update(nodes: Nodes, root: bytes, changes: Mapping[bytes, bytes]) -> tuple[bytes, dict[bytes, bytes]]:
@@ -91,7 +91,7 @@ def update(nodes: Nodes, root: bytes, changes: Mapping[bytes, bytes]) -> tuple[b
     batch = _Batch(nodes)
     entries = sorted((key.hex(), rlp.encode(value)) for key, value in changes.items())
     top = batch.load(EMPTY if root == EMPTY_ROOT else HASH_REF + root)
-    new_root = seal_root(batch.apply(top, entries, 0), batch.sink)
+    new_root = hash_root(batch.apply(top, entries, 0), batch.sink)
     return new_root, batch.sink
 
 
@@ -182,7 +182,7 @@ def _index_path(index: int) -> str:
 def _leaf_ref(value: bytes) -> bytes:
     """Encode a leaf with an empty path, and return the reference that its parent stores (inline RLP or a hash)."""
     if len(value) < 32:
-        return seal(Short("", True, rlp.encode(value)), None)
+        return make_ref(Short("", True, rlp.encode(value)), None)
     return HASH_REF + keccak256(_leaf_head(len(value)) + value)
 
 
@@ -243,7 +243,7 @@ def _groups(entries: list[tuple[str, _T]], depth: int) -> Iterator[tuple[int, li
 def _build(entries: list[_Entry], depth: int, sink: dict[bytes, bytes] | None) -> Node:
     """Build a trie from sorted entries. The keys must be distinct, and share their first `depth` nibbles.
 
-    Returns the top node. All nodes below it are already sealed (encoded and hashed).
+    Returns the top node. All nodes below it are already encoded and hashed.
     """
     if len(entries) == 1:
         path, value = entries[0]
@@ -257,12 +257,12 @@ def _build(entries: list[_Entry], depth: int, sink: dict[bytes, bytes] | None) -
             branch[VALUE] = group[0][1]
         elif len(group) == 1:
             path, value = group[0]
-            branch[index] = seal(Short(path[below:], True, value), sink)
+            branch[index] = make_ref(Short(path[below:], True, value), sink)
         else:
-            branch[index] = seal(_build(group, below, sink), sink)
+            branch[index] = make_ref(_build(group, below, sink), sink)
     if fork == depth:
         return branch
-    return Short(first[depth:fork], False, seal(branch, sink))
+    return Short(first[depth:fork], False, make_ref(branch, sink))
 
 
 def _join(parts: list[_Part], depth: int) -> Node:
@@ -276,7 +276,7 @@ def _join(parts: list[_Part], depth: int) -> Node:
     fork = _find_fork(path, parts[-1][0], depth)
     branch: Branch = [EMPTY] * 17
     for index, group in _groups(parts, fork):
-        branch[index] = seal(_join(group, fork + 1), None)
+        branch[index] = make_ref(_join(group, fork + 1), None)
     return _prepend_path(path[depth:fork], branch, None)
 
 
@@ -285,14 +285,14 @@ def _prepend_path(path: str, node: Node, sink: dict[bytes, bytes] | None) -> Nod
     if not path:
         return node
     if isinstance(node, list):
-        return Short(path, False, seal(node, sink))
+        return Short(path, False, make_ref(node, sink))
     return Short(path + node.path, node.is_leaf, node.payload)
 
 
 class _Batch:
     """Applies a batch of changes to a trie in one pass, and collects the new nodes in `sink`.
 
-    A node is sealed (encoded and hashed) only when its parent's shape is known. If a branch is left with one child, the
+    A node is encoded and hashed only when its parent's shape is known. If a branch is left with one child, the
     two may merge, and the original child must then not be stored.
     """
 
@@ -351,7 +351,7 @@ class _Batch:
                 children[index] = EMPTY if child is None else child
         empty = children.count(EMPTY)
         if empty < 16:
-            return [child if isinstance(child, bytes) else seal(child, self.sink) for child in children]
+            return [child if isinstance(child, bytes) else make_ref(child, self.sink) for child in children]
         if empty == 17:
             return None
         index, only = next((index, child) for index, child in enumerate(children) if child != EMPTY)

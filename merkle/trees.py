@@ -63,12 +63,12 @@ def _pair(left: bytes, right: bytes) -> bytes:
     return sha256(left + right).digest()
 
 
-def _twice(data: bytes) -> bytes:
+def _double_sha256(data: bytes) -> bytes:
     return sha256(sha256(data).digest()).digest()
 
 
-def _pair_twice(left: bytes, right: bytes) -> bytes:
-    return _twice(left + right)
+def _double_sha256_pair(left: bytes, right: bytes) -> bytes:
+    return _double_sha256(left + right)
 
 
 _REPEATED_END = (
@@ -91,7 +91,7 @@ ALGORITHMS = {
         ),
         Algorithm(HEX_PIPE, _plain_leaf, _hex_pipe, _REPEATED_END, "repeated"),
         Algorithm(DOUBLED_LAST, _plain_leaf, _pair, _REPEATED_END, "repeated"),
-        Algorithm(BITCOIN, _twice, _pair_twice, _REPEATED_END, "repeated"),
+        Algorithm(BITCOIN, _double_sha256, _double_sha256_pair, _REPEATED_END, "repeated"),
     )
 }
 

@@ -67,7 +67,7 @@ def decode(data: bytes) -> Node:
     return Short(path[1:] if path[0] in "13" else path[2:], path[0] in "23", items[1])
 
 
-def seal(node: Node, sink: dict[bytes, bytes] | None) -> bytes:
+def make_ref(node: Node, sink: dict[bytes, bytes] | None) -> bytes:
     """Encode a node, and return the reference that its parent stores. A node referenced by hash is added to `sink`."""
     data = encode(node)
     if len(data) < 32:
@@ -78,7 +78,7 @@ def seal(node: Node, sink: dict[bytes, bytes] | None) -> bytes:
     return HASH_REF + digest
 
 
-def seal_root(node: Node | None, sink: dict[bytes, bytes] | None) -> bytes:
+def hash_root(node: Node | None, sink: dict[bytes, bytes] | None) -> bytes:
     """The root hash of the trie under `node`. Unlike other nodes, a root is hashed even if it is under 32 bytes."""
     if node is None:
         return EMPTY_ROOT
