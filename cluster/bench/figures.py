@@ -51,7 +51,9 @@ def per_second(series: Series, begins_s: float, ends_s: float) -> float:
     return (final_at(series, ends_s) - final_at(series, begins_s)) / (ends_s - begins_s)
 
 
-def around_death(series: Series, begins_s: float, killed_s: float, ends_s: float, settle_s: float) -> dict[str, float]:
+def failover_figures(
+    series: Series, begins_s: float, killed_s: float, ends_s: float, settle_s: float
+) -> dict[str, float]:
     """The rates before and after a validator was killed, their ratio, and the longest times without a final record.
 
     `ratio` excludes the first `settle_s` seconds after the kill. `ratio_with_settling` includes them.

@@ -15,7 +15,7 @@ from cluster.chart import COLOURS, Band, Curve, Panel, draw
 
 BIN_S = 0.5
 OTHERS_CORES = 0.15  # if other programs used more cores than this, the report warns that they slowed the benchmark
-DEATH_COLOUR = "#d62728"
+KILLED_COLOUR = "#d62728"
 
 
 def describe_machine(folder_ms: float | None) -> dict[str, Any]:
@@ -69,7 +69,7 @@ def show(console: Console, results: dict[str, Any]) -> None:
             "  submission to final, ms: " + ", ".join(f"{name} {value:,.0f}" for name, value in latency.items())
         )
     if median.get("death"):
-        _show_death(console, median["death"])
+        _show_failover(console, median["death"])
     console.print(f"  longest time without a final record: {median['longest_gap_s'] * 1e3:,.0f} ms")
     console.print(_processes(median))
     _show_limits(console, median)
@@ -85,7 +85,7 @@ def show_checks(console: Console, results: dict[str, Any]) -> None:
         console.print("  ✓ checked afterwards: every record counted once, and all validators agree")
 
 
-def _show_death(console: Console, death: dict[str, float]) -> None:
+def _show_failover(console: Console, death: dict[str, float]) -> None:
     console.print(
         f"  one validator failed after {death['killed_after_s']:.1f} s: {death['per_second_before']:,.0f} records "
         f"per second before the failure, {death['per_second_after']:,.0f} after it (ignoring the first 2 s): "
@@ -193,7 +193,7 @@ def plot(run: Run) -> bytes:
         Panel("CPU, % of one core", cores),
         Panel("memory, MB", memory),
     ]
-    bands = [Band(run.victim, run.killed_s - began, span, DEATH_COLOUR)] if run.killed_s is not None else []
+    bands = [Band(run.victim, run.killed_s - began, span, KILLED_COLOUR)] if run.killed_s is not None else []
     lanes = [run.victim] if run.victim else []
     title = f"psephos bench {run.figures['kind']} {run.figures['mode']}: {run.figures['per_second']:.0f} records/s"
-    return draw(title, panels, lanes, bands, [("killed", DEATH_COLOUR)] if bands else [], span)
+    return draw(title, panels, lanes, bands, [("killed", KILLED_COLOUR)] if bands else [], span)

@@ -17,7 +17,7 @@ from cluster.network import ClusterError
 from serving.connections import raise_file_limit
 
 STALLED_S = 30.0
-DEATH_SETTLES_S = 2.0
+FAILOVER_SETTLE_S = 2.0
 DISK_SETTLES_S = 10.0
 DISK_POLL_S = 0.5
 GENERATOR_LIMIT = 0.85  # if the generator used more than this share of one core, it was the bottleneck
@@ -239,7 +239,7 @@ async def _result(
     heights = next(node.heights for node in follower.nodes.values() if node.required)
     shown["blocks"] = figures.final_at(heights, ended_s) - figures.final_at(heights, began_s)
     if clock.killed_s is not None:
-        shown["death"] = figures.around_death(series, began_s, clock.killed_s, ended_s, DEATH_SETTLES_S)
+        shown["death"] = figures.failover_figures(series, began_s, clock.killed_s, ended_s, FAILOVER_SETTLE_S)
     problems = clock.problems + await work.check()
     shown["checked"] = not problems
     return Run(shown, problems, began_s, ended_s, series, follower.snapshots, clock.killed_s, clock.victim)

@@ -65,7 +65,7 @@ def test_a_death_is_judged_by_what_is_final_before_and_after() -> None:
     # 1,000 records a second for 10 s, then a pause of 1.5 s, and then 500 records a second for 10 s.
     before = [(second / 10, 100 * second) for second in range(1, 101)]
     after = [(11.5 + second / 10, 10_000 + 50 * second) for second in range(1, 101)]
-    told = figures.around_death([(0.0, 0), *before, *after], 0.0, 10.0, 21.5, 2.0)
+    told = figures.failover_figures([(0.0, 0), *before, *after], 0.0, 10.0, 21.5, 2.0)
     assert told["per_second_before"] == pytest.approx(1_000)
     assert told["ratio"] == pytest.approx(0.5, abs=0.01)
     assert told["ratio_with_settling"] == pytest.approx(5_000 / 11.5 / 1_000)
