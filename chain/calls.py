@@ -19,7 +19,7 @@ from chain.transaction import AccessList, intrinsic_gas_of, usable_gas
 CODE_GAS_MAX = 50_000_000  # the most gas that a call may spend on EVM code
 # The extra gas that a callee gets when a call transfers value. The gas limit must cover it, even if it stays unused.
 _STIPEND = 2_300
-_CLOSE_ENOUGH = 64  # an estimate may be up to 1/64 too high
+_ESTIMATE_PRECISION = 64  # an estimate may be up to 1/64 too high
 
 
 class CallRefused(PeerError):
@@ -108,7 +108,7 @@ def estimate_gas(
     # read how much gas is left. So find the limit by binary search.
     high, low = min(high, GAS_LIMIT_MAX), result.gas_used - 1
     guess = (result.gas_needed + _STIPEND) * 64 // 63
-    while high - low > 1 and (high - low) * _CLOSE_ENOUGH > high:
+    while high - low > 1 and (high - low) * _ESTIMATE_PRECISION > high:
         middle = guess if low < guess < high else (low + high) // 2
         guess = 0
         if tried(middle).succeeded:

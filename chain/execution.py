@@ -34,9 +34,9 @@ __all__ = [
 ]
 
 # A transaction refused for one of these reasons stays in the mempool for a later block.
-_LATER = ("nonce too high", "gas limit reached")
+_RETRY_REASONS = ("nonce too high", "gas limit reached")
 HEADER_BYTES_MAX = 700  # an upper bound on the size of an encoded header
-_MISFITS_MAX = 64
+_SKIPPED_MAX = 64
 
 
 class NeedsNewerRules(InvalidBlock):
@@ -169,22 +169,22 @@ def build_block(
     taken: list[Transaction] = []
     dropped: list[tuple[Transaction, InvalidTransaction]] = []
     bytes_left = genesis.block_bytes_max - HEADER_BYTES_MAX
-    misfits = 0
+    skipped = 0
     for transaction in transactions:
         if len(transaction.raw) > bytes_left:
-            misfits += 1
+            skipped += 1
         else:
             try:
                 run_transaction(run, transaction)
             except InvalidTransaction as error:
-                if error.reason not in _LATER:
+                if error.reason not in _RETRY_REASONS:
                     dropped.append((transaction, error))
                 elif error.reason != "nonce too high":
-                    misfits += 1
+                    skipped += 1
             else:
                 taken.append(transaction)
                 bytes_left -= len(transaction.raw)
-        if misfits > _MISFITS_MAX:
+        if skipped > _SKIPPED_MAX:
             break
     transactions_root = ordered_root([transaction.raw for transaction in taken])
     header, executed = _finish(run, parent, transactions_root, run.context.timestamp)

@@ -97,10 +97,10 @@ def _anchor(call: Call) -> bytes:
         raise ABI.revert("InvalidAnchor", f"algorithm must be ASCII text of at most {ALGORITHM_BYTES_MAX} bytes")
     index = state.storage(ANCHORS, SIZE_SLOT)
     appended = block.appended.get(ANCHORS_LOG) or Appended(index)
-    standing = flatlog.index_of(state, ANCHORS_LOG, batch_id, index)
-    if standing is not None:
-        here = standing - appended.first_index
-        entry = appended.entries[here] if here >= 0 else flatlog.entry_at(state, ANCHORS_LOG, standing)
+    existing_index = flatlog.index_of(state, ANCHORS_LOG, batch_id, index)
+    if existing_index is not None:
+        here = existing_index - appended.first_index
+        entry = appended.entries[here] if here >= 0 else flatlog.entry_at(state, ANCHORS_LOG, existing_index)
         raise ABI.revert("AnchorExists", batch_id, entry[38:70])
     state.set_record(_BY_BATCH_ID + batch_id, index.to_bytes(flatlog.INDEX_BYTES, "big"))
     state.set_storage(ANCHORS, SIZE_SLOT, index + 1)

@@ -160,8 +160,8 @@ def begin_block(state: Slots) -> None:
 def override_validators(state: Slots, validators: Sequence[bytes]) -> None:
     """Replace the elected validators with those named in an operator override. Call this instead of `begin_block`."""
     chosen = tuple(sorted(validators))
-    standing = next_validators(state)
-    _replace(state, Role.VALIDATOR, set(standing) - set(chosen), set(chosen) - set(standing), chosen)
+    elected = next_validators(state)
+    _replace(state, Role.VALIDATOR, set(elected) - set(chosen), set(chosen) - set(elected), chosen)
     begin_block(state)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from chain.contracts.elections import ElectionState
 
 # Format strings by error name; {0} and {1} are the error's arguments.
-_WORDS = {
+_MESSAGES = {
     "AlreadyCast": "this voter has already cast a ballot, at index {1} of the log",
     "AlreadySaid": "the trustee {1} has already sent its message for this round of ceremony {0}",
     "AlreadyMember": "{0} is a member already",
@@ -63,4 +63,4 @@ def in_words(name: str, arguments: Sequence[object]) -> str:
         return f"election {shown[0]}: {shown[1]}" if is_election else f"ceremony {shown[0]} is in phase {shown[1]}"
     if name == "ProposalClosed":
         return f"proposal {shown[0]} is already decided, or no longer valid"
-    return _WORDS[name].format(*shown)
+    return _MESSAGES[name].format(*shown)

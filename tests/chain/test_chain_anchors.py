@@ -75,7 +75,7 @@ requests = st.tuples(
 @given(st.lists(st.lists(requests, max_size=12), min_size=1, max_size=6))
 def test_anchors_agree_with_a_plain_model(blocks: list[list[Any]]) -> None:
     chain = Chain()
-    standing: dict[int, tuple[Any, ...]] = {}
+    existing: dict[int, tuple[Any, ...]] = {}
     sizes = []
     for block in blocks:
         calls = [
@@ -84,13 +84,13 @@ def test_anchors_agree_with_a_plain_model(blocks: list[list[Any]]) -> None:
         ]
         receipts = chain.take(chain.sign(GATEWAY, ANCHORS, data, ahead=n) for n, data in enumerate(calls))
         for (batch, root, count, algorithm), receipt in zip(block, receipts, strict=True):
-            assert receipt.succeeded == (batch not in standing)
+            assert receipt.succeeded == (batch not in existing)
             if receipt.succeeded:
-                anchor = (len(standing), word(batch), word(root), count, algorithm or "unspecified", chain.head.number)
-                standing[batch] = anchor
-        sizes.append(len(standing))
-    shown = list(standing.values())
-    leaves = [leaf(chain, batch, int.from_bytes(a[2], "big"), a[3], a[4].encode()) for batch, a in standing.items()]
+                anchor = (len(existing), word(batch), word(root), count, algorithm or "unspecified", chain.head.number)
+                existing[batch] = anchor
+        sizes.append(len(existing))
+    shown = list(existing.values())
+    leaves = [leaf(chain, batch, int.from_bytes(a[2], "big"), a[3], a[4].encode()) for batch, a in existing.items()]
     hashes = [log.leaf_hash(data) for data in leaves]
     get_node = flatlog.node_reader(chain.state(), flatlog.ANCHORS_LOG)
     for height, size in enumerate(sizes, 1):
@@ -98,7 +98,7 @@ def test_anchors_agree_with_a_plain_model(blocks: list[list[Any]]) -> None:
         assert chain.view(ANCHORS, "log", height=height) == (size, root)
         assert list(chain.view(ANCHORS, "anchors", 0, 2**256 - 1, height=height)) == shown[:size]
         assert list(chain.view(ANCHORS, "anchors", 3, 4, height=height)) == shown[:size][3:7]
-        for batch, anchor in standing.items():
+        for batch, anchor in existing.items():
             found = chain.view(ANCHORS, "anchorOf", word(batch), height=height)
             assert found == ((True, anchor) if anchor[0] < size else (False, anchors.NO_ANCHOR))
         for index in range(size):
