@@ -100,8 +100,8 @@ async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
     after = machine.snapshot(pids | {victim.name: identity.pid})
     caller.close()
     server.close()
-    own_s = after.taken[victim.name].cpu_s
-    served_s = {name: after.taken[name].cpu_s - before.taken[name].cpu_s for name in pids}
+    own_s = after.usage[victim.name].cpu_s
+    served_s = {name: after.usage[name].cpu_s - before.usage[name].cpu_s for name in pids}
     return {
         "blocks": head,
         "heights": heights,

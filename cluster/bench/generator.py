@@ -77,7 +77,7 @@ class Generator:
         self.due = array("d", bytes(8 * count))  # the time at which each request is due
         self.sent = array("d", bytes(8 * count))
         self.answered = array("d", bytes(8 * count))  # the time of each answer; 0 if there is none
-        self.taken = array("l", bytes(8 * count))  # the number of records that each answer accepts
+        self.accepted = array("l", bytes(8 * count))  # the number of records that each answer accepts
         self.failures: list[str] = []
         self.settled = 0  # the number of final records, set by `settle`; needed to enforce `in_flight_max`
         self.began_s = 0.0
@@ -158,8 +158,8 @@ class Generator:
         now = time.perf_counter()
         number, connection.request = connection.request, -1
         self.answered[number] = now
-        taken = self.taken[number] = self._judge(status, body)
-        if taken < self._requests.records and len(self.failures) < FAILURES_SHOWN:
+        accepted = self.accepted[number] = self._judge(status, body)
+        if accepted < self._requests.records and len(self.failures) < FAILURES_SHOWN:
             self.failures.append(f"{status} {body[:300].decode(errors='replace')}")
         self.left -= 1
         if self.left == 0:

@@ -55,7 +55,7 @@ async def run(bed: Testbed, count: int, ballot_bytes: int) -> tuple[dict[str, An
         "per_second": cast / sum(one["seconds"] for one in chunks),
         "bytes_a_record": {name: (size - disk[name]) / cast for name, size in _disk_sizes(bed).items()},
         "resident_bytes": {
-            name: taken.resident_bytes for name, pid in pids.items() if (taken := machine.taken_by(pid))
+            name: usage.resident_bytes for name, pid in pids.items() if (usage := machine.process_usage(pid))
         },
         "resident_peak_bytes": {name: machine.resident_peak_bytes(pid) for name, pid in pids.items()},
         "anonymous_bytes": {name: machine.anonymous_bytes(pid) for name, pid in pids.items()},
@@ -85,13 +85,13 @@ async def _measure_chunk(
     ended_s = time.perf_counter()
     speed = await asyncio.to_thread(probe.lap)
     after = machine.snapshot(pids)
-    cpu_s = sum(after.taken[name].cpu_s - before.taken[name].cpu_s for name in pids)
+    cpu_s = sum(after.usage[name].cpu_s - before.usage[name].cpu_s for name in pids)
     return {
         "ballots": filler.count,
         "seconds": ended_s - began_s,
         "us_a_ballot": cpu_s / len(pids) / count * 1e6,
         "probe_ms": speed.mean_ms,
-        "resident_bytes": max(after.taken[name].resident_bytes for name in pids),
+        "resident_bytes": max(after.usage[name].resident_bytes for name in pids),
     }
 
 
@@ -127,11 +127,11 @@ async def _restart(bed: Testbed) -> dict[str, Any]:
                 if time.perf_counter() - began > START_WITHIN_S:
                     raise ClusterError(f"{process.name} does not answer /{path} after {START_WITHIN_S:.0f} s")
                 await asyncio.sleep(START_POLL_S)
-    taken = machine.taken_by(identity.pid)
+    usage = machine.process_usage(identity.pid)
     return {
         "start_s": moments["health"],
         "ready_s": moments["ready"],
-        "restarted_bytes": taken.resident_bytes if taken else 0,
+        "restarted_bytes": usage.resident_bytes if usage else 0,
     }
 
 

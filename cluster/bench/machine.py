@@ -22,7 +22,7 @@ class ProcessUsage:
     resident_bytes: int
 
 
-def taken_by(pid: int) -> ProcessUsage | None:
+def process_usage(pid: int) -> ProcessUsage | None:
     """The resources that a process has used so far; None if the process has ended, or the system has no /proc."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
@@ -95,11 +95,11 @@ class Snapshot:
     """The resource usage of each process and of the machine at one moment. `at_s` is from `time.perf_counter`."""
 
     at_s: float
-    taken: Mapping[str, ProcessUsage]
+    usage: Mapping[str, ProcessUsage]
     machine_s: float
 
 
 def snapshot(pids: Mapping[str, int]) -> Snapshot:
     """The resources that these processes and the machine have used so far; ended processes are left out."""
-    found = {name: taken for name, pid in pids.items() if (taken := taken_by(pid)) is not None}
+    found = {name: usage for name, pid in pids.items() if (usage := process_usage(pid)) is not None}
     return Snapshot(time.perf_counter(), found, machine_busy_s())

@@ -79,7 +79,7 @@ def _rate(figures: Figures) -> float:
 
 def _cpu_us(figures: Figures) -> float:
     """The CPU time per transaction of all processes except the generator, in microseconds."""
-    return float(sum(taken["us_a_record"] for name, taken in figures["processes"].items() if name != "generator"))
+    return float(sum(usage["us_a_record"] for name, usage in figures["processes"].items() if name != "generator"))
 
 
 def install() -> None:

@@ -103,15 +103,15 @@ def _processes(median: dict[str, Any]) -> Table:
     table.add_column("  process")
     for heading in ("CPU s", "cores", "µs a record", "memory MB", "peak MB", "disk bytes a record"):
         table.add_column(heading, justify="right")
-    for name, taken in median["processes"].items():
+    for name, usage in median["processes"].items():
         disk = median["bytes_a_record"].get(name)
         table.add_row(
             f"  {name}",
-            f"{taken['cpu_s']:.2f}",
-            f"{taken['cores']:.2f}",
-            f"{taken['us_a_record']:.1f}",
-            f"{taken['resident_bytes'] / 1e6:.0f}",
-            f"{taken['resident_peak_bytes'] / 1e6:.0f}",
+            f"{usage['cpu_s']:.2f}",
+            f"{usage['cores']:.2f}",
+            f"{usage['us_a_record']:.1f}",
+            f"{usage['resident_bytes'] / 1e6:.0f}",
+            f"{usage['resident_peak_bytes'] / 1e6:.0f}",
             "" if disk is None else f"{disk:.0f}",
         )
     table.add_row("  all", "", f"{median['machine']['busy_cores']:.2f}", f"{median['cpu_us_a_record']:.1f}", "", "", "")
@@ -177,17 +177,17 @@ def plot(run: Run) -> bytes:
     cores, memory = [], []
     seen = [one for one in run.snapshots if began - BIN_S <= one.at_s <= run.ended_s + BIN_S]
     for number, name in enumerate(names):
-        there = [one for one in seen if name in one.taken]
+        there = [one for one in seen if name in one.usage]
         points = [
             (
                 after.at_s - began,
-                100 * (after.taken[name].cpu_s - before.taken[name].cpu_s) / (after.at_s - before.at_s),
+                100 * (after.usage[name].cpu_s - before.usage[name].cpu_s) / (after.at_s - before.at_s),
             )
             for before, after in zip(there, there[2:], strict=False)
         ]
         colour = COLOURS[number % len(COLOURS)]
         cores.append(Curve(name, points, colour))
-        memory.append(Curve(name, [(one.at_s - began, one.taken[name].resident_bytes / 1e6) for one in there], colour))
+        memory.append(Curve(name, [(one.at_s - began, one.usage[name].resident_bytes / 1e6) for one in there], colour))
     panels = [
         Panel("final records a second", [rate]),
         Panel("CPU, % of one core", cores),

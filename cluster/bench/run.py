@@ -132,7 +132,7 @@ async def make_final(
         await generator.connect()
         generator.start()
         await until_answered(generator, follower)
-        if sum(generator.taken) < total:
+        if sum(generator.accepted) < total:
             raise ClusterError(f"the network refused records: {'; '.join(generator.failures)}")
         if not await follower.reach(base + total, stalled_s=STALLED_S):
             raise ClusterError(f"{base + total - follower.records} of {total} records did not become final")
@@ -177,7 +177,7 @@ async def _run_timed_load(
                 _fail_validator(bed, follower, clock, pace, base + int(pace.kill_at * work.records))
             )
         await until_answered(generator, follower)
-        if not await follower.reach(base + work.records, stalled_s=STALLED_S / 3 if sum(generator.taken) else 1.0):
+        if not await follower.reach(base + work.records, stalled_s=STALLED_S / 3 if sum(generator.accepted) else 1.0):
             lacking = base + work.records - follower.records
             clock.problems.append(f"{lacking} of {work.records} records are not final on all validators")
         if killer is not None:
@@ -196,7 +196,7 @@ async def _fail_validator(
 ) -> None:
     await follower.reach(records, stalled_s=10 * STALLED_S)
     victim = list(bed.rpc_urls)[VICTIM]
-    last = machine.taken_by(follower.pids[victim])
+    last = machine.process_usage(follower.pids[victim])
     clock.victim, clock.killed_s = victim, time.perf_counter()
     await asyncio.to_thread(bed.hang if pace.hangs else bed.kill, victim)
     follower.drop(victim)
@@ -213,8 +213,8 @@ async def _result(
     ended_s = max(figures.reached_s(follower.final, clock.base + final), last_answer_s, began_s)
     series = [(at_s, records - clock.base) for at_s, records in follower.final if at_s >= began_s]
     if work.latencies is None:
-        pairs = zip(generator.due, generator.answered, generator.taken, strict=True)
-        seconds = [answered - due for due, answered, taken in pairs if taken == work.requests.records]
+        pairs = zip(generator.due, generator.answered, generator.accepted, strict=True)
+        seconds = [answered - due for due, answered, accepted in pairs if accepted == work.requests.records]
     else:
         seconds = await work.latencies(generator, follower)
     spent_s = ended_s - began_s
@@ -227,7 +227,7 @@ async def _result(
         "records": work.records,
         "records_a_request": work.requests.records,
         "final": final,
-        "refused": work.records - sum(generator.taken),
+        "refused": work.records - sum(generator.accepted),
         "seconds": spent_s,
         "per_second": final / spent_s if spent_s else 0.0,
         "latency_ms": figures.latencies_ms(seconds),
@@ -253,8 +253,8 @@ def _costs(follower: FinalityWatcher, clock: _Clock, final: int) -> dict[str, An
     before, after = clock.before, clock.after
     elapsed_s = after.at_s - before.at_s
     processes: dict[str, dict[str, float]] = {}
-    for name, start in before.taken.items():
-        end = follower.last.get(name) or after.taken.get(name, start)
+    for name, start in before.usage.items():
+        end = follower.last.get(name) or after.usage.get(name, start)
         cpu_s = end.cpu_s - start.cpu_s
         processes[name] = {
             "cpu_s": cpu_s,

@@ -143,7 +143,7 @@ async def server(answer: Answer, *, piece: int = 1 << 20) -> AsyncIterator[tuple
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def taken(status: int, body: bytes) -> int:
+def count_accepted(status: int, body: bytes) -> int:
     return int(status == 200 and body == b"yes")
 
 
@@ -166,10 +166,10 @@ async def test_every_request_is_sent_once_and_judged_however_its_answer_arrives(
 
     async with server(answer, piece=piece) as (endpoint, bodies):
         requests = Requests([endpoint.post(b"%d" % number) for number in range(60)], 1)
-        generator = Generator([endpoint], requests, taken, clients=7)
+        generator = Generator([endpoint], requests, count_accepted, clients=7)
         await run(generator)
     assert sorted(map(int, bodies)) == list(range(60))
-    assert [bool(one) for one in generator.taken] == [number % 5 != 0 for number in range(60)]
+    assert [bool(one) for one in generator.accepted] == [number % 5 != 0 for number in range(60)]
     assert len(generator.failures) == 3
     assert generator.failures[0].startswith("409 no")
     assert all(0 < sent <= answered for sent, answered in zip(generator.sent, generator.answered, strict=True))
@@ -178,11 +178,11 @@ async def test_every_request_is_sent_once_and_judged_however_its_answer_arrives(
 async def test_lanes_keep_their_order_and_what_is_in_flight_is_bounded() -> None:
     async with server(lambda _number, _body: (0, http(b"yes"))) as (endpoint, bodies):
         requests = Requests([endpoint.post(b"%d" % number) for number in range(40)], 1, lanes=4)
-        generator = Generator([endpoint], requests, taken, clients=4, in_flight_max=10)
+        generator = Generator([endpoint], requests, count_accepted, clients=4, in_flight_max=10)
         await generator.connect()
         generator.start()
         async with asyncio.timeout(10):
-            while sum(generator.taken) < 10:  # noqa: ASYNC110 - it has no event for this
+            while sum(generator.accepted) < 10:  # noqa: ASYNC110 - it has no event for this
                 await asyncio.sleep(0.005)
         generator.pump()
         await asyncio.sleep(0.05)
@@ -204,7 +204,7 @@ async def test_an_open_loop_counts_from_when_a_request_was_due() -> None:
 
     async with server(answer) as (endpoint, _):
         requests = Requests([endpoint.post(b"%d" % number) for number in range(60)], 1)
-        generator = Generator([endpoint], requests, taken, clients=1, rate=200)
+        generator = Generator([endpoint], requests, count_accepted, clients=1, rate=200)
         await run(generator)
     latencies = [end - due for end, due in zip(generator.answered, generator.due, strict=True)]
     assert generator.due[59] - generator.due[0] == pytest.approx(59 / 200)
@@ -216,9 +216,9 @@ async def test_an_open_loop_counts_from_when_a_request_was_due() -> None:
 async def test_a_lost_connection_is_replaced_and_its_request_sent_again() -> None:
     async with server(lambda number, _body: (0, b"" if number in (3, 4) else http(b"yes"))) as (endpoint, bodies):
         requests = Requests([endpoint.post(b"%d" % number) for number in range(12)], 1)
-        generator = Generator([endpoint], requests, taken, clients=2)
+        generator = Generator([endpoint], requests, count_accepted, clients=2)
         await run(generator)
-    assert sum(generator.taken) == 12
+    assert sum(generator.accepted) == 12
     assert len(bodies) == 14
     assert set(map(int, bodies)) == set(range(12))
 
@@ -291,12 +291,12 @@ def test_what_a_process_takes_is_read_from_proc(tmp_path: Path) -> None:
     ) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "done\n"
-        found = machine.taken_by(process.pid)
+        found = machine.process_usage(process.pid)
         assert found is not None
         assert 0.28 <= found.cpu_s < 2
         assert 1 << 20 < found.resident_bytes <= machine.resident_peak_bytes(process.pid)
         process.communicate("\n", timeout=20)
-    assert machine.taken_by(process.pid) is None
+    assert machine.process_usage(process.pid) is None
     (tmp_path / "a").mkdir()
     (tmp_path / "a" / "b").write_bytes(bytes(1234))
     (tmp_path / "c").write_bytes(bytes(66))
@@ -344,7 +344,7 @@ def test_votes_are_measured_on_a_network_of_its_own(tmp_path: Path) -> None:
     assert median["per_second"] == pytest.approx(600 / median["seconds"])
     assert 0 < median["latency_ms"]["p50"] <= median["latency_ms"]["p99"] <= median["latency_ms"]["max"]
     assert set(median["processes"]) == {"generator", "bootnode", "validator-1", "validator-2", "validator-3", "gateway"}
-    total = sum(taken["us_a_record"] for taken in median["processes"].values())
+    total = sum(count_accepted["us_a_record"] for count_accepted in median["processes"].values())
     assert median["cpu_us_a_record"] == pytest.approx(total)
     assert median["death"]["ratio"] >= 0  # 0 if a slow machine's run ends before another record is final
     assert set(median["bytes_a_record"]) == {"validator-1", "validator-2", "gateway"}
