@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from chain.contracts.elections import KIND_OPEN, KIND_SEALED, KIND_SECRET, OPTIONS_RANGE, ElectionState
-from chain.contracts.refusals import in_words
+from chain.contracts.refusals import describe_error
 from chain.rules import Rules
 from gateway.api.requests import VoteRequest
 from gateway.api.views import format_time, record_view
@@ -324,7 +324,7 @@ def _check_election(core: Core, election: ElectionDefinition, kind: int) -> str 
         taken = "sealed ballots ('encrypted_vote')" if kind == KIND_OPEN else "open ballots ('choice')"
         raise Problem(422, "not-allowed", f"This election takes only {taken}.")
     if election.registrars and core.address not in election.registrars:
-        raise refusal(f"NotRegistrar: {in_words('NotRegistrar', (core.address,))}")
+        raise refusal(f"NotRegistrar: {describe_error('NotRegistrar', (core.address,))}")
     # Ignore the grace period here. It only allows the delivery of ballots that arrived before the election closed.
     state = election.state_at(core.follower.now_s())
     if state == ElectionState.SCHEDULED:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from chain.contracts.refusals import in_words
+from chain.contracts.refusals import describe_error
 from chain.contracts.secret_elections import BALLOTS_MIN
 from chain.domain import Domain
 from chain.signing import SigningKey
@@ -223,7 +223,7 @@ class Core:
             check = self._membership_check = asyncio.create_task(self._read_membership())
         await asyncio.wait((check,), timeout=CHECK_S)
         if check.done() and check.result() is False:
-            raise refusal(f"NotGateway: {in_words('NotGateway', (self.address,))}")
+            raise refusal(f"NotGateway: {describe_error('NotGateway', (self.address,))}")
 
     async def _read_membership(self) -> bool | None:
         """Whether the chain lists this account as a gateway; None if no validator answers. Caches a positive answer."""

@@ -10,7 +10,7 @@ from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.ballots import CAST_GAS, RECORD_GAS
 from chain.contracts.context import Revert
 from chain.contracts.elections import KIND_SECRET, ElectionState
-from chain.contracts.refusals import in_words
+from chain.contracts.refusals import describe_error
 from chain.receipt import TransactionReceipt
 
 
@@ -234,7 +234,7 @@ def is_too_early(data: bytes) -> bool:
 def explain_revert(data: bytes) -> str:
     """Turn revert data into a readable message, such as "ElectionNotOpen: election 7 is closed"."""
     found = read_revert(data)
-    return "Refused: the contract gave no reason" if found is None else f"{found[0]}: {in_words(*found)}"
+    return "Refused: the contract gave no reason" if found is None else f"{found[0]}: {describe_error(*found)}"
 
 
 OUTCOME_REASONS = {

@@ -8,7 +8,7 @@ import httpx
 
 from chain.contracts import validators
 from chain.contracts.contract import NativeContract
-from chain.contracts.refusals import in_words
+from chain.contracts.refusals import describe_error
 from chain.receipt import EventLog
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
@@ -84,7 +84,7 @@ class NodeClient:
         named = contract.abi.decode_error(bytes.fromhex(str(error.get("data") or "0x")[2:]))
         if named is None:
             raise ClusterError(f"{self.url} refused the call: {error.get('message')}")
-        raise ContractRefusal(named[0], f"the {contract.abi.name} contract refuses: {in_words(*named)}")
+        raise ContractRefusal(named[0], f"the {contract.abi.name} contract refuses: {describe_error(*named)}")
 
     def _receipt(self, digest: str) -> dict[str, Any]:
         deadline = time.monotonic() + FINAL_WITHIN_S

@@ -52,7 +52,7 @@ _ELECTION_STATES: dict[object, str] = {
 }
 
 
-def in_words(name: str, arguments: Sequence[object]) -> str:
+def describe_error(name: str, arguments: Sequence[object]) -> str:
     """Format a native contract's error as a sentence. `name` and `arguments` come from `Abi.decode_error`."""
     shown = [f"0x{one.hex()}" if isinstance(one, bytes) else str(one) for one in arguments]
     if name == "ElectionNotOpen":

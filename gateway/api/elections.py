@@ -9,7 +9,7 @@ from aiohttp import web
 
 from chain.address import parse_address
 from chain.contracts.elections import ElectionState
-from chain.contracts.refusals import in_words
+from chain.contracts.refusals import describe_error
 from gateway.api import answers
 from gateway.api.common import GATEWAY, answer, election_id_of, number_of, read_body, wait_s
 from gateway.api.operations import Reply, in_path, in_query, number, operation
@@ -241,7 +241,7 @@ async def _end(request: web.Request, function: str, already: tuple[ElectionState
     if election.state in already:
         return answer({"status": "confirmed", "level": gateway.level(), **view(gateway, election)})
     if election.state in (ElectionState.CLOSED, ElectionState.CANCELLED):
-        reason = in_words("ElectionNotOpen", (id_, election.state))
+        reason = describe_error("ElectionNotOpen", (id_, election.state))
         raise _not_changed(gateway, election, f"ElectionNotOpen: {reason}")
     item = await gateway.call(gateway.elections.end_call(id_, function))
     await item.wait(wait_s(request, gateway))

@@ -8,7 +8,7 @@ from typing import Protocol
 from weakref import WeakKeyDictionary
 
 from chain.contracts.ballots import Outcome
-from chain.contracts.refusals import in_words
+from chain.contracts.refusals import describe_error
 from gateway.journal.segments import RecordKey, Replayed, record_key
 from light.records import Anchor, Ballot, Place, Record
 
@@ -213,7 +213,7 @@ def _in_words(reason: str) -> str:
     if found is None:
         return reason
     arguments = [int(one) if one.isdecimal() else one for one in found[2].split(", ")]
-    return f"{found[1]}: {in_words(found[1], arguments)}"
+    return f"{found[1]}: {describe_error(found[1], arguments)}"
 
 
 def item_of(replayed: Replayed) -> Item:

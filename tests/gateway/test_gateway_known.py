@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from chain.contracts.refusals import in_words
+from chain.contracts.refusals import describe_error
 from chain.contracts.registry import contracts_of
 from chain.rules import NEWEST
 from chain.signing import SigningKey
@@ -146,7 +146,7 @@ def test_every_error_of_a_contract_has_words() -> None:
         for entry in contract.abi.json:
             if entry["type"] == "error":
                 arguments = [samples.get(one["type"], bytes(32)) for one in entry["inputs"]]
-                words = in_words(entry["name"], arguments)
+                words = describe_error(entry["name"], arguments)
                 assert words
                 assert entry["name"] not in words
 
