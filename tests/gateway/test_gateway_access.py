@@ -59,7 +59,7 @@ async def test_every_call_needs_a_key_with_its_scope(network: Network) -> None:
         assert by_header.status_code == 200
 
 
-async def test_what_the_pages_read_needs_no_key(network: Network) -> None:
+async def test_endpoints_that_the_pages_read_need_no_key(network: Network) -> None:
     key, entry = key_for("vote")
     async with network.gateway(api_keys=(ApiKeyConfig(**entry),)) as (_, api):
         for one in OPERATIONS:
@@ -77,7 +77,7 @@ def test_only_calls_that_read_can_be_made_public(network: Network) -> None:
             check_public(network.config("gateway", pages=PagesConfig(public=(path,))))
 
 
-def test_a_key_is_written_nowhere_but_its_hash(capsys: pytest.CaptureFixture[str]) -> None:
+def test_api_key_command_puts_only_the_hash_in_the_configuration(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["api-key", "shop", "--scope", "anchor", "--scope", "read"]) == 0
     shown = capsys.readouterr()
     key = shown.out.strip()
@@ -86,7 +86,7 @@ def test_a_key_is_written_nowhere_but_its_hash(capsys: pytest.CaptureFixture[str
     assert 'scopes = ["anchor", "read"]' in shown.err
 
 
-def test_without_keys_it_listens_to_this_machine_alone() -> None:
+def test_gateway_without_api_keys_listens_only_on_loopback() -> None:
     def config(bind: str, **more: Any) -> GatewayConfig:
         return GatewayConfig(bind=bind, validators=({"name": "v", "rpc_url": "http://v:1"},), **more)  # type: ignore[arg-type]
 
@@ -104,7 +104,7 @@ def test_the_environment_allows_anonymous_callers(monkeypatch: pytest.MonkeyPatc
     assert GatewayConfig(validators=({"name": "v", "rpc_url": "http://v:1"},)).allow_anonymous  # type: ignore[arg-type]
 
 
-def test_a_rate_lets_a_burst_through_and_then_a_steady_flow() -> None:
+def test_rate_limit_allows_a_burst_and_then_a_steady_rate() -> None:
     now = 0.0
     rate = Rate(2.0, 3, lambda: now)
     assert [rate.take("a") for _ in range(4)] == [0, 0, 0, 0.5]
@@ -115,7 +115,7 @@ def test_a_rate_lets_a_burst_through_and_then_a_steady_flow() -> None:
     assert not any(Rate(0.0, 1, lambda: now).take("a") for _ in range(100)), "off"
 
 
-async def test_rates_of_clients_and_voters(network: Network) -> None:
+async def test_clients_and_voters_are_rate_limited(network: Network) -> None:
     rates = {"client_per_s": 0.01, "client_burst": 6, "voter_per_minute": 0.01, "voter_burst": 2}
     async with network.gateway(rates=rates) as (_, api):
         answers = [await api.vote("ann", 0, wait=20) for _ in range(3)]
@@ -138,7 +138,7 @@ async def test_rates_of_clients_and_voters(network: Network) -> None:
         assert (await api.get("/health")).status_code == 200, "who watches the process is not counted"
 
 
-async def test_bodies_that_are_too_large_or_no_json_are_refused(network: Network) -> None:
+async def test_oversized_and_non_json_bodies_are_refused(network: Network) -> None:
     async with network.gateway(limits=LimitsConfig(body_bytes_max=1 << 17)) as (_, api):
         large = await api.post("/api/votes/submit", {"voter_id": "x" * (1 << 17)})
         assert large.status_code == 413
@@ -218,7 +218,7 @@ async def test_slow_senders_are_closed_in_time(network: Network, first: bytes, d
     ],
     ids=["line", "header", "tls", "version"],
 )
-async def test_what_cannot_be_read_is_answered_with_a_problem_document(network: Network, request_: bytes) -> None:
+async def test_malformed_request_gets_a_problem_document(network: Network, request_: bytes) -> None:
     async with network.gateway() as (_, api):
         raw = await Raw.open(api)
         raw.writer.write(request_)
@@ -236,7 +236,7 @@ async def test_what_cannot_be_read_is_answered_with_a_problem_document(network: 
         assert (await api.get("/health")).status_code == 200
 
 
-async def test_a_slow_body_is_told_why(network: Network) -> None:
+async def test_slow_body_gets_408_with_the_reason(network: Network) -> None:
     async with network.gateway(limits=LimitsConfig(sender_s=0.3)) as (_, api):
         raw = await Raw.open(api)
         raw.writer.write(HEAD + b"{")
@@ -281,7 +281,7 @@ async def test_idle_connections_do_not_stop_an_honest_client(network: Network) -
             one.close()
 
 
-async def test_a_busy_connection_is_not_ended_for_a_new_one(network: Network) -> None:
+async def test_busy_connection_is_not_evicted_for_a_new_one(network: Network) -> None:
     limits = LimitsConfig(connections_max=8, sender_s=60)
     async with network.gateway(limits=limits) as (gateway, api):
         assert (await api.vote("first", wait=20)).status_code == 200
@@ -295,7 +295,7 @@ async def test_a_busy_connection_is_not_ended_for_a_new_one(network: Network) ->
             one.close()
 
 
-def test_a_key_that_stands_where_its_hash_should_is_not_repeated(tmp_path: Path) -> None:
+def test_configuration_error_does_not_quote_a_key_given_as_a_hash(tmp_path: Path) -> None:
     """A configuration error must not quote an API key, because others may be able to read the log."""
     key, _ = new_api_key()
     validators = '[[validators]]\nname = "v"\nrpc_url = "http://127.0.0.1:1"\n'
@@ -307,7 +307,7 @@ def test_a_key_that_stands_where_its_hash_should_is_not_repeated(tmp_path: Path)
         assert key not in str(refusal.value)
 
 
-def test_a_variable_that_is_no_json_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_environment_variable_with_invalid_json_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PSEPHOS_GATEWAY_VALIDATORS", "http://127.0.0.1:8001")
     (tmp_path / "gateway.toml").write_text("")
     with pytest.raises(ConfigError, match=r"PSEPHOS_GATEWAY_.*validators.*lists and tables must be JSON"):

@@ -24,16 +24,14 @@ def body(root: str) -> dict[str, object]:
 
 
 @given(st.uuids())
-def test_ids_are_those_of_the_library(batch: uuid.UUID) -> None:
+def test_anchor_and_job_ids_match_uuid5(batch: uuid.UUID) -> None:
     batch_id = batch.bytes + bytes(16)
     assert anchor_id(batch_id) == str(uuid.uuid5(batch, "psephos:anchor"))
     assert job_id(batch_id) == str(uuid.uuid5(batch, "psephos:job"))
 
 
 @given(st.uuids(), st.sampled_from([str, lambda one: str(one).upper(), "{{{}}}".format, "urn:uuid:{}".format]))
-def test_a_batch_id_is_read_in_each_form_that_the_library_reads(
-    batch: uuid.UUID, written: Callable[[uuid.UUID], str]
-) -> None:
+def test_batch_id_is_parsed_in_every_uuid_spelling(batch: uuid.UUID, written: Callable[[uuid.UUID], str]) -> None:
     text = written(batch)
     assert parse_batch_id(text) == batch.bytes + bytes(16)
     assert show_batch_id(parse_batch_id(text)) == str(batch)
@@ -48,12 +46,12 @@ def test_a_batch_id_is_read_in_each_form_that_the_library_reads(
         *("{" + "1" * 30 + "_1}", "urn:uuid:" + "\uff11" * 32, "\uff11" * 32),
     ],
 )
-def test_what_is_no_batch_id_is_refused(text: str) -> None:
+def test_invalid_batch_id_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="expected a UUID"):
         parse_batch_id(text)
 
 
-async def test_the_second_root_of_a_race_fails_and_stays_a_conflict(network: Network) -> None:
+async def test_root_that_loses_a_race_fails_and_remains_a_conflict(network: Network) -> None:
     """Another gateway anchored the batch while this one was cut off. A batch keeps its first root for ever."""
     async with network.gateway() as (gateway, api):
         network.kill_all()
@@ -76,7 +74,7 @@ async def test_the_second_root_of_a_race_fails_and_stays_a_conflict(network: Net
 
 
 @pytest.mark.parametrize("final", [True, False])
-async def test_a_repeated_anchor_says_the_same_in_every_field_or_is_a_conflict(network: Network, final: bool) -> None:
+async def test_repeated_anchor_conflicts_unless_all_fields_match(network: Network, final: bool) -> None:
     first = {"batch_id": str(BATCH), "merkle_root": "ab" * 32, "product_count": 20, "algorithm": "rfc6962-sha256"}
     stands = {name: value for name, value in first.items() if name != "batch_id"}
     async with network.gateway() as (gateway, api):
@@ -97,7 +95,7 @@ async def test_a_repeated_anchor_says_the_same_in_every_field_or_is_a_conflict(n
             assert str(stands[field]) in refused.json()["detail"]
 
 
-async def test_another_count_that_was_quicker_is_a_conflict_too(network: Network) -> None:
+async def test_anchor_fails_if_another_product_count_was_anchored_first(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         network.kill_all()
         await until(lambda: gateway.level() == 3, "level 3")
@@ -114,7 +112,7 @@ async def test_another_count_that_was_quicker_is_a_conflict_too(network: Network
         assert "another product_count" in checked["reason"]
 
 
-async def test_algorithms_that_nobody_knows_are_refused_with_those_that_are_known(network: Network) -> None:
+async def test_unknown_algorithm_is_refused_with_a_list_of_known_ones(network: Network) -> None:
     async with network.gateway() as (_, api):
         for name in ("sha256", "SHA256", "RFC6962-SHA256", ""):
             refused = await api.post("/v1/anchor", body("ab" * 32) | {"algorithm": name})
@@ -133,7 +131,7 @@ async def test_the_price_that_was_paid_is_shown(network: Network) -> None:
         assert (shown["status"], shown["gas_price_gwei"]) == ("completed", 2.5)
 
 
-async def test_who_waits_for_an_anchor_that_never_was_is_forgotten(
+async def test_callback_for_an_anchor_that_was_never_journaled_is_dropped(
     network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The process died after it noted the callback, but before it journaled or acknowledged the anchor."""

@@ -112,7 +112,7 @@ async def test_a_batch_has_an_outcome_for_each_vote(network: Network) -> None:
         assert (await api.post("/api/votes/batch", {"votes": [votes[0]] * 1001})).status_code == 422
 
 
-async def test_a_status_is_found_by_every_name_of_a_record(network: Network) -> None:
+async def test_status_is_found_by_every_id_of_a_record(network: Network) -> None:
     async with network.gateway() as (_, api):
         await make_election(api)
         await make_election(api, 2)
@@ -155,7 +155,7 @@ async def test_the_whole_chain_of_an_election_is_recounted(network: Network) -> 
         assert (await api.post("/api/votes/verify-blockchain", {"election_id": 5})).status_code == 404
 
 
-async def test_a_recount_names_who_lies_and_goes_on_without_them(network: Network) -> None:
+async def test_recount_names_lying_validators_and_continues_without_them(network: Network) -> None:
     async with network.gateway() as (_, api):
         await make_election(api)
         await api.vote("ann", 1)
@@ -316,7 +316,7 @@ async def test_refused_anchors_back_off_fail_and_are_tried_again(
         assert (await completed(api, batch))["error"] is None
 
 
-async def test_failed_anchors_are_tried_again_by_themselves(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_anchors_are_retried_automatically(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     batch, settings = uuid.uuid4(), {"backoff_ms": 5, "attempts_max": 2, "retry_failed_s": 0.2}
     async with network.gateway(anchors=settings) as (_, api):
         refusing = Refusing(network, monkeypatch)

@@ -24,7 +24,7 @@ def temporary_files() -> int:
     return sum(str(one.readlink()).endswith("(deleted)") for one in Path("/proc/self/fd").iterdir() if one.is_symlink())
 
 
-async def test_all_readers_share_one_copy_that_goes_with_the_last(network: Network) -> None:
+async def test_readers_share_one_archive_file_until_the_last_one_leaves(network: Network) -> None:
     trustees = ServedChain(network.node)
     assert trustees.propose(VALIDATOR_KEYS[:2]).succeeded
     trustees.make_key()

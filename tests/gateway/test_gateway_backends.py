@@ -52,7 +52,7 @@ async def voting_service(gateway: httpx.AsyncClient, voters: int) -> dict[str, i
     return {option["name"]: option["count"] for option in results["results"]}
 
 
-async def test_a_voting_service(network: Network) -> None:
+async def test_voting_backend_casts_votes_and_reads_the_tally(network: Network) -> None:
     async with (
         network.gateway() as (_, api),
         httpx.AsyncClient(base_url=api.url, trust_env=False, timeout=60) as gateway,
@@ -112,7 +112,7 @@ async def factory_service(gateway: httpx.AsyncClient, batches: int) -> int:
     return good
 
 
-async def test_a_factory_service(network: Network) -> None:
+async def test_factory_backend_anchors_all_its_batches(network: Network) -> None:
     async with (
         network.gateway() as (running, api),
         httpx.AsyncClient(base_url=api.url, trust_env=False, timeout=60) as gateway,

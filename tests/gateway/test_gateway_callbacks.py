@@ -79,7 +79,7 @@ def body(batch: uuid.UUID, url: str) -> dict[str, object]:
     return {"batch_id": str(batch), "merkle_root": "ab" * 32, "product_count": 3, "callback_url": url}
 
 
-async def test_the_end_is_told_until_it_is_taken(network: Network, backend: Backend) -> None:
+async def test_callback_is_retried_until_the_backend_accepts_it(network: Network, backend: Backend) -> None:
     batch = uuid.uuid4()
     backend.refuse = 2
     async with network.gateway(callbacks=settings(network, f"127.0.0.1:{backend.port}")) as (_, api):
@@ -142,7 +142,7 @@ async def test_other_hosts_are_never_called(network: Network, url: str) -> None:
         gateway.callbacks.check("https://ALLOWED.test:443/x")
 
 
-async def test_a_refused_conflict_leaves_the_first_callers_callback(network: Network, backend: Backend) -> None:
+async def test_conflicting_anchor_does_not_replace_the_first_callback(network: Network, backend: Backend) -> None:
     batch, config = uuid.uuid4(), settings(network, f"127.0.0.1:{backend.port}")
     async with network.gateway(callbacks=config) as (_, api):
         network.mining = False
@@ -154,7 +154,7 @@ async def test_a_refused_conflict_leaves_the_first_callers_callback(network: Net
         assert backend.told[0]["merkle_root"] == "ab" * 32
 
 
-async def test_hosts_are_all_that_callbacks_need(network: Network) -> None:
+async def test_callback_secret_is_created_once_and_must_be_private(network: Network) -> None:
     secret = network.folder / "callback.secret"
     config = CallbacksConfig(hosts=("a",), secret=secret, folder=network.folder / "callbacks")
     async with network.gateway(callbacks=config):
@@ -173,7 +173,7 @@ def test_a_signature_covers_time_and_body() -> None:
     assert sign(KEY, b"{}", 1) == sign(KEY, b"{}", 1)
 
 
-async def test_an_anchor_that_failed_may_end_otherwise_after_a_restart(network: Network, backend: Backend) -> None:
+async def test_failed_anchor_is_reported_as_completed_after_a_restart(network: Network, backend: Backend) -> None:
     """A retry completed the anchor just before the gateway stopped, but the last callback had reported a failure."""
     batch, folder = uuid.uuid4(), network.folder / "callbacks"
     url = f"http://127.0.0.1:{backend.port}/anchored"

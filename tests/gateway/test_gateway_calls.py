@@ -24,7 +24,7 @@ ascii_text = st.text(st.characters(min_codepoint=0, max_codepoint=127), max_size
 
 
 @given(words, words, st.integers(0, (1 << 64) - 1), ascii_text)
-def test_an_anchors_calldata_is_that_of_the_abi(batch: bytes, root: bytes, count: int, algorithm: str) -> None:
+def test_anchor_calldata_matches_the_abi_encoding(batch: bytes, root: bytes, count: int, algorithm: str) -> None:
     expected = records.ANCHORS_ABI.encode_call("anchor", batch, root, count, algorithm)
     assert records.anchor_call(Anchor(batch, root, count, algorithm)) == expected
 
@@ -62,7 +62,7 @@ def lookups_of(pool: FakePool) -> AnchorLookups:
     return AnchorLookups(cast(Pool, pool))
 
 
-async def test_questions_that_come_together_go_in_few_calls_and_each_gets_its_answer() -> None:
+async def test_concurrent_lookups_are_batched_and_each_gets_its_answer() -> None:
     batches = [number.to_bytes(32, "big") for number in range(600)]
     pool = FakePool(set(batches[::3]))
     lookups = lookups_of(pool)
@@ -72,7 +72,7 @@ async def test_questions_that_come_together_go_in_few_calls_and_each_gets_its_an
     assert sum(pool.asked) == 600, "nothing is asked twice"
 
 
-async def test_the_next_validator_is_asked_and_where_none_answers_nobody_knows() -> None:
+async def test_lookup_tries_the_next_validator_and_returns_none_if_all_fail() -> None:
     batch = b"\x01" * 32
     faults = RpcFailure("no answer"), ValidatorRefusal(-32601, "the method does not exist"), True
     pool = FakePool({batch}, faults=(*faults, False))
@@ -81,7 +81,7 @@ async def test_the_next_validator_is_asked_and_where_none_answers_nobody_knows()
     assert await lookups_of(FakePool({batch}, faults)).is_reported(batch, PATIENCE_S) is None
 
 
-async def test_who_loses_patience_takes_the_answer_from_nobody_else() -> None:
+async def test_abandoned_lookup_does_not_affect_other_waiters() -> None:
     batch = b"\x02" * 32
     pool = FakePool({batch})
     pool.hold.clear()
@@ -95,7 +95,7 @@ async def test_who_loses_patience_takes_the_answer_from_nobody_else() -> None:
     await lookups.stop()
 
 
-async def test_who_loses_patience_before_it_was_asked_is_forgotten() -> None:
+async def test_lookup_abandoned_before_it_is_sent_is_dropped() -> None:
     pool = FakePool(set())
     pool.hold.clear()
     lookups = lookups_of(pool)
@@ -114,7 +114,7 @@ async def test_who_loses_patience_before_it_was_asked_is_forgotten() -> None:
 
 
 @given(words, words, st.integers(0, (1 << 48) - 1), st.integers(21_000, (1 << 40)), ascii_text, st.booleans())
-def test_an_anchors_index_is_read_from_its_receipt_as_from_the_decoded_one(
+def test_anchor_index_from_the_raw_receipt_matches_the_decoded_receipt(
     batch: bytes, root: bytes, index: int, gas: int, algorithm: str, succeeded: bool
 ) -> None:
     topics = (records.ANCHORS_ABI.events["Anchored"].id, batch, index.to_bytes(32, "big"))

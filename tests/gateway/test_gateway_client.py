@@ -68,7 +68,7 @@ async def test_a_vote_is_cast_read_and_recounted(network: Network) -> None:
             await client.get_election_results(77)
 
 
-async def test_a_voter_who_uses_both_roads_counts_once(network: Network) -> None:
+async def test_voter_who_uses_both_http_and_the_client_counts_once(network: Network) -> None:
     both = ["0x" + key.address.hex() for key in (GATEWAY_KEY, CLIENT_KEY)]
     body = {"election_id": 1, "title": "t", "options": ["a", "b"], "registrars": both}
     async with network.gateway() as (_, api):
@@ -85,7 +85,7 @@ async def test_a_voter_who_uses_both_roads_counts_once(network: Network) -> None
             assert (await client.get_election_results(1))["total"] == 2
 
 
-async def test_it_waits_out_an_outage_and_says_so(network: Network, caplog: pytest.LogCaptureFixture) -> None:
+async def test_client_waits_out_an_outage_and_logs_it(network: Network, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     async with BlockchainClient(config=client_settings(network), submit_wait_s=0.2) as client:
         await client.submit_vote("first", 1, "§", "first")
@@ -119,7 +119,7 @@ async def test_it_waits_out_an_outage_and_says_so(network: Network, caplog: pyte
     assert "wait in the journal" not in text, "there is none"
 
 
-async def test_votes_are_logged_at_debug_with_a_prefix_alone(
+async def test_votes_are_logged_at_debug_with_only_a_nullifier_prefix(
     network: Network, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG)
@@ -133,7 +133,9 @@ async def test_votes_are_logged_at_debug_with_a_prefix_alone(
     assert "recognisable" not in caplog.text
 
 
-async def test_a_status_that_is_no_200_is_named(network: Network, caplog: pytest.LogCaptureFixture) -> None:
+async def test_validator_http_error_is_logged_with_its_status(
+    network: Network, caplog: pytest.LogCaptureFixture
+) -> None:
     async def busy(_: web.Request) -> web.Response:
         return web.Response(status=503)
 
@@ -150,7 +152,7 @@ async def test_a_status_that_is_no_200_is_named(network: Network, caplog: pytest
     await runner.cleanup()
 
 
-async def test_what_it_refuses_shows_neither_voter_nor_ballot(network: Network) -> None:
+async def test_client_errors_reveal_neither_voter_nor_ballot(network: Network) -> None:
     async with BlockchainClient(config=client_settings(network)) as client:
         for voter, election, ballot, transaction in (
             ("SECRET" * 50, 1, "x", "t"),
@@ -180,7 +182,7 @@ def client_threads() -> list[threading.Thread]:
     return [thread for thread in threading.enumerate() if thread.name == "psephos-client"]
 
 
-async def test_closing_leaves_no_thread_behind_however_soon(network: Network) -> None:
+async def test_closing_the_client_at_any_time_leaves_no_thread(network: Network) -> None:
     before = len(client_threads())
     for pause_s in (0, 0.01, 0.1):
         client = BlockchainClient(config=client_settings(network))
@@ -211,7 +213,7 @@ async def test_one_client_serves_every_event_loop_and_thread(network: Network, m
     await library.close_blockchain_client()
 
 
-async def test_what_is_pending_when_its_event_loop_ends_is_delivered(network: Network) -> None:
+async def test_pending_vote_is_delivered_after_its_event_loop_ends(network: Network) -> None:
     client = BlockchainClient(config=client_settings(network), submit_wait_s=0.1)
     await client.submit_vote("first", 1, "§", "first")
     await client.wait_for_confirmation("first", 1, 20)
@@ -223,7 +225,7 @@ async def test_what_is_pending_when_its_event_loop_ends_is_delivered(network: Ne
     await client.close()
 
 
-async def test_a_call_that_the_client_is_closed_under_says_so(network: Network) -> None:
+async def test_call_in_progress_fails_when_the_client_is_closed(network: Network) -> None:
     client = BlockchainClient(config=client_settings(network), submit_wait_s=60)
     await client.submit_vote("first", 1, "§", "first")
     network.mining = False
@@ -258,7 +260,7 @@ def _vote_in_a_child(client: BlockchainClient) -> None:
     os._exit(0 if asyncio.run(vote()) == "confirmed" else 1)
 
 
-async def test_one_client_for_a_process(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_process_shares_one_global_client(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(library, "_client", None)
     with pytest.raises(ClientError, match="init_blockchain_client"):
         library.get_blockchain_client_sync()
@@ -284,7 +286,7 @@ def test_a_dev_network_writes_all_that_a_client_needs(tmp_path: Path, monkeypatc
         BlockchainClient()
 
 
-def test_importing_it_loads_no_server_and_no_database() -> None:
+def test_importing_the_client_loads_no_server_or_database() -> None:
     code = (
         "import sys, gateway.blockchain_client; "
         "bad = {'plyvel', 'aiohttp.web', 'uvloop', 'gateway.server', 'node.store'} & set(sys.modules); "

@@ -60,7 +60,7 @@ async def test_a_code_casts_one_ballot_without_an_api_key(network: Network) -> N
         assert (by_id.status_code, by_id.json()["code"]) == (422, "has-codes")
 
 
-async def test_every_gateway_takes_a_code_and_none_is_issued_twice(network: Network) -> None:
+async def test_every_gateway_accepts_a_code_and_none_is_issued_twice(network: Network) -> None:
     async with network.gateway("one") as (_, api):
         assert (await api.post("/api/elections", ELECTION, Prefer="wait=20")).status_code == 201
         first, second = await asyncio.gather(issue(api, 20), issue(api, 20))
@@ -78,7 +78,7 @@ async def test_an_invented_code_creates_no_election(network: Network) -> None:
         assert (await api.get("/api/elections")).json()["total"] == 0
 
 
-async def test_who_voted_without_a_code_gets_none_besides(network: Network) -> None:
+async def test_codes_are_refused_once_someone_has_voted_without_one(network: Network) -> None:
     async with network.gateway() as (_, api):
         assert (await api.post("/api/elections", ELECTION, Prefer="wait=20")).status_code == 201
         assert (await api.vote("ann", wait=20)).status_code == 200
@@ -86,7 +86,7 @@ async def test_who_voted_without_a_code_gets_none_besides(network: Network) -> N
         assert (refused.status_code, refused.json()["code"]) == (409, "not-now")
 
 
-def test_no_changed_or_invented_code_is_taken() -> None:
+def test_altered_or_invented_codes_are_rejected() -> None:
     key, source = ElectionKey(bytes(range(32)), 7), random.Random(3)
     symbols = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
     for number in (0, 1, 255, 70_000, (1 << 24) - 1):
@@ -101,7 +101,7 @@ def test_no_changed_or_invented_code_is_taken() -> None:
         assert key.holder_nullifier(typed) is None
 
 
-async def test_codes_are_issued_once_however_often_they_are_asked_for(network: Network) -> None:
+async def test_repeated_request_issues_codes_only_once(network: Network) -> None:
     wanted = {"count": 3, "first": 0}
     async with network.gateway("one") as (_, api):
         assert (await api.post("/api/elections", ELECTION, Prefer="wait=20")).status_code == 201
@@ -120,7 +120,7 @@ async def test_codes_are_issued_once_however_often_they_are_asked_for(network: N
         assert (await api.get("/api/elections/1")).json()["codes_issued"] == 3
 
 
-async def test_two_organisers_get_no_code_in_common_while_the_election_cannot_be_read(network: Network) -> None:
+async def test_organisers_get_distinct_codes_while_the_election_is_unreadable(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         assert (await api.post("/api/elections", ELECTION, Prefer="wait=20")).status_code == 201
         network.mining = False
@@ -157,7 +157,7 @@ async def test_voters_texts_are_the_same_at_every_gateway(network: Network) -> N
             assert (await api.get("/api/elections/1")).json()["texts"] == texts
 
 
-async def test_a_file_of_texts_is_taken_whole_or_refused_with_the_reason(
+async def test_texts_file_is_accepted_whole_or_refused_with_the_reason(
     network: Network, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "texts.json"
@@ -175,7 +175,7 @@ async def test_a_file_of_texts_is_taken_whole_or_refused_with_the_reason(
         assert (await api.get("/api/elections/1")).json()["texts"] == {"lang": "de"}
 
 
-async def test_a_secret_election_with_other_rules_is_another_one(network: Network) -> None:
+async def test_secret_election_with_different_rules_is_a_conflict(network: Network) -> None:
     wanted = ELECTION | {"kinds": "secret", "closes_at": int(time.time()) + 3_600, "ballots_min": 6}
     async with network.gateway() as (_, api):
         made = [await api.post("/api/elections", wanted, Prefer="wait=20") for _ in range(2)]
@@ -185,7 +185,7 @@ async def test_a_secret_election_with_other_rules_is_another_one(network: Networ
             assert (refused.status_code, refused.json()["standing"]["max"]) == (409, 1), other
 
 
-def test_texts_that_somebody_else_wrote_on_the_chain_harm_no_page() -> None:
+def test_malformed_texts_on_the_chain_are_ignored() -> None:
     assert read_texts('{"later": "x", "cast": 7, "counted": "Ja", "place": {}}') == {"counted": "Ja"}
     for text in ("", "[]", "7", "{", '{"lang": "<b>"}', "[" * 9_000, json.dumps({"cast": "x" * 301})):
         assert read_texts(text) == {}

@@ -25,7 +25,7 @@ ELECTION = SimpleNamespace(id=7, secret=object(), state_at=lambda now_s: Electio
         (None, 1),
     ],
 )
-async def test_who_may_not_cast_says_it_once(reason: str | None, times: int) -> None:
+async def test_delivered_report_is_not_repeated_if_the_gateway_may_not_cast(reason: str | None, times: int) -> None:
     said: list[Record] = []
 
     async def accept(call: CallRecord) -> Item:

@@ -68,7 +68,7 @@ async def test_a_transaction_holds_no_more_secret_ballots_than_a_block(version: 
     assert parcel.gas_limit < usable_gas(GAS_LIMIT)
 
 
-async def test_a_newcomer_does_not_wait_behind_a_whole_block_of_answers() -> None:
+async def test_waiting_callers_are_woken_in_small_groups() -> None:
     book = Book()
     delivery = make_delivery(book)
     items = [Item(make_ballot(n), n) for n in range(2_000)]
@@ -92,7 +92,7 @@ async def test_a_newcomer_does_not_wait_behind_a_whole_block_of_answers() -> Non
     waker.cancel()
 
 
-async def test_a_choice_taken_unseen_never_leaves_where_its_election_is_secret() -> None:
+async def test_unchecked_plain_choice_is_never_sent_to_a_secret_election() -> None:
     """The gateway accepted a plaintext vote before it knew that the election is secret. The vote must not be sent."""
     election: Any = SimpleNamespace(id=1, secret=object(), key_check=bytes(32))
     state: Any = SimpleNamespace(elections={})
@@ -123,7 +123,7 @@ async def test_calls_anchors_and_ballots_take_turns() -> None:
     assert (sent.count("anchor"), sent.count("ballots")) == (50, 3)
 
 
-async def test_a_ballot_waits_for_company_only_where_the_last_one_had_some() -> None:
+async def test_lone_ballot_waits_for_a_batch_only_if_the_last_batch_had_several() -> None:
     delivery = make_delivery(Book(), gather_ms=10_000)
     ballots = [Item(make_ballot(n), n) for n in range(4)]
     delivery.enqueue(ballots[:1])
@@ -165,7 +165,7 @@ async def test_ballots_wait_for_answered_callers_if_all_callers_wait(last_ms_ago
     assert len(second.items) == 12
 
 
-async def test_ballots_taken_unseen_under_a_wrong_key_are_never_cast(network: Network) -> None:
+async def test_unchecked_ballots_under_a_wrong_key_are_never_cast(network: Network) -> None:
     """A gateway cannot check its master secret during an outage, so it does that later, before delivering ballots."""
     async with network.gateway("one") as (_, api):
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
@@ -182,7 +182,7 @@ async def test_ballots_taken_unseen_under_a_wrong_key_are_never_cast(network: Ne
         assert (result["total"], result["pending"]) == (1, 0)
 
 
-async def test_ballots_taken_unseen_for_an_election_that_is_none_are_refused_by_name(network: Network) -> None:
+async def test_unchecked_ballots_for_an_unknown_election_are_rejected_with_the_reason(network: Network) -> None:
     network.kill_all()
     async with network.gateway(elections=ElectionsConfig()) as (gateway, api):
         unseen = await api.vote("ann", 0, transaction_id="nowhere", wait=0)
@@ -193,7 +193,7 @@ async def test_ballots_taken_unseen_for_an_election_that_is_none_are_refused_by_
         assert (status.json()["status"], status.json()["reason"].partition(":")[0]) == ("rejected", "UnknownElection")
 
 
-def test_what_waits_is_counted_by_election() -> None:
+def test_pending_ballots_are_counted_by_election() -> None:
     book = Book()
     items = [Item(make_ballot(n, election=n % 3), n) for n in range(9)]
     for item in items:
@@ -242,7 +242,7 @@ def pending_items(book: Book, records: list[Record]) -> list[Item]:
     return items
 
 
-async def test_nothing_is_lost_when_nobody_can_say_whether_the_election_was_made(
+async def test_election_creation_is_retried_while_no_validator_answers(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("gateway.delivery.ASK_AGAIN_S", 0.001)
@@ -267,7 +267,7 @@ async def test_nothing_is_lost_when_nobody_can_say_whether_the_election_was_made
 
 
 @pytest.mark.parametrize("kind", ["ballots", "anchor"])
-async def test_a_reason_that_somebody_made_up_leaves_no_record_behind(kind: str) -> None:
+async def test_records_are_retried_after_a_forged_revert_reason(kind: str) -> None:
     book = Book()
     delivery = make_delivery(book)
     delivery._chain = Told(ANCHORS_ABI.revert("AnchorExists", bytes(32), bytes(32)).data)  # type: ignore[assignment]
@@ -283,7 +283,7 @@ async def test_a_reason_that_somebody_made_up_leaves_no_record_behind(kind: str)
     await delivery.stop()
 
 
-async def test_a_reason_is_short_whatever_a_validator_says() -> None:
+async def test_long_refusal_reason_is_truncated() -> None:
     book = Book()
     delivery = make_delivery(book)
     (item,) = pending_items(book, [make_ballot(1)])

@@ -36,7 +36,7 @@ async def hits(api: Caller, text: object) -> list[tuple[str, str]]:
     return [(one["kind"], one["path"]) for one in found.json()["found"]]
 
 
-async def test_pages_of_blocks_hold_each_block_once_and_say_what_is_in_it(network: Network) -> None:
+async def test_block_pages_list_each_block_once_with_its_contents(network: Network) -> None:
     async with network.gateway() as (_, api):
         for number in range(12):
             await cast(api, f"voter-{number}")
@@ -52,7 +52,7 @@ async def test_pages_of_blocks_hold_each_block_once_and_say_what_is_in_it(networ
         assert all("election 1" in says or "“" in says for says in ballots)
 
 
-async def test_a_block_is_found_by_height_and_hash_with_what_proves_it(network: Network) -> None:
+async def test_block_and_its_proof_are_found_by_height_and_hash(network: Network) -> None:
     async with network.gateway() as (_, api):
         vote = await cast(api, "ann")
         by_height = (await api.get(f"/api/blocks/{vote['block_number']}")).json()
@@ -69,7 +69,7 @@ async def test_a_block_is_found_by_height_and_hash_with_what_proves_it(network: 
         assert alone["block"]["height"] == vote["block_number"]
 
 
-async def test_what_is_not_there_is_said_to_be_unknown(network: Network) -> None:
+async def test_unknown_ids_get_404_or_no_search_hits(network: Network) -> None:
     async with network.gateway() as (_, api):
         await cast(api, "ann")
         for path in (
@@ -121,7 +121,7 @@ async def test_a_validator_that_lies_about_blocks_is_not_believed(network: Netwo
         assert page.status_code == 200
 
 
-async def test_who_looks_up_too_much_waits(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_searches_are_rate_limited(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(explorer, "PRICE_BURST", 2 * explorer.SEARCH_PRICE)
     monkeypatch.setattr(explorer, "PRICE_PER_S", 0.001)
     async with network.gateway() as (_, api):

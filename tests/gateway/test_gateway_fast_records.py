@@ -18,7 +18,7 @@ from tests.support.raw_requests import JSON, ROUTED, open_connection, post, read
 from tests.support.records import FragileDisk
 
 
-async def test_an_answer_is_the_one_that_the_router_gives(network: Network, fast_lane: list[str]) -> None:
+async def test_fast_lane_answer_matches_the_routers_answer(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (_, api):
         await api.vote("first")  # creates the election
         reader, writer = await open_connection(api)
@@ -41,7 +41,7 @@ async def test_an_answer_is_the_one_that_the_router_gives(network: Network, fast
         writer.close()
 
 
-async def test_who_waits_no_longer_is_told_that_it_is_pending(network: Network, fast_lane: list[str]) -> None:
+async def test_vote_is_answered_as_pending_when_its_wait_expires(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway(limits=LimitsConfig(idle_s=0.2)) as (_, api):
         await api.vote("first")
         network.mining = False
@@ -57,7 +57,7 @@ async def test_who_waits_no_longer_is_told_that_it_is_pending(network: Network, 
         writer.close()
 
 
-async def test_what_the_chain_refuses_is_refused(network: Network, fast_lane: list[str]) -> None:
+async def test_second_ballot_of_a_voter_is_refused_as_already_cast(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway("one") as (_, one), network.gateway("two") as (_, two):
         await one.vote("first")
         await two.vote("second")
@@ -74,7 +74,7 @@ async def test_what_the_chain_refuses_is_refused(network: Network, fast_lane: li
         assert refusal["standing"]["record_id"] == answers[0].json()["record_id"]
 
 
-async def test_requests_that_come_early_are_answered_in_order(network: Network, fast_lane: list[str]) -> None:
+async def test_pipelined_requests_are_answered_in_order(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (_, api):
         await api.vote("first")
         reader, writer = await open_connection(api)
@@ -93,7 +93,7 @@ async def test_requests_that_come_early_are_answered_in_order(network: Network, 
         writer.close()
 
 
-async def test_what_cannot_be_kept_is_not_taken(network: Network, fast_lane: list[str]) -> None:
+async def test_vote_is_refused_if_it_cannot_be_stored_durably(network: Network, fast_lane: list[str]) -> None:
     disk = FragileDisk()
     async with network.gateway(disk=disk) as (_, api):
         await api.vote("first")
@@ -104,7 +104,7 @@ async def test_what_cannot_be_kept_is_not_taken(network: Network, fast_lane: lis
         disk.refuse = lambda operation, count, path: False
 
 
-async def test_a_vote_counts_whose_caller_has_gone(network: Network, fast_lane: list[str]) -> None:
+async def test_vote_counts_after_its_caller_disconnects(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (gateway, api):
         app = make_app(gateway)
         server = HttpServer(app)
@@ -124,7 +124,7 @@ async def test_a_vote_counts_whose_caller_has_gone(network: Network, fast_lane: 
         await server.stop()
 
 
-async def test_who_waits_while_the_gateway_stops_is_answered(network: Network, fast_lane: list[str]) -> None:
+async def test_waiting_caller_is_answered_during_shutdown(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (gateway, api):
         server = HttpServer(make_app(gateway))
         port = await server.start("127.0.0.1", 0)
@@ -142,7 +142,7 @@ async def test_who_waits_while_the_gateway_stops_is_answered(network: Network, f
         writer.close()
 
 
-async def test_what_is_unusual_goes_the_usual_way(network: Network, fast_lane: list[str]) -> None:
+async def test_unusual_requests_go_through_the_router(network: Network, fast_lane: list[str]) -> None:
     (caster, entry), (reader, other) = key_for("vote"), key_for("read")
     keys = (ApiKeyConfig(**entry), ApiKeyConfig(**other))
     async with network.gateway("keys", api_keys=keys) as (_, api):
@@ -168,7 +168,7 @@ async def test_what_is_unusual_goes_the_usual_way(network: Network, fast_lane: l
         assert fast_lane == ["v"]
 
 
-async def test_a_mistake_of_ours_ends_one_connection_alone(
+async def test_internal_error_closes_only_its_own_connection(
     network: Network, fast_lane: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with network.gateway() as (_, api):
@@ -181,7 +181,9 @@ async def test_a_mistake_of_ours_ends_one_connection_alone(
         assert (await api.vote("w")).status_code == 200
 
 
-async def test_anchors_get_the_same_answer_both_ways(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_anchors_get_the_same_answer_from_fast_lane_and_router(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
     taken: list[str] = []
     serve = FastRecordHandler._serve
 

@@ -44,7 +44,9 @@ async def with_a_vote_that_waits(
     return reader, writer
 
 
-async def test_more_may_come_early_than_are_queued(network: Network, fast_lane: list[str]) -> None:
+async def test_pipelined_requests_beyond_the_queue_limit_are_answered_in_order(
+    network: Network, fast_lane: list[str]
+) -> None:
     async with network.gateway() as (_, api):
         reader, writer = await with_a_vote_that_waits(network, api, fast_lane)
         voters = [f"v{number}" for number in range(70)]
@@ -77,7 +79,7 @@ async def all_at_once(gateway: Gateway) -> AsyncIterator[Callable[[str, bytes], 
         await server.stop()
 
 
-async def test_a_large_body_that_is_there_at_once_is_answered(network: Network) -> None:
+async def test_large_body_sent_in_one_write_is_answered(network: Network) -> None:
     async with network.gateway() as (gateway, api), all_at_once(gateway) as post:
         await api.vote("first")
         for content in (b"x" * 200_000, orjson.dumps({"voter_id": "v", "padding": "x" * 200_000})):
@@ -85,7 +87,7 @@ async def test_a_large_body_that_is_there_at_once_is_answered(network: Network) 
             assert document["code"] in ("not-json", "not-valid"), (status, document)
 
 
-async def test_too_large_a_body_that_is_there_at_once_is_refused(network: Network) -> None:
+async def test_oversized_body_sent_in_one_write_is_refused(network: Network) -> None:
     limits = LimitsConfig(body_bytes_max=BODY_BYTES_MAX)
     async with network.gateway(limits=limits) as (gateway, api), all_at_once(gateway) as post:
         await api.vote("first")
@@ -95,7 +97,7 @@ async def test_too_large_a_body_that_is_there_at_once_is_refused(network: Networ
         assert gateway.book.pending_count == 0
 
 
-async def test_a_refusal_reaches_who_waits_while_the_gateway_stops(
+async def test_waiting_caller_gets_its_refusal_during_shutdown(
     network: Network, fast_lane: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("gateway.server.SHUTDOWN_S", 9.0)
@@ -122,7 +124,7 @@ async def test_a_refusal_reaches_who_waits_while_the_gateway_stops(
         writer.close()
 
 
-async def test_nothing_is_said_of_a_vote_before_it_is_durable(network: Network, fast_lane: list[str]) -> None:
+async def test_vote_is_not_answered_before_it_is_durable(network: Network, fast_lane: list[str]) -> None:
     disk, may_sync = FragileDisk(), threading.Event()
     async with network.gateway(disk=disk) as (gateway, api):
         await api.vote("first")
@@ -144,9 +146,7 @@ async def test_nothing_is_said_of_a_vote_before_it_is_durable(network: Network, 
         writer.close()
 
 
-async def test_what_is_no_http_behind_a_vote_that_waits_is_answered_behind_it(
-    network: Network, fast_lane: list[str]
-) -> None:
+async def test_invalid_http_after_a_waiting_vote_is_answered_in_order(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (_, api):
         reader, writer = await with_a_vote_that_waits(network, api, fast_lane)
         writer.write(b"no http\r\n\r\n")
@@ -248,7 +248,7 @@ USUAL: dict[str, Form] = {
 }
 
 
-async def test_bytes_of_any_form_are_answered_the_same_both_ways(network: Network, fast_lane: list[str]) -> None:
+async def test_fast_lane_and_router_answer_every_request_form_alike(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway(limits=LimitsConfig(body_bytes_max=BODY_BYTES_MAX)) as (gateway, api):
         await api.vote("first")
         for name, made in (FAST | USUAL).items():

@@ -14,7 +14,7 @@ from gateway.problems import invalid_body
 from tests.support.gateway_network import Network
 
 
-async def test_options_that_are_called_by_digits_go_by_their_names(network: Network) -> None:
+async def test_options_with_numeric_names_are_chosen_by_name(network: Network) -> None:
     async with network.gateway() as (_, api):
         election = {"election_id": 1, "title": "Which ward", "options": ["1", "2", "10"]}
         assert (await api.post("/api/elections", election, Prefer="wait=20")).status_code == 201
@@ -27,7 +27,7 @@ async def test_options_that_are_called_by_digits_go_by_their_names(network: Netw
         assert [one["count"] for one in counted] == [1, 0, 2]
 
 
-async def test_digits_are_numbers_where_no_option_is_called_by_digits(network: Network) -> None:
+async def test_digit_string_is_an_index_if_no_option_has_a_numeric_name(network: Network) -> None:
     async with network.gateway() as (_, api):
         election = {"election_id": 1, "title": "Board", "options": ["Ada", "Grace"]}
         assert (await api.post("/api/elections", election, Prefer="wait=20")).status_code == 201
@@ -38,7 +38,7 @@ async def test_digits_are_numbers_where_no_option_is_called_by_digits(network: N
         assert [one["count"] for one in counted] == [1, 1]
 
 
-async def test_a_name_is_not_guessed_at_while_nobody_can_say_what_the_options_are_called(network: Network) -> None:
+async def test_text_choice_is_refused_while_the_option_names_are_unknown(network: Network) -> None:
     """The choice "1" may be an option's name. Reading it as an option number would count it for the wrong option."""
     async with network.gateway("one") as (_, api):
         election = {"election_id": 1, "title": "Which ward", "options": ["1", "2"]}
@@ -150,7 +150,7 @@ SECRET = "k" * 300  # must not appear in any answer
         ),
     ],
 )
-def test_what_is_refused_is_named_with_what_was_given_and_what_was_expected(
+def test_validation_error_names_the_field_and_the_given_and_expected_values(
     model: type[BaseModel], body: Any, words: str
 ) -> None:
     with pytest.raises(ValidationError) as refused:
@@ -162,7 +162,7 @@ def test_what_is_refused_is_named_with_what_was_given_and_what_was_expected(
 
 
 @pytest.mark.parametrize("odd", [True, math.inf, "", {}, [], {"a": [{}]}, 1 << 63, -1.5], ids=repr)
-def test_no_kind_of_value_is_too_odd_to_be_named(odd: Any) -> None:
+def test_validation_error_describes_values_of_any_type(odd: Any) -> None:
     body = dict.fromkeys(("voter_id", "election_id", "choice", "encrypted_vote", "transaction_id"), odd)
     with pytest.raises(ValidationError) as refused:
         VoteBody.model_validate(body)
@@ -173,7 +173,7 @@ def test_no_kind_of_value_is_too_odd_to_be_named(odd: Any) -> None:
 
 
 @pytest.mark.parametrize("odd", [1 << 256, -(1 << 63) - 1, 1 << 20_000, "\ud800", b"\xff"], ids=lambda odd: "odd")
-def test_what_json_has_no_form_for_is_named_too(odd: Any) -> None:
+def test_validation_error_describes_values_that_json_cannot_express(odd: Any) -> None:
     """Callers of the client library can pass values that JSON cannot express."""
     body = {"voter_id": "v", "election_id": odd, "choice": 0}
     with pytest.raises(ValidationError) as refused:
@@ -184,7 +184,7 @@ def test_what_json_has_no_form_for_is_named_too(odd: Any) -> None:
     problem.detail.encode()
 
 
-async def test_parameters_are_named_with_what_was_given(network: Network) -> None:
+async def test_parameter_errors_include_the_given_value(network: Network) -> None:
     async with network.gateway() as (_, api):
         for path, words in (
             ("/api/elections/x", "election_id: expected a whole number from 0 to 2^256 - 1"),

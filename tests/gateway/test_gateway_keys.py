@@ -58,7 +58,7 @@ async def test_a_record_is_found_by_its_record_id_after_every_loss(network: Netw
         assert receipt.status_code == 200, receipt.text
 
 
-async def test_a_random_key_casts_here_alone_and_is_erased_when_the_tally_is_final(
+async def test_random_key_works_on_one_gateway_and_is_erased_when_the_tally_is_final(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service, "SAVE_INTERVAL_S", 0.05)
@@ -96,7 +96,7 @@ async def test_a_random_key_casts_here_alone_and_is_erased_when_the_tally_is_fin
         assert (await status(api, "never"))["code"] == "key-mismatch"
 
 
-async def test_a_random_key_of_an_election_that_is_another_ones_is_erased(
+async def test_random_key_is_erased_if_the_election_exists_with_another_key(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service, "SAVE_INTERVAL_S", 0.05)
@@ -109,9 +109,7 @@ async def test_a_random_key_of_an_election_that_is_another_ones_is_erased(
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
 
 
-async def test_a_random_key_that_no_election_was_made_with_is_erased(
-    network: Network, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_random_key_of_a_refused_election_is_erased(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     """The gateway keeps a limited number of keys. Refused elections must not use them up."""
     monkeypatch.setattr(service, "SAVE_INTERVAL_S", 0.05)
     async with network.gateway(elections=ElectionsConfig()) as (gateway, api):
@@ -159,7 +157,7 @@ async def test_a_random_key_is_durable_before_it_is_used(tmp_path: Path, monkeyp
         await ElectionKeys(SECRET, DOMAIN, None).make(1)
 
 
-async def test_one_key_is_one_process(network: Network, tmp_path: Path) -> None:
+async def test_two_gateways_cannot_share_a_key_or_a_journal(network: Network, tmp_path: Path) -> None:
     files = {name: tmp_path / name for name in ("genesis.json", "gateway.key", "master.secret")}
     files["genesis.json"].write_text(json.dumps(genesis_document(network.node.chain.genesis)))
     for name in ("gateway.key", "master.secret"):
@@ -180,7 +178,7 @@ async def test_one_key_is_one_process(network: Network, tmp_path: Path) -> None:
     await second.stop()
 
 
-async def test_ballots_taken_unseen_under_a_random_key_are_cast_under_no_other(
+async def test_unchecked_ballots_under_a_random_key_are_not_cast_under_another(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another gateway created the election first, with its own key. Using both keys could count a voter twice."""
@@ -204,7 +202,7 @@ async def test_ballots_taken_unseen_under_a_random_key_are_cast_under_no_other(
         assert [one["count"] for one in result["results"]] == [0, 1]
 
 
-async def test_no_random_key_is_made_where_ballots_wait_under_the_shared_one(network: Network) -> None:
+async def test_random_key_is_refused_while_ballots_are_pending_under_the_shared_key(network: Network) -> None:
     network.kill_all()
     async with network.gateway(elections=ElectionsConfig()) as (gateway, api):
         await until(lambda: gateway.level() == 3, "an outage")

@@ -34,7 +34,7 @@ async def test_a_vote_before_the_opening_is_refused_at_once(network: Network) ->
         assert gateway.book.pending_count == 0
 
 
-async def test_a_vote_that_only_our_clock_thinks_in_time_waits_for_the_opening(
+async def test_vote_waits_for_the_opening_if_the_gateways_clock_is_ahead(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with network.gateway() as (_, api):
@@ -46,7 +46,7 @@ async def test_a_vote_that_only_our_clock_thinks_in_time_waits_for_the_opening(
         assert network.node.chain.head.timestamp >= opens_at
 
 
-async def test_a_clock_that_jumps_while_a_vote_waits_for_the_opening_refuses_nothing(
+async def test_clock_jump_does_not_reject_a_vote_that_waits_for_the_opening(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with network.gateway() as (gateway, api):
@@ -60,7 +60,7 @@ async def test_a_clock_that_jumps_while_a_vote_waits_for_the_opening_refuses_not
         assert (await api.vote("ann", wait=0)).json()["status"] == "confirmed"
 
 
-async def test_a_vote_taken_in_an_outage_long_before_the_opening_is_refused(network: Network) -> None:
+async def test_vote_accepted_in_an_outage_long_before_the_opening_is_rejected(network: Network) -> None:
     async with network.gateway("one") as (_, api):
         await create(api, opens_at=int(time.time()) + 3600)
     network.kill_all()
@@ -82,7 +82,7 @@ async def test_a_wrong_clock_refuses_no_vote(network: Network, monkeypatch: pyte
         monkeypatch.undo()
 
 
-async def test_the_state_follows_the_clock(network: Network) -> None:
+async def test_election_state_follows_the_clock(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         closes_at = int(time.time()) + 4
         await create(api, closes_at=closes_at, delivery_grace_s=0)
@@ -100,7 +100,7 @@ async def test_the_state_follows_the_clock(network: Network) -> None:
         assert not (await api.get("/api/votes/results", election_id=1)).json()["preliminary"]
 
 
-async def test_who_may_not_cast_or_anchor_is_told_so_at_once(network: Network) -> None:
+async def test_gateway_without_permission_refuses_votes_and_anchors_at_once(network: Network) -> None:
     anchor = {"batch_id": "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11", "merkle_root": "ab" * 32, "product_count": 1}
     async with network.gateway() as (_, api):
         await create(api)
@@ -114,7 +114,7 @@ async def test_who_may_not_cast_or_anchor_is_told_so_at_once(network: Network) -
         assert gateway.book.pending_count == 0
 
 
-async def test_what_is_there_or_over_is_said_at_once(network: Network) -> None:
+async def test_existing_or_ended_election_is_reported_at_once(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         await create(api)
         other = {"election_id": 1, "title": "another", "options": ["a", "b"]}
@@ -126,7 +126,7 @@ async def test_what_is_there_or_over_is_said_at_once(network: Network) -> None:
         assert gateway.book.pending_count == 0
 
 
-async def test_a_vote_said_twice_in_a_batch_counts_once_and_says_so(network: Network) -> None:
+async def test_duplicate_vote_in_a_batch_counts_once_and_is_marked_repeated(network: Network) -> None:
     async with network.gateway() as (_, api):
         votes = [
             {"voter_id": voter, "election_id": 1, "choice": choice} for voter, choice in (("a", 0), ("a", 0), ("a", 1))
@@ -140,7 +140,7 @@ async def test_a_vote_said_twice_in_a_batch_counts_once_and_says_so(network: Net
         assert shown["summary"] == counts
 
 
-def test_every_error_of_a_contract_has_words() -> None:
+def test_every_contract_error_has_a_message() -> None:
     samples = {"string": "why", "uint8": 1, "uint64": 7, "uint256": 7, "address": bytes(20), "bytes4": bytes(4)}
     for contract in contracts_of(NEWEST).values():
         for entry in contract.abi.json:
@@ -151,6 +151,6 @@ def test_every_error_of_a_contract_has_words() -> None:
                 assert entry["name"] not in words
 
 
-def test_reasons_of_old_journals_are_told_in_words() -> None:
+def test_reasons_in_old_journals_are_turned_into_messages() -> None:
     assert book._in_words("ElectionNotOpen(601, 1)") == "ElectionNotOpen: election 601 has not opened yet"
     assert book._in_words("NULLIFIER_USED: the voter (7) has cast") == "NULLIFIER_USED: the voter (7) has cast"

@@ -59,7 +59,7 @@ ROUND = [("post", 1), ("answer", None), ("wait", 2.0)]
 @given(STEPS)
 @example([("sign", 0), *ROUND, *ROUND, ("post", 1)])  # the resend delay doubles each time
 @example([("sign", 0), *ROUND, *ROUND, ("fail", None), *ROUND, ("post", 1)])
-def test_what_is_due_is_what_a_look_at_everything_finds(steps: list[tuple[str, Any]]) -> None:
+def test_due_transactions_match_a_full_scan(steps: list[tuple[str, Any]]) -> None:
     queue: SendQueue[Sent] = SendQueue(RESEND_S)
     oracle = Oracle()
     in_flight: dict[int, Sent] = {}
@@ -98,7 +98,7 @@ def test_what_is_due_is_what_a_look_at_everything_finds(steps: list[tuple[str, A
             assert queue.next_s(now) <= max(soonest, now), "nothing is overslept"
 
 
-def test_one_that_is_larger_than_a_post_is_sent_alone() -> None:
+def test_transaction_above_the_byte_limit_is_sent_alone() -> None:
     queue: SendQueue[Sent] = SendQueue(RESEND_S)
     in_flight = {number: Sent(Signed(number, bytes([number]), bytes(100))) for number in (1, 2)}
     queue.restart(in_flight.values())

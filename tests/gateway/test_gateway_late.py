@@ -23,7 +23,7 @@ async def ended(api: Caller, how: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("how", ENDED)
-async def test_sent_again_behind_the_end(network: Network, how: str) -> None:
+async def test_vote_resent_after_the_election_ends_gets_its_original_record(network: Network, how: str) -> None:
     async with network.gateway("one") as (_, api):
         first = await ended(api, how)
         again = await api.vote("ann", 1, transaction_id="ann's")
@@ -48,7 +48,7 @@ async def test_sent_again_behind_the_end(network: Network, how: str) -> None:
         assert (await api.vote("ann", 1)).status_code == 503, "nobody can say that it does not stand"
 
 
-async def test_sent_again_unseen_in_an_outage_behind_the_end(network: Network) -> None:
+async def test_no_new_ballot_counts_if_accepted_in_an_outage_after_the_end(network: Network) -> None:
     """During an outage, a gateway with an empty disk accepts ballots for an ended election. No new ballot counts."""
     async with network.gateway("one") as (_, api):
         first = await ended(api, "cancel")
@@ -76,7 +76,7 @@ async def test_sent_again_unseen_in_an_outage_behind_the_end(network: Network) -
         assert (other["status"], other["reason"].partition(":")[0]) == ("rejected", "NULLIFIER_USED")
 
 
-async def test_a_crowd_behind_the_end_leaves_connections_to_the_others(
+async def test_many_late_votes_leave_connections_for_other_requests(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with network.gateway() as (gateway, api):
@@ -103,7 +103,7 @@ async def test_a_crowd_behind_the_end_leaves_connections_to_the_others(
         assert looking == 0
 
 
-async def test_an_election_that_waits_comes_with_the_warning_that_says_why(network: Network) -> None:
+async def test_pending_election_has_a_warning_with_the_reason(network: Network) -> None:
     async with network.gateway() as (_, api):
         network.kill_all()
         await api.post("/api/admin/validators/refresh-status")
@@ -113,7 +113,7 @@ async def test_an_election_that_waits_comes_with_the_warning_that_says_why(netwo
         assert "no quorum" in waits.json()["warning"]
 
 
-async def test_the_client_is_told_alike(network: Network) -> None:
+async def test_client_library_gets_the_same_answers_after_the_election_ends(network: Network) -> None:
     async with network.gateway() as (_, api):
         election = {"election_id": 1, "title": "t", "options": ["a", "b"]}
         assert (await api.post("/api/elections", election, Prefer="wait=20")).status_code == 201

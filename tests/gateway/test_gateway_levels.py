@@ -141,7 +141,7 @@ async def test_every_level_is_entered_and_left_under_load(
     assert report.records["ballot final"] > 0
 
 
-async def test_with_one_validator_of_three_a_vote_is_in_its_mempool_and_the_journal_and_never_confirmed(
+async def test_vote_stays_pending_while_only_one_of_three_validators_runs(
     network: Network,
 ) -> None:
     async with network.gateway() as (gateway, api):

@@ -29,7 +29,9 @@ def boaster(ahead: int) -> Any:
 
 
 @pytest.mark.parametrize("ahead", [1, 500, 1_000_000])
-async def test_who_boasts_of_blocks_and_serves_none_does_not_stop_the_others(network: Network, ahead: int) -> None:
+async def test_validator_that_claims_blocks_but_serves_none_does_not_stall_the_gateway(
+    network: Network, ahead: int
+) -> None:
     network.proxies[0].tamper = boaster(ahead)
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
@@ -68,7 +70,7 @@ def forging(*methods: str) -> Any:
     return lambda method, result: forge(result) if method in methods else result
 
 
-async def test_one_who_forges_proofs_is_passed_over(network: Network) -> None:
+async def test_validator_that_forges_proofs_is_skipped(network: Network) -> None:
     network.proxies[0].tamper = forging("eth_getProof")
     async with network.gateway() as (gateway, api):
         for one in gateway.pool.validators[1:]:
@@ -78,7 +80,7 @@ async def test_one_who_forges_proofs_is_passed_over(network: Network) -> None:
         assert (result["total"], result["stale"], result["verified"]) == (1, False, True)
 
 
-async def test_nobody_makes_up_what_an_election_is(network: Network) -> None:
+async def test_validator_cannot_forge_an_election_definition(network: Network) -> None:
     """An election's definition comes from a state proof. Otherwise a lying validator could swap two candidates."""
     definition = ["Lunch", ("bread", "soup"), 3, 0, 1, 0, 4, bytes(20), (), bytes(32)]
 
@@ -101,7 +103,7 @@ async def test_nobody_makes_up_what_an_election_is(network: Network) -> None:
         assert unknown.status_code in (202, 200), "it is made, for nobody can deny one into being"
 
 
-async def test_one_who_names_another_block_is_no_witness(network: Network) -> None:
+async def test_validator_that_names_the_wrong_block_is_not_believed(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         record = (await api.vote("ann", transaction_id="ann's", wait=20)).json()
         assert record["status"] == "confirmed"
@@ -156,7 +158,7 @@ JUNK = [
 
 
 @pytest.mark.parametrize("junk", JUNK, ids=range(len(JUNK)))
-async def test_who_answers_with_junk_stops_nobody(network: Network, junk: bytes) -> None:
+async def test_junk_answers_do_not_stop_the_gateway(network: Network, junk: bytes) -> None:
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
         network.proxies[0].junk = junk
@@ -169,7 +171,7 @@ async def test_who_answers_with_junk_stops_nobody(network: Network, junk: bytes)
         assert all(not task.done() for task in (gateway.follower._task, *gateway._sender._tasks) if task is not None)
 
 
-async def test_no_answer_is_read_without_end(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_validator_answers_have_a_size_limit(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     async with network.gateway() as (gateway, _):
         monkeypatch.setattr(gateway._rpc, "_answer_bytes_max", 1 << 20)
         network.proxies[0].junk = b" " * (2 << 20)
@@ -177,7 +179,7 @@ async def test_no_answer_is_read_without_end(network: Network, monkeypatch: pyte
         await until(lambda: told in (gateway.pool.validators[0].last_error or ""), "the answer is given up")
 
 
-async def test_one_who_shows_another_voters_ballot_is_no_witness(network: Network) -> None:
+async def test_validator_that_returns_another_voters_ballot_is_not_believed(network: Network) -> None:
     """A validator answers with another voter's ballot. That ballot is final, but the gateway must not accept it."""
     async with network.gateway() as (gateway, api):
         for voter in ("ann", "bob"):
@@ -198,9 +200,7 @@ async def test_one_who_shows_another_voters_ballot_is_no_witness(network: Networ
             await gateway.chain.ballot(1, nullifier=ann)
 
 
-async def test_one_who_forges_the_nonces_proof_keeps_nobody_from_sending(
-    network: Network, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_forged_nonce_proof_does_not_stop_sending(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     network.proxies[0].tamper = forging("eth_getProof")
     monkeypatch.setattr(Pool, "ordered", lambda self: list(self.validators))  # asks the liar first
     async with network.gateway() as (_, api):
@@ -212,7 +212,7 @@ def saying(lie: dict[str, object]) -> Any:
     return lambda method, result: result | lie if method == "poa_status" else result
 
 
-async def test_no_height_or_address_is_believed_that_cannot_be(network: Network) -> None:
+async def test_impossible_height_or_address_marks_the_validator_unreachable(network: Network) -> None:
     lies: list[dict[str, object]] = [{"height": hex(1 << 70)}, {"height": "-0x1"}, {"address": "0x" + "00" * 21}]
     async with network.gateway() as (gateway, api):
         for lie in lies:
@@ -224,7 +224,7 @@ async def test_no_height_or_address_is_believed_that_cannot_be(network: Network)
             await until(lambda: gateway.pool.validators[0].reachable, "it is asked again")
 
 
-async def test_nobody_makes_up_which_elections_there_are(network: Network) -> None:
+async def test_validator_cannot_forge_the_list_of_elections(network: Network) -> None:
     async with network.gateway() as (_, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
         ids = encode(["uint256[]"], [[5, 6, 7]])
@@ -234,7 +234,7 @@ async def test_nobody_makes_up_which_elections_there_are(network: Network) -> No
         assert ([one["election_id"] for one in page["elections"]], page["total"]) == ([1], 1)
 
 
-async def test_nobody_leaves_anchors_out_of_the_list(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_validator_cannot_omit_anchors_from_the_list(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     async with network.gateway() as (gateway, api):
         batches = [str(uuid.uuid4()) for _ in range(3)]
         for batch in batches:

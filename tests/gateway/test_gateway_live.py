@@ -38,7 +38,7 @@ async def heights(socket: aiohttp.ClientWebSocketResponse, last: int) -> list[in
     return found
 
 
-async def test_each_viewer_is_told_of_every_block_once(network: Network) -> None:
+async def test_each_viewer_receives_every_block_once(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         await api.vote("ann", wait=30)
         async with viewer(api) as early:
@@ -53,7 +53,7 @@ async def test_each_viewer_is_told_of_every_block_once(network: Network) -> None
                 assert await heights(late, last) == list(range(known[0], last + 1))
 
 
-async def test_a_block_names_whose_turn_it_was_and_who_sealed_it(network: Network) -> None:
+async def test_live_block_names_the_scheduled_proposer_and_the_sealers(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         await api.vote("ann", wait=30)
         async with viewer(api) as socket:
@@ -66,7 +66,7 @@ async def test_a_block_names_whose_turn_it_was_and_who_sealed_it(network: Networ
         assert len(block["sealed"]) >= 2
 
 
-async def test_no_other_page_may_follow_but_that_of_the_public_address(network: Network) -> None:
+async def test_live_feed_refuses_foreign_origins_except_the_public_address(network: Network) -> None:
     async with network.gateway(pages=PagesConfig(url="https://vote.example/")) as (_, api):
         for origin in (api.url, "https://vote.example"):
             async with viewer(api, Origin=origin) as socket:
@@ -79,9 +79,7 @@ async def test_no_other_page_may_follow_but_that_of_the_public_address(network: 
         assert (await api.get("/api/live")).status_code == 426
 
 
-async def test_viewers_have_an_end_and_give_their_places_back(
-    network: Network, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_viewers_are_limited_and_release_their_slots(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(live, "Shares", lambda _: Shares(2))
     async with network.gateway() as (_, api):
         for _ in range(2):
@@ -94,7 +92,7 @@ async def test_viewers_have_an_end_and_give_their_places_back(
                 assert refused.value.status == 503
 
 
-async def test_pages_come_with_a_policy_that_lets_nothing_else_in(network: Network) -> None:
+async def test_pages_have_a_strict_content_security_policy(network: Network) -> None:
     async with network.gateway() as (_, api):
         page = await api.get("/")
         assert page.headers["content-type"] == "text/html; charset=utf-8"

@@ -52,7 +52,7 @@ def verified(network: Network, answer: httpx.Response, checkpoint: bytes | None 
     return found
 
 
-async def test_receipts_of_ballots(network: Network) -> None:
+async def test_ballot_receipts_verify(network: Network) -> None:
     async with network.gateway() as (_, api):
         await open_election(api)
         records = await vote(api, 7)
@@ -85,7 +85,7 @@ async def test_receipts_of_ballots(network: Network) -> None:
         assert found.record.content == "§ sealed".encode()
 
 
-async def test_receipts_of_anchors_and_checkpoints(network: Network) -> None:
+async def test_anchor_receipts_verify_with_checkpoints(network: Network) -> None:
     async with network.gateway() as (running, api):
         body = {"batch_id": BATCH, "merkle_root": "ab" * 32, "product_count": 12}
         network.mining = False
@@ -118,7 +118,7 @@ async def test_receipts_of_anchors_and_checkpoints(network: Network) -> None:
         assert (unknown.status_code, unknown.json()["code"]) == (404, "unknown-block")
 
 
-async def test_a_checkpoint_before_the_record(network: Network) -> None:
+async def test_receipt_includes_a_checkpoint_older_than_the_record(network: Network) -> None:
     """If the checkpoint is older than the record, the receipt includes the checkpoint's header, too."""
     async with network.gateway() as (running, api):
         await open_election(api)
@@ -195,7 +195,9 @@ async def test_a_monitor_can_follow_a_log(network: Network) -> None:
         (f"/v1/anchor/{BATCH}/receipt", 404, "unknown-anchor"),
     ],
 )
-async def test_requests_that_are_wrong_are_named(network: Network, path: str, status: int, code: str) -> None:
+async def test_invalid_log_requests_get_specific_error_codes(
+    network: Network, path: str, status: int, code: str
+) -> None:
     async with network.gateway() as (_, api):
         await open_election(api)
         path, _, query = path.partition("?")
@@ -266,7 +268,7 @@ async def patiently(api: Caller, where: str, query: dict[str, Any]) -> Any:
 
 
 @pytest.mark.parametrize("method", LIES)
-async def test_no_lie_gets_into_a_receipt(network: Network, method: str) -> None:
+async def test_lying_validators_cannot_cause_a_false_receipt(network: Network, method: str) -> None:
     """The gateway returns no false proof, even if all validators lie. One honest validator is enough for a proof."""
     async with network.gateway() as (running, api):
         await open_election(api)
@@ -312,7 +314,7 @@ async def test_no_lie_gets_into_a_receipt(network: Network, method: str) -> None
             assert refused >= 5
 
 
-async def test_proofs_of_the_past_hold_after_a_restart(network: Network) -> None:
+async def test_old_proofs_are_unchanged_after_a_restart(network: Network) -> None:
     async with network.gateway() as (_, api):
         await open_election(api)
         await vote(api, 3)

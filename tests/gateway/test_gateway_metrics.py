@@ -30,7 +30,7 @@ async def page_of(gateway: Gateway, app: Any) -> dict[tuple[str, tuple[str, ...]
     }
 
 
-async def test_records_are_counted_by_what_became_of_them(network: Network) -> None:
+async def test_records_are_counted_by_outcome(network: Network) -> None:
     async with network.gateway() as (gateway, caller):
         app = make_app(gateway)  # a second app for the same gateway, whose metrics page is read
         server = HttpServer(app)
@@ -53,7 +53,7 @@ async def test_records_are_counted_by_what_became_of_them(network: Network) -> N
         await server.stop()
 
 
-async def test_what_waits_grows_old_and_the_level_tells_why(network: Network) -> None:
+async def test_metrics_show_pending_age_and_service_level_in_an_outage(network: Network) -> None:
     async with network.gateway() as (gateway, caller):
         app = make_app(gateway)
         assert (await caller.vote("first")).json()["status"] == "confirmed"
@@ -75,7 +75,7 @@ async def test_what_waits_grows_old_and_the_level_tells_why(network: Network) ->
         await until(lambda: gateway.durability.oldest_received_at_ms() is None, "the journal is settled")
 
 
-async def test_a_request_id_goes_on_to_the_validators(
+async def test_request_id_is_forwarded_to_the_validators(
     network: Network, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     asked: list[str] = []

@@ -23,7 +23,7 @@ def tally(network: Network) -> ballots.Tally:
     return ballots.read_tally(state, election)
 
 
-async def test_a_vote_from_http_to_a_proven_tally(network: Network) -> None:
+async def test_vote_sent_over_http_appears_in_the_proven_tally(network: Network) -> None:
     async with network.gateway() as (_, api):
         made = await api.post("/api/elections", {"election_id": 1, "title": "Lunch", "options": ["soup", "bread"]})
         assert (made.status_code, made.json()["state"]) == (201, "open")
@@ -69,7 +69,9 @@ async def test_a_vote_from_http_to_a_proven_tally(network: Network) -> None:
         ([1], 422),
     ],
 )
-async def test_requests_that_are_wrong_are_named_and_leave_nothing(network: Network, body: object, status: int) -> None:
+async def test_invalid_requests_get_specific_errors_and_cast_nothing(
+    network: Network, body: object, status: int
+) -> None:
     async with network.gateway() as (gateway, api):
         await api.post("/api/elections", {"election_id": 1, "title": "t", "options": ["a", "b"]})
         answer = await api.post("/api/votes/submit", body)
@@ -190,7 +192,7 @@ def _lie_in(part: str) -> Any:
 
 
 @pytest.mark.parametrize("part", ["seals", "certificate", "header", "transactions", "receipts"])
-async def test_a_liar_makes_nothing_confirmed_and_an_honest_validator_is_enough(network: Network, part: str) -> None:
+async def test_liar_cannot_confirm_a_vote_and_one_honest_validator_can(network: Network, part: str) -> None:
     for proxy in network.proxies:
         proxy.tamper = _lie_in(part)
     async with network.gateway() as (gateway, api):
@@ -241,7 +243,7 @@ async def test_a_gateway_with_another_secret_refuses_to_cast(network: Network) -
         assert (answer.status_code, answer.json()["code"]) == (409, "key-mismatch")
 
 
-async def test_what_the_chain_refuses_is_told_with_its_name_and_the_others_count(network: Network) -> None:
+async def test_ballot_refused_by_the_chain_gets_its_error_and_the_others_count(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         await api.post("/api/elections", {"election_id": 1, "title": "t", "options": ["a", "b"]})
         await api.vote("ann")

@@ -20,7 +20,7 @@ def key(election: int = 1, secret: bytes = SECRET, domain: Domain = DOMAIN) -> E
     return ElectionKey(election_key(secret, domain, election), election)
 
 
-def test_the_documented_construction() -> None:
+def test_derivations_match_the_documented_construction() -> None:
     """A second implementation, written from the description of the protocol alone."""
 
     def framed(*parts: bytes) -> bytes:
@@ -48,7 +48,7 @@ def test_spellings_of_one_name_are_one_voter(voter: str) -> None:
 
 
 @given(ids, ids)
-def test_different_voters_elections_networks_and_uses_never_meet(one: str, other: str) -> None:
+def test_derived_ids_differ_by_voter_election_network_and_purpose(one: str, other: str) -> None:
     same = unicodedata.normalize("NFC", one) == unicodedata.normalize("NFC", other)
     assert (key().nullifier(one) == key().nullifier(other)) is same
     elsewhere = key(domain=Domain(DOMAIN.chain_id, bytes(32)))
@@ -66,11 +66,11 @@ def test_ids_out_of_bounds_are_refused_without_being_shown(bad: str) -> None:
         key().record_id(bad)
 
 
-def test_a_made_transaction_id_is_the_same_for_a_retry_and_another_for_another_voter() -> None:
+def test_generated_transaction_id_is_stable_and_differs_by_voter() -> None:
     one, two = (key().made_transaction_id(key().nullifier(voter)) for voter in ("a", "b"))
     assert one == key().made_transaction_id(key().nullifier("a"))
     assert one != two
 
 
-def test_the_key_is_not_shown() -> None:
+def test_repr_hides_the_key() -> None:
     assert repr(key(3)) == "ElectionKey(election=3)"

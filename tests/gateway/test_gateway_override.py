@@ -55,7 +55,7 @@ def validator_of(world: World) -> Validator:
 
 
 @pytest.mark.parametrize("height", [-3, -1], ids=["the overriding block", "a later one"])
-def test_a_receipt_holds_only_for_who_believes_the_override(height: int) -> None:
+def test_receipt_after_an_override_verifies_only_with_that_override(height: int) -> None:
     world, override = overridden_world()
     receipt = world.receipt(make_ballot(1, 1), 0, height)
     words = [step.words for step in verify_receipt(receipt, world.domain, overrides=[override])]
@@ -68,7 +68,7 @@ def test_a_receipt_holds_only_for_who_believes_the_override(height: int) -> None
     assert verify_receipt(before, world.domain) == verify_receipt(before, world.domain, overrides=[override])
 
 
-async def test_a_gateway_that_lies_behind_jumps_over_an_override_that_it_was_given() -> None:
+async def test_lagging_gateway_jumps_over_a_configured_override() -> None:
     world, override = overridden_world()
     # First with the whole chain, and then with a chain that ends with the new validators' first block.
     for last in (len(world.headers), override.height + 2):
@@ -86,7 +86,7 @@ async def test_a_gateway_that_lies_behind_jumps_over_an_override_that_it_was_giv
         assert follower.validators_at(override.height + 1) == override.validators
 
 
-def test_a_gateway_that_stopped_at_the_lost_quorum_goes_on(tmp_path: Path) -> None:
+def test_gateway_stalled_by_a_lost_quorum_resumes_with_an_override(tmp_path: Path) -> None:
     world, override = overridden_world()
     stopped = VerifiedHead(world.headers[override.height], FIRST)
     path = tmp_path / "verified.json"
@@ -109,7 +109,7 @@ def test_a_gateway_that_stopped_at_the_lost_quorum_goes_on(tmp_path: Path) -> No
         found._write(follower.head.header, follower.sets.entries(), [], {})
 
 
-async def test_the_head_that_an_override_follows_is_advanced_over() -> None:
+async def test_follower_applies_an_override_when_it_reaches_its_height() -> None:
     world, override = overridden_world()
     sets = ValidatorSets([(1, FIRST)], (override,))
     follower = follower_of(world, VerifiedHead(world.headers[0], FIRST), sets)
@@ -153,7 +153,7 @@ def test_an_override_of_a_quorum_that_was_not_lost_is_refused() -> None:
         before.check_overrides_fit(replace(world.headers[override.height], gas_used=1))
 
 
-def test_verify_takes_overrides(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_verify_command_accepts_overrides(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     world, override = overridden_world()
     document, genesis, given = (tmp_path / name for name in ("receipt.json", "genesis.json", "override.json"))
     document.write_text(json.dumps(receipt_document(world.receipt(make_ballot(1, 2), 1))))

@@ -41,7 +41,7 @@ async def test_each_of_many_ballots_gets_its_own_verdict() -> None:
     assert verdicts.count(None) == 8 < secret_ballots.AT_ONCE
 
 
-async def test_checks_go_on_after_one_that_fails_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_ballot_checks_continue_after_one_raises_an_exception(monkeypatch: pytest.MonkeyPatch) -> None:
     found, checks = election(), PackedChecks()
     packed = encrypt_and_pack(found, 1, [1], draws(5))
     with monkeypatch.context() as patch:
@@ -51,7 +51,7 @@ async def test_checks_go_on_after_one_that_fails_by_itself(monkeypatch: pytest.M
     await asyncio.wait_for(checks.check(found, packed), 60)
 
 
-async def test_only_a_voters_own_ballots_use_up_the_voters_turns() -> None:
+async def test_only_a_voters_own_ballots_count_against_the_voters_rate_limit() -> None:
     """Credentials are public: ballots with a copied credential must not count against the real voter's limit."""
     found, key = read_election(TEXT), ElectionKey(bytes(32), 1)
     secret = Secrecy("", TEXT, 1, 1, False, False, 0, False, True, 0, None)

@@ -53,7 +53,7 @@ def code(answer: httpx.Response) -> tuple[int, Any]:
 
 
 @pytest.mark.parametrize("path", POSTS)
-async def test_what_a_form_can_send_is_not_taken(api: Caller, path: str) -> None:
+async def test_form_content_types_are_refused(api: Caller, path: str) -> None:
     body = orjson.dumps(VOTE)
     for form in FORMS:
         for content in (body, b"", None):
@@ -67,12 +67,12 @@ async def chunks() -> AsyncIterator[bytes]:
     yield orjson.dumps(VOTE)
 
 
-async def test_a_body_without_a_length_is_a_body(api: Caller) -> None:
+async def test_chunked_body_also_needs_the_json_content_type(api: Caller) -> None:
     answer = await api._client.post(f"{api.url}/api/votes/submit", content=chunks())
     assert code(answer) == (415, "not-json-type")
 
 
-async def test_no_vote_comes_of_a_form(api: Caller) -> None:
+async def test_html_form_cannot_cast_a_vote(api: Caller) -> None:
     for form in FORMS:
         await send(api, "POST", "/api/votes/submit", orjson.dumps(VOTE), Content_Type=form, Prefer="wait=20")
     other = await api.vote("ann", 1, wait=20)
@@ -80,12 +80,12 @@ async def test_no_vote_comes_of_a_form(api: Caller) -> None:
 
 
 @pytest.mark.parametrize("type_", OURS)
-async def test_json_is_taken_however_it_is_written(api: Caller, type_: str) -> None:
+async def test_json_content_type_is_accepted_in_every_spelling(api: Caller, type_: str) -> None:
     answer = await send(api, "POST", "/api/votes/submit", orjson.dumps(VOTE), Content_Type=type_, Prefer="wait=20")
     assert answer.status_code == 200, answer.text
 
 
-async def test_what_needs_no_body_needs_no_type(api: Caller) -> None:
+async def test_post_without_a_body_needs_no_content_type(api: Caller) -> None:
     assert sorted(BODILESS) == [
         "/api/admin/validators/refresh-status",
         "/api/elections/{election_id}/cancel",
@@ -111,7 +111,7 @@ async def test_what_needs_no_body_needs_no_type(api: Caller) -> None:
         {"Sec-Fetch-Site": "elsewhere"},
     ],
 )
-async def test_pages_of_other_origins_post_nothing(api: Caller, page: dict[str, str]) -> None:
+async def test_posts_from_other_origins_are_refused(api: Caller, page: dict[str, str]) -> None:
     for path in POSTS:
         answer = await send(api, "POST", there(path), None, **page)
         assert code(answer) == (403, "foreign-page"), path
@@ -121,7 +121,7 @@ async def test_pages_of_other_origins_post_nothing(api: Caller, page: dict[str, 
 
 
 @pytest.mark.parametrize("site", ["same-origin", "none", None])
-async def test_pages_of_its_own_origin_may_post(api: Caller, site: str | None) -> None:
+async def test_posts_from_the_same_origin_are_accepted(api: Caller, site: str | None) -> None:
     own = {"Origin": api.url, "Content-Type": "application/json"}
     if site is not None:  # a browser behind a proxy that changes the Host header
         own |= {"Sec-Fetch-Site": site, "Origin": "https://votes.example"}
@@ -132,7 +132,7 @@ async def test_pages_of_its_own_origin_may_post(api: Caller, site: str | None) -
 @pytest.mark.parametrize(
     "host", ["rebound.example:8000", "127.0.0.1.nip.io", "a.gateway.example", "localhost.evil.example"]
 )
-async def test_under_a_turned_name_nothing_is_answered(api: Caller, host: str) -> None:
+async def test_unlisted_host_name_is_refused(api: Caller, host: str) -> None:
     for path in (
         "/health",
         "/ready",
@@ -156,7 +156,7 @@ async def test_known_names_and_addresses_are_answered(api: Caller, host: str) ->
         assert (await send(api, "GET", path, None, Host=host)).status_code == 200
 
 
-async def test_who_has_a_key_is_no_page(network: Network) -> None:
+async def test_request_with_an_api_key_skips_host_and_origin_checks(network: Network) -> None:
     """A foreign web page cannot know the API key, so requests with the key may come from any host name and origin."""
     key, entry = key_for("vote")
     async with network.gateway(api_keys=(ApiKeyConfig(**entry),)) as (_, api):
@@ -170,7 +170,7 @@ async def test_who_has_a_key_is_no_page(network: Network) -> None:
         assert answer.status_code == 200, answer.text
 
 
-def test_a_host_that_no_header_can_match_is_told(tmp_path: Path) -> None:
+def test_listed_host_with_a_port_is_a_configuration_error(tmp_path: Path) -> None:
     path = tmp_path / "gateway.toml"
     path.write_text('hosts = ["https://votes.example"]\n[[validators]]\nname = "v"\nrpc_url = "http://v:1"\n')
     with pytest.raises(ConfigError, match=r"hosts\.0.*a host name without a port"):

@@ -52,7 +52,7 @@ async def pool_of(rpc: Rpc, monkeypatch: pytest.MonkeyPatch) -> Pool:
         ({"height": 99}, "is behind: at height 99, expected at least 100"),
     ],
 )
-async def test_who_is_cut_off_or_behind_does_not_count(
+async def test_isolated_or_lagging_validator_does_not_count_as_active(
     monkeypatch: pytest.MonkeyPatch, change: dict[str, object], says: str
 ) -> None:
     rpc = Rpc()

@@ -84,26 +84,26 @@ def told(rows: object) -> object:
 @example({"voter_id": "v", "election_id": 1, "choice": 64.0})
 @example({"voter_id": 1610521604143693812, "election_id": 1, "choice": 0})
 @example({"voter_id": "v", "election_id": ELECTION_ID_MAX + 1, "choice": 0})
-def test_a_vote_is_what_its_model_says(document: object) -> None:
+def test_fast_vote_parser_matches_the_model(document: object) -> None:
     document = json.loads(json.dumps(document))
     assert outcome(read_vote, document) == outcome(lambda one: of(VoteBody.model_validate(one)), document)
 
 
 @given(VALUES | st.fixed_dictionaries({"votes": VALUES | st.lists(GOOD | VOTES | VALUES, max_size=3)}))
-def test_votes_are_what_their_model_says(document: object) -> None:
+def test_fast_batch_parser_matches_the_model(document: object) -> None:
     document = json.loads(json.dumps(document))
     assert told(outcome(read_votes, document)) == told(outcome(each, document))
 
 
 @pytest.mark.parametrize("count", [0, 1, VOTES_MAX, VOTES_MAX + 1])
-def test_there_are_as_many_votes_as_the_model_takes(count: int) -> None:
+def test_batch_size_limit_matches_the_model(count: int) -> None:
     document = {"votes": [{"voter_id": str(n), "election_id": 1, "choice": 0} for n in range(count)]}
     assert outcome(read_votes, document) == outcome(each, document)
 
 
 @pytest.mark.parametrize("letter", ["x", "é", "😀"])
 @pytest.mark.parametrize("beyond", [-1, 0, 1])
-def test_a_sealed_ballot_is_as_long_as_the_model_takes(letter: str, beyond: int) -> None:
+def test_sealed_ballot_length_limit_matches_the_model(letter: str, beyond: int) -> None:
     text = letter * (CONTENT_BYTES_MAX // len(letter.encode()) + beyond)
     document = {"voter_id": "v", "election_id": 1, "encrypted_vote": text}
     wanted = outcome(lambda one: of(VoteBody.model_validate(one)), document)

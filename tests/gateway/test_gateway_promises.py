@@ -32,7 +32,7 @@ class HeldDisk(Disk):
 
 
 @pytest.mark.parametrize("road", ["one", "batch"])
-async def test_nobody_has_to_give_way_to_a_ballot_that_is_not_kept(
+async def test_ballot_that_was_not_stored_causes_no_conflict(
     network: Network, road: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     disk = HeldDisk()
@@ -68,9 +68,7 @@ async def test_nobody_has_to_give_way_to_a_ballot_that_is_not_kept(
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
 
 
-async def test_no_root_has_to_give_way_to_one_that_is_not_kept(
-    network: Network, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_root_that_was_not_stored_causes_no_conflict(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = HeldDisk()
     body = {"batch_id": str(uuid.uuid4()), "merkle_root": "ab" * 32, "product_count": 1}
     async with network.gateway(disk=disk) as (gateway, api):
@@ -120,7 +118,7 @@ async def test_validators_that_hang_keep_no_caller_waiting(network: Network, mon
         await until(lambda: gateway.book.pending_count == 0, "both are delivered", 40)
 
 
-async def test_what_fails_inside_is_in_the_log_alone(
+async def test_internal_error_details_appear_only_in_the_log(
     network: Network, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with network.gateway() as (gateway, api):

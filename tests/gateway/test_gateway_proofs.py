@@ -42,7 +42,7 @@ def anchor(network: Network, root: bytes, count: int, algorithm: str) -> None:
     network.node.include(network.node.sign(GATEWAY_KEY, ADDRESSES["Anchors"], data))
 
 
-async def test_no_number_is_changed_on_its_way_to_a_hash(network: Network) -> None:
+async def test_numbers_in_leaves_are_hashed_without_rounding(network: Network) -> None:
     async with network.gateway() as (_, api):
         for text in ("123456789012345678901", "9007199254740992", "-9007199254740993", "1.2345678901234567890123e22"):
             refused = await api.post("/v1/merkle/build", b'{"leaves":[{"serial":%s}]}' % text.encode())
@@ -61,7 +61,7 @@ async def test_no_number_is_changed_on_its_way_to_a_hash(network: Network) -> No
 @pytest.mark.parametrize(
     "leaf", [b'{"serial":"A","serial":"B"}', b"0.1234567890123456789", b"1e400", b"1e-400", b"[" * 70 + b"]" * 70]
 )
-async def test_what_reading_would_change_is_refused(network: Network, leaf: bytes) -> None:
+async def test_leaf_that_parsing_would_alter_is_refused(network: Network, leaf: bytes) -> None:
     async with network.gateway() as (_, api):
         for body in (b'{"leaves":[%s]}', b'{"leaf":%s,"proof":[],"root":"%s"}' % (b"%s", b"00" * 32)):
             path = "/v1/merkle/build" if b"leaves" in body else "/v1/verify/proof"
@@ -69,7 +69,7 @@ async def test_what_reading_would_change_is_refused(network: Network, leaf: byte
             assert answer.status_code in (400, 422), answer.text
 
 
-async def test_a_body_that_would_hold_others_up_is_refused(network: Network) -> None:
+async def test_body_with_too_many_values_is_refused(network: Network) -> None:
     async with network.gateway() as (_, api):
         answer = await api.post("/v1/merkle/build", b'{"leaves":[[%s{}]]}' % (b"{}," * VALUES_MAX))
         assert (answer.status_code, "more than" in answer.json()["detail"]) == (422, True)
@@ -94,7 +94,7 @@ async def test_old_roots_stay_checkable(network: Network) -> None:
         assert (built["matches"], built["warning"]) == (True, None)
 
 
-async def test_a_batch_of_one_product(network: Network) -> None:
+async def test_proof_for_a_batch_of_one_product_verifies(network: Network) -> None:
     async with network.gateway() as (_, api):
         built = (await api.post("/v1/merkle/build", {"leaves": ["a"]})).json()
         (proof,) = built["proofs"]
@@ -108,7 +108,7 @@ async def test_a_batch_of_one_product(network: Network) -> None:
 
 
 @pytest.mark.parametrize("name", trees.ALGORITHMS)
-async def test_the_anchors_algorithm_is_that_of_its_proofs(network: Network, name: str) -> None:
+async def test_proof_is_checked_with_the_anchors_algorithm(network: Network, name: str) -> None:
     how = trees.algorithm(name)
     hashes = [how.leaf_hash(one.encode()) for one in PRODUCTS]
     async with network.gateway() as (_, api):
@@ -126,7 +126,7 @@ async def test_the_anchors_algorithm_is_that_of_its_proofs(network: Network, nam
         assert not found["valid"]
 
 
-async def test_an_anchor_with_an_unknown_name_has_good_proofs(network: Network) -> None:
+async def test_proofs_verify_for_an_anchor_with_an_unknown_algorithm_name(network: Network) -> None:
     """Old anchors may name the algorithm "sha256", as an example in our documents once did."""
     hashes = [SAFE.leaf_hash(one.encode()) for one in PRODUCTS]
     async with network.gateway() as (_, api):
@@ -138,7 +138,7 @@ async def test_an_anchor_with_an_unknown_name_has_good_proofs(network: Network) 
 
 
 @pytest.mark.parametrize("name", trees.ALGORITHMS)
-async def test_an_interior_node_is_no_product(network: Network, name: str) -> None:
+async def test_interior_node_is_refused_as_a_leaf_if_the_tree_size_is_known(network: Network, name: str) -> None:
     """An interior node also has a path to the root. If the tree's size is unknown, it is accepted with a warning."""
     how = trees.algorithm(name)
     hashes = [how.leaf_hash(one.encode()) for one in PRODUCTS]
@@ -173,7 +173,7 @@ async def test_the_copy_of_a_repeated_product_is_refused(network: Network, name:
             assert not found["valid"], lie
 
 
-async def test_an_index_without_a_size_is_said_to_be_unchecked(network: Network) -> None:
+async def test_index_without_a_tree_size_gets_a_warning(network: Network) -> None:
     hashes = [SAFE.leaf_hash(one.encode()) for one in PRODUCTS]
     body = {"leaf": PRODUCTS[1], "proof": steps(SAFE, hashes, 1), "root": trees.root(SAFE, hashes).hex(), "index": 5}
     async with network.gateway() as (_, api):
@@ -198,7 +198,7 @@ async def test_a_hash_is_the_same_in_each_spelling(network: Network) -> None:
             assert (await api.get(f"/v1/verify/{BATCH}", merkle_root=write(root))).status_code == 200
 
 
-async def test_sorted_pairs_as_other_libraries_make_them(network: Network) -> None:
+async def test_sorted_pair_proofs_of_other_libraries_verify(network: Network) -> None:
     """Two leaf hashes are sorted, joined and hashed."""
     first, second = sorted(sha256(one).digest() for one in (b"a", b"b"))
     root = sha256(first + second).hexdigest()

@@ -66,7 +66,7 @@ def reasons(model: type[BaseModel], document: object) -> list[str]:
 
 @pytest.mark.parametrize("model", BODIES, ids=lambda model: model.__name__)
 @given(data=st.data())
-def test_a_body_is_taken_if_and_only_if_its_schema_allows_it(model: type[BaseModel], data: st.DataObject) -> None:
+def test_body_is_accepted_if_and_only_if_its_schema_allows_it(model: type[BaseModel], data: st.DataObject) -> None:
     schema = model.model_json_schema()
     allows = jsonschema_rs.Draft202012Validator(schema)
     document = dict(BODIES[model])
@@ -84,7 +84,7 @@ def test_a_body_is_taken_if_and_only_if_its_schema_allows_it(model: type[BaseMod
         assert refused, (document, [str(fault) for fault in allows.iter_errors(document)])
 
 
-def test_no_schema_has_a_word_that_json_schema_does_not_know() -> None:
+def test_schemas_use_only_json_schema_keywords() -> None:
     """JSON Schema ignores words such as `ge`, which pydantic writes if it cannot tell that a value is a number."""
     for model in BODIES:
         text = json.dumps(model.model_json_schema())

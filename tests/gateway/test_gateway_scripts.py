@@ -39,7 +39,7 @@ def test_the_test_vectors_give_the_same_ballots_and_codes() -> None:
 
 
 @pytest.mark.parametrize("made", ELECTIONS, ids=lambda made: made["name"])
-def test_ballots_for_an_election_by_belenios_hold(made: dict[str, Any]) -> None:
+def test_ballots_for_a_belenios_election_verify(made: dict[str, Any]) -> None:
     """Voters of an election made by Belenios get the credentials on its list, and their ballots pass every check."""
     _, events = read_archive((DATA / "belenios" / "elections" / f"{made['uuid']}.bel").read_bytes())
     text, election = events[0].texts[0], read_election(events[0].texts[0])
@@ -77,14 +77,14 @@ def test_a_key_outside_the_group_is_refused() -> None:
     assert all("refused" in outcome for outcome in outcomes), outcomes
 
 
-def test_codes_are_new_and_in_the_form_that_belenios_takes() -> None:
+def test_generated_codes_are_unique_and_in_belenios_format() -> None:
     (outcome,) = run({"job": "codes", "count": 300})
     assert len(set(outcome["made"])) == 300
     assert all(read_code(code) == code for code in outcome["made"])
     assert set("".join(outcome["made"])) == set("123456789ABCDEFGHJKLMNPQRSTUVWXYZ-")
 
 
-def test_sha256_is_that_of_the_standard_at_every_border_of_a_block() -> None:
+def test_sha256_matches_hashlib_at_every_block_boundary() -> None:
     sizes = [0, 1, 54, 55, 56, 57, 63, 64, 65, 119, 120, 1000]
     outcomes = run(*({"job": "digest", "size": size} for size in sizes))
     assert [outcome["made"] for outcome in outcomes] == [
@@ -119,7 +119,7 @@ FULL += [
 ]
 
 
-def test_qr_codes_are_those_of_segno() -> None:
+def test_qr_codes_match_segno() -> None:
     texts = [("é" + "x" * size)[: size - 1] for size in FULL]
     outcomes = run(*({"job": "qr", "text": text, "mask": at % 8} for at, text in enumerate(texts)))
     for at, (text, outcome) in enumerate(zip(texts, outcomes, strict=True)):

@@ -30,7 +30,7 @@ def final_after(pace: SecretPace, seconds: float) -> int:
     return pace.ballots_max
 
 
-def test_open_ballots_never_wait_and_secret_ones_for_those_before() -> None:
+def test_only_secret_ballots_wait_for_earlier_transactions() -> None:
     pace = SecretPace()
     sent = [parcel(1) for _ in range(IN_FLIGHT_MAX)]
     for one in sent:
@@ -50,7 +50,7 @@ def test_transactions_grow_with_quick_validators_and_shrink_with_slow_ones() -> 
     assert [final_after(pace, 2 * FINAL_S) for _ in range(9)][-1] == BATCH_SIZE_MIN
 
 
-def test_all_in_flight_are_late_together_and_shrink_the_next_ones_once() -> None:
+def test_transactions_that_are_late_together_shrink_the_size_only_once() -> None:
     pace = SecretPace()
     in_flight = [parcel(BATCH_SIZE_INITIAL) for _ in range(IN_FLIGHT_MAX)]
     for one in in_flight:

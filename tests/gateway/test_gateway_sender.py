@@ -13,7 +13,7 @@ from light.pool import Pool, Validator, ValidatorNode
 from tests.support.gateway_network import until
 
 
-async def test_a_sender_has_stalled_only_while_nothing_of_its_own_becomes_final(
+async def test_sender_is_stalled_only_while_none_of_its_transactions_becomes_final(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("gateway.sender.STALLED_S", 0.2)
@@ -33,7 +33,7 @@ async def test_a_sender_has_stalled_only_while_nothing_of_its_own_becomes_final(
     await until(lambda: sender.stalled, "nothing became final again")
 
 
-async def test_a_lone_transaction_goes_to_the_next_proposer_and_to_all_where_its_block_lacks_it() -> None:
+async def test_lone_transaction_goes_to_the_next_proposer_and_to_all_if_not_included() -> None:
     validators = [Validator(ValidatorNode(str(n), "", ""), address=bytes([n]) * 20, reachable=True) for n in range(3)]
     pool: Any = SimpleNamespace(validators=validators)
     sender = make_sender(pool, at_height(3, [one.address for one in validators]))

@@ -12,7 +12,7 @@ from gateway.problems import Problem
 from tests.support.gateway_network import Network, until
 
 
-async def test_one_election_and_one_caller_leave_room_in_the_journal(network: Network) -> None:
+async def test_one_election_or_caller_cannot_fill_the_journal(network: Network) -> None:
     keys = tuple(ApiKeyConfig(name=name, sha256=hash_api_key(name), scopes=("vote",)) for name in ("greedy", "modest"))
     limits = LimitsConfig(pending_max=200, pending_bytes_max=1 << 20)
     async with network.gateway(api_keys=keys, limits=limits) as (gateway, api):

@@ -32,13 +32,13 @@ def test_a_uuid_is_an_election_id_and_shown_as_one(one: uuid.UUID) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "x", "-1", "0x", "1.0", "1 ", "１", "0x" + "f" * 65, str(ELECTION_ID_MAX + 1)])
-def test_what_is_no_election_id_is_refused(text: str) -> None:
+def test_invalid_election_id_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="expected a whole number"):
         parse_election_id(text)
 
 
 @pytest.mark.parametrize("number", [JSON_SAFE_MAX + 1, 1610521604143693812, 2.0**53, 1e300])
-def test_a_number_that_may_have_been_rounded_is_no_id(number: float) -> None:
+def test_election_id_that_may_have_been_rounded_is_refused(number: float) -> None:
     with pytest.raises(ValueError, match="send the digits as a string"):
         parse_election_id(number)
 
@@ -106,7 +106,7 @@ async def test_an_option_is_chosen_by_each_spelling_of_its_name(network: Network
         assert (await api.post("/api/elections", again, Prefer="wait=20")).status_code == 200
 
 
-async def test_a_malformed_row_refuses_itself_alone(network: Network) -> None:
+async def test_malformed_row_does_not_reject_the_rest_of_the_batch(network: Network) -> None:
     async with network.gateway() as (_, api):
         await _elect(api, 1, "Ada", "Grace")
         rows: list[Any] = [{"voter_id": str(number), "election_id": 1, "choice": 0} for number in range(20)]
@@ -124,7 +124,7 @@ async def test_a_malformed_row_refuses_itself_alone(network: Network) -> None:
         assert "secret" not in answer.text
 
 
-async def test_what_means_nothing_in_a_query_is_refused(network: Network) -> None:
+async def test_meaningless_query_parameters_are_refused(network: Network) -> None:
     async with network.gateway() as (_, api):
         for path, words in (
             ("/api/elections?limits=5", "limits: unknown; perhaps 'limit' is meant."),
@@ -139,7 +139,7 @@ async def test_what_means_nothing_in_a_query_is_refused(network: Network) -> Non
             assert words in refused.json()["detail"]
 
 
-async def test_a_body_that_nobody_reads_is_refused(network: Network) -> None:
+async def test_unexpected_request_body_is_refused(network: Network) -> None:
     async with network.gateway() as (_, api):
         await _elect(api, 1, "Ada", "Grace")
         refused = await api.post("/api/elections/1/close", {"election_id": 7})
@@ -148,7 +148,7 @@ async def test_a_body_that_nobody_reads_is_refused(network: Network) -> None:
         assert (await api.post("/api/elections/1/close", {}, Prefer="wait=20")).status_code == 200
 
 
-async def test_an_election_that_is_over_already_is_not_made(network: Network) -> None:
+async def test_election_that_has_already_ended_is_not_created(network: Network) -> None:
     async with network.gateway() as (_, api):
         election = {"election_id": 1, "title": "Board", "options": ["Ada", "Grace"]}
         for times, words in (
@@ -163,7 +163,7 @@ async def test_an_election_that_is_over_already_is_not_made(network: Network) ->
             assert words in refused.json()["detail"]
 
 
-async def test_what_answers_get_answers_head(network: Network) -> None:
+async def test_get_endpoints_also_answer_head(network: Network) -> None:
     async with network.gateway() as (_, api):
         for path in ("/health", "/ready", "/openapi.json", "/docs", "/api/elections", "/v1/anchors"):
             shown, head = await network.client.get(api.url + path), await network.client.head(api.url + path)

@@ -36,7 +36,7 @@ def anchored(anchor: Anchor) -> tuple[World, ProductReceipt]:
 GOOD = Anchor(bytes(16) + bytes(16), ROOT, 5, SAFE.name)
 
 
-def test_a_products_receipt() -> None:
+def test_product_receipt_round_trips_and_verifies() -> None:
     world, product = anchored(GOOD)
     text = encode(product_document(product))
     assert parse_any(text) == product
@@ -57,7 +57,7 @@ def test_a_products_receipt() -> None:
         (replace(GOOD, algorithm=trees.HEX_PIPE), "algorithm is sha256-hex-pipe"),
     ],
 )
-def test_another_anchor_is_refused(anchor: Anchor, words: str) -> None:
+def test_product_receipt_with_a_mismatched_anchor_is_refused(anchor: Anchor, words: str) -> None:
     world, product = anchored(anchor)
     with pytest.raises(InvalidReceipt, match=words):
         list(check_any(product, world.domain))
@@ -101,12 +101,12 @@ def test_no_bit_of_a_products_receipt_can_change(data: st.DataObject) -> None:
         7,
     ],
 )
-def test_reading_refuses_without_a_crash(document: Any) -> None:
+def test_malformed_product_receipt_is_refused_without_a_crash(document: Any) -> None:
     with pytest.raises(InvalidReceipt):
         parse_any(document)
 
 
-async def test_a_batch_from_leaves_to_a_products_receipt(network: Network) -> None:
+async def test_batch_is_built_anchored_and_proven_by_a_product_receipt(network: Network) -> None:
     async with network.gateway() as (running, api):
         built = (await api.post("/v1/merkle/build", {"leaves": PRODUCTS})).json()
         assert (built["merkle_root"], built["product_count"], built["safe"]) == (ROOT.hex(), 5, True)
@@ -139,7 +139,7 @@ async def test_a_batch_from_leaves_to_a_products_receipt(network: Network) -> No
             assert any(word in answer["reason"] for word in words.split("|")), answer
 
 
-async def test_old_roots_of_unsafe_trees_can_be_checked_and_not_made(network: Network) -> None:
+async def test_unsafe_trees_can_be_verified_but_not_built(network: Network) -> None:
     how = trees.algorithm(trees.HEX_PIPE)
     hashes = [how.leaf_hash(leaf_of(one)) for one in PRODUCTS]
     root = trees.root(how, hashes).hex()
@@ -177,7 +177,7 @@ async def test_old_roots_of_unsafe_trees_can_be_checked_and_not_made(network: Ne
         ("/v1/verify/proof", {"leaf": "a", "proof": [], "index": 0, "tree_size": 1, "batch_id": "x"}),
     ],
 )
-async def test_bodies_that_are_wrong_are_named(network: Network, path: str, body: dict[str, Any]) -> None:
+async def test_invalid_tree_requests_are_refused(network: Network, path: str, body: dict[str, Any]) -> None:
     async with network.gateway() as (_, api):
         answer = await api.post(path, body)
         assert answer.status_code == 422, answer.text

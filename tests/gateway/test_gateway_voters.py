@@ -23,7 +23,7 @@ class Lists:
         return sorted(self.of[election], key=lambda point: point[::-1])
 
 
-async def test_whoever_is_listed_may_vote_and_nobody_else(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_listed_credentials_may_vote(monkeypatch: pytest.MonkeyPatch) -> None:
     chain, source = Lists(), random.Random(8)
     monkeypatch.setattr(voters, "BYTES_MAX", 32 * 350)
     known = Voters(chain)  # type: ignore[arg-type] # it has what is asked of a chain
@@ -37,7 +37,7 @@ async def test_whoever_is_listed_may_vote_and_nobody_else(monkeypatch: pytest.Mo
     assert chain.asked[5:] == [1]  # the oldest list was dropped
 
 
-async def test_a_crowd_at_the_opening_asks_once() -> None:
+async def test_concurrent_voters_share_one_read_of_the_credentials() -> None:
     chain = Lists()
     known = Voters(chain)  # type: ignore[arg-type]
     assert all(await asyncio.gather(*(known.may_vote(3, one) for one in chain.of[3])))

@@ -21,7 +21,7 @@ def end(item: Item) -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [0.001, TICK_S, 2.5 * TICK_S])
-async def test_a_wait_in_vain_is_over_in_time_and_forgotten(timeout_s: float) -> None:
+async def test_timed_out_wait_returns_on_time_and_is_removed(timeout_s: float) -> None:
     loop, items = asyncio.get_running_loop(), items_of(3)
     end(items[0])
     began_s = loop.time()
@@ -30,7 +30,7 @@ async def test_a_wait_in_vain_is_over_in_time_and_forgotten(timeout_s: float) ->
     assert all(item.waiters == [] for item in items)
 
 
-async def test_a_wait_is_over_with_the_last_of_its_records() -> None:
+async def test_wait_ends_when_its_last_record_is_done() -> None:
     items = items_of(3)
     waiting = asyncio.create_task(wait_for_outcomes(items, 60))
     for item in items:
@@ -41,7 +41,7 @@ async def test_a_wait_is_over_with_the_last_of_its_records() -> None:
         await waiting
 
 
-async def test_who_gives_up_is_forgotten_and_the_others_wait_on() -> None:
+async def test_cancelled_waiter_is_removed_and_others_keep_waiting() -> None:
     items = items_of(2)
     first, second = (asyncio.create_task(wait_for_outcomes(items, 60)) for _ in range(2))
     await asyncio.sleep(0)
@@ -54,7 +54,7 @@ async def test_who_gives_up_is_forgotten_and_the_others_wait_on() -> None:
         await second
 
 
-async def test_a_wait_without_end_ends_with_the_record() -> None:
+async def test_wait_without_timeout_ends_when_the_record_is_done() -> None:
     (item,) = items_of(1)
     waiting = asyncio.create_task(wait_for_outcomes([item], float("inf")))
     await asyncio.sleep(0)
@@ -63,7 +63,7 @@ async def test_a_wait_without_end_ends_with_the_record() -> None:
         await waiting
 
 
-def test_a_bounded_number_of_what_is_done_is_remembered_and_what_took_its_place_with_it() -> None:
+def test_book_keeps_a_bounded_number_of_finished_records_and_their_replacements() -> None:
     book, (refused, again, *others) = Book(recent_max=2), [Item(make_ballot(n), n) for n in (0, 0, 1, 2, 3)]
     refused.reason = "no"
     book.add(refused)

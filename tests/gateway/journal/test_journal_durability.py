@@ -57,7 +57,7 @@ def recovered(disk: FragileDisk) -> dict[int, Item]:
     return {number_of(item): item for item in open_on(disk, []).recover()}
 
 
-async def test_one_sync_serves_all_that_wait_and_order_is_kept() -> None:
+async def test_waiting_records_share_one_sync_and_keep_their_order() -> None:
     disk, sent = FragileDisk(), list[Item]()
     durability = open_on(disk, sent)
     await durability.start()
@@ -71,7 +71,7 @@ async def test_one_sync_serves_all_that_wait_and_order_is_kept() -> None:
     assert list(recovered(disk)) == list(range(500))
 
 
-async def test_what_comes_and_what_has_ended_share_a_sync() -> None:
+async def test_new_records_and_outcomes_share_one_sync() -> None:
     disk = FragileDisk()
     durability = open_on(disk, [])
     await durability.start()
@@ -88,7 +88,7 @@ async def test_what_comes_and_what_has_ended_share_a_sync() -> None:
     assert [found[number].index for number in range(3)] == [0, 1, 2]
 
 
-async def test_more_ends_than_fit_a_frame_go_into_several(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_outcomes_that_exceed_a_frame_are_split_into_several(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = FragileDisk()
     durability = open_on(disk, [])
     await durability.start()
@@ -134,7 +134,7 @@ async def test_a_group_is_not_encoded_as_a_whole(monkeypatch: pytest.MonkeyPatch
     await durability.stop()
 
 
-async def test_a_failing_journal_moves_all_that_is_not_final_to_the_spool_and_back(
+async def test_journal_failure_moves_pending_records_to_the_spool_and_back(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(module, "RECOVER_INTERVAL_S", 0.01)
@@ -162,7 +162,7 @@ async def test_a_failing_journal_moves_all_that_is_not_final_to_the_spool_and_ba
     await durability.stop()
 
 
-async def test_with_nothing_durable_left_nothing_is_promised_and_it_recovers(
+async def test_nothing_is_acknowledged_until_a_disk_is_writable_again(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(module, "RETRY_INTERVAL_S", 0.01)
@@ -197,7 +197,7 @@ async def test_with_nothing_durable_left_nothing_is_promised_and_it_recovers(
         st.tuples(st.integers(1, 100), st.integers(1, 12), st.sampled_from(["journal", "spool"])), max_size=3
     ),
 )
-def test_what_was_acknowledged_survives_failing_disks_and_power_loss(
+def test_acknowledged_records_survive_disk_failures_and_power_loss(
     seed: int, off_at: int, broken: list[tuple[int, int, str]]
 ) -> None:
     chance = random.Random(seed)
@@ -241,7 +241,7 @@ def test_what_was_acknowledged_survives_failing_disks_and_power_loss(
     assert set(map(number_of, sent)) - settled <= set(found)
 
 
-async def test_moving_in_several_groups_deletes_nothing_that_is_not_yet_written_anew(
+async def test_rewrite_deletes_no_segment_before_its_records_are_copied(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """If the power fails partway through a rewrite, the old segments hold the only copy of the remaining records."""

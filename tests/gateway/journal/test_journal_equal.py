@@ -19,7 +19,7 @@ OWN = make_ballot(1)
 STANDING = OWN._replace(record_id=b"\x55" * 32)
 
 
-async def test_a_restart_remembers_which_record_stands(network: Network) -> None:
+async def test_restart_remembers_which_duplicate_is_on_the_chain(network: Network) -> None:
     async def known(api: Any, transaction_id: str) -> tuple[Any, ...]:
         answer = await api.get("/api/votes/transaction-status", election_id=1, transaction_id=transaction_id)
         shown = answer.json()
@@ -72,7 +72,7 @@ async def settle_as_standing(disk: FragileDisk) -> Durability:
     return durability
 
 
-async def test_the_record_that_stands_is_written_down() -> None:
+async def test_duplicate_is_journaled_as_the_existing_record() -> None:
     disk = FragileDisk()
     durability = await settle_as_standing(disk)
     assert not any(durability._journal._unsettled.values()), "no segment is kept for its sake"
@@ -83,7 +83,7 @@ async def test_the_record_that_stands_is_written_down() -> None:
     assert book.pending_count == 0
 
 
-async def test_the_id_it_came_under_is_known_where_the_journal_failed_before_its_end_was_written() -> None:
+async def test_original_record_id_survives_a_journal_failure_before_settlement() -> None:
     failing = False
     disk = FragileDisk(refuse=lambda operation, count, path: failing and path.parts[1] == "journal")
     durability = open_on(disk, [])
@@ -114,7 +114,7 @@ class Watched(FragileDisk):
         super()._step(operation, path, partly)
 
 
-async def test_wherever_the_power_goes_the_ballot_is_there_once() -> None:
+async def test_ballot_is_recovered_once_after_power_loss_at_any_point() -> None:
     disk = Watched()
     await settle_as_standing(disk)
     seen: list[tuple[bool, bool]] = []

@@ -69,7 +69,7 @@ def pending_numbers(disk: Disk) -> list[int]:
     refused=st.sets(st.integers(1, 50), max_size=4),
     segment_bytes=st.sampled_from([1, 400, 5_000]),
 )
-def test_what_was_synced_is_replayed_after_power_loss_at_any_operation(
+def test_synced_records_are_replayed_after_power_loss_at_any_operation(
     off_at: int, seed: int, groups: list[int], refused: set[int], segment_bytes: int
 ) -> None:
     chance = random.Random(seed)
@@ -169,7 +169,7 @@ def test_a_cut_tail_of_the_last_segment_loses_only_its_last_group(tmp_path: Path
     assert len(replay_folder(tmp_path, DOMAIN, Disk()).records) == 5
 
 
-def test_damage_before_a_sound_frame_is_no_torn_tail(tmp_path: Path) -> None:
+def test_damage_before_a_valid_frame_is_reported_as_corruption(tmp_path: Path) -> None:
     journal = Journal(tmp_path, DOMAIN, disk=Disk())
     write_ballots(journal, range(3))
     begin = (tmp_path / segment_name(0)).stat().st_size
@@ -225,7 +225,7 @@ def test_a_reordered_frame_breaks_the_chain() -> None:
 
 
 @given(st.binary(max_size=400), st.integers(0, 2**32 - 1))
-def test_noise_is_torn_or_corrupt_and_never_a_crash(noise: bytes, salt: int) -> None:
+def test_random_bytes_are_reported_as_torn_or_corrupt_without_a_crash(noise: bytes, salt: int) -> None:
     framed = MAGIC + len(noise).to_bytes(4, "big") + zlib.crc32(noise).to_bytes(4, "big") + noise + bytes(32)
     for data in (noise, framed):
         try:
