@@ -12,7 +12,7 @@ from rich.console import Console
 
 from cluster.bench import anchors, catchup, growth, machine, report, secretvotes, transactions, votes
 from cluster.bench.run import Run, SendingPace, Workload, measure, reserve_files
-from cluster.bench.testbed import Testbed, fresh, given
+from cluster.bench.testbed import Testbed, existing_network, fresh_network
 from cluster.chart import require_library
 from cluster.network import ClusterError, ProcessKind
 
@@ -22,7 +22,7 @@ CLIENTS_MAX = 8_192
 COUNT_MAX = 10_000_000
 RUNS_MAX = 100
 KINDS: tuple[ProcessKind, ...] = ("bootnode", "validator", "gateway")
-OTHERS: dict[str, tuple[Callable[[Console, dict[str, Any]], None], Callable[[dict[str, Any]], bytes]]] = {
+CHAIN_BENCHMARKS: dict[str, tuple[Callable[[Console, dict[str, Any]], None], Callable[[dict[str, Any]], bytes]]] = {
     "growth": (growth.show, report.plot_growth),
     "catch-up": (catchup.show, report.plot_catch_up),
 }
@@ -104,9 +104,9 @@ def run(options: argparse.Namespace) -> int:
         require_library()
     console = Console(highlight=False)
     where = report.describe_machine(_synced_write_ms(options.folder))
-    if options.kind in OTHERS:
-        summary = report.document(uvloop.run(run_others(options, console)), where)
-        show, plot = OTHERS[options.kind]
+    if options.kind in CHAIN_BENCHMARKS:
+        summary = report.document(uvloop.run(run_chain_benchmark(options, console)), where)
+        show, plot = CHAIN_BENCHMARKS[options.kind]
         show(console, summary["median"])
         if options.plot is not None:
             options.plot.write_bytes(plot(summary["runs"][-1]))
@@ -162,7 +162,7 @@ async def workload_of(bed: Testbed, options: argparse.Namespace, clients: int, c
 
 
 def _fresh(options: argparse.Namespace, kinds: Sequence[ProcessKind] = KINDS) -> AbstractAsyncContextManager[Testbed]:
-    return fresh(
+    return fresh_network(
         folder=options.folder,
         validators=options.validators,
         block_interval_ms=options.block_interval_ms,
@@ -195,14 +195,14 @@ async def run_loads(options: argparse.Namespace, console: Console) -> list[Run]:
     for number in range(options.runs):
         with console.status(f"run {number + 1} of {options.runs} …"):
             if options.rpc:
-                runs.append(await one(await given(getattr(options, "gateway", None) or "", options.rpc)))
+                runs.append(await one(await existing_network(getattr(options, "gateway", None) or "", options.rpc)))
             else:
                 async with _fresh(options) as bed:
                     runs.append(await one(bed))
     return runs
 
 
-async def run_others(options: argparse.Namespace, console: Console) -> list[tuple[dict[str, Any], list[str]]]:
+async def run_chain_benchmark(options: argparse.Namespace, console: Console) -> list[tuple[dict[str, Any], list[str]]]:
     """All runs of the catch-up or growth benchmark, which use no gateway."""
     reserve_files(0)
     runs = []

@@ -114,7 +114,7 @@ class FinalityWatcher:
         """Records that are final on all nodes now."""
         return self.final[-1][1] if self.final else 0
 
-    async def reach(self, records: int, *, stalled_s: float) -> bool:
+    async def wait_until_final(self, records: int, *, stalled_s: float) -> bool:
         """Wait until `records` records are final on all nodes. Returns False if none becomes final for `stalled_s`."""
         while self.records < records:
             self._moved.clear()

@@ -79,7 +79,7 @@ class Generator:
         self.answered = array("d", bytes(8 * count))  # the time of each answer; 0 if there is none
         self.accepted = array("l", bytes(8 * count))  # the number of records that each answer accepts
         self.failures: list[str] = []
-        self.settled = 0  # the number of final records, set by `settle`; needed to enforce `in_flight_max`
+        self.final_count = 0  # the number of final records, set by `set_final_count`; needed to enforce `in_flight_max`
         self.began_s = 0.0
         self.left = count  # the number of unanswered requests
         self._sent_records = 0
@@ -122,9 +122,9 @@ class Generator:
         for connection in self._connections:
             connection.close()
 
-    def settle(self, records: int) -> None:
+    def set_final_count(self, records: int) -> None:
         """Set how many records are final in total, so that more may be sent."""
-        self.settled = records
+        self.final_count = records
         if self._rate is None and self._in_flight_max is not None:
             self.pump()
 
@@ -143,7 +143,7 @@ class Generator:
     def _may_send(self, lane: RequestLane, now: float) -> bool:
         if lane.first >= lane.end or self.due[lane.first] > now:
             return False
-        return self._in_flight_max is None or self._sent_records - self.settled < self._in_flight_max
+        return self._in_flight_max is None or self._sent_records - self.final_count < self._in_flight_max
 
     def _send_next(self, lane: RequestLane, connection: HttpConnection, now: float) -> None:
         number = lane.first

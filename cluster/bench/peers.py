@@ -129,7 +129,7 @@ async def _answers(bed: Testbed) -> bool:
 
 async def run_once(found: Comparison, node: str, mode: str, number: int, count: int) -> None:
     """Measure one run on a fresh node. Raises ClusterError unless every transaction was included and took effect."""
-    async with anvil() if node == ANVIL else testbed.fresh(kinds=("bootnode", "validator")) as bed:
+    async with anvil() if node == ANVIL else testbed.fresh_network(kinds=("bootnode", "validator")) as bed:
         with contextlib.closing(bed.caller()) as caller:
             found.versions[node] = str(await caller.call("web3_clientVersion"))
         urls = list(bed.rpc_urls.values())
@@ -217,7 +217,7 @@ def main() -> int:
 
     def save_results() -> None:
         if options.write:
-            tables.put(REPORT, TABLE_BEGINS, TABLE_ENDS, text_of(found, options.count, where))
+            tables.replace_between_markers(REPORT, TABLE_BEGINS, TABLE_ENDS, text_of(found, options.count, where))
 
     try:
         install()

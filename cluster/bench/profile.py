@@ -134,7 +134,7 @@ async def profile(kind: str, mode: str, count: int, clients: int) -> tuple[Run, 
 
     Returns the run's figures, and the µs per record for each process and each part of the code.
     """
-    async with testbed.fresh(table_of=SampledTable) as bed:
+    async with testbed.fresh_network(table_of=SampledTable) as bed:
         network, table = bed.own
         assert isinstance(table, SampledTable)
         work = await _workload(bed, kind, mode, count, clients)
@@ -156,7 +156,7 @@ async def profile(kind: str, mode: str, count: int, clients: int) -> tuple[Run, 
 
 async def profile_catch_up(kind: str, count: int) -> tuple[str, list[str]]:
     """Profile a validator that catches up from a wiped database. Returns its table, and the checks that failed."""
-    async with testbed.fresh(kinds=("bootnode", "validator"), table_of=SampledTable) as bed:
+    async with testbed.fresh_network(kinds=("bootnode", "validator"), table_of=SampledTable) as bed:
         figures, problems = await catchup.run(bed, kind, count)
         network, table = bed.own
         assert isinstance(table, SampledTable)
@@ -286,7 +286,7 @@ def main() -> int:
         "--write", action="store_true", help="put the tables into bench/profile.md, after each workload"
     )
     options = parser.parse_args()
-    done = sections(tables.between(REPORT, TABLES_BEGIN, TABLES_END)) if options.write else {}
+    done = sections(tables.read_between_markers(REPORT, TABLES_BEGIN, TABLES_END)) if options.write else {}
     failures: dict[str, str] = {}
     where = tables.machine_line()
     for name in options.workload or list(WORKLOADS):
@@ -307,7 +307,7 @@ def main() -> int:
         print(failures.get(name) or done[f"{kind}, {mode}"], flush=True)
         print(f"({time.monotonic() - began_s:.0f} s)\n", flush=True)
         if options.write:
-            tables.put(REPORT, TABLES_BEGIN, TABLES_END, _text(done, failures))
+            tables.replace_between_markers(REPORT, TABLES_BEGIN, TABLES_END, _text(done, failures))
     return 1 if failures else 0
 
 

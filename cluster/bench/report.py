@@ -14,7 +14,7 @@ from cluster.bench.run import Run
 from cluster.chart import COLOURS, Band, Curve, Panel, draw
 
 BIN_S = 0.5
-OTHERS_CORES = 0.15  # if other programs used more cores than this, the report warns that they slowed the benchmark
+OTHER_LOAD_CORES_MAX = 0.15  # above this load from other programs, in cores, the results carry a warning
 KILLED_COLOUR = "#d62728"
 
 
@@ -133,7 +133,7 @@ def _show_limits(console: Console, median: dict[str, Any]) -> None:
         console.print(
             f"  99 % of requests were sent at most {median['sent_late_ms_p99']:.1f} ms late; this counts as latency"
         )
-    if machine["others_cores"] is not None and machine["others_cores"] > OTHERS_CORES:
+    if machine["others_cores"] is not None and machine["others_cores"] > OTHER_LOAD_CORES_MAX:
         console.print(
             f"  [yellow]! other programs used {machine['others_cores']:.2f} of {machine['cores']:.0f} cores: "
             "this slowed the benchmark[/yellow]"

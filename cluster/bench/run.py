@@ -127,14 +127,14 @@ async def make_final(
     """Send all requests, and wait until each record is final on all validators. Raises ClusterError."""
     base, total = follower.records, len(requests.data) * requests.records
     generator = Generator(endpoints, requests, judge, clients=clients, in_flight_max=in_flight_max)
-    follower.on_final = lambda records: generator.settle(records - base)
+    follower.on_final = lambda records: generator.set_final_count(records - base)
     try:
         await generator.connect()
         generator.start()
         await until_answered(generator, follower)
         if sum(generator.accepted) < total:
             raise ClusterError(f"the network refused records: {'; '.join(generator.failures)}")
-        if not await follower.reach(base + total, stalled_s=STALLED_S):
+        if not await follower.wait_until_final(base + total, stalled_s=STALLED_S):
             raise ClusterError(f"{base + total - follower.records} of {total} records did not become final")
     finally:
         generator.close()
@@ -162,7 +162,7 @@ async def _run_timed_load(
 ) -> _Clock:
     base = follower.records
     disk = {name: machine.folder_bytes(folder) for name, folder in bed.folders().items()}
-    follower.on_final = lambda records: generator.settle(records - base)
+    follower.on_final = lambda records: generator.set_final_count(records - base)
     gc.collect()
     gc.freeze()
     gc.disable()  # a garbage collection would scan all prepared requests, and delay answers
@@ -177,7 +177,9 @@ async def _run_timed_load(
                 _fail_validator(bed, follower, clock, pace, base + int(pace.kill_at * work.records))
             )
         await until_answered(generator, follower)
-        if not await follower.reach(base + work.records, stalled_s=STALLED_S / 3 if sum(generator.accepted) else 1.0):
+        if not await follower.wait_until_final(
+            base + work.records, stalled_s=STALLED_S / 3 if sum(generator.accepted) else 1.0
+        ):
             lacking = base + work.records - follower.records
             clock.problems.append(f"{lacking} of {work.records} records are not final on all validators")
         if killer is not None:
@@ -194,7 +196,7 @@ async def _run_timed_load(
 async def _fail_validator(
     bed: Testbed, follower: FinalityWatcher, clock: _Clock, pace: SendingPace, records: int
 ) -> None:
-    await follower.reach(records, stalled_s=10 * STALLED_S)
+    await follower.wait_until_final(records, stalled_s=10 * STALLED_S)
     victim = list(bed.rpc_urls)[VICTIM]
     last = machine.process_usage(follower.pids[victim])
     clock.victim, clock.killed_s = victim, time.perf_counter()

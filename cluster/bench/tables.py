@@ -10,7 +10,7 @@ from cluster.bench import machine, report
 from serving.files import write_atomically
 
 
-def put(path: Path, begins: str, ends: str, text: str) -> None:
+def replace_between_markers(path: Path, begins: str, ends: str, text: str) -> None:
     """Replace the text between two markers of a file atomically: an interruption leaves the old text or the new one.
 
     Raises ValueError when the file lacks a marker.
@@ -22,7 +22,7 @@ def put(path: Path, begins: str, ends: str, text: str) -> None:
     write_atomically(path, f"{before}{begins}\n\n{text.strip()}\n\n{ends}{after}")
 
 
-def between(path: Path, begins: str, ends: str) -> str:
+def read_between_markers(path: Path, begins: str, ends: str) -> str:
     """The text between two markers of a file; empty if the file lacks them."""
     return path.read_text().partition(begins)[2].partition(ends)[0].strip()
 

@@ -29,8 +29,8 @@ HEADINGS = ("work", "target", "median", "least – most", "met", "cores at", "at
 RUNS = 5
 RUN_WITHIN_S, STOP_WITHIN_S = 600.0, 30.0
 SHARE_MIN = 0.005  # the least --share: with fewer records, some benchmarks have nothing to measure
-OTHERS_CORES = 0.15  # if other programs used more cores than this, a remark warns that they slowed the benchmark
-SAID_CHARACTERS = 300
+OTHER_LOAD_CORES_MAX = 0.15  # above this load from other programs, in cores, the results carry a warning
+OUTPUT_TAIL_CHARS = 300
 MEGABYTE = 1e6
 
 
@@ -261,7 +261,7 @@ def run_once(row: Row, number: int) -> dict[str, Any]:
             _stop(child)
     if code or not told.is_file():
         said = " ".join(log.read_text(errors="replace").split())
-        raise FailedRun(f"exit code {code}: {said[-SAID_CHARACTERS:]}")
+        raise FailedRun(f"exit code {code}: {said[-OUTPUT_TAIL_CHARS:]}")
     document: dict[str, Any] = json.loads(told.read_text())
     figures: dict[str, Any] = document.get("median", document)
     return figures | {"speed": probe.speed}
@@ -278,7 +278,7 @@ def _stop(child: "subprocess.Popen[bytes]") -> None:
             child.wait()
 
 
-def shown(value: float, unit: str) -> str:
+def format_figure(value: float, unit: str) -> str:
     """Format a figure and its unit for people."""
     return f"{value:,.0f}{unit}" if abs(value) >= 20 else f"{value:.2f}{unit}"
 
@@ -310,29 +310,29 @@ def at_full_speed(target: Target, figures: Sequence[dict[str, Any]], full_ms: fl
         return "", ""
     if target.at_equal_speed is not None:
         equal = values_of(replace(target, figure=target.at_equal_speed), figures)
-        return f"{statistics.median(parts):.2f}", shown(statistics.median(equal), target.unit) if equal else ""
+        return f"{statistics.median(parts):.2f}", format_figure(statistics.median(equal), target.unit) if equal else ""
     values = values_of(target, figures)
     if target.unit != "/s" or len(values) != len(parts):
         return f"{statistics.median(parts):.2f}", ""
     full = statistics.median(value / part for value, part in zip(values, parts, strict=True))
-    return f"{statistics.median(parts):.2f}", shown(full, target.unit)
+    return f"{statistics.median(parts):.2f}", format_figure(full, target.unit)
 
 
 def lines_of(row: Row, found: RowResults, before: Mapping[str, str], full_ms: float) -> Iterator[str]:
     """Yield a table line for each target of a row. An unmeasured target keeps its previous line from `before`."""
     command = " ".join(row.command).replace("-P -m psephos", "psephos").replace("-m cluster.", "python -m cluster.")
     for target in row.targets:
-        wanted = f"{'≥' if target.at_least else '≤'} {shown(target.bound, target.unit)}"
+        wanted = f"{'≥' if target.at_least else '≤'} {format_figure(target.bound, target.unit)}"
         values = values_of(target, found.figures)
         if not values:
             empty = tables.row([target.what, wanted, "not measured", "", "–", "", "", "0", f"`{command}`"])
             yield before.get(target.what, empty)
             continue
         middle = statistics.median(values)
-        bounds = f"{shown(min(values), '')} – {shown(max(values), target.unit)}"
+        bounds = f"{format_figure(min(values), '')} – {format_figure(max(values), target.unit)}"
         verdict = "✓" if target.is_met(middle) else "✗"
         runs = f"{len(values)} on {tables.today()}"
-        cells = [target.what, wanted, f"**{shown(middle, target.unit)}**", bounds, verdict]
+        cells = [target.what, wanted, f"**{format_figure(middle, target.unit)}**", bounds, verdict]
         yield tables.row([*cells, *at_full_speed(target, found.figures, full_ms), runs, f"`{command}`"])
 
 
@@ -345,13 +345,13 @@ def remarks_of(row: Row, found: RowResults) -> Iterator[str]:
     if limited:
         yield f"{row.name}: the load generator was the bottleneck in {limited} of {len(found.figures)} runs."
     others = [one["machine"]["others_cores"] or 0.0 for one in found.figures if "machine" in one]
-    if others and statistics.median(others) > OTHERS_CORES:
+    if others and statistics.median(others) > OTHER_LOAD_CORES_MAX:
         yield f"{row.name}: other programs used {statistics.median(others):.2f} cores, which slowed the runs."
 
 
 def earlier_lines(path: Path) -> dict[str, str]:
     """Read the existing table from a file. Returns its lines, keyed by their first cell."""
-    lines = tables.between(path, TABLE_BEGINS, TABLE_ENDS).splitlines()
+    lines = tables.read_between_markers(path, TABLE_BEGINS, TABLE_ENDS).splitlines()
     return {line.split("|")[1].strip(): line for line in lines if line.startswith("| ") and line.count("|") > 2}
 
 
@@ -403,7 +403,11 @@ class RunSeries:
                 self._count += 1
         else:
             found.figures.append(figures)
-            told = [f"{shown(value, target.unit)}" for target in row.targets for value in values_of(target, [figures])]
+            told = [
+                f"{format_figure(value, target.unit)}"
+                for target in row.targets
+                for value in values_of(target, [figures])
+            ]
             print(f"  {', '.join(told)}", end="", flush=True)
         found.took_s.append(time.monotonic() - began_s)
         print(f"  ({found.took_s[-1]:.0f} s; {self._left_s() / 60:.0f} minutes left)", flush=True)
@@ -437,7 +441,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     def save_results() -> None:
         if options.write:
-            tables.put(REPORT, TABLE_BEGINS, TABLE_ENDS, text())
+            tables.replace_between_markers(REPORT, TABLE_BEGINS, TABLE_ENDS, text())
 
     def text() -> str:
         return text_of(session.found, shown_rows, where, before)

@@ -123,7 +123,7 @@ def _ready(process: Process, health: object) -> bool:
 
 
 @contextlib.asynccontextmanager
-async def fresh(
+async def fresh_network(
     *,
     folder: Path | None = None,
     validators: int = 3,
@@ -156,7 +156,7 @@ async def fresh(
         shutil.rmtree(place, ignore_errors=True)
 
 
-async def given(gateway_url: str, rpc_urls: Sequence[str]) -> Testbed:
+async def existing_network(gateway_url: str, rpc_urls: Sequence[str]) -> Testbed:
     """The testbed for a network that is already running. Raises ClusterError when a validator does not answer."""
     bed = Testbed(gateway_url, names_of(rpc_urls))
     for name in bed.rpc_urls:

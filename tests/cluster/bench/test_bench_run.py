@@ -188,7 +188,7 @@ async def test_lanes_keep_their_order_and_what_is_in_flight_is_bounded() -> None
         await asyncio.sleep(0.05)
         assert len(bodies) == 10  # no transaction is final, so no more are sent
         for final in range(1, 41):
-            generator.settle(final)
+            generator.set_final_count(final)
         async with asyncio.timeout(10):
             await generator.wait()
         generator.close()
@@ -355,7 +355,7 @@ def test_votes_are_measured_on_a_network_of_its_own(tmp_path: Path) -> None:
 
 @pytest.mark.e2e
 async def test_a_network_that_runs_is_measured_by_its_urls() -> None:
-    async with testbed.fresh() as bed:
+    async with testbed.fresh_network() as bed:
         rpc = [word for url in bed.rpc_urls.values() for word in ("--rpc", url)]
         for arguments in (
             ["votes", "--gateway", bed.gateway_url, *rpc, "--count", "200", "--clients", "20", "--runs", "2"],

@@ -272,11 +272,11 @@ def test_a_table_is_put_beside_prose_that_stays(tmp_path: Path) -> None:
     path = tmp_path / "x.md"
     path.write_text("# Head\n\n<!-- a -->\nold\n<!-- b -->\n\n## Prose\n")
     for _ in range(2):
-        tables.put(path, "<!-- a -->", "<!-- b -->", "| new |\n")
+        tables.replace_between_markers(path, "<!-- a -->", "<!-- b -->", "| new |\n")
         assert path.read_text() == "# Head\n\n<!-- a -->\n\n| new |\n\n<!-- b -->\n\n## Prose\n"
-    assert tables.between(path, "<!-- a -->", "<!-- b -->") == "| new |"
+    assert tables.read_between_markers(path, "<!-- a -->", "<!-- b -->") == "| new |"
     with pytest.raises(ValueError, match="expected the markers"):
-        tables.put(path, "<!-- a -->", "<!-- c -->", "x")
+        tables.replace_between_markers(path, "<!-- a -->", "<!-- c -->", "x")
     assert list(tmp_path.iterdir()) == [path]
     assert tables.row(["a|b", "c\nd"]) == "| a/b | c d |"
     for report, begins, ends in (
