@@ -19,7 +19,7 @@ NAMES = ("Elections", "Anchors", "Validators")
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_selectors_and_topics_are_what_eth_utils_makes_of_the_json(name: str) -> None:
+def test_selectors_and_topics_match_eth_utils(name: str) -> None:
     abi = load_abi(name)
     entry: Any
     for entry in abi.json:
@@ -38,13 +38,13 @@ def test_web3_makes_a_contract_of_each_abi(address: bytes) -> None:
     assert {function.fn_name for function in contract.all_functions()} == set(ABIS[address].functions)
 
 
-def test_calldata_is_web3_s() -> None:
+def test_calldata_encoding_matches_web3() -> None:
     contract = Web3().eth.contract(abi=ABIS[ELECTIONS].json)
     values = (1, "t", ["a", "b"], 3, 0, 9, 5, [Web3.to_checksum_address(GATEWAY.address)], word(4))
     assert ABIS[ELECTIONS].encode_call("create", *values).hex() == contract.encode_abi("create", list(values))[2:]
 
 
-def test_a_contract_must_answer_its_whole_abi() -> None:
+def test_native_contract_needs_a_handler_for_every_abi_function() -> None:
     with pytest.raises(ValueError, match="do not match its ABI"):
         NativeContract(load_abi("Anchors"), ANCHORS, {})
 
@@ -59,7 +59,7 @@ def test_the_event_of_a_batch_is_encoded_as_eth_abi_does() -> None:
         assert event == ABIS[ELECTIONS].encode_event(ELECTIONS, "BallotsCast", 1, first, count, bytes(count))
 
 
-def test_errors_and_events_of_others_are_not_decoded() -> None:
+def test_unknown_or_malformed_errors_and_events_decode_to_none() -> None:
     abi: Abi = ABIS[ANCHORS]
     data = abi.encode_error("InvalidAnchor", "why")
     assert abi.decode_error(data) == ("InvalidAnchor", ("why",))
@@ -73,7 +73,7 @@ def test_errors_and_events_of_others_are_not_decoded() -> None:
     assert abi.decode_event(EventLog(ANCHORS, (), b"")) is None
 
 
-def test_overlapping_arrays_do_not_multiply() -> None:
+def test_calldata_with_overlapping_arrays_is_refused() -> None:
     """If arrays overlap, a naive ABI decoder expands a megabyte of calldata into gigabytes of values."""
     abi, count = ABIS[ELECTIONS], 30_000
     head = encode(["uint256"], [1]) + encode(["uint256"] * 8, [9 * 32, 9 * 32, 1, 0, 0, 0, 9 * 32, 0])
@@ -113,7 +113,7 @@ def test_strings_are_kept_in_solidity_s_layout(text: str) -> None:
 
 
 @given(st.lists(st.lists(st.binary(min_size=20, max_size=20), max_size=5), min_size=1, max_size=3))
-def test_lists_of_addresses_leave_nothing_behind(lists: list[list[bytes]]) -> None:
+def test_overwriting_an_address_list_clears_its_old_slots(lists: list[list[bytes]]) -> None:
     slots = Slots()
     for addresses in lists:
         write_addresses(slots, b"", 3, tuple(addresses))

@@ -39,14 +39,16 @@ def test_the_hash_commits_to_the_accounts_and_an_empty_list_is_a_closed_network(
 
 
 @pytest.mark.parametrize("accounts", ["0x", [1], ["0x" + "11" * 20] * 2, ["0x" + VALIDATORS_CONTRACT.hex()], None])
-def test_a_list_of_something_else_is_refused(accounts: Any) -> None:
+def test_malformed_accounts_field_in_genesis_is_refused(accounts: Any) -> None:
     with pytest.raises(GenesisError, match="genesis field 'accounts'"):
         parse_genesis(genesis_document(GENESIS) | {"accounts": accounts})
 
 
 @settings(max_examples=25, deadline=None)
 @given(st.none() | st.sets(st.sampled_from(KEYS), max_size=4), st.sampled_from(KEYS))
-def test_who_may_send_is_who_is_listed_or_a_member(listed: set[SigningKey] | None, key: SigningKey) -> None:
+def test_closed_network_accepts_only_listed_accounts_and_members(
+    listed: set[SigningKey] | None, key: SigningKey
+) -> None:
     accounts = None if listed is None else tuple(sorted(one.address for one in listed))
     chain = Chain(replace(GENESIS, accounts=accounts))
     members_ = {*GENESIS.validators, *GENESIS.gateways}
@@ -67,7 +69,7 @@ def test_who_may_send_is_who_is_listed_or_a_member(listed: set[SigningKey] | Non
         assert chain.blocks[-1].transactions == ()
 
 
-def test_a_block_with_a_strangers_transaction_is_not_valid() -> None:
+def test_block_with_an_unlisted_sender_is_invalid() -> None:
     """The block is built on an open network with the same accounts, so its only fault is the unlisted sender."""
     closed, open_ = Chain(CLOSED), Chain(GENESIS)
     block = open_.build([open_.sign(STRANGER, POOR.address)]).block
@@ -78,7 +80,7 @@ def test_a_block_with_a_strangers_transaction_is_not_valid() -> None:
         )
 
 
-def test_who_becomes_a_gateway_may_send_and_who_was_one_may_not() -> None:
+def test_added_gateway_may_send_and_removed_gateway_may_not() -> None:
     chain = Chain(replace(CLOSED, accounts=()))
     mempool = pool_of(chain)
     with pytest.raises(InvalidTransaction, match=NOT_AUTHORIZED):

@@ -9,7 +9,7 @@ from chain.address import parse_address, with_checksum
 
 
 @given(st.binary(min_size=20, max_size=20))
-def test_checksums_are_those_of_ethereums_tools(address: bytes) -> None:
+def test_address_checksums_match_eth_utils(address: bytes) -> None:
     text = with_checksum(address)
     assert text == to_checksum_address(address)
     for form in (text, text.lower(), "0x" + text[2:].upper()):
@@ -33,6 +33,6 @@ def test_a_mistyped_digit_is_refused() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0x", "0x12", "ab" * 20, "0x" + "ab" * 21, "0x" + "a " * 20, "0x" + "ag" * 20])
-def test_what_is_no_address_is_refused(text: str) -> None:
+def test_malformed_address_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="expected an address, 0x and 40 hex digits"):
         parse_address(text)

@@ -33,7 +33,7 @@ def test_an_anchor_is_recorded_and_found() -> None:
     assert log.leaf_hash(anchors.leaf(chain.domain, word(5), word(6), 2**64 - 1, b"unspecified")) == digest
 
 
-def test_refusals_are_named() -> None:
+def test_refused_anchors_revert_with_named_errors() -> None:
     chain = Chain()
     assert chain.send(GATEWAY, ANCHORS, "anchor", word(5), word(6), 1, "sha256").succeeded
     for key, root in ((GATEWAY, 6), (OTHER_GATEWAY, 7)):
@@ -106,7 +106,7 @@ def test_anchors_agree_with_a_plain_model(blocks: list[list[Any]]) -> None:
             log.verify_inclusion(index=index, size=size, leaf_hash=hashes[index], proof=proof, root=root)
 
 
-def test_a_call_on_a_past_state_does_not_see_what_came_later() -> None:
+def test_call_on_a_past_state_does_not_see_later_anchors() -> None:
     chain = Chain()
     assert chain.send(GATEWAY, ANCHORS, "anchor", word(1), word(2), 3, "").succeeded
     again = ("anchor", word(1), word(2), 3, "")

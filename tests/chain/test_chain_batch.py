@@ -38,13 +38,13 @@ def randomness() -> bytes:
 # --- points ------------------------------------------------------------------------------------------------------
 
 
-def test_this_machine_checks_batches() -> None:
+def test_webassembly_module_is_available() -> None:
     assert edwards.is_available()
 
 
 @settings(max_examples=30, deadline=None)
 @given(st.lists(st.integers(1, ORDER - 1), min_size=1, max_size=30), st.data())
-def test_sums_of_products_are_libsodiums(secrets_: list[int], data: st.DataObject) -> None:
+def test_sums_of_products_match_libsodium(secrets_: list[int], data: st.DataObject) -> None:
     """For any scalars, even 0 and the largest, `verify_zero_sum` accepts libsodium's sum and no other."""
     scalars = [data.draw(st.integers(0, 2**128 - 1) | st.sampled_from((0, 1, 2**128 - 1))) for _ in secrets_]
     points = list(map(group.multiply_base, secrets_))
@@ -74,12 +74,12 @@ def is_accepted_point(point: bytes) -> bool:
 
 @pytest.mark.parametrize("y", [*range(20), *range(P - 2, P + 19)])
 @pytest.mark.parametrize("sign", [0, 1])
-def test_edges_are_points_where_libsodium_says_so(y: int, sign: int) -> None:
+def test_validity_of_edge_case_points_matches_libsodium(y: int, sign: int) -> None:
     point = word(y | sign << 255)
     assert is_accepted_point(point) == (group.is_valid_point(point) or point == group.IDENTITY)
 
 
-def test_points_are_valid_where_libsodium_says_so() -> None:
+def test_validity_of_random_and_torsion_points_matches_libsodium() -> None:
     """Tries random bytes (1 in 16 is a valid point), and the sums of a valid point and each multiple of TORSION."""
     samples = [secrets.token_bytes(32) for _ in range(100)]
     point = group.multiply_base(secrets.randbelow(ORDER))
@@ -110,7 +110,9 @@ def faults_together(found: BallotForm, packed: list[bytes]) -> dict[int, str]:
 
 @settings(max_examples=12, deadline=None)
 @given(st.booleans(), st.integers(1, 3), st.data())
-def test_honest_ballots_hold_together_and_false_ones_are_named(blank: bool, options: int, data: st.DataObject) -> None:
+def test_batch_check_accepts_valid_ballots_and_locates_invalid_ones(
+    blank: bool, options: int, data: st.DataObject
+) -> None:
     low = data.draw(st.integers(0, options))
     found = election(low=low, high=data.draw(st.integers(max(low, 1), options)), blank=blank, options=options)
     count = batch.POINTS_MIN // shape_of(found).points + 2
@@ -184,7 +186,7 @@ def with_two_choices(found: BallotForm) -> bytes:
 
 
 @pytest.mark.parametrize("make", [with_torsion, with_identity, with_large_scalar, with_two_choices])
-def test_forged_ballots_are_refused_also_where_two_of_them_cancel(make: Callable[[BallotForm], bytes]) -> None:
+def test_forged_ballots_are_refused_even_if_their_errors_cancel_out(make: Callable[[BallotForm], bytes]) -> None:
     found = election()
     packed = [honest(found) for _ in range(8)]
     packed[2], packed[5] = make(found), make(found)
@@ -195,7 +197,7 @@ def test_forged_ballots_are_refused_also_where_two_of_them_cancel(make: Callable
 
 
 @pytest.mark.parametrize("numbers", [(5, 7, ORDER - 12), (5, 7, 9, 1, 2, 3, 4, 0)])
-def test_a_batch_takes_the_identity_where_libsodium_does(numbers: tuple[int, ...]) -> None:
+def test_batch_check_accepts_the_identity_point_where_libsodium_does(numbers: tuple[int, ...]) -> None:
     """A ballot is valid even if its ciphertext sum or a commitment is the identity. It must pass the batch check."""
     found = election()
     packed = [with_randomness(found, *numbers), *(honest(found) for _ in range(7))]
@@ -205,7 +207,7 @@ def test_a_batch_takes_the_identity_where_libsodium_does(numbers: tuple[int, ...
     assert faults_one_by_one(found, packed) == {}
 
 
-def test_the_first_false_ballot_is_known_before_others_are_looked_at(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_first_invalid_ballot_is_reported_before_the_rest_are_checked(monkeypatch: pytest.MonkeyPatch) -> None:
     found = election()
     packed = [honest(found)[:-32] + word(5)] * 32
     faults = check_all_packed(found, packed)
@@ -217,7 +219,7 @@ def test_the_first_false_ballot_is_known_before_others_are_looked_at(monkeypatch
 
 @settings(max_examples=10, deadline=None)
 @given(st.integers(0, 12), st.integers(1, 3))
-def test_sums_of_ciphertexts_are_libsodiums(count: int, options: int) -> None:
+def test_sums_of_ciphertexts_match_libsodium(count: int, options: int) -> None:
     found = election(options=options)
     ciphertexts = [[ballots.encrypt(found.key, 1, 1 + row * 7 + i) for i in range(options)] for row in range(count + 1)]
     expected = ciphertexts[0]
@@ -230,7 +232,7 @@ def test_sums_of_ciphertexts_are_libsodiums(count: int, options: int) -> None:
         assert batch.add_to_sums(ciphertexts[0], rows) == expected
 
 
-def test_ballots_that_were_checked_are_not_read_again_to_be_summed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sums_of_verified_batches_come_from_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     found = election()
     packed = [honest(found) for _ in range(8)]
     points = [one[32 : 32 * 7] for one in packed]
@@ -245,7 +247,7 @@ def test_ballots_that_were_checked_are_not_read_again_to_be_summed(monkeypatch: 
             batch.add_to_sums(sums, others)
 
 
-def test_where_nothing_runs_the_module_libsodium_does_it_all(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batch_check_falls_back_to_libsodium_without_webassembly(monkeypatch: pytest.MonkeyPatch) -> None:
     found = election()
     packed = [honest(found) for _ in range(8)]
     packed[3] = packed[3][:-32] + word(5)
@@ -254,7 +256,7 @@ def test_where_nothing_runs_the_module_libsodium_does_it_all(monkeypatch: pytest
     assert list(dict(check_all_packed(found, packed))) == [3]
 
 
-def test_where_no_memory_is_left_libsodium_does_it_all(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batch_check_falls_back_to_libsodium_when_memory_is_short(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each WebAssembly instance reserves 4 GiB of addresses, which `ulimit -v` may forbid."""
     found = election()
     packed = [honest(found) for _ in range(8)]

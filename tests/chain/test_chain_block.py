@@ -49,7 +49,7 @@ headers = st.builds(
 )
 
 
-def test_the_first_london_block_of_mainnet() -> None:
+def test_mainnet_london_header_has_its_published_encoding_and_hash() -> None:
     fields: Any = rlp.decode(LONDON_HEADER)
     header = Header(
         parent_hash=fields[0],
@@ -79,7 +79,7 @@ def test_this_chain_refuses_free_text_in_extra_data() -> None:
 
 
 @given(headers)
-def test_hash_is_that_of_sixteen_fields_with_nothing_left_out(header: Header) -> None:
+def test_header_hash_covers_all_sixteen_fields(header: Header) -> None:
     big = oracle.sedes.big_endian_int.serialize
     fields = [
         header.parent_hash,
@@ -142,7 +142,7 @@ def test_blocks_pack_and_unpack(header: Header, count: int) -> None:
 
 
 @pytest.mark.parametrize("index", range(8))
-def test_packed_rubbish_is_refused(index: int) -> None:
+def test_malformed_packed_block_is_refused(index: int) -> None:
     header = Header(
         parent_hash=bytes(32),
         miner=bytes(20),

@@ -77,7 +77,7 @@ def leaf(chain: Chain, election: int, record: Record) -> bytes:
     )
 
 
-def test_an_election_shows_what_it_was_created_with() -> None:
+def test_election_view_returns_the_values_given_at_creation() -> None:
     chain = Chain()
     title, options = "Ψῆφος " * 20, ["α", "β" * 40, "c" * 31, "d" * 32]
     receipt = create_election(
@@ -98,7 +98,7 @@ def test_an_election_shows_what_it_was_created_with() -> None:
     assert chain.view(ELECTIONS, "electionCount", height=0) == 0
 
 
-def test_who_may_create() -> None:
+def test_only_members_create_elections_unless_genesis_allows_anyone() -> None:
     chain = Chain()
     assert create_election(chain, 1, key=GATEWAY).succeeded
     assert create_election(chain, 2, key=OTHER_GATEWAY).succeeded
@@ -128,7 +128,7 @@ def test_who_may_create() -> None:
         ({"registrars": [word(n)[12:] for n in range(65)]}, "registrars"),
     ],
 )
-def test_what_no_election_can_be(change: dict[str, Any], reason: str) -> None:
+def test_invalid_election_definition_is_refused(change: dict[str, Any], reason: str) -> None:
     chain = Chain()
     fields: dict[str, Any] = {
         "title": "t", "options": ["a", "b"], "kinds": 3, "opens_at": 0, "closes_at": 0, "grace": 0, "registrars": []
@@ -142,7 +142,7 @@ def test_what_no_election_can_be(change: dict[str, Any], reason: str) -> None:
     ("options", "text_bytes", "registrars", "reason"),
     [(65, 0, 0, "2 to 64 options, not 65"), (900, 64, 0, "not 900"), (64, 257, 0, "256"), (2, 1, 65, "at most 64")],
 )
-def test_lists_that_would_cost_far_more_than_their_gas_are_refused_unread(
+def test_oversized_lists_are_refused_before_they_are_decoded(
     monkeypatch: pytest.MonkeyPatch, options: int, text_bytes: int, registrars: int, reason: str
 ) -> None:
     """In this calldata, all options point to the same text. Decoding it would copy the text once per option."""
@@ -161,14 +161,14 @@ def test_lists_that_would_cost_far_more_than_their_gas_are_refused_unread(
     assert reason in why
 
 
-def test_an_id_is_taken_once() -> None:
+def test_duplicate_election_id_is_refused() -> None:
     chain = Chain()
     create_election(chain, 5)
     arguments: tuple[object, ...] = ("x", ["a", "b"], 1, 0, 0, 0, [], bytes(32))
     assert chain.refusal(OTHER_GATEWAY, ELECTIONS, "create", 5, *arguments) == ("ElectionExists", (5,))
 
 
-def test_the_life_of_an_election() -> None:
+def test_election_state_follows_its_schedule() -> None:
     chain = Chain()
     create_election(chain, 1, opens_at=START + 10, closes_at=START + 20, grace=5)
     for seconds, state in ((0, 1), (9, 1), (10, 2), (19, 2), (20, 3), (24, 3), (25, 4), (1000, 4)):
@@ -185,7 +185,7 @@ def test_the_life_of_an_election() -> None:
     assert chain.refusal(GATEWAY, ELECTIONS, "cancel", 1) == ("ElectionNotOpen", (1, 4))
 
 
-def test_closing_and_cancelling() -> None:
+def test_creator_can_close_or_cancel_an_election_and_others_cannot() -> None:
     chain = Chain()
     create_election(chain, 1, grace=100)
     create_election(chain, 2, registrars=[POOR.address])
@@ -210,7 +210,7 @@ def test_closing_and_cancelling() -> None:
     assert chain.view(ELECTIONS, "election", 2)[6] == 4
 
 
-def test_who_may_cast() -> None:
+def test_only_registrars_may_cast_ballots() -> None:
     chain = Chain()
     create_election(chain, 1)
     create_election(chain, 2, registrars=[POOR.address, RICH.address])
@@ -223,7 +223,7 @@ def test_who_may_cast() -> None:
     assert cast(chain, record, key=POOR, election=2) == [0]
 
 
-def test_the_refusals_of_a_single_ballot_are_named() -> None:
+def test_refused_single_ballots_revert_with_named_errors() -> None:
     chain = Chain()
     create_election(chain, 1, options=["a", "b"])
     create_election(chain, 2, kinds=1)
@@ -249,7 +249,7 @@ def test_the_refusals_of_a_single_ballot_are_named() -> None:
     assert chain.view(ELECTIONS, "tally", 1) == ((0, 1), 1, 2)
 
 
-def test_the_outcomes_of_a_batch() -> None:
+def test_batch_reports_an_outcome_for_each_ballot() -> None:
     chain = Chain()
     create_election(chain, 1, options=["a", "b"])
     first = (word(1), word(11), 0, b"\1")
@@ -275,7 +275,7 @@ def test_the_outcomes_of_a_batch() -> None:
     assert chain.view(ELECTIONS, "ballotByRecordId", 1, word(12)) == (True, (1, word(2), word(12), 1, b"sealed", 3))
 
 
-def test_bytes_that_are_no_records_are_refused_whole() -> None:
+def test_malformed_batch_is_refused_as_a_whole() -> None:
     chain = Chain()
     create_election(chain, 1)
     good = pack((word(1), word(1), 1, b"abc"))

@@ -163,7 +163,7 @@ def _compare(chain: Chain, model: Model, transactions: list[Transaction], receip
     assert header.logs_bloom == logs_bloom([event for receipt in receipts for event in receipt.event_logs])
 
 
-def test_the_state_root_is_the_trie_library_s() -> None:
+def test_state_root_matches_the_trie_library() -> None:
     chain = Chain()
     create_election(chain, 1)
     chain.take([chain.sign(RICH, word(n)[12:], value=n + 1, ahead=n) for n in range(40)])
@@ -216,7 +216,7 @@ def _with(header: Header, name: str, value: object) -> Header:
     return replace(header, **changes)
 
 
-def test_a_block_is_refused_for_each_transaction_that_it_may_not_hold() -> None:
+def test_block_with_an_invalid_transaction_is_refused() -> None:
     chain = Chain()
     good = chain.build([chain.sign(RICH, POOR.address, value=1)]).block
 
@@ -244,7 +244,7 @@ def test_a_block_is_refused_for_each_transaction_that_it_may_not_hold() -> None:
     refused(chain.sign(RICH, POOR.address, nonce=0), "nonce too low: next nonce 1, tx nonce 0")
 
 
-def test_what_does_not_fit_stays_for_the_next_block() -> None:
+def test_transactions_that_do_not_fit_wait_for_the_next_block() -> None:
     chain = Chain(replace(Chain().genesis, block_bytes_max=(1 << 20) + 4096, gas_limit=100_000_000))
     big = [chain.sign(RICH, POOR.address, b"\0" * 600_000, ahead=n, gas_limit=20_000_000) for n in range(3)]
     small = chain.sign(GATEWAY, POOR.address)
@@ -263,7 +263,7 @@ def test_what_does_not_fit_stays_for_the_next_block() -> None:
         )
 
 
-def test_a_block_never_promises_more_than_half_its_gas() -> None:
+def test_gas_limits_in_a_block_add_up_to_at_most_half_the_block_gas_limit() -> None:
     chain = Chain(replace(Chain().genesis, gas_limit=100_000_000))
     transactions = [chain.sign(GATEWAY, POOR.address, ahead=n, gas_limit=50_000_000 - n * 21_000) for n in range(5)]
     late = [chain.sign(RICH, POOR.address, ahead=n, gas_limit=49_900_000) for n in range(2)]
@@ -347,7 +347,7 @@ def test_estimates_are_exact_for_every_call() -> None:
     assert estimate(chain, RICH, POOR.address, b"", access_list=access_list) == 21_000 + 2_400 + 2 * 1_900
 
 
-def test_calls_change_nothing_and_views_are_for_calls() -> None:
+def test_calls_do_not_change_state_and_transactions_cannot_call_views() -> None:
     chain = Chain()
     before = dict(chain.database)
     assert chain.call_raw(ANCHORS, ANCHOR_CALL, sender=GATEWAY.address).succeeded
@@ -365,7 +365,7 @@ def test_calls_change_nothing_and_views_are_for_calls() -> None:
         call(chain.database, chain.head, message, chain.domain)
 
 
-def test_the_validators_contract_answers() -> None:
+def test_validators_contract_views_return_the_genesis_members() -> None:
     chain = Chain()
     chain.take()
     for name in ("validators", "nextValidators"):
@@ -378,7 +378,7 @@ def test_the_validators_contract_answers() -> None:
     assert chain.head.extra_data == keccak256(b"".join(VALIDATORS))
 
 
-def test_contracts_have_code_and_its_hash() -> None:
+def test_native_contracts_have_placeholder_code_and_its_hash() -> None:
     chain = Chain()
     for address, contract in registry.contracts_of(1).items():
         code = chain.state().code(address)
@@ -401,7 +401,7 @@ event_logs = st.builds(
     st.integers(0, 2**64 - 1) | st.integers(0, 300),
     st.lists(event_logs, max_size=3),
 )
-def test_the_fast_encoding_of_receipts_is_the_plain_one(
+def test_fast_receipt_encoding_matches_the_plain_encoding(
     type_: int, succeeded: bool, gas: int, logs: list[EventLog]
 ) -> None:
     receipt = make_receipt(type_, succeeded, gas, logs)
@@ -425,7 +425,7 @@ def _mangle(data: bytes, cuts: int, flips: list[tuple[int, int]]) -> bytes:
 
 @settings(max_examples=300, deadline=None)
 @given(st.sampled_from(range(20)), calldata)
-def test_no_calldata_breaks_a_contract(which: int, mangle: Callable[[bytes], bytes]) -> None:
+def test_arbitrary_calldata_never_crashes_a_native_contract(which: int, mangle: Callable[[bytes], bytes]) -> None:
     chain = FUZZ_CHAIN
     elections, anchors_abi = ABIS[ELECTIONS], anchors.ABI
     calls = [

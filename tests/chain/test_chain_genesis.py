@@ -31,14 +31,14 @@ geneses = st.builds(
 
 
 @given(geneses)
-def test_documents_go_there_and_back_through_json(genesis: Genesis) -> None:
+def test_genesis_survives_a_json_round_trip(genesis: Genesis) -> None:
     document = json.loads(json.dumps(genesis_document(genesis)))
     assert parse_genesis(document) == genesis
 
 
 @settings(max_examples=30, deadline=None)
 @given(geneses, geneses)
-def test_two_networks_have_two_genesis_hashes(one: Genesis, other: Genesis) -> None:
+def test_different_networks_have_different_genesis_hashes(one: Genesis, other: Genesis) -> None:
     differ = replace(one, names={}) != replace(other, names={})
     assert (build_genesis(one).block.hash != build_genesis(other).block.hash) == differ
 
@@ -58,11 +58,11 @@ def test_two_networks_have_two_genesis_hashes(one: Genesis, other: Genesis) -> N
         {"accounts": (RICH.address,)},
     ],
 )
-def test_each_field_is_committed_to(change: dict[str, Any]) -> None:
+def test_each_genesis_field_changes_the_genesis_hash(change: dict[str, Any]) -> None:
     assert build_genesis(replace(GENESIS, **change)).block.hash != build_genesis(GENESIS).block.hash
 
 
-def test_block_zero() -> None:
+def test_genesis_block_has_the_expected_header_and_balances() -> None:
     executed = build_genesis(GENESIS)
     header = executed.block.header
     assert (header.number, header.parent_hash, header.miner) == (0, bytes(32), bytes(20))
@@ -75,7 +75,7 @@ def test_block_zero() -> None:
     assert header.hash.hex() == "037b743d785cfab7601fdb0167b4d2e7e64e7141ccd15945a81c4513a3154c4e"
 
 
-def test_numbers_may_be_written_as_geth_does() -> None:
+def test_genesis_accepts_numbers_in_geth_format() -> None:
     document = genesis_document(GENESIS) | {"chainId": "0x1e5a", "timestamp": str(GENESIS.timestamp)}
     assert parse_genesis(document) == GENESIS
     assert parse_genesis({"chainId": 7770, "validators": ["0x" + VALIDATORS[0].hex()]}).gas_limit == 2_000_000_000
@@ -112,13 +112,13 @@ def test_numbers_may_be_written_as_geth_does() -> None:
         ({"names": 7}, "'names' is 7"),
     ],
 )  # fmt: skip
-def test_faults_name_field_value_and_what_was_expected(change: dict[str, object], text: str) -> None:
+def test_genesis_errors_name_the_field_the_value_and_what_was_expected(change: dict[str, object], text: str) -> None:
     with pytest.raises(GenesisError, match="genesis field ") as error:
         parse_genesis(genesis_document(GENESIS) | change)
     assert text in str(error.value)
 
 
-def test_trustees_and_the_least_number_of_ballots_are_committed_to() -> None:
+def test_trustees_and_ballots_min_change_the_genesis_hash() -> None:
     plain = replace(GENESIS, rules=2)
     chosen = replace(plain, trustees=VALIDATORS, trustees_threshold=2, ballots_min=1)
     assert parse_genesis(json.loads(json.dumps(genesis_document(chosen)))) == chosen
@@ -136,7 +136,7 @@ def test_trustees_and_the_least_number_of_ballots_are_committed_to() -> None:
         ({"ballotsMin": 0}, "from 1 to"),
     ],
 )
-def test_impossible_trustees_are_refused(change: dict[str, Any], expected: str) -> None:
+def test_invalid_trustee_settings_are_refused(change: dict[str, Any], expected: str) -> None:
     chosen = replace(GENESIS, rules=2, trustees=VALIDATORS, trustees_threshold=2)
     with pytest.raises(GenesisError, match=expected):
         parse_genesis(genesis_document(chosen) | change)

@@ -48,7 +48,7 @@ def slow_bloom(logs: list[EventLog]) -> bytes:
     return bytes(int("".join(map(str, bits[start : start + 8])), 2) for start in range(0, 2048, 8))
 
 
-def test_a_published_bloom() -> None:
+def test_bloom_matches_the_go_ethereum_test_vector() -> None:
     """The entries and the expected hash are from go-ethereum's TestBloomExtensively."""
     bits = 0
     for index in range(100):
@@ -78,7 +78,7 @@ def test_encoding_agrees_with_the_library(receipt: TransactionReceipt) -> None:
 
 
 @given(receipts, st.integers(0, 1 << 16))
-def test_a_changed_bit_is_refused_or_another_receipt(receipt: TransactionReceipt, bit: int) -> None:
+def test_flipped_bit_is_refused_or_decodes_to_a_different_receipt(receipt: TransactionReceipt, bit: int) -> None:
     data = receipt.encoded()
     changed = bytearray(data)
     changed[bit // 8 % len(data)] ^= 1 << bit % 8

@@ -69,7 +69,7 @@ def cast_sealed(chain: Chain, number: int, size: int) -> int:
     return receipt.event_logs[0].data[128]
 
 
-def test_a_chain_that_0_1_0_made_gives_the_same_hashes() -> None:
+def test_chain_from_release_0_1_0_replays_with_the_same_hashes() -> None:
     document: dict[str, Any] = json.loads(gzip.decompress(OLD.read_bytes()))
     genesis = parse_genesis(document["genesis"])
     assert genesis_document(genesis) == document["genesis"]
@@ -108,7 +108,7 @@ def test_a_chain_that_0_1_0_made_gives_the_same_hashes() -> None:
 
 
 @pytest.mark.parametrize("first", [1, 2])
-def test_genesis_names_the_first_version(first: int) -> None:
+def test_genesis_sets_the_initial_rules_version(first: int) -> None:
     chain = Chain(replace(GENESIS, rules=first))
     assert version(chain) == first
     assert parse_genesis(genesis_document(chain.genesis)) == chain.genesis
@@ -123,7 +123,7 @@ def test_genesis_of_unknown_rules_is_refused(value: object) -> None:
         parse_genesis(genesis_document(GENESIS) | {"rules": value})
 
 
-def test_validators_put_newer_rules_in_force() -> None:
+def test_validators_activate_newer_rules_by_voting() -> None:
     chain = Chain()
     create_election(chain)
     changed = Upgrade(2, len(chain.blocks) + 40)
@@ -157,7 +157,7 @@ def test_one_vote_or_a_withdrawn_decision_changes_nothing() -> None:
     assert version(chain) == 1
 
 
-def test_a_decision_that_comes_late_leaves_time_to_notice_it() -> None:
+def test_late_upgrade_decision_takes_effect_after_the_notice_period() -> None:
     chain = Chain()
     propose(chain, Upgrade(2, 1))
     decided_at = chain.head.number
@@ -166,7 +166,7 @@ def test_a_decision_that_comes_late_leaves_time_to_notice_it() -> None:
     assert chain.head.number == decided_at + NOTICE_BLOCKS
 
 
-def test_no_native_contract_joins_by_a_proposal_from_before_version_3() -> None:
+def test_version_3_refuses_an_older_proposal_to_add_a_native_contract() -> None:
     chain = Chain(replace(GENESIS, rules=2))
     add_contract = ("propose", int(ProposalKind.ADD_VALIDATOR), VOTER_CODES, NOBODY)
     assert chain.send(KEYS[0], VALIDATORS_CONTRACT, *add_contract).succeeded
@@ -176,7 +176,7 @@ def test_no_native_contract_joins_by_a_proposal_from_before_version_3() -> None:
     assert chain.refusal(KEYS[1], VALIDATORS_CONTRACT, *add_contract)[0] == "InvalidAccount"
 
 
-def test_no_decision_comes_from_genesis_or_from_taking_anothers_place() -> None:
+def test_upgrade_marker_from_genesis_or_a_replacement_is_ignored() -> None:
     made = marker(Upgrade(2, 1))
     chain = Chain(replace(GENESIS, gateways=tuple(sorted((*GENESIS.gateways, made)))))
     other = marker(Upgrade(2, 2))
@@ -187,7 +187,7 @@ def test_no_decision_comes_from_genesis_or_from_taking_anothers_place() -> None:
     assert version(chain) == 1
 
 
-def test_blocks_of_validators_that_are_not_ready_stay_valid() -> None:
+def test_blocks_from_validators_on_an_older_release_stay_valid() -> None:
     """While a quorum runs release 0.1.0, the old rules stay in force. Newer nodes accept those blocks too."""
     chain = Chain()
     propose(chain, Upgrade(2, 1))
@@ -205,7 +205,7 @@ def _built(chain: Chain, *, ready: bool) -> Executed:
     ).executed  # fmt: skip
 
 
-def test_a_program_that_is_too_old_names_what_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_outdated_release_reports_the_rules_version_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
     chain = Chain()
     propose(chain, Upgrade(2, 1))
     for _ in range(NOTICE_BLOCKS - 1):
@@ -263,7 +263,7 @@ def test_a_transaction_may_ask_for_all_of_the_gas_limit() -> None:
     assert Chain().take([chain.sign(RICH, STRANGER.address, ahead=-31, gas_limit=limit)]) == ()
 
 
-def test_a_transaction_waits_that_would_use_more_than_the_block_has_left() -> None:
+def test_transaction_waits_if_it_needs_more_gas_than_the_block_has_left() -> None:
     """Transactions that do not fit into the block's remaining gas are not dropped. The next block includes them."""
     chain = Chain(replace(NEW_RULES, gas_limit=100_000_000))
     create_election(chain)
@@ -290,7 +290,7 @@ def test_a_transaction_waits_that_would_use_more_than_the_block_has_left() -> No
     assert len(chain.take(many[len(taken) :])) == len(many) - len(taken)
 
 
-def test_a_marker_is_read_as_it_was_written() -> None:
+def test_upgrade_marker_survives_a_round_trip() -> None:
     upgrade = Upgrade(2, 1_000_000)
     assert read_marker(marker(upgrade)) == upgrade
     assert read_marker(GATEWAY.address) is None

@@ -57,7 +57,7 @@ ELECTIONS = [json.loads(path.read_text()) for path in sorted((DATA / "elections"
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_each_case_gets_its_verdict(name: str) -> None:
+def test_audit_gives_the_expected_verdict_for_each_sample_archive(name: str) -> None:
     case, data = CASES[name], (DATA / "cases" / f"{name}.bel").read_bytes()
     if case["holds"]:
         counts = audit_election(read_archive(data)[1]).counts
@@ -68,7 +68,7 @@ def test_each_case_gets_its_verdict(name: str) -> None:
 
 
 @pytest.mark.parametrize("made", ELECTIONS, ids=lambda made: made["name"])
-def test_elections_by_belenios_hold_and_their_ballots_survive_packing(made: dict[str, Any]) -> None:
+def test_belenios_elections_pass_the_audit_and_their_ballots_survive_packing(made: dict[str, Any]) -> None:
     _, events = read_archive((DATA / "elections" / f"{made['uuid']}.bel").read_bytes())
     audited = audit_election(events)
     assert [list(audited.counts or ())] == made["result"]
@@ -146,7 +146,7 @@ def reversed_fields(document: Any) -> Any:
     return list(map(reversed_fields, document)) if isinstance(document, list) else document
 
 
-def test_encrypters_may_write_a_ballots_json_as_they_like() -> None:
+def test_ballot_json_may_have_any_whitespace_and_field_order() -> None:
     found = election(blank=True)
     ballot = encrypt_ballot(found, 5, [1], draws(1))
     text = ballot_text(found, ballot)
@@ -175,7 +175,7 @@ def test_encrypters_may_write_a_ballots_json_as_they_like() -> None:
         ({"answers": []}, "not a Belenios ballot"),
     ],
 )
-def test_an_encrypter_is_told_what_it_does_wrong(change: dict[str, Any], fault: str) -> None:
+def test_malformed_ballot_json_gets_a_specific_error(change: dict[str, Any], fault: str) -> None:
     found = election()
     document = json.loads(ballot_text(found, encrypt_ballot(found, 5, [1], draws(1))))
     if "signature" in change:
@@ -184,7 +184,7 @@ def test_an_encrypter_is_told_what_it_does_wrong(change: dict[str, Any], fault: 
         read_ballot_leniently(found, json.dumps(document | change))
 
 
-def test_an_encrypter_may_send_the_packed_form_in_base64() -> None:
+def test_packed_ballot_is_accepted_in_base64() -> None:
     found = election()
     ballot = encrypt_ballot(found, 5, [1], draws(1))
     packed = check_and_pack(found, ballot)
@@ -196,7 +196,7 @@ def test_an_encrypter_may_send_the_packed_form_in_base64() -> None:
             decode_packed(found, bad)
 
 
-def test_a_ballot_counts_in_its_own_election_and_for_its_own_voter_alone() -> None:
+def test_ballot_is_bound_to_its_election_and_credential() -> None:
     found = election()
     ballot = encrypt_ballot(found, 5, [1], draws(1))
     other = found._replace(fingerprint="another text, the same key")
@@ -255,7 +255,7 @@ def test_a_ceremony_makes_a_key_whose_shares_decrypt(count: int, threshold: int)
         decrypt_sums(groups, parts, sums)
 
 
-def test_a_hollow_proof_of_decryption_is_found_by_the_second_one() -> None:
+def test_forged_belenios_decryption_proof_fails_the_second_proof() -> None:
     """Belenios' proof does not hash the ciphertext or the factor, so a trustee can forge one for a false factor."""
     found, draw, share, nonce = election(), draws(4), 99, 7
     public, alpha = group.multiply_base(share), group.multiply_base(50)
@@ -274,7 +274,7 @@ def test_a_hollow_proof_of_decryption_is_found_by_the_second_one() -> None:
     check_factors(found, public, [one], [true], prove_factors(found, share, public, [one], [true], draw))
 
 
-def test_a_trustee_who_deals_a_bad_share_or_changes_its_mind_is_named() -> None:
+def test_bad_share_or_broken_commitment_is_detected() -> None:
     secrets, certificates, dealings = rounds(3, 2, seed=1)
     other = rounds(3, 2, seed=2)[2][1]
     swapped = [dealings[0], ceremony.Dealing(dealings[1].points, other.shares), dealings[2]]
@@ -286,7 +286,7 @@ def test_a_trustee_who_deals_a_bad_share_or_changes_its_mind_is_named() -> None:
         ceremony.check_dealing(changed, certificates[1], 2, ceremony.commitment(secrets[1]))
 
 
-def test_a_trustee_cannot_spoil_archives_by_an_odd_form() -> None:
+def test_non_canonical_trustee_messages_are_refused() -> None:
     """These messages are validly signed but oddly formatted. belenios-tool would refuse any election that used them."""
     (secrets, *_), (certificate, *_), (dealing, *_) = rounds(3, 2, seed=1)
 
@@ -321,7 +321,7 @@ def test_any_changed_byte_of_a_key_is_refused(data: st.DataObject) -> None:
         read_trustees(changed_text(data, text))
 
 
-def test_a_renamed_signature_does_not_pass_for_an_older_form() -> None:
+def test_renamed_signature_field_is_not_accepted_as_an_older_format() -> None:
     secrets, certificates, dealings = rounds(3, 2, seed=1)
     shares = [ceremony.receive(one, dealings) for one in secrets]
     confirmed = [ceremony.confirm(*pair, certificates, draws(3)) for pair in zip(secrets, shares, strict=True)]
@@ -373,7 +373,7 @@ def test_multiplication_distributes_also_where_the_result_is_the_identity(left: 
 
 
 @pytest.mark.parametrize(("count", "most"), [(0, 0), (0, 10), (10, 10), (99_999, 100_000), (7, 6)])
-def test_a_count_is_found_within_its_bound(count: int, most: int) -> None:
+def test_discrete_logarithm_is_found_only_within_its_bound(count: int, most: int) -> None:
     assert count_of(group.multiply_base(count), most) == (count if count <= most else None)
 
 

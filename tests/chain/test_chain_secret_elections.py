@@ -34,7 +34,7 @@ def chain() -> SecretChain:
     return made
 
 
-def test_an_election_is_counted_without_opening_a_ballot(chain: SecretChain) -> None:
+def test_election_is_counted_without_decrypting_any_single_ballot(chain: SecretChain) -> None:
     assert chain.create().succeeded
     choices = [0, 2, 2, 1, 2]
     made = [chain.ballot(voter, [choice]) for voter, choice in enumerate(choices, 1)]
@@ -52,7 +52,7 @@ def test_an_election_is_counted_without_opening_a_ballot(chain: SecretChain) -> 
     assert read_trustees(text)[0].key == chain.election().key
 
 
-def test_however_ballots_are_batched_their_verdicts_and_their_sum_are_the_same(chain: SecretChain) -> None:
+def test_verdicts_and_sum_do_not_depend_on_how_ballots_are_batched(chain: SecretChain) -> None:
     """Four voters cast one ballot each. Voter 1 also casts a different ballot, and then resends the original."""
     chain.create()
     first, second, third, fourth = (chain.ballot(voter, [voter % 3]) for voter in (1, 2, 3, 4))
@@ -68,7 +68,7 @@ def test_however_ballots_are_batched_their_verdicts_and_their_sum_are_the_same(c
     assert verdicts.count(Outcome.ACCEPTED) == 4
 
 
-def test_whoever_is_no_trustee_and_a_false_part_are_refused(chain: SecretChain) -> None:
+def test_decryption_by_a_non_trustee_or_with_a_bad_proof_is_refused(chain: SecretChain) -> None:
     chain.create()
     chain.cast(*(chain.ballot(voter, [0]) for voter in range(1, 6)))
     chain.close()
@@ -80,7 +80,7 @@ def test_whoever_is_no_trustee_and_a_false_part_are_refused(chain: SecretChain) 
     assert chain.refusal(TRUSTED[0], SECRET_ELECTIONS, "decrypt", 1, part, proof)[0] == "NotNow"
 
 
-def test_too_few_ballots_are_never_opened_nor_those_of_a_cancelled_election(chain: SecretChain) -> None:
+def test_election_is_not_decrypted_if_cancelled_or_it_has_too_few_ballots(chain: SecretChain) -> None:
     chain.create()
     chain.create(2)
     chain.cast(*(chain.ballot(voter, [0]) for voter in range(1, 5)))
@@ -92,7 +92,7 @@ def test_too_few_ballots_are_never_opened_nor_those_of_a_cancelled_election(chai
     assert chain.refusal(TRUSTED[0], SECRET_ELECTIONS, "decrypt", 2, *chain.part(0, 2))[0] == "NotNow"
 
 
-def test_a_false_proof_refuses_the_whole_transaction_and_a_block_that_holds_it(chain: SecretChain) -> None:
+def test_invalid_proof_invalidates_its_transaction_and_block(chain: SecretChain) -> None:
     chain.create()
     found = chain.election()
     packed = bytearray(check_and_pack(found, chain.ballot(1, [0])))
@@ -108,7 +108,7 @@ def test_a_false_proof_refuses_the_whole_transaction_and_a_block_that_holds_it(c
         chain.check(block)
 
 
-def test_a_ballot_counts_under_its_own_credential_alone(chain: SecretChain) -> None:
+def test_ballot_is_accepted_only_under_its_own_credential(chain: SecretChain) -> None:
     chain.create()
     packed = check_and_pack(chain.election(), chain.ballot(1, [0]))
     other = group.multiply_base(2)
@@ -119,7 +119,7 @@ def test_a_ballot_counts_under_its_own_credential_alone(chain: SecretChain) -> N
     assert list(event[1][-1]) == [Outcome.NOT_ALLOWED] * 2
 
 
-def test_with_codes_the_list_is_frozen_before_anybody_votes(chain: SecretChain) -> None:
+def test_credential_list_must_be_complete_before_voting_starts(chain: SecretChain) -> None:
     chain.create(codes=True)
     listed = sorted((group.multiply_base(voter) for voter in range(1, 9)), key=group.point_text)
     with pytest.raises(AssertionError):  # the election is not open yet, so the contract reverts
@@ -134,7 +134,7 @@ def test_with_codes_the_list_is_frozen_before_anybody_votes(chain: SecretChain) 
     assert chain.cast(chain.ballot(8, [0]), chain.ballot(9, [0])) == [Outcome.ACCEPTED, Outcome.NOT_ALLOWED]
 
 
-def test_a_bad_share_names_both_and_begins_anew_and_a_majority_renews_the_key(chain: SecretChain) -> None:
+def test_complaint_restarts_the_ceremony_and_a_majority_can_renew_the_key(chain: SecretChain) -> None:
     first = chain.view(TRUSTEES, "ceremony", 1)[-1]
     chain.propose(TRUSTED[:2])
     chain.begin_key()
@@ -149,7 +149,7 @@ def test_a_bad_share_names_both_and_begins_anew_and_a_majority_renews_the_key(ch
     assert chain.view(TRUSTEES, "ceremony", 3)[-1] != first
 
 
-def test_whoever_complains_without_end_is_waited_for_and_named() -> None:
+def test_complaints_are_counted_and_limited_per_trustee() -> None:
     chain = SecretChain()
     chain.propose(TRUSTED[:2])
     for number in range(1, trustees.COMPLAINTS_MAX + 1):
@@ -162,7 +162,7 @@ def test_whoever_complains_without_end_is_waited_for_and_named() -> None:
     assert chain.view(TRUSTEES, "complaints", last + 2) == ((0, 0, 0), (0, 0, 0))
 
 
-def test_a_trustee_speaks_once_and_in_turn() -> None:
+def test_trustee_sends_one_message_per_round_and_only_in_that_round() -> None:
     chain = SecretChain()
     assert chain.refusal(STRANGER, TRUSTEES, "propose", [KEYS[0].address], 1)[0] == "NotValidator"
     assert chain.refusal(TRUSTED[0], TRUSTEES, "propose", [key.address for key in TRUSTED], 1)[0] == "InvalidSet"

@@ -42,7 +42,7 @@ AGAIN = [Outcome.REPEATED, Outcome.REPEATED, Outcome.NULLIFIER_USED]
 
 
 @pytest.mark.parametrize("number", [0, 3, 69, 70, 99, 100, 119])
-def test_the_standing_ballot_is_compared_wherever_it_was_cast(number: int) -> None:
+def test_resent_ballot_is_compared_with_the_existing_one_wherever_it_was_cast(number: int) -> None:
     chain = Chain()
     assert create_election(chain, 1).succeeded
     stored = [sealed(each) for each in range(70)]  # more than a page of the log
@@ -61,7 +61,7 @@ def test_the_standing_ballot_is_compared_wherever_it_was_cast(number: int) -> No
     assert [ballot[4] for ballot in page] == [b"content of %d" % each for each in range(60, 110)]
 
 
-def test_ballots_cast_alone_are_found_again_and_compared() -> None:
+def test_ballots_cast_singly_are_found_and_compared_with_resent_ones() -> None:
     chain = Chain()
     assert create_election(chain, 1).succeeded
     for number in range(3):
@@ -87,7 +87,7 @@ def test_a_page_reads_a_bounded_part_of_the_blocks(monkeypatch: pytest.MonkeyPat
     assert contents == [sealed(number)[3] for number in range(12)]
 
 
-def test_calldata_that_no_block_holds_is_an_error_of_ours() -> None:
+def test_reading_missing_calldata_raises_ledger_error() -> None:
     chain = Chain()
     with pytest.raises(LedgerError, match="has no transaction 0"):
         chain.state().calldata(0, 0)

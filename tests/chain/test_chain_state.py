@@ -151,7 +151,7 @@ def test_prefixes_are_distinct_bytes() -> None:
     assert all(len(prefix) == 1 for prefix in prefixes)
 
 
-def test_nothing_changed_means_nothing_written() -> None:
+def test_commit_without_changes_writes_nothing() -> None:
     state = State({}, patricia.EMPTY_ROOT)
     state.set_balance(PEOPLE[0], 5)
     state.set_code(CONTRACTS[0], b"code")
@@ -178,7 +178,7 @@ def test_an_emptied_account_is_deleted() -> None:
     assert state.commit()[0] == patricia.EMPTY_ROOT
 
 
-def test_an_encoded_account_is_ethereums() -> None:
+def test_account_encoding_matches_ethereum() -> None:
     # The Yellow Paper's encoding of a new account that holds one wei.
     account = Account(0, 1, patricia.EMPTY_ROOT, EMPTY_CODE_HASH)
     assert account.encoded().hex() == (
@@ -200,12 +200,12 @@ def test_an_encoded_account_is_ethereums() -> None:
         [b"\x01" + bytes(8), b"", bytes(32), bytes(32)],
     ],
 )
-def test_what_is_no_account_is_refused(item: Any) -> None:
+def test_malformed_account_is_refused(item: Any) -> None:
     with pytest.raises(rlp.RlpError):
         decode_account(rlp.encode(item))
 
 
-def test_impossible_values_are_our_own_fault() -> None:
+def test_out_of_range_values_raise_ledger_error() -> None:
     state = State({}, patricia.EMPTY_ROOT)
     for wei in (-1, 1 << 256):
         with pytest.raises(LedgerError, match=str(wei)):
@@ -223,7 +223,7 @@ def test_storage_needs_an_account() -> None:
         state.commit()
 
 
-def test_lost_code_and_nodes_are_named() -> None:
+def test_missing_code_and_trie_nodes_raise_errors() -> None:
     state = State({}, patricia.EMPTY_ROOT)
     state.set_code(CONTRACTS[0], b"code")
     root, database = state.commit()

@@ -22,7 +22,7 @@ RECEIPTS = st.builds(make_receipt, st.sampled_from([0, 1, 2]), st.booleans(), GA
 
 
 @given(st.lists(RECEIPTS, max_size=5))
-def test_receipts_come_back_as_they_were_and_lie_without_blooms(receipts: list[TransactionReceipt]) -> None:
+def test_receipts_are_stored_without_blooms_and_survive_a_round_trip(receipts: list[TransactionReceipt]) -> None:
     encoded = [receipt.encoded() for receipt in receipts]
     stored = pack_receipts(encoded)
     assert unpack_receipts(stored) == encoded
@@ -31,13 +31,13 @@ def test_receipts_come_back_as_they_were_and_lie_without_blooms(receipts: list[T
     assert len(stored) <= sum(map(len, encoded)) - (BLOOM_BYTES - 5) * len(encoded) + 5
 
 
-def test_a_receipt_of_a_hundred_thousand_bytes_comes_back() -> None:
+def test_large_receipt_survives_a_round_trip() -> None:
     event_logs = [EventLog(b"\x11" * 20, (b"\xff" * 32,), bytes(1_000)) for _ in range(100)]
     encoded = [make_receipt(2, True, 21_000, event_logs).encoded()]
     assert unpack_receipts(pack_receipts(encoded)) == encoded
 
 
-def test_blooms_are_made_only_where_nobody_knows_them_and_somebody_wants_them(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_blooms_are_computed_only_when_needed_and_not_given(monkeypatch: pytest.MonkeyPatch) -> None:
     receipts = [make_receipt(2, True, 21_000, [EventLog(bytes(20), (bytes(32),), b"")]) for _ in range(3)]
     stored = pack_receipts([receipt.encoded() for receipt in receipts])
     monkeypatch.delattr(module, "logs_bloom")
@@ -57,14 +57,14 @@ def test_blooms_are_made_only_where_nobody_knows_them_and_somebody_wants_them(mo
 @pytest.mark.parametrize(
     "value", [b"", b"\xc1", b"\x05", msgpack.packb([b""]), msgpack.packb([b"\xf9"]), msgpack.packb([3])]
 )
-def test_damaged_receipts_are_named_so(value: bytes) -> None:
+def test_damaged_receipts_raise_ledger_error(value: bytes) -> None:
     with pytest.raises(LedgerError, match="stored receipts are damaged"):
         unpack_receipts(value)
     with pytest.raises(LedgerError, match="stored receipts are damaged"):
         list(unpack_event_logs(value, 1))
 
 
-def test_receipts_of_another_number_are_damaged() -> None:
+def test_wrong_number_of_receipts_is_reported_as_damage() -> None:
     value = pack_receipts([make_receipt(2, True, 21_000, []).encoded()] * 2)
     for read in (lambda: unpack_receipts(value, [bytes(BLOOM_BYTES)]), lambda: list(unpack_event_logs(value, 3))):
         with pytest.raises(LedgerError, match="stored receipts are damaged"):

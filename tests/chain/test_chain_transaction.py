@@ -37,7 +37,7 @@ def checksummed(address: bytes) -> str:
     return "0x" + "".join(c.upper() if int(d, 16) > 7 else c for c, d in zip(digits, digest, strict=False))
 
 
-def test_the_example_of_eip_155() -> None:
+def test_eip_155_example_decodes_to_its_published_values() -> None:
     transaction = decode_transaction(EIP_155)
     assert transaction.signing_hash.hex() == "daf5a779ae972f972197303d7b574746c7ef83eadac0f2791ad23db92e4c8e53"
     assert transaction.sender.hex() == "9d8a62f656a8d1615c1294fd71e9cfb3e4855a4f"
@@ -76,7 +76,7 @@ def requests(draw: st.DrawFn) -> dict[str, Any]:
 
 @settings(max_examples=60, deadline=None)
 @given(requests(), small_secrets)
-def test_reads_what_eth_account_signs(request: dict[str, Any], secret: bytes) -> None:
+def test_transactions_signed_by_eth_account_are_decoded(request: dict[str, Any], secret: bytes) -> None:
     account = Account.from_key(secret)
     signed = account.sign_transaction(request)
     transaction = decode_transaction(bytes(signed.raw_transaction))
@@ -169,7 +169,7 @@ def high_s() -> bytes:
         (bytes(TRANSACTION_BYTES_MAX + 1), "oversized data"),
     ],
 )
-def test_malformed_transactions_are_refused_by_name(raw: bytes, reason: str) -> None:
+def test_malformed_transactions_are_refused_with_the_right_reason(raw: bytes, reason: str) -> None:
     with pytest.raises(InvalidTransaction) as caught:
         decode_transaction(raw)
     assert caught.value.reason == reason
@@ -184,7 +184,7 @@ def test_malformed_transactions_are_refused_by_name(raw: bytes, reason: str) -> 
         mutated_legacy(7, rlp.encode_int(ORDER)),
     ],
 )
-def test_a_signature_that_is_none_has_no_sender(raw: bytes) -> None:
+def test_transaction_with_an_invalid_signature_has_no_sender(raw: bytes) -> None:
     with pytest.raises(InvalidTransaction, match="invalid sender"):
         _ = decode_transaction(raw).sender
 
@@ -211,7 +211,7 @@ def test_malformed_access_lists_are_refused(access_list: Any) -> None:
 
 @pytest.mark.parametrize("item", [[], [b"\x01"], [b""]])
 @pytest.mark.parametrize(("kind", "at"), [(kind, at) for kind in (0, 1, 2) for at in range((9, 11, 12)[kind])])
-def test_a_list_is_taken_for_no_other_field(kind: int, at: int, item: Any) -> None:
+def test_list_in_place_of_a_byte_string_is_refused(kind: int, at: int, item: Any) -> None:
     """A list in place of a byte string is refused. A careless decoder would read `[]` as zero, because it is falsy."""
     number, address = b"\x01", bytes(20)
     kinds: list[list[Any]] = [

@@ -31,7 +31,7 @@ def events(receipt: Any) -> list[tuple[str, tuple[Any, ...]]]:
     return [event for log in receipt.event_logs if (event := ABI.decode_event(log))]
 
 
-def test_more_than_half_add_a_validator_from_the_next_height_on() -> None:
+def test_majority_adds_a_validator_from_the_next_height_on() -> None:
     chain = Chain()
     first = propose(chain, KEYS[0], ADD, NEWCOMER)
     assert events(first) == [
@@ -56,7 +56,7 @@ def test_more_than_half_add_a_validator_from_the_next_height_on() -> None:
     assert chain.refusal(KEYS[2], CONTRACT, "vote", 0) == ("ProposalClosed", (0, 2))
 
 
-def test_a_replacement_swaps_two_at_one_height() -> None:
+def test_replacement_removes_and_adds_a_validator_at_the_same_height() -> None:
     chain = Chain()
     propose(chain, KEYS[0], REPLACE, KEYS[2].address, NEWCOMER)
     propose(chain, KEYS[1], REPLACE, KEYS[2].address, NEWCOMER)  # proposing the same again counts as a vote
@@ -69,7 +69,7 @@ def test_a_replacement_swaps_two_at_one_height() -> None:
     )
 
 
-def test_gateways_change_the_same_way() -> None:
+def test_gateways_are_changed_by_proposals_like_validators() -> None:
     chain = Chain()
     newcomer = KEYS[7].address
     old = GENESIS.gateways[0]
@@ -85,7 +85,7 @@ def test_gateways_change_the_same_way() -> None:
     assert chain.validators == GENESIS.validators
 
 
-def test_votes_of_the_removed_do_not_count_even_after_they_return() -> None:
+def test_votes_of_a_removed_validator_do_not_count_even_after_it_returns() -> None:
     chain = Chain(replace(GENESIS, validators=tuple(key.address for key in KEYS[:4])))
     propose(chain, KEYS[3], ADD, NEWCOMER)
     for key in KEYS[:3]:
@@ -99,7 +99,7 @@ def test_votes_of_the_removed_do_not_count_even_after_they_return() -> None:
     assert [counts for _, counts in chain.view(CONTRACT, "votes", 0)] == [False, True]
 
 
-def test_votes_that_a_smaller_set_makes_enough_decide_when_said_again() -> None:
+def test_repeated_vote_decides_a_proposal_after_the_validator_set_shrinks() -> None:
     chain = Chain(replace(GENESIS, validators=tuple(key.address for key in KEYS[:4])))
     for key in KEYS[:2]:
         propose(chain, key, ADD, NEWCOMER)
@@ -112,7 +112,7 @@ def test_votes_that_a_smaller_set_makes_enough_decide_when_said_again() -> None:
     assert NEWCOMER in chain.validators
 
 
-def test_the_last_validator_stays() -> None:
+def test_last_validator_cannot_be_removed() -> None:
     chain = Chain(replace(GENESIS, validators=(KEYS[0].address,)))
     assert chain.refusal(KEYS[0], CONTRACT, "propose", REMOVE, KEYS[0].address, NOBODY) == ("LastValidator", ())
     propose(chain, KEYS[0], REPLACE, KEYS[0].address, KEYS[1].address)
@@ -129,7 +129,7 @@ def test_two_removals_do_not_empty_the_set() -> None:
     assert chain.refusal(KEYS[1], CONTRACT, "vote", 1) == ("LastValidator", ())
 
 
-def test_the_sets_have_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_adding_a_member_beyond_the_limit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(members.MEMBERS_MAX, Role.VALIDATOR, 4)
     chain = Chain()
     propose(chain, KEYS[0], ADD, KEYS[6].address)
@@ -161,7 +161,7 @@ def test_the_sets_have_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
         ),
     ],
 )
-def test_what_makes_no_sense_is_refused(kind: int, account: bytes, replacement: bytes, error: Any) -> None:
+def test_invalid_proposals_are_refused(kind: int, account: bytes, replacement: bytes, error: Any) -> None:
     assert Chain().refusal(KEYS[0], CONTRACT, "propose", kind, account, replacement) == error
 
 
@@ -175,7 +175,7 @@ def test_no_native_contract_becomes_a_member_from_version_3_on(version: int) -> 
         propose(chain, KEYS[0], ADD, VOTER_CODES)
 
 
-def test_strangers_and_unknown_proposals_are_refused() -> None:
+def test_non_validators_and_unknown_proposals_are_refused() -> None:
     chain = Chain()
     error = ("NotValidator", (STRANGER.address,))
     assert chain.refusal(STRANGER, CONTRACT, "propose", ADD, STRANGER.address, NOBODY) == error
@@ -184,7 +184,7 @@ def test_strangers_and_unknown_proposals_are_refused() -> None:
     assert not chain.run(CONTRACT, "votes", 0).succeeded
 
 
-def test_a_proposal_lapses() -> None:
+def test_proposal_expires_after_its_lifetime() -> None:
     chain = Chain()
     propose(chain, KEYS[0], ADD, NEWCOMER)
     chain.now += LIFETIME_S + 1
@@ -215,7 +215,7 @@ def test_a_proposal_is_stale_for_good_once_another_decision_touches_its_address(
     assert NEWCOMER in chain.view(CONTRACT, "gateways")
 
 
-def test_the_past_is_shown_as_it_was() -> None:
+def test_proposal_views_return_the_state_at_past_heights() -> None:
     chain = Chain()
     propose(chain, KEYS[0], ADD, NEWCOMER)
     chain.send(KEYS[1], CONTRACT, "vote", 0)
@@ -227,7 +227,7 @@ def test_the_past_is_shown_as_it_was() -> None:
     assert chain.view(CONTRACT, "proposals", 1, 9) == ()
 
 
-def test_an_override_puts_its_set_in_place_in_an_empty_block() -> None:
+def test_override_replaces_the_validator_set_in_an_empty_block() -> None:
     chain = Chain()
     propose(chain, KEYS[2], ADD, NEWCOMER)
     chosen = tuple(sorted((KEYS[2].address, KEYS[7].address)))
@@ -353,7 +353,7 @@ blocks_of_steps = st.lists(
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.integers(1, 3), blocks_of_steps)
-def test_any_history_is_that_of_the_model(count: int, blocks: list[tuple[int, list[Any]]]) -> None:
+def test_proposal_histories_agree_with_the_model(count: int, blocks: list[tuple[int, list[Any]]]) -> None:
     chain = Chain(replace(GENESIS, validators=tuple(key.address for key in KEYS[:count])))
     model = Model(chain)
     for seconds, steps in blocks:
@@ -390,7 +390,7 @@ def test_any_history_is_that_of_the_model(count: int, blocks: list[tuple[int, li
 
 @settings(max_examples=60, deadline=None)
 @given(st.integers(1, 3), st.lists(proposing | voting, max_size=25))
-def test_refusals_are_those_of_the_model(count: int, steps: list[Any]) -> None:
+def test_proposal_errors_agree_with_the_model(count: int, steps: list[Any]) -> None:
     """Run each step twice: first as a call, to get the name of its error, then as a transaction in its own block."""
     chain = Chain(replace(GENESIS, validators=tuple(key.address for key in KEYS[:count])))
     model = Model(chain)

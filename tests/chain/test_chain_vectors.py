@@ -15,7 +15,7 @@ VECTORS = json.loads((Path(__file__).parent.parent / "data" / "ballot-vectors.js
 
 
 @pytest.mark.parametrize("case", VECTORS["ballots"], ids=lambda case: str(case["name"]))
-def test_a_ballot_follows_from_its_randomness(case: dict[str, Any]) -> None:
+def test_ballot_with_fixed_randomness_matches_the_test_vector(case: dict[str, Any]) -> None:
     election = read_election(case["election"])
     secret = derive_credential(election.uuid, case["code"])
     assert str(secret) == case["secret_credential"]
@@ -29,7 +29,7 @@ def test_a_ballot_follows_from_its_randomness(case: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("case", VECTORS["codes"], ids=lambda case: repr(case["typed"]))
-def test_a_typed_code_is_put_right_or_refused(case: dict[str, Any]) -> None:
+def test_typed_code_is_normalised_or_refused(case: dict[str, Any]) -> None:
     if case["code"] is not None:
         assert read_code(case["typed"]) == case["code"]
         return

@@ -40,7 +40,7 @@ def test_codes_are_counted_and_each_is_issued_once(chain: Chain) -> None:
     assert chain.refusal(GATEWAY, VOTER_CODES, "issue", 1, 53, CODES_MAX - 52)[0] == "NotNow"
 
 
-def test_codes_do_not_come_to_whom_or_when_they_would_harm(chain: Chain) -> None:
+def test_codes_are_refused_for_non_registrars_and_ineligible_elections(chain: Chain) -> None:
     assert chain.refusal(GATEWAY, VOTER_CODES, "issue", 1, 0, 5) == ("UnknownElection", (1,))
     create_election(chain)
     assert chain.refusal(STRANGER, VOTER_CODES, "issue", 1, 0, 5)[0] == "NotRegistrar"

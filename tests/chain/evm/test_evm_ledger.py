@@ -76,7 +76,7 @@ def test_a_contract_is_created_called_and_keeps_what_it_stores() -> None:
     assert chain.state().storage(counter, 0) == 2
 
 
-def test_without_the_field_nothing_is_there() -> None:
+def test_genesis_without_the_evm_field_has_no_evm() -> None:
     plain = Chain(replace(GENESIS, rules=NEWEST))
     assert not plain.state().has_code(terms.HISTORY)
     assert "psephos up --evm" in refusal_of(plain, plain.sign(RICH, b"", creation_of(COUNTER)))
@@ -117,7 +117,7 @@ def test_a_block_over_the_evm_gas_budget_is_invalid() -> None:
         )
 
 
-def test_the_largest_contract_fits_and_code_beyond_a_blocks_gas_waits() -> None:
+def test_largest_contract_deploys_and_code_over_the_block_budget_waits() -> None:
     chain = Chain(WITH_CODE)
     large = b"\x5b" * 24_576
     assert create(chain, large)
@@ -127,7 +127,7 @@ def test_the_largest_contract_fits_and_code_beyond_a_blocks_gas_waits() -> None:
     assert len(chain.take(sent[count:])) >= 1
 
 
-def test_only_those_on_the_list_create_contracts_by_whatever_way() -> None:
+def test_only_listed_deployers_create_contracts_directly_or_through_a_proxy() -> None:
     chain = Chain(replace(WITH_CODE, evm=EvmSettings(deployers=(RICH.address,))))
     assert create(chain, COUNTER)
     assert "authorized to create" in refusal_of(chain, chain.sign(POOR, b"", creation_of(COUNTER), gas_limit=GAS))
@@ -136,7 +136,7 @@ def test_only_those_on_the_list_create_contracts_by_whatever_way() -> None:
     assert not run(chain, terms.DEPLOYER_PROXY, word(1) + salted[32:], key=POOR, gas=10**6).succeeded
 
 
-def test_refusals_name_what_is_wrong() -> None:
+def test_evm_transaction_errors_name_the_violated_limit() -> None:
     chain = Chain(WITH_CODE)
     counter = create(chain, COUNTER)
     assert "gas limit too high" in refusal_of(chain, chain.sign(RICH, counter, gas_limit=GAS_LIMIT_MAX + 1))
@@ -144,7 +144,7 @@ def test_refusals_name_what_is_wrong() -> None:
     assert "floor data gas" in refusal_of(chain, chain.sign(RICH, counter, b"\1" * 1_000, gas_limit=40_000))
 
 
-def test_blocks_are_remembered_for_contracts() -> None:
+def test_contracts_can_read_earlier_block_hashes() -> None:
     chain = Chain(WITH_CODE)
     asker = create(chain, assemble("0 CALLDATALOAD BLOCKHASH 0 MSTORE 32 0 RETURN"))
     chain.take()
@@ -155,7 +155,7 @@ def test_blocks_are_remembered_for_contracts() -> None:
     assert old.output == chain.blocks[1].hash
 
 
-def test_an_estimate_suffices_for_contracts_that_keep_gas_back() -> None:
+def test_gas_estimate_suffices_for_nested_calls_and_creations() -> None:
     chain = Chain(WITH_CODE)
     counter = create(chain, COUNTER)
     middle = create(
@@ -175,7 +175,7 @@ def test_an_estimate_suffices_for_contracts_that_keep_gas_back() -> None:
         assert gas < 1.1 * receipt.cumulative_gas_used + 3_000
 
 
-def test_calls_say_why_they_end_and_take_overrides() -> None:
+def test_calls_report_failure_reasons_and_accept_state_overrides() -> None:
     chain = Chain(WITH_CODE)
     spinner, counter = create(chain, SPINNER), create(chain, COUNTER)
     with pytest.raises(CallRefused) as refusal:
@@ -192,7 +192,7 @@ def test_calls_say_why_they_end_and_take_overrides() -> None:
 
 
 @pytest.mark.parametrize("code", [SPINNER, assemble("again: 0 0 0 0 0 99 GAS CALL POP @again JUMP")])
-def test_code_can_be_ended_from_outside(code: bytes) -> None:
+def test_timeout_in_on_tick_aborts_running_code(code: bytes) -> None:
     """If `on_tick` raises a timeout, a read-only call fails, and a proposer drops the running transaction."""
     chain = Chain(WITH_CODE)
     spinner = create(chain, code)
@@ -211,13 +211,13 @@ def test_code_can_be_ended_from_outside(code: bytes) -> None:
     assert built.executed.block == chain.build(()).block
 
 
-def test_nobody_sends_what_it_does_not_own() -> None:
+def test_call_with_value_above_the_balance_is_refused() -> None:
     chain = Chain(WITH_CODE)
     with pytest.raises(InvalidTransaction, match="insufficient funds"):
         call(chain.database, chain.head, ask(chain, b"", value=10**30), chain.domain)
 
 
-def test_the_genesis_document_says_it_and_block_0_holds_it() -> None:
+def test_evm_settings_are_parsed_validated_and_change_the_genesis_hash() -> None:
     for evm in (EvmSettings(), EvmSettings(gas=10**6, deployers=(RICH.address,)), EvmSettings(deployers=())):
         genesis = replace(WITH_CODE, evm=evm)
         assert parse_genesis(genesis_document(genesis)).evm == evm
@@ -232,7 +232,7 @@ def test_the_genesis_document_says_it_and_block_0_holds_it() -> None:
         parse_genesis(document | {"rules": 1, "evm": {}})
 
 
-def test_contracts_read_native_ones_and_cannot_write_to_them() -> None:
+def test_evm_contracts_can_read_native_contracts_but_not_write_to_them() -> None:
     """A contract can even read an anchor added earlier in the same block, before the anchor log has been written."""
     chain = Chain(WITH_CODE)
     code = assemble(

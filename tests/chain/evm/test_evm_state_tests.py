@@ -19,12 +19,12 @@ def run(chosen: list[Case]) -> Counter[str]:
     return counts
 
 
-def test_a_sample_gives_the_right_states() -> None:
+def test_sample_of_ethereum_state_tests_passes() -> None:
     chosen = [case for case in cases() if not any(name in case.name for name in SLOW)][::SAMPLE]
     assert run(chosen)["passed"] > 300
 
 
 @pytest.mark.states
 @pytest.mark.timeout(1_800)  # takes 15 s on an idle machine, but far longer on a busy one
-def test_all_give_the_right_states() -> None:
+def test_all_ethereum_state_tests_pass() -> None:
     assert run(list(cases())) == {"passed": 7_360, "skipped": 2_310}
