@@ -136,15 +136,15 @@ def differences(asked: dict[Case, tuple[str, str | None]], verdicts: dict[Case, 
     ]
 
 
-def test_python_agrees_on_every_change(asked: dict[Case, tuple[str, str | None]]) -> None:
+def test_python_checker_agrees_on_every_altered_receipt(asked: dict[Case, tuple[str, str | None]]) -> None:
     assert differences(asked, {case: ask_python(case) for case in asked}) == []
 
 
-def test_javascript_agrees_on_every_change(asked: dict[Case, tuple[str, str | None]]) -> None:
+def test_javascript_checker_agrees_on_every_altered_receipt(asked: dict[Case, tuple[str, str | None]]) -> None:
     assert differences(asked, ask_javascript(asked)) == []
 
 
-def test_the_pages_agree_on_every_change(asked: dict[Case, tuple[str, str | None]]) -> None:
+def test_web_page_checker_agrees_on_every_altered_receipt(asked: dict[Case, tuple[str, str | None]]) -> None:
     """Only the files in KINDS are tested, because the web pages' own signature code is twenty times slower."""
     names = tuple(f"{path.parent.name}-{path.stem}-" for path in KINDS)
     chosen = {case: found for case, found in asked.items() if Path(case[0]).name.startswith(names)}

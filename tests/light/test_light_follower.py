@@ -68,7 +68,7 @@ class OneValidator:
         return follower, told
 
 
-async def test_contents_that_nobody_reads_are_not_looked_at() -> None:
+async def test_block_contents_are_not_checked_unless_wanted() -> None:
     validator = OneValidator()
     follower, told = validator.follow(lambda: False)
     assert await follower._step(validator)  # type: ignore[arg-type]
@@ -76,7 +76,7 @@ async def test_contents_that_nobody_reads_are_not_looked_at() -> None:
     assert told == []
 
 
-async def test_contents_that_somebody_reads_are_those_of_the_header() -> None:
+async def test_wanted_block_contents_must_match_the_header() -> None:
     validator = OneValidator()
     follower, told = validator.follow(lambda: True)
     with pytest.raises(NotProven, match="root"):
@@ -84,7 +84,7 @@ async def test_contents_that_somebody_reads_are_those_of_the_header() -> None:
     assert (follower.head.header.number, told) == (0, [])
 
 
-async def test_who_begins_to_read_meanwhile_asks_for_what_was_passed_over() -> None:
+async def test_jump_is_reported_if_contents_become_wanted_during_a_step() -> None:
     validator = OneValidator()
     answers = chain((False,), repeat(True))
     follower, told = validator.follow(lambda: next(answers))
@@ -92,7 +92,7 @@ async def test_who_begins_to_read_meanwhile_asks_for_what_was_passed_over() -> N
     assert (follower.head.header.number, told) == (1, [None])
 
 
-async def test_a_validator_that_takes_long_is_left_where_somebody_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_follower_leaves_a_slow_validator_only_if_records_are_pending(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("light.follower.PATIENCE_S", 0.01)
     validator = OneValidator()
 

@@ -23,7 +23,7 @@ def test_there_are_old_receipts() -> None:
 
 
 @pytest.mark.parametrize("path", OLD, ids=named)
-def test_what_was_given_out_still_holds(path: Path) -> None:
+def test_old_receipts_still_verify(path: Path) -> None:
     found = parse_any(path.read_bytes())
     assert list(check_any(found, domain(path.parent)))
     if isinstance(found, Receipt):
@@ -70,13 +70,13 @@ def outsider(request: pytest.FixtureRequest) -> Model:
 
 
 @pytest.mark.parametrize("path", OLD, ids=named)
-def test_outsiders_find_that_it_holds(outsider: Model, cases: dict[str, Case], path: Path) -> None:
+def test_independent_checkers_accept_old_receipts(outsider: Model, cases: dict[str, Case], path: Path) -> None:
     holds, said = outsider(cases[named(path)])
     assert holds, said
     assert said.splitlines()[-1] == "the receipt is valid"
 
 
-def test_outsiders_take_checkpoints(outsider: Model, cases: dict[str, Case]) -> None:
+def test_independent_checkers_support_checkpoints(outsider: Model, cases: dict[str, Case]) -> None:
     assert outsider(cases["checkpoint own"])[0]
     assert outsider(cases["checkpoint set"])[0]
     holds, said = outsider(cases["checkpoint no"])
@@ -84,14 +84,14 @@ def test_outsiders_take_checkpoints(outsider: Model, cases: dict[str, Case]) -> 
     assert "checkpoint" in said
 
 
-def test_outsiders_know_one_network_by_its_block_0(outsider: Model, cases: dict[str, Case]) -> None:
+def test_independent_checkers_refuse_another_genesis(outsider: Model, cases: dict[str, Case]) -> None:
     holds, said = outsider(cases["another network"])
     assert not holds
     assert "another network" in said
 
 
 @pytest.mark.parametrize("name", sorted(FORGERIES))
-def test_outsiders_refuse_forgeries(outsider: Model, cases: dict[str, Case], name: str) -> None:
+def test_independent_checkers_refuse_forgeries(outsider: Model, cases: dict[str, Case], name: str) -> None:
     one, receipt = forged(FORGERIES[name][1])
     with pytest.raises(InvalidReceipt):
         verify_receipt(receipt, one.domain)
@@ -99,7 +99,7 @@ def test_outsiders_refuse_forgeries(outsider: Model, cases: dict[str, Case], nam
     assert not holds, said
 
 
-def test_the_models_import_nothing_of_ours() -> None:
+def test_independent_checkers_import_no_project_code() -> None:
     for path in (ROOT / "docs" / "verify").rglob("verify*"):
         lines = [line for line in path.read_text().splitlines() if line.startswith(("import ", "from "))]
         assert lines

@@ -41,7 +41,7 @@ def check(document: object, domain: Domain, checkpoint: bytes | None = None) -> 
 
 
 @pytest.mark.parametrize("name", receipts())
-def test_receipts_verify_and_survive_being_written_down(name: str) -> None:
+def test_receipts_verify_and_round_trip(name: str) -> None:
     receipt = receipts()[name]
     document = receipt_document(receipt)
     VALIDATOR.validate(document)
@@ -51,7 +51,7 @@ def test_receipts_verify_and_survive_being_written_down(name: str) -> None:
     assert all(step.words.endswith(".") for step in steps)
 
 
-def test_what_the_steps_say() -> None:
+def test_verification_steps_have_the_expected_wording() -> None:
     words = [step.words for step in verify_receipt(receipts()["before any change"], world().domain)]
     assert words == [
         "The network is the one that you named: chain 7770.",
@@ -99,7 +99,7 @@ def test_another_choice_has_another_fingerprint() -> None:
         verify_receipt(lie, world().domain)
 
 
-def test_another_network_is_refused_whoever_sealed() -> None:
+def test_receipt_of_another_network_is_refused_regardless_of_its_sealers() -> None:
     receipt = receipts()["before any change"]
     for domain in (Domain(7771, world().domain.genesis_hash), Domain(7770, bytes(32))):
         with pytest.raises(InvalidReceipt, match="the network"):
@@ -127,7 +127,7 @@ def test_seals_cover_the_network() -> None:
         verify_receipt(lie, one.domain)
 
 
-def test_checkpoints() -> None:
+def test_receipt_is_checked_against_a_checkpoint() -> None:
     one = world()
     receipt = receipts()["an old ballot later"]
     assert any(
@@ -141,7 +141,7 @@ def test_checkpoints() -> None:
             verify_receipt(receipt, one.domain, checkpoint=other)
 
 
-def test_the_honest_limit_and_its_cure() -> None:
+def test_checkpoint_exposes_a_forgery_by_former_validators() -> None:
     """A quorum of former validators can forge later blocks. A checkpoint from another source exposes the forgery."""
     one = world()
     branch = World(one.genesis)
@@ -168,7 +168,7 @@ def test_a_re_proposed_block_is_final_in_its_later_round() -> None:
         verify_head(early, one.domain)
 
 
-def test_it_holds_after_a_long_chain() -> None:
+def test_receipt_verifies_after_a_long_chain() -> None:
     """The distance between heights does not matter: a receipt holds only changes of validators and the block itself."""
     one = World()
     one.create(1)
@@ -232,7 +232,7 @@ def paths(value: Any, at: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
 
 @settings(max_examples=300, deadline=None)
 @given(st.data())
-def test_any_value_anywhere_is_refused_without_a_crash(data: st.DataObject) -> None:
+def test_any_replaced_value_is_refused_without_a_crash(data: st.DataObject) -> None:
     document: Any = json.loads(data.draw(st.sampled_from(texts())))
     path = data.draw(st.sampled_from(list(paths(document))[1:]))
     part = document
@@ -252,7 +252,7 @@ def test_any_value_anywhere_is_refused_without_a_crash(data: st.DataObject) -> N
             parse(document)
 
 
-def test_a_field_that_nothing_reads_is_refused_everywhere() -> None:
+def test_unknown_field_is_refused_everywhere() -> None:
     for text in texts():
         document: Any = json.loads(text)
         for path in list(paths(document)):
@@ -292,12 +292,12 @@ def test_reading_never_crashes(text: bytes) -> None:
         (b'{"format": ' + b"9" * 5000 + b"}", "not JSON"),
     ],
 )
-def test_what_is_wrong_is_named(text: bytes, words: str) -> None:
+def test_parse_error_names_the_fault(text: bytes, words: str) -> None:
     with pytest.raises(InvalidReceipt, match=words):
         parse(text)
 
 
-def test_the_check_stops_where_it_fails() -> None:
+def test_check_yields_the_passed_steps_before_it_fails() -> None:
     """The check yields each successful step, so the caller can show which steps passed before the failure."""
     receipt = replace(receipts()["an anchor"], leaf_hash=bytes(32))
     steps = check_receipt(receipt, world().domain)

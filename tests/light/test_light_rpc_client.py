@@ -48,7 +48,7 @@ class Server:
         return web.Response(body=self._body, content_type="application/json")
 
 
-async def test_one_that_hangs_takes_only_its_own_part_of_the_connections() -> None:
+async def test_hanging_validator_uses_only_its_share_of_connections() -> None:
     client = RpcClient(connections_max=6, hosts=3)
     async with Server({}, hangs=True) as hanging, Server({"id": 1, "result": 7}) as good:
         stuck = [asyncio.create_task(client.call(hanging.url, "m", (), 60)) for _ in range(20)]
@@ -63,7 +63,7 @@ async def test_one_that_hangs_takes_only_its_own_part_of_the_connections() -> No
         await client.close()
 
 
-async def test_nothing_is_unpacked_that_was_not_asked_for() -> None:
+async def test_unrequested_compression_is_not_decoded() -> None:
     client = RpcClient(connections_max=2)
     async with Server({"id": 1, "result": "x" * 1_000_000}, packed=True) as server:
         with pytest.raises(RpcFailure, match="something other than JSON"):
@@ -72,7 +72,7 @@ async def test_nothing_is_unpacked_that_was_not_asked_for() -> None:
 
 
 @pytest.mark.parametrize("error", [{"code": -32000, "message": "x" * 100_000}, "x" * 100_000])
-async def test_a_refusal_is_short_however_long_it_is_told(error: object) -> None:
+async def test_long_refusal_message_is_truncated(error: object) -> None:
     client = RpcClient(connections_max=2)
     async with Server({"id": 1, "error": error}) as server:
         with pytest.raises(ValidatorRefusal) as refused:
@@ -82,7 +82,7 @@ async def test_a_refusal_is_short_however_long_it_is_told(error: object) -> None
 
 
 @pytest.mark.parametrize("value", ["-0x1", "0x", "1f", "0x_1", " 0x1", "0x" + "f" * 65, 7, None, "x" * 1_000_000])
-def test_what_is_no_quantity_is_refused_briefly(value: object) -> None:
+def test_invalid_quantity_is_refused_with_a_short_message(value: object) -> None:
     with pytest.raises(RpcFailure, match="is not a quantity") as refused:
         hex_int(value)
     assert len(str(refused.value)) < 120
@@ -103,7 +103,7 @@ class Rpc:
         return url
 
 
-async def test_who_did_not_answer_lately_is_waited_for_only_where_the_others_are_no_quorum() -> None:
+async def test_unreachable_validators_are_asked_only_if_the_rest_are_no_quorum() -> None:
     rpc = Rpc({"c"})
     nodes = [ValidatorNode(name, name, "") for name in "abc"]
     pool = Pool(nodes, cast(RpcClient, cast(Any, rpc)), DOMAIN, timeout_s=1, probe_interval_s=1)
@@ -128,7 +128,7 @@ class Refusing:
         raise ValidatorRefusal(REVERTED, "reverted", 7)
 
 
-async def test_a_refusal_that_cannot_be_read_is_no_answer() -> None:
+async def test_unreadable_revert_data_counts_as_no_answer() -> None:
     """The gateway treats unreadable revert data like a missing answer, so that it asks the validators again."""
     chain = ChainReader(cast(Pool, cast(Any, Refusing())), cast(Any, None))
     with pytest.raises(NoValidator, match="is not hex data"):

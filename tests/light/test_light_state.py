@@ -25,14 +25,14 @@ def tally(block: int, *counts: int) -> ProvenTally:
     return ProvenTally(counts, 0, b"\x09" * 32, block, bytes([block]) * 32, 1_700_000_000 + block)
 
 
-async def test_a_tally_is_durable_before_it_is_told(tmp_path: Path) -> None:
+async def test_tally_is_durable_before_it_is_returned(tmp_path: Path) -> None:
     state = state_in(tmp_path)
     for block in range(1, 6):
         told = await state.save_tally(7, tally(block, block, 0))
         assert state_in(tmp_path).tallies == {7: told}
 
 
-async def test_an_older_tally_gives_way_to_the_one_told_before_a_crash(tmp_path: Path) -> None:
+async def test_tally_saved_before_a_crash_wins_over_an_older_one(tmp_path: Path) -> None:
     newest = await state_in(tmp_path).save_tally(7, tally(9, 4, 5))
     restarted = state_in(tmp_path)  # the saved head is older than the tally
     assert await restarted.save_tally(7, tally(3, 1, 1)) == newest
@@ -40,7 +40,7 @@ async def test_an_older_tally_gives_way_to_the_one_told_before_a_crash(tmp_path:
     assert state_in(tmp_path).tallies == {7: newest, 8: tally(3, 2, 0)}
 
 
-async def test_what_is_written_fits_together_although_the_follower_is_further(tmp_path: Path) -> None:
+async def test_saved_state_is_consistent_when_the_follower_is_ahead(tmp_path: Path) -> None:
     state = state_in(tmp_path)
     told = await state.save_tally(7, tally(1, 1, 0))
     # The follower has seen the validators change at height 50, but the saved head is older than that.
@@ -51,7 +51,9 @@ async def test_what_is_written_fits_together_although_the_follower_is_further(tm
     assert (again.tallies, again.head, again.sets.latest) == ({7: newer}, state.head, state.head.validators)
 
 
-async def test_all_who_are_told_at_once_wait_for_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_tallies_share_writes_and_all_wait_for_the_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     state = state_in(tmp_path)
     writes: list[int] = []
     write = state._write
@@ -72,7 +74,7 @@ async def test_all_who_are_told_at_once_wait_for_the_disk(tmp_path: Path, monkey
     assert len(writes) <= 3  # nothing has changed, so nothing is written
 
 
-async def test_a_proven_tally_is_told_although_the_disk_refuses(tmp_path: Path) -> None:
+async def test_proven_tally_is_returned_even_if_the_write_fails(tmp_path: Path) -> None:
     state = state_in(tmp_path)
     state._path = tmp_path / "missing" / "verified.json"
     assert await state.save_tally(7, tally(1, 1)) == tally(1, 1)

@@ -27,7 +27,7 @@ def test_each_height_has_its_own_validators() -> None:
 
 
 @pytest.mark.parametrize("heights", [[], [2], [1, 1], [1, 9, 5]])
-def test_what_is_no_history_is_refused(heights: list[int]) -> None:
+def test_invalid_validator_set_history_is_refused(heights: list[int]) -> None:
     with pytest.raises(ValueError, match="begin with height 1"):
         ValidatorSets([(height, (A,)) for height in heights])
 
@@ -48,7 +48,7 @@ def follower_of(world: World, validator: OneValidator) -> tuple[Follower, list[s
     return follower, jumps
 
 
-async def test_a_jump_over_changes_of_the_validators_is_proven_change_by_change() -> None:
+async def test_jump_verifies_each_validator_set_change() -> None:
     world = small_world()
     validator = OneValidator(world)
     follower, jumps = follower_of(world, validator)
@@ -61,7 +61,7 @@ async def test_a_jump_over_changes_of_the_validators_is_proven_change_by_change(
     assert validator.members == world.validators
 
 
-async def test_a_jump_that_is_cut_short_leaves_the_sets_of_the_old_head(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_jump_keeps_the_old_validator_sets(monkeypatch: pytest.MonkeyPatch) -> None:
     world = small_world()
     validator = OneValidator(world)
     follower, jumps = follower_of(world, validator)
@@ -76,7 +76,7 @@ async def test_a_jump_that_is_cut_short_leaves_the_sets_of_the_old_head(monkeypa
 
 
 @pytest.mark.parametrize("lie", ["omitted", "seals", "validators", "order"])
-async def test_a_jump_believes_no_change_that_is_not_sealed(lie: str) -> None:
+async def test_jump_refuses_an_unsealed_validator_set_change(lie: str) -> None:
     world = small_world()
     validator = OneValidator(world)
     if lie == "omitted":
@@ -105,7 +105,7 @@ def write_journal(folder: Path) -> Path:
     return path
 
 
-def test_a_sound_journal_is_told_and_a_damaged_one_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_journal_verify_reports_intact_and_damaged_journals(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = write_journal(tmp_path)
     data = path.read_bytes()
     assert main(["journal", "verify", str(tmp_path)]) == 0
@@ -122,7 +122,7 @@ def test_a_sound_journal_is_told_and_a_damaged_one_is_named(tmp_path: Path, caps
     assert main(["journal", "verify", str(tmp_path / "nowhere")]) == 1
 
 
-def test_each_changed_byte_of_an_acknowledged_frame_but_the_last_is_found(tmp_path: Path) -> None:
+def test_journal_verify_finds_any_changed_byte_before_the_last_frame(tmp_path: Path) -> None:
     path = write_journal(tmp_path)
     data = path.read_bytes()
     for position in range(0, len(data) * 3 // 4, 53):
@@ -130,7 +130,7 @@ def test_each_changed_byte_of_an_acknowledged_frame_but_the_last_is_found(tmp_pa
         assert main(["journal", "verify", str(tmp_path)]) == 1, position
 
 
-def test_a_history_is_a_copy_of_its_own() -> None:
+def test_failed_update_of_a_copy_leaves_the_original_sets_unchanged() -> None:
     sets = ValidatorSets([(1, (A,))])
     header = replace(small_world().headers[3])
     with pytest.raises(PeerError):
