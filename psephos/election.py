@@ -28,11 +28,11 @@ from psephos.offline import progress
 
 ARCHIVE_BYTES_MAX = 4 << 30
 _CHUNK = 100  # ballots per worker task; about half a second of work
-HONEST_LIMIT = (
+ARCHIVE_CAVEAT = (
     "This shows that the ballots in the archive are valid and counted correctly. It cannot show who was entitled "
     "to vote, or that the archive is complete. To detect omissions, each voter should look for their own ballot in it."
 )
-ENTITLED = "It cannot show who was entitled to vote."
+ELIGIBILITY_CAVEAT = "It cannot show who was entitled to vote."
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -153,4 +153,4 @@ def _show(options: argparse.Namespace, audited: AuditResult) -> None:
         console.print("  There is no result yet: the trustees have not decrypted the sum.")
     if options.election is not None:
         console.print(f"[green]✓[/] The chain has these ballots of election {options.election}, and no others")
-    console.print(f"  {HONEST_LIMIT if options.election is None else ENTITLED}")
+    console.print(f"  {ARCHIVE_CAVEAT if options.election is None else ELIGIBILITY_CAVEAT}")

@@ -16,7 +16,7 @@ from light.receipt import InvalidReceipt, LogHead, Receipt
 from light.receipt_check import Step
 from psephos.trust import add_trust_options, parse_hash, parse_proof, read_document, trusted_domain, trusted_overrides
 
-HONEST_LIMIT = (
+COLLUSION_CAVEAT = (
     "One risk remains: a quorum of former validators could collude to forge later blocks. "
     "To rule that out, use --checkpoint to name a block that you know from another source."
 )
@@ -71,7 +71,7 @@ def run(options: argparse.Namespace) -> int:
     if isinstance(found, Receipt) and found.record is None:
         console.print("The receipt does not include the record: it proves that the record exists, but not its content.")
     if checkpoint is None and not isinstance(found, TreeProof):
-        console.print(HONEST_LIMIT)
+        console.print(COLLUSION_CAVEAT)
     return 0
 
 
