@@ -282,9 +282,9 @@ class Agreement:
             return False
         proposer = self.committee.proposer(self.round)
         if self._now.proposal is None and proposer != self._signer.address:
-            if self.round == 0 and not self._peers.is_dead(proposer):
+            if self.round == 0 and not self._peers.is_unresponsive(proposer):
                 self._peers.note_proposal(now_ms - self._now.timer_ms)
-            self._peers.miss_turn(proposer)
+            self._peers.note_missed_turn(proposer)
         self._change_round(self.round + 1, now_ms, out)
         return True
 
@@ -420,7 +420,7 @@ class Agreement:
             if proposer == self._signer.address:
                 if self._spent_round == self.round:
                     return 0
-            elif self._peers.is_dead(proposer) or self._pool.reached.get(proposer, -1) > self.round:
+            elif self._peers.is_unresponsive(proposer) or self._pool.reached.get(proposer, -1) > self.round:
                 return self._policy.dead_proposer_timeout_ms
             elif self.round == 0:
                 return self._peers.patience_ms

@@ -195,7 +195,7 @@ class Engine:
             if not self._is_own(message):
                 return
         elif sender in self._head.validators:
-            self._peers.hear(message, sender, now_ms)
+            self._peers.note_message(message, sender, now_ms)
         elif not self._peers.is_connected(sender):
             return
         if statement.height < self.height:
@@ -268,11 +268,11 @@ class Engine:
         validator echoes the statement. The only exception is n = 3, where the groups need not overlap.
         """
         others = [each for each in self._head.validators if each != self._signer.address]
-        heard_count = self._peers.count_heard(others)
-        if heard_count < len(others) and self._patient_until_ms is not None and now_ms < self._patient_until_ms:
+        reported_count = self._peers.count_reported_heads(others)
+        if reported_count < len(others) and self._patient_until_ms is not None and now_ms < self._patient_until_ms:
             return
         self._patient_until_ms = None
-        if heard_count >= self._agreement.committee.quorum - 1:
+        if reported_count >= self._agreement.committee.quorum - 1:
             self._signer.heard_out = self._head.validators
             self._agreement.resume(out)
 
@@ -305,7 +305,7 @@ class Engine:
             return
         others = [each for each in head.validators if each != guard.address]
         if head.header.number == 0:
-            if guard.height == 0 and not self._signed_before and self._peers.are_new(others):
+            if guard.height == 0 and not self._signed_before and self._peers.all_started_at_genesis(others):
                 guard.note_floor(0, asked)
             return
         highest = self._peers.quorum_head(others, self._agreement.committee.quorum)

@@ -6,7 +6,7 @@ from typing import Any
 from node.consensus.events import Policy
 from node.consensus.messages import Message
 
-PATIENCE = 4  # wait for round 0's PROPOSAL this many times as long as recent proposals took to arrive
+PATIENCE_FACTOR = 4  # wait for round 0's PROPOSAL this many times as long as recent proposals took to arrive
 TRACKED_MAX = 4096  # the maximum number of addresses to track; further addresses are ignored
 
 
@@ -19,16 +19,16 @@ class PeerTable:
         self._connected: dict[bytes, None] = {}
         self._missed: dict[bytes, None] = {}  # validators that missed their turn to propose, and have been silent since
         self._latest: dict[bytes, Message] = {}  # each validator's newest statement, without attachments
-        self._told: dict[bytes, tuple[int, int]] = {}  # per peer: height and time (ms) of the last block sent
+        self._last_block_sent: dict[bytes, tuple[int, int]] = {}  # per peer: height and time (ms)
         self._behind: dict[bytes, int] = {}  # the highest future height that each peer has mentioned
-        self._began_new: dict[bytes, None] = {}  # peers that reported head 0 before any statement of theirs arrived
+        self._started_at_genesis: dict[bytes, None] = {}  # peers that reported head 0 before they sent any statement
         self.heard_ms: dict[bytes, int] = {}
         self.heads: dict[bytes, int] = {}
 
     def connect(self, address: bytes) -> None:
         if len(self._connected) < TRACKED_MAX:
             self._connected[address] = None
-        self._told.pop(address, None)
+        self._last_block_sent.pop(address, None)
 
     def disconnect(self, address: bytes) -> None:
         self._connected.pop(address, None)
@@ -36,7 +36,7 @@ class PeerTable:
     def is_connected(self, address: bytes) -> bool:
         return address in self._connected
 
-    def hear(self, message: Message, sender: bytes, now_ms: int) -> None:
+    def note_message(self, message: Message, sender: bytes, now_ms: int) -> None:
         """Note an authentic message from a validator."""
         self.note_alive(sender, now_ms)
         held = self._latest.get(sender)
@@ -57,25 +57,25 @@ class PeerTable:
         """
         return self._latest.get(address)
 
-    def miss_turn(self, address: bytes) -> None:
+    def note_missed_turn(self, address: bytes) -> None:
         self._missed[address] = None
 
     def note_proposal(self, after_ms: int) -> None:
         """Update `patience_ms` after waiting `after_ms` for round 0's PROPOSAL. It rises at once but falls slowly."""
-        patience_ms = max(PATIENCE * after_ms, self.patience_ms * 7 // 8, self._policy.patience_min_ms)
+        patience_ms = max(PATIENCE_FACTOR * after_ms, self.patience_ms * 7 // 8, self._policy.patience_min_ms)
         self.patience_ms = min(patience_ms, self._policy.round_timeout_ms)
 
-    def is_dead(self, address: bytes) -> bool:
-        """Whether a proposer seems dead: it is disconnected, or has sent nothing after missing its turn."""
+    def is_unresponsive(self, address: bytes) -> bool:
+        """Whether a proposer is disconnected, or has sent nothing after missing its turn."""
         return address not in self._connected or address in self._missed
 
     def report_head(self, peer: bytes, height: int) -> None:
         if peer not in self.heads and height == 0 and peer not in self._latest:
-            self._began_new[peer] = None
+            self._started_at_genesis[peer] = None
         if peer in self.heads or len(self.heads) < TRACKED_MAX:
             self.heads[peer] = height
 
-    def count_heard(self, others: Sequence[bytes]) -> int:
+    def count_reported_heads(self, others: Sequence[bytes]) -> int:
         """Count the validators in `others` that have reported the height of their chain.
 
         Before a peer reports its height, it sends back the newest statement that it has seen from this node. So each
@@ -83,9 +83,9 @@ class PeerTable:
         """
         return sum(other in self.heads for other in others)
 
-    def are_new(self, others: Sequence[bytes]) -> bool:
+    def all_started_at_genesis(self, others: Sequence[bytes]) -> bool:
         """Whether each of `others` first reported head 0, before we saw any statement from it. False if empty."""
-        return bool(others) and all(other in self._began_new for other in others)
+        return bool(others) and all(other in self._started_at_genesis for other in others)
 
     def quorum_head(self, others: Sequence[bytes], needed: int) -> int | None:
         """The highest head that `others` have reported; None until at least `needed` of them have done so."""
@@ -104,10 +104,10 @@ class PeerTable:
 
         A higher block than the last one sent is always allowed. Other blocks are limited to one per `interval_ms`.
         """
-        told_height, told_ms = self._told.get(peer, (-1, now_ms - interval_ms))
-        if height <= told_height and now_ms - told_ms < interval_ms:
+        sent_height, sent_ms = self._last_block_sent.get(peer, (-1, now_ms - interval_ms))
+        if height <= sent_height and now_ms - sent_ms < interval_ms:
             return False
-        self._told[peer] = (height, now_ms)
+        self._last_block_sent[peer] = (height, now_ms)
         return True
 
     def retain(self, validators: Sequence[bytes]) -> None:
@@ -115,9 +115,9 @@ class PeerTable:
         tables: tuple[dict[bytes, Any], ...] = (
             self._missed,
             self._latest,
-            self._told,
+            self._last_block_sent,
             self._behind,
-            self._began_new,
+            self._started_at_genesis,
             self.heard_ms,
             self.heads,
         )
