@@ -58,12 +58,12 @@ VALUES = st.recursive(
 
 
 @pytest.mark.parametrize("bits", NUMBERS)
-def test_numbers_of_the_rfc(bits: str) -> None:
+def test_numbers_are_formatted_as_in_the_rfc(bits: str) -> None:
     (value,) = struct.unpack(">d", bytes.fromhex(bits))
     assert number_text(value) == NUMBERS[bits]
 
 
-def test_the_sample_of_the_rfc() -> None:
+def test_rfc_sample_gives_its_canonical_form() -> None:
     assert leaf_of(json.loads(SAMPLE)).decode() == SAMPLE_CANONICAL
 
 
@@ -72,7 +72,7 @@ def test_names_are_sorted_by_utf_16() -> None:
     assert list(json.loads(found)) == SORTED_NAMES
 
 
-def test_leaves_of_json_values() -> None:
+def test_json_values_give_canonical_leaves() -> None:
     assert leaf_of("ä\n") == "ä\n".encode()
     assert leaf_of({"b": [1, 2.5, None, True], "a": "ä"}) == '{"a":"ä","b":[1,2.5,null,true]}'.encode()
     assert leaf_of(12) == b"12" == leaf_of("12") == leaf_of(12.0)
@@ -81,12 +81,12 @@ def test_leaves_of_json_values() -> None:
 
 
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), {1, 2}, "\ud800", ["\ud800"], {"\ud800": 1}, {1: 2}])
-def test_what_is_no_json_is_no_leaf(value: object) -> None:
+def test_non_json_values_are_refused(value: object) -> None:
     with pytest.raises(ValueError, match=r"leaf|JSON"):
         leaf_of(value)
 
 
-def test_nesting_without_end_is_an_error() -> None:
+def test_too_deep_nesting_is_refused() -> None:
     nested: list[object] = []
     nested.append(nested)
     with pytest.raises(ValueError, match="nested too deep"):
@@ -96,7 +96,7 @@ def test_nesting_without_end_is_an_error() -> None:
 @given(st.integers(SAFE_INTEGER_MAX + 1))
 @example(SAFE_INTEGER_MAX + 1)
 @example(123456789012345678901)
-def test_whole_numbers_that_programs_round_are_refused(number: int) -> None:
+def test_unsafe_integers_are_refused(number: int) -> None:
     for value in (number, -number, [number], {"serial": number}):
         with pytest.raises(ValueError, match="write its digits as a string"):
             leaf_of(value)
@@ -115,7 +115,7 @@ def test_a_number_reads_back_as_itself(value: float) -> None:
 
 
 @given(VALUES)
-def test_a_leaf_reads_back_and_is_the_older_one_where_both_rules_agree(value: object) -> None:
+def test_leaf_parses_back_and_equals_the_older_form_when_ascii(value: object) -> None:
     if not isinstance(value, str):
         leaf = leaf_of(value)
         assert json.loads(leaf) == value
@@ -124,7 +124,7 @@ def test_a_leaf_reads_back_and_is_the_older_one_where_both_rules_agree(value: ob
             assert leaf == older_leaf_of(value)
 
 
-def test_the_older_form() -> None:
+def test_older_leaf_form_keeps_floats_and_large_integers_as_written() -> None:
     assert older_leaf_of({"b": 5.0, "a": 123456789012345678901}) == b'{"a":123456789012345678901,"b":5.0}'
     assert older_leaf_of("5.0") == b"5.0"
     for value in (float("nan"), {1, 2}, "\ud800"):

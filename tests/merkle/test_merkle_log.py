@@ -73,13 +73,13 @@ def reader(stored: dict[tuple[int, int], bytes]) -> log.GetNode:
     return lambda level, index: stored[level, index]
 
 
-def test_published_roots() -> None:
+def test_roots_match_the_published_vectors() -> None:
     hashes = [log.leaf_hash(leaf) for leaf in KNOWN_LEAVES]
     for size, expected in enumerate(KNOWN_ROOTS):
         assert log.root(hashes[:size]).hex() == expected
 
 
-def test_published_inclusion_proof() -> None:
+def test_published_inclusion_proof_verifies() -> None:
     proof = [
         "96a296d224f285c67bee93c30f8a309157f0daa35dc5b87e410b78630a09cfc7",
         "5f083f0a1a33ca076a95279832580db3e0ef4584bdff1f54c8a360f50de3031e",
@@ -106,7 +106,7 @@ def test_append_agrees_with_the_definition_at_every_size(stored: dict[tuple[int,
 
 
 @given(st.lists(st.integers(0, 70), max_size=6))
-def test_extend_is_many_appends(counts: list[int]) -> None:
+def test_extend_equals_repeated_append(counts: list[int]) -> None:
     one_by_one, at_once = log.Frontier(), log.Frontier()
     start = 0
     for count in counts:
@@ -142,7 +142,7 @@ def test_a_malformed_frontier_is_refused(data: bytes) -> None:
         log.Frontier.decode(data)
 
 
-def test_all_proofs_of_all_small_sizes(stored: dict[tuple[int, int], bytes]) -> None:
+def test_all_proofs_verify_for_all_small_sizes(stored: dict[tuple[int, int], bytes]) -> None:
     get_node = reader(stored)
     for size in range(1, 66):
         root = known_root(size)
@@ -257,14 +257,14 @@ def test_proofs_in_huge_logs_read_few_nodes(data: st.DataObject) -> None:
 
 
 @pytest.mark.parametrize(("index", "size"), [(0, 0), (5, 5), (-1, 5), (7, 5)])
-def test_no_inclusion_proof_outside_the_log(index: int, size: int) -> None:
+def test_inclusion_proof_for_an_index_outside_the_log_is_refused(index: int, size: int) -> None:
     with pytest.raises(ValueError, match="has no leaf"):
         log.inclusion_proof(index, size, lambda level, at: LEAVES[0])
     with pytest.raises(InvalidProof, match="has no leaf"):
         log.root_from_inclusion_proof(index=index, size=size, leaf_hash=LEAVES[0], proof=[])
 
 
-def test_no_consistency_proof_backwards() -> None:
+def test_consistency_proof_to_a_smaller_size_is_refused() -> None:
     with pytest.raises(ValueError, match="must be between 0 and the new size"):
         log.consistency_proof(6, 5, lambda level, at: LEAVES[0])
 
@@ -276,7 +276,7 @@ def test_a_repeated_last_leaf_changes_the_root() -> None:
         assert log.root(LEAVES[:size]) != log.root(LEAVES[:size] + LEAVES[size - size % 4 : size])
 
 
-def test_an_interior_node_is_no_leaf() -> None:
+def test_interior_node_is_not_accepted_as_a_leaf() -> None:
     """Second preimage attack: an interior node must not be accepted as a leaf of a smaller log."""
     left, right = LEAVES[:2]
     forged = log.leaf_hash(left + right)
@@ -284,7 +284,7 @@ def test_an_interior_node_is_no_leaf() -> None:
         log.verify_inclusion(index=0, size=2, leaf_hash=forged, proof=[log.node_hash(*LEAVES[2:4])], root=known_root(4))
 
 
-def test_hashes_cannot_trade_bytes_with_their_neighbours(stored: dict[tuple[int, int], bytes]) -> None:
+def test_proof_hashes_of_the_wrong_length_are_refused(stored: dict[tuple[int, int], bytes]) -> None:
     """Moving a byte from one hash to its sibling leaves their concatenation unchanged. Only a length check finds it."""
     proof = log.inclusion_proof(0, 5, reader(stored))
     moved = [proof[0][1:], *proof[1:]]

@@ -103,7 +103,7 @@ def oracle_root(content: dict[bytes, bytes]) -> bytes:
         (MIDDLE_LEAF, "cb65032e2f76c48b82b5c24b3db8f670ce73982869d38cd39a624f23d62a9e89"),
     ],
 )
-def test_published_tries(steps: list[tuple[str, str | None]], root: str) -> None:
+def test_trie_roots_match_the_published_vectors(steps: list[tuple[str, str | None]], root: str) -> None:
     stored: dict[bytes, bytes] = {}
     one_by_one = patricia.EMPTY_ROOT
     for key, value in steps:
@@ -114,7 +114,7 @@ def test_published_tries(steps: list[tuple[str, str | None]], root: str) -> None
     assert patricia.update(nothing, patricia.EMPTY_ROOT, last)[0].hex() == root
 
 
-def test_the_empty_trie() -> None:
+def test_empty_trie_has_the_known_root_and_no_keys() -> None:
     assert patricia.EMPTY_ROOT.hex() == "56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421"
     assert patricia.ordered_root([]) == patricia.EMPTY_ROOT
     assert patricia.get(nothing, patricia.EMPTY_ROOT, b"key") is None
@@ -131,18 +131,18 @@ def test_ordered_root_agrees_with_the_library(count: int) -> None:
 
 
 @given(st.lists(values | st.sampled_from([b"x" * size for size in (28, 29, 31, 32, 55, 56, 253, 254)]), max_size=70))
-def test_ordered_root_of_values_of_any_length(listed: list[bytes]) -> None:
+def test_ordered_root_handles_values_of_any_length(listed: list[bytes]) -> None:
     content = {rlp.encode(rlp.encode_int(index)): value for index, value in enumerate(listed)}
     assert patricia.ordered_root(listed) == patricia.update(nothing, patricia.EMPTY_ROOT, content)[0]
 
 
-def test_ordered_root_beyond_two_bytes() -> None:
+def test_ordered_root_handles_indexes_longer_than_two_bytes() -> None:
     listed = [index.to_bytes(3, "big") for index in range(65_536 + 33)]
     content = {rlp.encode(rlp.encode_int(index)): value for index, value in enumerate(listed)}
     assert patricia.ordered_root(listed) == patricia.update(nothing, patricia.EMPTY_ROOT, content)[0]
 
 
-def test_ordered_root_refuses_what_no_trie_holds() -> None:
+def test_ordered_root_refuses_empty_values() -> None:
     with pytest.raises(ValueError, match=r"value 1 .* empty"):
         patricia.ordered_root([b"a", b""])
 
@@ -166,7 +166,9 @@ def reachable(stored: dict[bytes, bytes], root: bytes) -> set[bytes]:
 
 @settings(max_examples=200)
 @given(st.lists(changes, min_size=1, max_size=6), st.lists(keys, max_size=4))
-def test_batched_updates_reads_and_proofs(batches: list[dict[bytes, bytes]], absent: list[bytes]) -> None:
+def test_batched_updates_reads_and_proofs_agree_with_the_model(
+    batches: list[dict[bytes, bytes]], absent: list[bytes]
+) -> None:
     stored: dict[bytes, bytes] = {}
     model: dict[bytes, bytes] = {}
     root = patricia.EMPTY_ROOT
@@ -187,7 +189,9 @@ def test_batched_updates_reads_and_proofs(batches: list[dict[bytes, bytes]], abs
     st.dictionaries(st.lists(st.sampled_from([0x00, 0x01]), min_size=3, max_size=3).map(bytes), values, min_size=1),
     st.dictionaries(st.lists(st.sampled_from([0x00, 0x01, 0x10]), min_size=3, max_size=3).map(bytes), values),
 )
-def test_extensions_that_a_batch_splits(before: dict[bytes, bytes], batch: dict[bytes, bytes]) -> None:
+def test_batch_that_splits_an_extension_gives_the_right_root(
+    before: dict[bytes, bytes], batch: dict[bytes, bytes]
+) -> None:
     root, stored = patricia.update(nothing, patricia.EMPTY_ROOT, before)
     assert patricia.update(stored.get, root, batch)[0] == oracle_root(before | batch)
 
@@ -202,7 +206,7 @@ def test_old_roots_stay_readable(data: st.DataObject) -> None:
 
 
 @given(st.data())
-def test_a_mutated_proof_shows_nothing(data: st.DataObject) -> None:
+def test_mutated_proof_is_refused(data: st.DataObject) -> None:
     content = data.draw(st.dictionaries(keys, values, min_size=1, max_size=20))
     root, stored = patricia.update(nothing, patricia.EMPTY_ROOT, content)
     key = data.draw(st.sampled_from(sorted(content)) | keys)
@@ -281,5 +285,5 @@ def test_a_missing_node_is_named() -> None:
         patricia.update(stored.get, root, {key: b"other"})
 
 
-def test_no_change_needs_no_node() -> None:
+def test_empty_update_reads_no_nodes() -> None:
     assert patricia.update(nothing, bytes(32), {}) == (bytes(32), {})

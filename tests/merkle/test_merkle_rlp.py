@@ -30,13 +30,13 @@ items = st.recursive(
         (b"\x80", "8180"),
     ],
 )
-def test_published_examples(item: Any, encoded: str) -> None:
+def test_encoding_matches_the_published_examples(item: Any, encoded: str) -> None:
     assert rlp.encode(item).hex() == encoded
     assert rlp.decode(bytes.fromhex(encoded)) == item
 
 
 @given(items)
-def test_agrees_with_the_library(item: Any) -> None:
+def test_rlp_agrees_with_the_library(item: Any) -> None:
     encoded = rlp.encode(item)
     assert encoded == oracle.encode(item)
     assert rlp.decode(encoded) == item
@@ -71,7 +71,7 @@ def test_arbitrary_bytes_decode_as_in_the_library_or_not_at_all(data: bytes) -> 
 
 
 @given(st.integers(0, (1 << 256) - 1))
-def test_integers(value: int) -> None:
+def test_integer_encoding_agrees_with_the_library(value: int) -> None:
     encoded = rlp.encode_int(value)
     assert encoded == oracle.sedes.big_endian_int.serialize(value)
     assert rlp.decode_int(encoded) == value
@@ -81,7 +81,7 @@ def test_integers(value: int) -> None:
     ("item", "reason"),
     [(b"\x00", "leading zero"), (b"\x00\x01", "leading zero"), ([], "list"), (b"\x01" + bytes(32), "256 bits")],
 )
-def test_what_is_no_integer(item: Any, reason: str) -> None:
+def test_malformed_integers_are_refused(item: Any, reason: str) -> None:
     with pytest.raises(rlp.RlpError, match=reason):
         rlp.decode_int(item)
 

@@ -85,7 +85,7 @@ ORACLES: dict[str, Callable[[list[str]], str]] = {
 
 
 @pytest.mark.parametrize("name", trees.ALGORITHMS)
-def test_roots_and_proofs_of_all_small_sizes(name: str) -> None:
+def test_roots_and_proofs_are_correct_for_all_small_sizes(name: str) -> None:
     how = trees.algorithm(name)
     for size in range(1, 40):
         leaves = [f"product {number}" for number in range(size)]
@@ -110,7 +110,7 @@ def test_roots_and_proofs_of_all_small_sizes(name: str) -> None:
 
 
 @given(st.integers(1, 300), st.data())
-def test_steps_are_those_of_the_log(size: int, data: st.DataObject) -> None:
+def test_proof_steps_match_the_inclusion_proofs_of_the_log(size: int, data: st.DataObject) -> None:
     index = data.draw(st.integers(0, size - 1))
     hashes = [log.leaf_hash(number.to_bytes(2, "big")) for number in range(size)]
     steps = trees.prove(SAFE, hashes, index)
@@ -136,7 +136,7 @@ def test_all_proofs_cost_little_more_than_the_tree() -> None:
     assert len(hashed) < 1_000
 
 
-def test_unsafe_ones_say_so() -> None:
+def test_only_the_rfc_6962_algorithm_is_marked_safe() -> None:
     assert [how.name for how in trees.ALGORITHMS.values() if how.safe] == [trees.RFC6962]
     assert "CVE-2012-2459" in (PIPE.weakness or "")
     with pytest.raises(ValueError, match="expected one of rfc6962-sha256"):
@@ -145,7 +145,7 @@ def test_unsafe_ones_say_so() -> None:
         trees.root(SAFE, [])
 
 
-def test_cve_2012_2459_repeated_ends() -> None:
+def test_cve_2012_2459_affects_only_trees_that_repeat_the_last_node() -> None:
     """Two batches have the same root in the tree that repeats its last node, and in no other tree."""
     three, four = (["a", "b", "c"], ["a", "b", "c", "c"])
     for how in trees.ALGORITHMS.values():
@@ -153,7 +153,7 @@ def test_cve_2012_2459_repeated_ends() -> None:
         assert (roots[0] == roots[1]) == (how.lone == "repeated")
 
 
-def test_the_copy_of_a_repeated_leaf_is_no_leaf() -> None:
+def test_proof_for_the_copy_of_a_repeated_leaf_is_refused() -> None:
     """The copy's path leads to the root, too: only the size of the batch shows that it is a copy."""
     for name in (trees.HEX_PIPE, trees.DOUBLED_LAST, trees.BITCOIN):
         how = trees.algorithm(name)
@@ -167,7 +167,7 @@ def test_the_copy_of_a_repeated_leaf_is_no_leaf() -> None:
 
 @pytest.mark.parametrize("name", trees.ALGORITHMS)
 @pytest.mark.parametrize("size", [*range(1, 18), 33])
-def test_a_proof_says_which_leaf_it_is_of(name: str, size: int) -> None:
+def test_proof_steps_determine_the_leaf_index(name: str, size: int) -> None:
     """A proof's left/right steps identify one leaf. Paths to interior nodes or past the last leaf are refused."""
     how = trees.algorithm(name)
     hashes = [how.leaf_hash(number.to_bytes()) for number in range(size)]
@@ -183,7 +183,7 @@ def test_a_proof_says_which_leaf_it_is_of(name: str, size: int) -> None:
                     trees.leaf_index(how, steps, size)
 
 
-def test_a_block_of_bitcoin() -> None:
+def test_bitcoin_algorithm_gives_the_root_of_block_100000() -> None:
     """Block 100,000; Bitcoin shows hashes with their bytes reversed."""
     shown = (
         "8c14f0db3df150123e6f3dbbf30f8b955a8249b62ac1d1ff16284aefa3d06d87",
@@ -195,7 +195,7 @@ def test_a_block_of_bitcoin() -> None:
     assert root[::-1].hex() == "f3e94742aca4b5ef85488dc37c06c3282295ffec960994b2c0d5ac2a25a95766"
 
 
-def test_an_interior_node_passed_off_as_a_leaf() -> None:
+def test_only_unsafe_algorithms_accept_interior_nodes_as_leaves() -> None:
     """Second preimage attack: with an unsafe algorithm, interior nodes can be reused as leaves to get the same root."""
     leaves = [b"a", b"b", b"c", b"d"]
     forged: dict[str, list[bytes]] = {}
@@ -210,7 +210,7 @@ def test_an_interior_node_passed_off_as_a_leaf() -> None:
         assert (again == trees.root(how, hashes)) == (not how.safe)
 
 
-def test_proofs_of_another_form_are_refused() -> None:
+def test_malformed_proofs_are_refused() -> None:
     for steps in ([trees.ProofStep(b"short", "left")], [trees.ProofStep(bytes(32), "left")] * 65):
         with pytest.raises(InvalidProof):
             trees.root_of_proof(SAFE, bytes(32), steps)
