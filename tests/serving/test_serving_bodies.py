@@ -30,18 +30,18 @@ PACKED = st.sampled_from(WAYS)
 
 
 @given(BODIES, PACKED)
-def test_a_packed_body_is_what_was_packed(body: bytes, how: tuple[str, Pack]) -> None:
+def test_compressed_body_round_trips(body: bytes, how: tuple[str, Pack]) -> None:
     assert unpack(how[1](body), f"identity, {how[0]}", MAX) == body
 
 
 @given(BODIES)
-def test_deflate_is_read_without_its_frame_and_gzip_in_parts(body: bytes) -> None:
+def test_raw_deflate_and_multi_member_gzip_are_decoded(body: bytes) -> None:
     assert unpack(raw_deflate(body), "deflate", MAX) == body
     assert unpack(gzip.compress(body[:99]) + gzip.compress(body[99:]), "gzip", MAX) == body
 
 
 @given(st.binary(min_size=1), PACKED, st.data())
-def test_a_body_that_was_cut_is_refused(body: bytes, how: tuple[str, Pack], data: st.DataObject) -> None:
+def test_truncated_body_is_refused(body: bytes, how: tuple[str, Pack], data: st.DataObject) -> None:
     packed = how[1](body)
     cut = packed[: data.draw(st.integers(1, len(packed) - 1))]
     with pytest.raises(BodyRefused) as refused:
@@ -50,13 +50,13 @@ def test_a_body_that_was_cut_is_refused(body: bytes, how: tuple[str, Pack], data
 
 
 @given(st.binary(min_size=1), st.sampled_from(["gzip", "deflate"]))
-def test_no_bytes_make_unpacking_fail(raw: bytes, coding: str) -> None:
+def test_arbitrary_bytes_never_crash_decompression(raw: bytes, coding: str) -> None:
     with contextlib.suppress(BodyRefused):
         assert len(unpack(raw, coding, MAX)) <= MAX
 
 
 @pytest.mark.parametrize("coding", ["br", "zstd", "compress", "gzip, gzip", "\udcff"])
-def test_an_unknown_coding_is_refused_with_those_that_are_read(coding: str) -> None:
+def test_unknown_encoding_is_refused_with_a_list_of_supported_ones(coding: str) -> None:
     with pytest.raises(BodyRefused) as refused:
         unpack(b"x", coding, MAX)
     assert (refused.value.status, refused.value.headers) == (415, {"Accept-Encoding": "gzip, deflate"})
@@ -70,7 +70,7 @@ def test_a_small_body_cannot_unpack_to_a_large_one() -> None:
         assert refused.value.status == 413
 
 
-async def test_strangers_fill_no_log_with_what_is_no_http(capfd: pytest.CaptureFixture[str]) -> None:
+async def test_invalid_http_logs_no_traceback(capfd: pytest.CaptureFixture[str]) -> None:
     async def fail(request: web.Request) -> web.Response:
         raise RuntimeError((await read_body(request, 5)).decode())
 

@@ -23,7 +23,9 @@ class Wire(asyncio.Transport):
 
 
 @pytest.mark.parametrize(("connections_max", "per_address_max", "addresses"), [(3, 3, 10), (8, 3, 1)])
-def test_many_at_once_stay_within_the_bounds(connections_max: int, per_address_max: int, addresses: int) -> None:
+def test_burst_of_connections_stays_within_the_limits(
+    connections_max: int, per_address_max: int, addresses: int
+) -> None:
     guard = ConnectionGuard(connections_max=connections_max, per_address_max=per_address_max, sender_s=9, idle_s=9)
     make = guard.factory(asyncio.Protocol)
     opened: list[tuple[GuardedConnection, Wire]] = []
@@ -37,7 +39,7 @@ def test_many_at_once_stay_within_the_bounds(connections_max: int, per_address_m
     assert [wire.aborted for _, wire in opened] == [1] * 7 + [0] * 3
 
 
-def test_who_has_most_connections_makes_room() -> None:
+def test_address_with_most_connections_is_evicted_first() -> None:
     """A gateway's idle connection stays, however many connections another address opens later."""
     guard = ConnectionGuard(connections_max=5, sender_s=9, idle_s=9)
     make = guard.factory(asyncio.Protocol)
@@ -50,7 +52,7 @@ def test_who_has_most_connections_makes_room() -> None:
     assert [wire.aborted for _, wire in opened] == [0, *[1] * 5, *[0] * 3, 0]
 
 
-def test_who_sends_most_is_ended_where_all_send_too_much() -> None:
+def test_largest_sender_is_disconnected_when_memory_is_full() -> None:
     """If unfinished requests together exceed the memory limit, the connection that has sent the most is closed."""
     guard = ConnectionGuard(connections_max=9, sender_s=9, idle_s=9, bytes_max=100)
     make = guard.factory(DiscardingProtocol)
@@ -72,7 +74,7 @@ def test_who_sends_most_is_ended_where_all_send_too_much() -> None:
     assert (guard.received_bytes, len(guard)) == (0, 0)
 
 
-async def test_of_too_many_unread_answers_the_largest_go() -> None:
+async def test_largest_unread_answers_are_dropped_when_memory_is_full() -> None:
     """Unread answers need a memory limit: each can be megabytes long, and a caller can request hundreds."""
     answered = list[asyncio.WriteTransport]()
 

@@ -27,7 +27,9 @@ def frames(draw: st.DrawFn) -> list[tuple[bytes, bool, bool]]:
 
 
 @given(frames(), st.data())
-def test_cut_anywhere(sent: list[tuple[bytes, bool, bool]], data: st.DataObject) -> None:
+def test_message_boundaries_are_found_wherever_the_stream_is_split(
+    sent: list[tuple[bytes, bool, bool]], data: st.DataObject
+) -> None:
     stream = b"".join(raw for raw, _, _ in sent)
     cuts = sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=8)))
     followed = Frames()

@@ -28,7 +28,7 @@ PLAIN = ("gateway", "Blockchain-Service:8003", "my_app:80", "gateway.")
         ("", ""),
     ],
 )
-def test_the_name_in_a_host_header(header: str, host: str) -> None:
+def test_host_name_is_extracted_from_the_header(header: str, host: str) -> None:
     assert host_of(header) == host
 
 
@@ -43,7 +43,7 @@ def test_addresses_and_listed_names_are_answered_and_no_others(plain: bool) -> N
     assert all(anybody.allow(header) for header in (*OURS, *STRANGE, *PLAIN))
 
 
-def test_many_headers_are_answered_alike_and_few_are_remembered() -> None:
+def test_host_cache_is_bounded_and_does_not_change_the_result() -> None:
     hosts = Hosts(["a.example"])
     for _ in range(2):
         assert all(hosts.allow(f"10.0.0.1:{port}") for port in range(1, 10 * KNOWN_MAX))

@@ -54,12 +54,12 @@ def quick_keystore() -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("kdf", sorted(VECTORS))
-def test_the_vectors_of_the_format(kdf: str) -> None:
+def test_keystore_test_vectors_decrypt(kdf: str) -> None:
     document = {"crypto": VECTORS[kdf] | {"cipher": "aes-128-ctr", "kdf": kdf}, "id": "x", "version": 3}
     assert open_keystore(json.dumps(document).encode(), b"testpassword").secret == SECRET
 
 
-def test_eth_account_writes_what_we_read(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_keystore_written_by_eth_account_is_readable(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path, password = private(tmp_path / "key", json.dumps(quick_keystore())), private(tmp_path / "pw", PASSWORD + b"\n")
     with caplog.at_level(logging.INFO):
         assert load_key(path, password).secret == SECRET
@@ -68,7 +68,7 @@ def test_eth_account_writes_what_we_read(tmp_path: Path, caplog: pytest.LogCaptu
     assert PASSWORD.decode() not in caplog.text
 
 
-def test_eth_account_reads_what_we_write(tmp_path: Path) -> None:
+def test_eth_account_reads_our_keystore(tmp_path: Path) -> None:
     key = create_key(tmp_path / "node.key", PASSWORD)
     text = (tmp_path / "node.key").read_text()
     assert (tmp_path / "node.key").stat().st_mode & 0o777 == 0o600
@@ -85,7 +85,7 @@ def test_a_line_of_hex_needs_no_password(tmp_path: Path) -> None:
     assert key_text(key) == f"0x{key.secret.hex()}\n"
 
 
-def test_a_key_is_not_replaced(tmp_path: Path) -> None:
+def test_existing_key_is_not_overwritten(tmp_path: Path) -> None:
     key = create_key(tmp_path / "node.key")
     with pytest.raises(FileExistsError):
         store_key(tmp_path / "node.key", key, PASSWORD)
@@ -158,7 +158,7 @@ def test_a_bad_keystore_is_refused(document: object, expected: str) -> None:
 
 
 @pytest.mark.parametrize("content", [b"{", b"{" * 100_000, b'{"version": 3, "x": "' + b"y" * 70_000 + b'"}', b"{\xff}"])
-def test_what_is_no_keystore_is_refused(content: bytes) -> None:
+def test_keystore_that_is_not_a_json_object_is_refused(content: bytes) -> None:
     with pytest.raises(KeystoreError, match="not a JSON object"):
         open_keystore(content, PASSWORD)
 

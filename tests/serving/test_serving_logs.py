@@ -29,7 +29,7 @@ def record(message: str, *arguments: object, **extra: object) -> logging.LogReco
 
 @given(st.text(max_size=80))
 @example("a\x85b\u2028c\r\n\x1b[2J")
-def test_a_record_is_one_line_whatever_it_says(text: str) -> None:
+def test_log_record_is_always_one_line(text: str) -> None:
     """Peers choose their names, and callers choose paths: neither may forge a log line or move a terminal's cursor."""
     for formatter in (TextFormatter("validator-1"), JsonFormatter("validator-1")):
         line = formatter.format(record("peer %s came", text))
@@ -38,7 +38,7 @@ def test_a_record_is_one_line_whatever_it_says(text: str) -> None:
     assert json.loads(JsonFormatter("v").format(record("peer %s came", text)))["message"] == f"peer {text} came"
 
 
-def test_json_carries_fields_and_the_request() -> None:
+def test_json_log_includes_extra_fields_and_the_request_id() -> None:
     token = REQUEST_ID.set("abc-1")
     try:
         line = JsonFormatter("gateway").format(
@@ -59,7 +59,7 @@ def test_json_carries_fields_and_the_request() -> None:
     assert text.endswith("INFO    gateway level 3 [abc-1]")
 
 
-def test_a_stack_trace_is_inside_the_object_and_behind_the_line() -> None:
+def test_stack_trace_is_a_json_field_or_follows_the_text_line() -> None:
     try:
         raise ValueError("no")
     except ValueError as error:
@@ -75,7 +75,7 @@ def test_a_stack_trace_is_inside_the_object_and_behind_the_line() -> None:
 @pytest.mark.parametrize(
     ("given_", "read"), [("a-b_c.1", "a-b_c.1"), (None, ""), ("a b", ""), ("x" * 65, ""), ("é", "")]
 )
-def test_request_ids_that_cannot_stand_in_a_log_are_none(given_: str | None, read: str) -> None:
+def test_request_ids_unsafe_for_logs_are_ignored(given_: str | None, read: str) -> None:
     assert read_request_id(given_) == read
 
 
@@ -103,7 +103,7 @@ def test_everything_goes_to_standard_error(format_: str, monkeypatch: pytest.Mon
     assert line.startswith("{") == (format_ == "json")
 
 
-def test_new_request_ids_are_all_different_and_can_stand_in_a_log() -> None:
+def test_new_request_ids_are_unique_and_safe_for_logs() -> None:
     made = [new_request_id() for _ in range(3 * REQUEST_IDS_AT_ONCE)]
     assert len(set(made)) == len(made)
     assert all(len(one) == 32 and read_request_id(one) == one for one in made)

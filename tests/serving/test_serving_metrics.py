@@ -22,7 +22,7 @@ HISTOGRAM = Metric("psephos_test_seconds", "histogram", "A histogram.", ("what",
 
 
 @given(st.lists(st.tuples(st.floats(0, 20), st.integers(1, 1000)), max_size=50))
-def test_buckets_count_what_lies_at_or_below_their_bound(values: list[tuple[float, int]]) -> None:
+def test_buckets_count_values_at_or_below_their_bound(values: list[tuple[float, int]]) -> None:
     one = Distribution()
     for value, times in values:
         one.observe(value, times)
@@ -52,7 +52,7 @@ def test_a_page_names_every_metric_and_is_prometheus_text() -> None:
     assert b"process_resident_memory_bytes" in page.text()
 
 
-def test_calls_keep_failures_beside_times() -> None:
+def test_calls_record_durations_and_failures() -> None:
     calls = Calls()
     calls.note("eth_call", 0.01)
     calls.note("eth_call", 0.02, failures=1)
@@ -78,7 +78,7 @@ async def server(tmp_path: Path) -> AsyncIterator[MetricsServer]:
     await one.stop()
 
 
-async def test_the_listener_says_where_it_is_and_answers(server: MetricsServer, tmp_path: Path) -> None:
+async def test_metrics_server_publishes_its_url_and_answers(server: MetricsServer, tmp_path: Path) -> None:
     url = (tmp_path / "metrics.url").read_text().strip()
     assert url == server.url
     async with httpx.AsyncClient(trust_env=False) as client:
@@ -94,7 +94,9 @@ async def test_the_listener_says_where_it_is_and_answers(server: MetricsServer, 
         assert (await client.post(url)).status_code == 405
 
 
-async def test_who_sends_half_a_request_is_let_go(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_client_that_sends_half_a_request_is_disconnected(
+    server: MetricsServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(metrics, "REQUEST_S_MAX", 0.2)
     port = int(server.url.split(":")[2].split("/")[0])
     for begin in (b"GET /metr", b"x" * (metrics.REQUEST_BYTES_MAX + 10)):
@@ -106,7 +108,9 @@ async def test_who_sends_half_a_request_is_let_go(server: MetricsServer, monkeyp
         writer.close()
 
 
-async def test_who_does_not_read_the_answer_is_let_go(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_client_that_does_not_read_the_answer_is_disconnected(
+    server: MetricsServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """If a client does not read its answer, the server discards the unsent data after a timeout."""
     size = 64 << 20  # more than the socket buffers can hold
 
@@ -127,7 +131,7 @@ async def test_who_does_not_read_the_answer_is_let_go(server: MetricsServer, mon
     assert taken < size
 
 
-async def test_only_so_many_may_hold_a_connection(server: MetricsServer) -> None:
+async def test_metrics_connections_are_limited(server: MetricsServer) -> None:
     port = int(server.url.split(":")[2].split("/")[0])
     held = [await asyncio.open_connection("127.0.0.1", port) for _ in range(metrics.CONNECTIONS_MAX)]
     async with asyncio.timeout(5):
@@ -140,9 +144,7 @@ async def test_only_so_many_may_hold_a_connection(server: MetricsServer) -> None
         one.close()
 
 
-async def test_lag_is_seen_when_something_holds_the_loop(
-    server: MetricsServer, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_blocked_event_loop_is_measured_as_lag(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
     def over(text: str) -> float:
         family = next(f for f in text_string_to_metric_families(text) if f.name == "psephos_event_loop_lag_seconds")
         count = {sample.labels.get("le"): sample.value for sample in family.samples if sample.name.endswith("_bucket")}

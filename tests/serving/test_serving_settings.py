@@ -74,7 +74,7 @@ def test_every_path_is_relative_to_the_files_folder(tmp_path: Path, monkeypatch:
     assert found.api_keys[0].file == tmp_path / "x"
 
 
-def test_folders_of_files_that_are_still_to_be_written_are_made(tmp_path: Path) -> None:
+def test_folders_are_created_for_files_to_be_written(tmp_path: Path) -> None:
     make_folders(load(tmp_path, 'name = "a"\nkey = "x/y/key"\n[metrics]\nurl_file = "z/url"\n'))
     assert (tmp_path / "x" / "y").is_dir()
     assert (tmp_path / "z").is_dir()
@@ -83,7 +83,7 @@ def test_folders_of_files_that_are_still_to_be_written_are_made(tmp_path: Path) 
         make_folders(load(tmp_path, 'name = "a"\nkey = "file/below/key"\n'))
 
 
-def test_a_variable_goes_before_the_file_and_leaves_the_rest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_environment_variable_overrides_only_its_own_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PSEPHOS_EXAMPLE_INNER__COUNT", "7")
     monkeypatch.setenv("PSEPHOS_EXAMPLE_PASSWORD", "pw")
     found = load(tmp_path, 'name = "a"\n[inner]\ncount = 2\n[inner.disk]\nfolder = "elsewhere"\n')
@@ -103,12 +103,12 @@ def test_a_variable_goes_before_the_file_and_leaves_the_rest(tmp_path: Path, mon
         ("name = \n", "is not TOML"),
     ],
 )
-def test_mistakes_are_named(tmp_path: Path, text: str, expected: str) -> None:
+def test_configuration_errors_name_the_mistake(tmp_path: Path, text: str, expected: str) -> None:
     with pytest.raises(ConfigError, match=expected):
         load(tmp_path, text)
 
 
-def test_what_stands_in_keys_is_not_repeated_whatever_is_wrong(tmp_path: Path) -> None:
+def test_configuration_errors_never_quote_api_keys(tmp_path: Path) -> None:
     for text in (
         '[[api_keys]]\nsha256 = "s3cret"\n',
         'name = "a"\n[[api_keys]]\ns = "s3cret"\n',
@@ -119,7 +119,7 @@ def test_what_stands_in_keys_is_not_repeated_whatever_is_wrong(tmp_path: Path) -
         assert "s3cret" not in str(refusal.value)
 
 
-def test_a_file_that_cannot_be_read_is_told(tmp_path: Path) -> None:
+def test_unreadable_configuration_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"no configuration file .*none\.toml; 'psephos init' writes one"):
         load_settings(Example, tmp_path / "none.toml")
     with pytest.raises(ConfigError, match=r"cannot read .*: Is a directory"):
@@ -129,7 +129,7 @@ def test_a_file_that_cannot_be_read_is_told(tmp_path: Path) -> None:
         load_settings(Example, tmp_path / "bytes.toml")
 
 
-def test_endpoints_to_listen_at_and_to_dial() -> None:
+def test_bind_and_dial_endpoints_are_parsed() -> None:
     assert parse_bind("[::]:0") == Endpoint("::", 0) == ("::", 0)
     assert parse_endpoint("a_b.c:1") == ("a_b.c", 1)
     with pytest.raises(ValueError, match="from 1 to 65535"):

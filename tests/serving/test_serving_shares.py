@@ -10,7 +10,7 @@ from serving.shares import Budget
 ROUNDING_S = 0.002  # an event loop's timer may end this much too early
 
 
-async def test_long_work_rests_until_its_time_is_earned() -> None:
+async def test_budget_throttles_long_work_to_its_share() -> None:
     budget, began_s = Budget(0.25, saved_s=0.0), time.monotonic()
     for done in range(4):
         async with budget:
@@ -18,7 +18,7 @@ async def test_long_work_rests_until_its_time_is_earned() -> None:
             budget.spend(0.01)
 
 
-async def test_a_little_work_after_a_pause_need_not_wait() -> None:
+async def test_budget_allows_a_burst_after_a_pause() -> None:
     budget = Budget(0.001, saved_s=1.0)
     async with asyncio.timeout(60):
         for _ in range(3):
@@ -26,7 +26,7 @@ async def test_a_little_work_after_a_pause_need_not_wait() -> None:
                 budget.spend(0.3)  # earning 0.3 s would take five minutes, but the saved 1 s covers all three
 
 
-async def test_work_in_a_thread_is_paid_for_though_it_fails() -> None:
+async def test_failed_work_in_a_thread_is_charged_to_the_budget() -> None:
     budget = Budget(1e-9, saved_s=0.0)
     with pytest.raises(ZeroDivisionError):
         await budget.run(lambda: sum(range(10_000)) // 0)
@@ -37,7 +37,7 @@ async def test_work_in_a_thread_is_paid_for_though_it_fails() -> None:
     assert not budget.locked()
 
 
-async def test_who_is_cancelled_while_the_lock_rests_leaves_it_free() -> None:
+async def test_waiter_cancelled_during_a_budget_pause_releases_the_lock() -> None:
     budget = Budget(1e-6, saved_s=0.0)
     async with budget:
         budget.spend(1)
