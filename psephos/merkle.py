@@ -117,7 +117,7 @@ def build(options: argparse.Namespace) -> int:
     note = f"{size} leaves, {how.name}" + (f"; tree in {tree}" if how.safe else f", unsafe: {how.weakness}")
     print(note, file=sys.stderr)
     if how.safe:
-        _warn_of_repeats(tree)
+        _warn_of_duplicates(tree)
     if options.proofs is not None:
         _write_proofs(tree, options.proofs)
     if expected is not None and expected != root:
@@ -155,9 +155,9 @@ def _short(leaf: bytes) -> str:
     return repr(text if len(text) <= SHOWN_CHARS else text[:SHOWN_CHARS] + "…")
 
 
-def _warn_of_repeats(path: Path) -> None:
+def _warn_of_duplicates(path: Path) -> None:
     with TreeFile(path) as tree:
-        count, first = tree.repeats()
+        count, first = tree.count_duplicates()
     if count:
         are = "1 leaf is" if count == 1 else f"{count} leaves are"
         print(f"warning: {are} the same as an earlier leaf; the first duplicate has index {first}", file=sys.stderr)

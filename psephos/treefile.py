@@ -19,7 +19,7 @@ from merkle.trees import RFC6962
 
 FORMAT = "psephos-tree"
 CHUNK = 8_192
-REPEATS_AT_ONCE = 1_000_000  # how many leaves one pass of the search for duplicates keeps in memory
+LEAVES_PER_PASS = 1_000_000  # how many leaves one pass of the search for duplicates keeps in memory
 _COPY_BYTES = 1 << 20
 
 
@@ -106,12 +106,12 @@ class TreeFile:
                 yield data[at : at + HASH_BYTES]
             left -= len(data) // HASH_BYTES
 
-    def repeats(self) -> tuple[int, int | None]:
+    def count_duplicates(self) -> tuple[int, int | None]:
         """Return the number of duplicate leaves, and the index of the first duplicate (None if there is none).
 
-        To limit memory use, the search makes several passes. Each pass compares about REPEATS_AT_ONCE leaves.
+        To limit memory use, the search makes several passes. Each pass compares about LEAVES_PER_PASS leaves.
         """
-        parts = self.size // REPEATS_AT_ONCE + 1
+        parts = self.size // LEAVES_PER_PASS + 1
         count, first = 0, self.size
         for part in range(parts):
             seen: set[bytes] = set()

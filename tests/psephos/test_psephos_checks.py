@@ -262,9 +262,9 @@ class TestMerkle:
         hashes = [log.leaf_hash((number % 90).to_bytes()) for number in range(100)]
         write_tree(tmp_path / "a.tree", hashes)
         for at_once in (1_000, 7):
-            monkeypatch.setattr(treefile, "REPEATS_AT_ONCE", at_once)
+            monkeypatch.setattr(treefile, "LEAVES_PER_PASS", at_once)
             with TreeFile(tmp_path / "a.tree") as tree:
-                assert tree.repeats() == (10, 90)
+                assert tree.count_duplicates() == (10, 90)
 
     @pytest.mark.parametrize("name", [trees.SORTED_PAIRS, trees.HEX_PIPE])
     def test_old_roots_of_unsafe_trees(self, batch: Path, capsys: pytest.CaptureFixture[str], name: str) -> None:
