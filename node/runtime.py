@@ -203,7 +203,7 @@ class Runtime:
     def _statements_of(self, event: FrameReceived) -> Iterator[consensus.MessageReceived]:
         """Decode and authenticate a message. Yields nothing if it is too late to matter. Raises PeerError."""
         message = decode_message(event.payload, self.intake.known.decode)
-        if self.engine.is_needless(message.statement, event.peer, now_ms=self._now_ms()):
+        if self.engine.can_skip_verification(message.statement, event.peer, now_ms=self._now_ms()):
             return
         sender = authenticate(self._ledger.domain, message, self._recoverer)
         if sender not in (event.peer, self._key.address):  # no relaying: a relay could alter the unsigned attachments
@@ -264,7 +264,7 @@ class Runtime:
                 pending.append(consensus.MessageReceived(message, self._key.address))
             if unsent and not pending:
                 pending.extend(self._queued_statements())
-            if not (pending and ready.only_signs):
+            if not (pending and ready.can_defer_sync):
                 if unsynced:
                     await self._disk.append_guard(tuple(unsynced))
                 for payload in unsent:

@@ -53,7 +53,7 @@ class CurrentRound:
         if message.statement.round == self.number and (held is None or held.attachments is NOTHING_ATTACHED):
             self.own[kind] = message
 
-    def current(self) -> Iterator[Message]:
+    def own_messages(self) -> Iterator[Message]:
         """This node's messages, in the order in which they were made."""
         for kind in (MessageKind.ROUND_CHANGE, MessageKind.PROPOSAL, MessageKind.PREPARE, MessageKind.COMMIT):
             if kind in self.own:
@@ -75,21 +75,21 @@ class Agreement:
         self._pool = StatementPool(policy.rounds_max)
         self._blocks = CandidateBlocks(policy.blocks_max)
         self._round_changes: dict[bytes, Message] = {}  # each validator's latest justified ROUND-CHANGE
-        self._helped: dict[bytes, int] = {}
+        self._resent_in_round: dict[bytes, int] = {}
         self.prepared: Prepared | None = None
         guard = signer.guard
         resumed = guard is not None and guard.height == self.height
         round_ = guard.round if guard is not None and resumed else 0
         self._now = CurrentRound(round_, sent_ms=now_ms, retry_ms=now_ms)
         # If this node signed a PROPOSAL and then lost the block in a restart, it cannot propose again in that round.
-        self._spent_round = -1
+        self._lost_proposal_round = -1
         if guard is not None and resumed:
             self.prepared = guard.prepared
             if self.prepared is not None:
                 self._blocks.add(self.prepared.block)
             proposal = signer.promised(MessageKind.PROPOSAL, self.height)
             if proposal is not None and not (self.prepared and self.prepared.round == proposal.round):
-                self._spent_round = proposal.round
+                self._lost_proposal_round = proposal.round
 
     @property
     def signing(self) -> bool:
@@ -158,16 +158,16 @@ class Agreement:
         if block is None:
             self._now.retry_ms = now_ms + max(self._policy.block_interval_min_ms, 1)
             return
-        self._blocks.built(block)
+        self._blocks.add_built(block)
         self._propose(Attachments(block, basis), out)
 
     def receive_verdict(self, block_hash: bytes, *, valid: bool) -> None:
         """Take in the result of executing a block."""
-        self._blocks.answer(block_hash, valid=valid)
+        self._blocks.record_verdict(block_hash, valid=valid)
 
-    def greet(self, address: bytes, out: ReadyBuilder) -> None:
+    def send_own_messages(self, address: bytes, out: ReadyBuilder) -> None:
         """Send this node's current messages to a validator that may have missed them."""
-        for message in self._now.current():
+        for message in self._now.own_messages():
             out.send(message, address)
 
     def advance(self, now_ms: int, out: ReadyBuilder) -> None:
@@ -219,9 +219,9 @@ class Agreement:
         statement = message.statement
         if statement.prepared_round is not None and message.attachments.block is None:
             return  # without the prepared block, a ROUND-CHANGE only shows which round its sender has reached
-        if statement.round < self.round and self._helped.get(sender, -1) < self.round:
-            self._helped[sender] = self.round  # the sender is behind: resend our messages, once per round
-            self.greet(sender, out)
+        if statement.round < self.round and self._resent_in_round.get(sender, -1) < self.round:
+            self._resent_in_round[sender] = self.round  # the sender is behind: resend our messages, once per round
+            self.send_own_messages(sender, out)
         held = self._round_changes.get(sender)
         if held is None or statement.round > held.statement.round:
             check_round_change(message, self.committee)
@@ -418,7 +418,7 @@ class Agreement:
         proposer = self.committee.proposer(self.round)
         if self._now.proposal is None:
             if proposer == self._signer.address:
-                if self._spent_round == self.round:
+                if self._lost_proposal_round == self.round:
                     return 0
             elif self._peers.is_unresponsive(proposer) or self._pool.reached.get(proposer, -1) > self.round:
                 return self._policy.dead_proposer_timeout_ms
@@ -449,7 +449,7 @@ class Agreement:
         due_ms = self._resend_due_ms()
         if self.decided or due_ms is None or now_ms < due_ms or not self.signing:
             return
-        for message in self._now.current():
+        for message in self._now.own_messages():
             out.send(message, None)
         self._now.sent_ms, self._now.sent_times = now_ms, self._now.sent_times + 1
 

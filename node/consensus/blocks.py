@@ -39,7 +39,7 @@ class CandidateBlocks:
     def get(self, block_hash: bytes) -> Block | None:
         return self._blocks.get(block_hash)
 
-    def built(self, block: Block) -> None:
+    def add_built(self, block: Block) -> None:
         """Keep a block that this node built itself, which is valid by construction."""
         self._blocks[block.hash] = block
         self._verdicts[block.hash] = True
@@ -65,7 +65,7 @@ class CandidateBlocks:
             out.validate(block, fresh=fresh)
         return False
 
-    def answer(self, block_hash: bytes, *, valid: bool) -> None:
+    def record_verdict(self, block_hash: bytes, *, valid: bool) -> None:
         """Take in the result of an execution. A result that was not requested is dropped."""
         fresh = self._asked.pop(block_hash, None)
         if fresh is None:

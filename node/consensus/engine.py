@@ -60,7 +60,7 @@ class Engine:
         self._signed_before = False
         self._head = head
         self._final_ms = {head.header.number: now_ms}  # when the newest heights became final here
-        self._patient_until_ms: int | None = now_ms + policy.round_timeout_ms  # see `_enable_signing`
+        self._status_wait_until_ms: int | None = now_ms + policy.round_timeout_ms  # see `_enable_signing`
         self._begin_override()
         self._agreement = self._new_agreement(now_ms)
 
@@ -91,7 +91,7 @@ class Engine:
         guard = self._signer.guard
         return out.ready(guard.flush() if guard is not None else ())
 
-    def is_needless(self, statement: Statement, sender: bytes, *, now_ms: int) -> bool:
+    def can_skip_verification(self, statement: Statement, sender: bytes, *, now_ms: int) -> bool:
         """Whether a late statement can be dropped without a signature check. If so, marks `sender` as alive.
 
         Until `_enable_signing` has succeeded, every statement is checked: it could be one of our own that a validator
@@ -116,7 +116,7 @@ class Engine:
 
     def deadline_ms(self) -> int | None:
         """The time at which to call `step(Tick())` if no other event comes first. None if no timer is pending."""
-        deadlines = (self._agreement.deadline_ms(), self._patient_until_ms)
+        deadlines = (self._agreement.deadline_ms(), self._status_wait_until_ms)
         return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
     def status(self) -> EngineStatus:
@@ -187,12 +187,12 @@ class Engine:
         latest = self._peers.latest(address)
         if latest is not None:
             out.send(latest, address)
-        self._agreement.greet(address, out)
+        self._agreement.send_own_messages(address, out)
 
     def _receive(self, message: Message, sender: bytes, now_ms: int, out: ReadyBuilder) -> None:
         statement = message.statement
         if sender == self._signer.address:
-            if not self._is_own(message):
+            if not self._check_own_message(message):
                 return
         elif sender in self._head.validators:
             self._peers.note_message(message, sender, now_ms)
@@ -211,7 +211,7 @@ class Engine:
             except InvalidMessage as error:
                 out.refuse(sender, str(error))
 
-    def _is_own(self, message: Message) -> bool:
+    def _check_own_message(self, message: Message) -> bool:
         """Given a message with our own signature, return whether the sign guard accounts for it.
 
         If it does not, the guard is out of date, and this method marks it as lost.
@@ -269,9 +269,13 @@ class Engine:
         """
         others = [each for each in self._head.validators if each != self._signer.address]
         reported_count = self._peers.count_reported_heads(others)
-        if reported_count < len(others) and self._patient_until_ms is not None and now_ms < self._patient_until_ms:
+        if (
+            reported_count < len(others)
+            and self._status_wait_until_ms is not None
+            and now_ms < self._status_wait_until_ms
+        ):
             return
-        self._patient_until_ms = None
+        self._status_wait_until_ms = None
         if reported_count >= self._agreement.committee.quorum - 1:
             self._signer.heard_out = self._head.validators
             self._agreement.resume(out)

@@ -194,7 +194,7 @@ class Ready:
     refused: tuple[MessageRefused, ...] = ()
 
     @property
-    def only_signs(self) -> bool:
+    def can_defer_sync(self) -> bool:
         """Whether there is nothing to propose, resend, validate, build or store. If so, the guard's fsync can wait."""
         proposes = any(unsigned.statement.kind is MessageKind.PROPOSAL for unsigned in self.sign)
         return not (proposes or self.send or self.validate or self.build or self.decided)

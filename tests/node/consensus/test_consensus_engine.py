@@ -370,18 +370,18 @@ def test_a_late_statement_need_not_be_checked_where_its_sender_has_signed_as_muc
     bench, block, slow = Bench(signers, 0), signers.block(0), signers.validators[3]
     commit = signers.say(3, MessageKind.COMMIT, 0, block.hash)
 
-    def is_needless(message: Message) -> bool:
-        return bench.engine.is_needless(message.statement, slow, now_ms=bench.now_ms)
+    def can_skip_verification(message: Message) -> bool:
+        return bench.engine.can_skip_verification(message.statement, slow, now_ms=bench.now_ms)
 
     bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash))
-    assert not is_needless(commit), "the height is still to be decided"
+    assert not can_skip_verification(commit), "the height is still to be decided"
     bench.now_ms = 5
     bench.step(HeadAdvanced(Head(block.header, signers.validators)))
-    assert is_needless(commit)
+    assert can_skip_verification(commit)
     assert bench.engine.status().heard_ms[slow] == 5
-    assert not is_needless(signers.round_change(3, 1)), "it has missed something"
+    assert not can_skip_verification(signers.round_change(3, 1)), "it has missed something"
     bench.now_ms += POLICY.lagging_grace_ms
-    assert not is_needless(commit), "it lags behind"
+    assert not can_skip_verification(commit), "it lags behind"
 
 
 def test_messages_of_the_next_height_wait_for_it_and_are_bounded(signers: Signers) -> None:
