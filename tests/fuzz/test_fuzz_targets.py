@@ -15,17 +15,17 @@ ALL = TARGETS | RPC_TARGETS | SECRET_TARGETS
 CRASHERS = sorted(path for path in FOUND.glob("*/*"))
 
 
-def test_the_command_knows_every_target() -> None:
+def test_fuzz_command_lists_every_target() -> None:
     assert set(NAMES) == set(ALL)
 
 
 @pytest.mark.parametrize("path", CRASHERS, ids=lambda path: f"{path.parent.name}/{path.name}")
-def test_what_crashed_once(path: Path) -> None:
+def test_saved_crash_inputs_no_longer_crash(path: Path) -> None:
     ALL[path.parent.name].check(path.read_bytes())
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_honest_bytes(name: str) -> None:
+def test_targets_accept_their_seed_inputs(name: str) -> None:
     for seed in ALL[name].seeds():
         ALL[name].check(seed)
 
@@ -33,7 +33,7 @@ def test_honest_bytes(name: str) -> None:
 @pytest.mark.parametrize("name", NAMES)
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())
-def test_damaged_bytes(name: str, data: st.DataObject) -> None:
+def test_mutated_seed_inputs_do_not_crash_targets(name: str, data: st.DataObject) -> None:
     seed = data.draw(st.sampled_from(list(ALL[name].seeds())))
     begin = data.draw(st.integers(0, len(seed)))
     end = data.draw(st.integers(begin, min(len(seed), begin + 4)))
