@@ -18,7 +18,7 @@ from chain.transaction import Transaction
 from cluster.network import ClusterError
 from light.contents import read_anchored, read_cast
 from psephos.inspect import Document, block_line
-from psephos.offline import Offline, opened, progress
+from psephos.offline import StoppedNode, open_stopped_node, progress
 from psephos.options import add_database_options
 
 KINDS = ("blocks", "ballots", "anchors")
@@ -45,7 +45,7 @@ def run(options: argparse.Namespace) -> int:
     kinds = {kind.strip() for kind in options.only.split(",")}
     if not kinds <= set(KINDS):
         raise ClusterError(f"--only {options.only}: expected some of {', '.join(KINDS)}, with commas between them")
-    with opened(options.data_dir, options.name) as node:
+    with open_stopped_node(options.data_dir, options.name) as node:
         head = node.store.head_height()
         last = head if options.to_height is None else min(options.to_height, head)
         if not 0 <= options.from_height <= last:
@@ -62,7 +62,7 @@ def run(options: argparse.Namespace) -> int:
     return 0
 
 
-def _write(node: Offline, heights: range, kinds: Collection[str], file: BinaryIO) -> int:
+def _write(node: StoppedNode, heights: range, kinds: Collection[str], file: BinaryIO) -> int:
     count = 0
     with progress("exporting blocks") as bar:
         for height in heights:
@@ -75,7 +75,7 @@ def _write(node: Offline, heights: range, kinds: Collection[str], file: BinaryIO
     return count
 
 
-def lines(node: Offline, height: int, kinds: Collection[str] = KINDS) -> Iterator[Document]:
+def lines(node: StoppedNode, height: int, kinds: Collection[str] = KINDS) -> Iterator[Document]:
     """The JSON objects of one block: the block itself, then its ballots and anchors in the order of transactions."""
     block, receipts = node.store.block(height), node.store.receipts(height)
     if block is None or receipts is None:

@@ -23,7 +23,7 @@ from cluster.view import make_console
 from light.contents import read_anchored, read_cast
 from node.storage.store import KEY_CLASSES
 from psephos.integrity import Verdict, election_ids, verify
-from psephos.offline import Offline, opened, progress
+from psephos.offline import StoppedNode, open_stopped_node, progress
 from psephos.options import add_database_options
 
 Document = dict[str, Any]
@@ -54,7 +54,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Show what the options ask for. Returns exit code 1 if `--verify` finds a fault, else 0."""
-    with opened(options.data_dir, options.name) as node, progress("reading entries") as bar:
+    with open_stopped_node(options.data_dir, options.name) as node, progress("reading entries") as bar:
         if options.block is not None:
             document = block_document(node, _height(node, options.block))
         elif options.election is not None:
@@ -68,10 +68,10 @@ def run(options: argparse.Namespace) -> int:
         print(json.dumps(document, indent=2))
     else:
         _show(document, make_console())
-    return 0 if verdict is None or verdict.holds else 1
+    return 0 if verdict is None or verdict.is_intact else 1
 
 
-def summary(node: Offline, bar: Progress | None = None) -> Document:
+def summary(node: StoppedNode, bar: Progress | None = None) -> Document:
     """Head, validators, sizes by kind of entry, elections and anchors."""
     store = node.store
     head = store.header(store.head_height())
@@ -93,7 +93,7 @@ def summary(node: Offline, bar: Progress | None = None) -> Document:
     }
 
 
-def _entries(node: Offline, bar: Progress | None) -> Document:
+def _entries(node: StoppedNode, bar: Progress | None) -> Document:
     """The number of entries of each kind, and the total size of their keys and values."""
     found: Document = {}
     for name, prefix in KEY_CLASSES.items():
@@ -107,7 +107,7 @@ def _entries(node: Offline, bar: Progress | None) -> Document:
     return found
 
 
-def election_document(node: Offline, id_: int, state: State | None = None) -> Document:
+def election_document(node: StoppedNode, id_: int, state: State | None = None) -> Document:
     """One election at the head, with its tally. Raises ClusterError."""
     head = node.store.header(node.store.head_height())
     if head is None:
@@ -135,7 +135,7 @@ def election_document(node: Offline, id_: int, state: State | None = None) -> Do
     }
 
 
-def _height(node: Offline, text: str) -> int:
+def _height(node: StoppedNode, text: str) -> int:
     """The height of a block given by its height or by its hash."""
     head = node.store.head_height()
     if text.isdecimal() and len(text) < 20:  # a hash may be all decimal digits, but it is longer than any height
@@ -151,7 +151,7 @@ def _height(node: Offline, text: str) -> int:
     return found
 
 
-def block_document(node: Offline, height: int) -> Document:
+def block_document(node: StoppedNode, height: int) -> Document:
     """One block, with its seals and the effects of its transactions. Raises ClusterError."""
     block, receipts, head = node.store.block(height), node.store.receipts(height), node.store.head_height()
     if block is None or receipts is None:
@@ -174,7 +174,7 @@ def block_document(node: Offline, height: int) -> Document:
     return block_line(node, block, domain_of(node.genesis)) | {"transactions": shown}
 
 
-def block_line(node: Offline, block: Block, domain: Domain) -> Document:
+def block_line(node: StoppedNode, block: Block, domain: Domain) -> Document:
     """Describe a block by its header, its certificate, and the number of its transactions."""
     header, certificate = block.header, node.store.certificate(block.number)
     return {
@@ -200,7 +200,7 @@ def _progress_callback(bar: Progress) -> Any:
 
 def _verdict_document(verdict: Verdict) -> Document:
     return {
-        "holds": verdict.holds,
+        "holds": verdict.is_intact,
         "blocks": verdict.blocks,
         "transactions": verdict.transactions,
         "ballots": verdict.ballots,

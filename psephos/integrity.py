@@ -21,7 +21,7 @@ from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import kept_nodes, oldest_state
 from node.storage.store import KEY_CLASSES
-from psephos.offline import Offline
+from psephos.offline import StoppedNode
 
 FAULTS_MAX = 20
 SEALED = -1  # stands in for the option number when sealed ballots are counted
@@ -46,11 +46,11 @@ class Verdict:
     faults: list[str] = field(default_factory=list)
 
     @property
-    def holds(self) -> bool:
+    def is_intact(self) -> bool:
         """Whether the check found no fault."""
         return not self.faults
 
-    def fault(self, text: str) -> None:
+    def add_fault(self, text: str) -> None:
         """Record a fault, unless FAULTS_MAX faults are recorded already."""
         if len(self.faults) < FAULTS_MAX:
             self.faults.append(text)
@@ -59,7 +59,7 @@ class Verdict:
 Advance = Callable[[str, int, int], None]  # called with the step's description, the amount done, and the total
 
 
-def verify(node: Offline, scratch: Path | None, advance: Advance) -> Verdict:
+def verify(node: StoppedNode, scratch: Path | None, advance: Advance) -> Verdict:
     """Check a chain from genesis on: its links, certificates, roots, indexes, logs and tallies.
 
     All signatures are recovered again, and all blocks are replayed into a new database. At the end, both databases must
@@ -82,7 +82,7 @@ def verify(node: Offline, scratch: Path | None, advance: Advance) -> Verdict:
             _compare_tallies(ledger, counted, verdict)
             verdict.oldest_state = oldest_state(node.database)
             _compare(node.database, anew, verdict, advance)
-            if verdict.holds and verdict.oldest_state:
+            if verdict.is_intact and verdict.oldest_state:
                 _check_kept_states(node.database, ledger, verdict)
         finally:
             anew.close()
@@ -90,12 +90,12 @@ def verify(node: Offline, scratch: Path | None, advance: Advance) -> Verdict:
 
 
 def _verify_block(
-    node: Offline, ledger: Ledger, anew: LevelDB, height: int, verdict: Verdict, counted: dict[int, Counter[int]]
+    node: StoppedNode, ledger: Ledger, anew: LevelDB, height: int, verdict: Verdict, counted: dict[int, Counter[int]]
 ) -> bool:
     """Check one block against its parent, and make it the head of the new database. Returns False if it is invalid."""
     encoded, certificate = node.store.encoded_block(height), node.store.certificate(height)
     if encoded is None or certificate is None:
-        verdict.fault(f"block {height} {'has no certificate' if encoded else 'is missing below the head'}")
+        verdict.add_fault(f"block {height} {'has no certificate' if encoded else 'is missing below the head'}")
         return False
     header, raws = encoded
     try:
@@ -104,7 +104,7 @@ def _verify_block(
         executed = ledger.execute(block)
         _count(executed, verdict, counted)
     except (PeerError, LedgerError) as error:
-        verdict.fault(f"block {height}: {error}")
+        verdict.add_fault(f"block {height}: {error}")
         return False
     anew.write(ledger.writes_of(executed, certificate), synced=False)
     ledger.advance(executed)
@@ -121,7 +121,9 @@ def _count(executed: Executed, verdict: Verdict, counted: dict[int, Counter[int]
             continue
         tally = counted.setdefault(cast.election, Counter())
         if cast.first_index != tally.total():
-            verdict.fault(f"election {cast.election}: expected ballot index {tally.total()}, found {cast.first_index}")
+            verdict.add_fault(
+                f"election {cast.election}: expected ballot index {tally.total()}, found {cast.first_index}"
+            )
         for record, outcome in zip(cast.records, cast.outcomes, strict=True):
             if outcome is ballots.Outcome.ACCEPTED:
                 tally[record.content[0] if record.kind == elections.KIND_OPEN else SEALED] += 1
@@ -136,9 +138,9 @@ def _compare_tallies(ledger: Ledger, counted: dict[int, Counter[int]], verdict: 
         told = [*tally.counts, tally.sealed_count]
         recounted = [*(seen[option] for option in range(len(tally.counts))), seen[SEALED]]
         if told != recounted:
-            verdict.fault(f"election {id_}: the contract's tally is {told}, but its ballots add up to {recounted}")
+            verdict.add_fault(f"election {id_}: the contract's tally is {told}, but its ballots add up to {recounted}")
     for id_ in counted:
-        verdict.fault(f"election {id_} has ballots, but does not exist")
+        verdict.add_fault(f"election {id_} has ballots, but does not exist")
 
 
 def election_ids(state: State) -> Iterator[int]:
@@ -153,7 +155,7 @@ def _check_kept_states(stored: LevelDB, ledger: Ledger, verdict: Verdict) -> Non
     try:
         kept_nodes(stored, ledger)
     except LedgerError as error:
-        verdict.fault(f"states from height {verdict.oldest_state} on: {error}")
+        verdict.add_fault(f"states from height {verdict.oldest_state} on: {error}")
 
 
 def _compare(stored: LevelDB, anew: LevelDB, verdict: Verdict, advance: Advance) -> None:
@@ -177,16 +179,16 @@ def _compare(stored: LevelDB, anew: LevelDB, verdict: Verdict, advance: Advance)
             elif other is None or (one is not None and one[0] < other[0]):
                 assert one is not None
                 if one[0] not in PRUNING_KEYS:
-                    verdict.fault(f"{name}: {_describe_key(one[0])} is stored, but no block creates it")
+                    verdict.add_fault(f"{name}: {_describe_key(one[0])} is stored, but no block creates it")
                 one = next(left, None)
             elif one is None or other[0] < one[0]:
                 if pruned and name == "state":
                     verdict.forgotten += 1
                 else:
-                    verdict.fault(f"{name}: {_describe_key(other[0])} is missing")
+                    verdict.add_fault(f"{name}: {_describe_key(other[0])} is missing")
                 other = next(right, None)
             else:
-                verdict.fault(f"{name}: {_describe_key(one[0])} differs from what the blocks create")
+                verdict.add_fault(f"{name}: {_describe_key(one[0])} differs from what the blocks create")
                 one, other = next(left, None), next(right, None)
             if len(verdict.faults) >= FAULTS_MAX:
                 return

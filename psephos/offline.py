@@ -20,7 +20,7 @@ from serving.settings import ConfigError, load_genesis
 
 
 @dataclass(frozen=True, slots=True)
-class Offline:
+class StoppedNode:
     """A stopped node: its name, its network's genesis, and its database."""
 
     name: str
@@ -52,7 +52,7 @@ def node_config(data_dir: Path, name: str | None) -> NodeConfig:
 
 
 @contextlib.contextmanager
-def opened(data_dir: Path, name: str | None) -> Iterator[Offline]:
+def open_stopped_node(data_dir: Path, name: str | None) -> Iterator[StoppedNode]:
     """Open a stopped node's database, as a context manager. Raises ClusterError if it is missing or unusable."""
     config = node_config(data_dir, name)
     if not (config.data / "CURRENT").is_file():  # checked first, since opening a missing database would create it
@@ -72,7 +72,7 @@ def opened(data_dir: Path, name: str | None) -> Iterator[Offline]:
         if found != expected:
             stored = "no genesis block" if found is None else f"the genesis block 0x{found.hex()}"
             raise ClusterError(f"{config.data} has {stored}, but {config.genesis} defines block 0x{expected.hex()}")
-        yield Offline(config.name, genesis, overrides, database, store)
+        yield StoppedNode(config.name, genesis, overrides, database, store)
     except (LedgerError, PeerError) as error:
         raise ClusterError(f"{config.name}: its chain cannot be read: {error}") from None
     except DatabaseError as error:

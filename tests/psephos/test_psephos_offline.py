@@ -19,7 +19,7 @@ from node.storage.pruning import prune
 from node.storage.store import Store
 from psephos.cli import main
 from psephos.integrity import Verdict, verify
-from psephos.offline import Offline, opened
+from psephos.offline import StoppedNode, open_stopped_node
 from tests.support.disk_chain import ELECTION, Chain, number
 
 
@@ -37,8 +37,8 @@ def chain(tmp_path: Path) -> Chain:
     return chain
 
 
-def offline(chain: Chain) -> Offline:
-    return Offline("validator-1", chain.genesis, (), chain.database, Store(chain.database))
+def offline(chain: Chain) -> StoppedNode:
+    return StoppedNode("validator-1", chain.genesis, (), chain.database, Store(chain.database))
 
 
 def checked(chain: Chain) -> Verdict:
@@ -55,7 +55,7 @@ def psephos(capsysbinary: pytest.CaptureFixture[bytes], *arguments: str) -> tupl
 
 def test_a_sound_chain_is_what_its_blocks_make(chain: Chain) -> None:
     verdict = checked(chain)
-    assert (verdict.holds, verdict.blocks, verdict.transactions, verdict.ballots) == (True, 5, 4, 2)
+    assert (verdict.is_intact, verdict.blocks, verdict.transactions, verdict.ballots) == (True, 5, 4, 2)
     assert verdict.entries > 50
 
 
@@ -154,7 +154,7 @@ def test_what_was_changed_behind_the_nodes_back_is_found(
 ) -> None:
     chain.database.write(tamper(chain.database))
     verdict = checked(chain)
-    assert not verdict.holds
+    assert not verdict.is_intact
     assert any(fault in found for found in verdict.faults), verdict.faults
 
 
@@ -218,7 +218,7 @@ def test_another_users_database_is_left_alone(chain: Chain, monkeypatch: pytest.
     monkeypatch.setattr(os, "geteuid", lambda: owner + 1)
     with (
         pytest.raises(ClusterError, match=f"belongs to user {owner}.*run this as that user"),
-        opened(chain.folder.parent, None),
+        open_stopped_node(chain.folder.parent, None),
     ):
         pass
 
@@ -286,21 +286,27 @@ def test_memory_does_not_grow_with_what_is_exported(tmp_path: Path) -> None:
 def test_a_node_that_runs_and_a_folder_that_holds_nothing_are_told(chain: Chain, tmp_path: Path) -> None:
     with (
         pytest.raises(ClusterError, match="another process uses the database"),
-        opened(chain.folder.parent, None),
+        open_stopped_node(chain.folder.parent, None),
     ):
         pass
     chain.database.close()
-    with pytest.raises(ClusterError, match="is one node's folder"), opened(chain.folder.parent, "validator-2"):
+    with (
+        pytest.raises(ClusterError, match="is one node's folder"),
+        open_stopped_node(chain.folder.parent, "validator-2"),
+    ):
         pass
     empty = tmp_path / "empty"
     empty.mkdir()
     (empty / "node.toml").write_text('name = "validator-1"\n')
-    with pytest.raises(ClusterError, match="has validator-1 ever run"), opened(empty, None):
+    with pytest.raises(ClusterError, match="has validator-1 ever run"), open_stopped_node(empty, None):
         pass
     assert not (empty / "chain").exists()
-    with pytest.raises(ClusterError, match="neither a network's folder nor a node's"), opened(tmp_path / "none", None):
+    with (
+        pytest.raises(ClusterError, match="neither a network's folder nor a node's"),
+        open_stopped_node(tmp_path / "none", None),
+    ):
         pass
     another = genesis_document(replace(chain.genesis, timestamp=chain.genesis.timestamp + 1))
     (chain.folder.parent / "genesis.json").write_text(json.dumps(another))
-    with pytest.raises(ClusterError, match="begins with block 0x"), opened(chain.folder.parent, None):
+    with pytest.raises(ClusterError, match="begins with block 0x"), open_stopped_node(chain.folder.parent, None):
         pass
