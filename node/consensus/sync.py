@@ -20,7 +20,7 @@ class SyncPolicy:
     window_bytes_max: int = 64 * 2**20  # size of the held blocks; above this limit, only the next block is requested
     deadline_ms: int = 5_000  # time limit for an answer
     # After waiting this long for the next block, ask a second peer: no later block can be applied without it.
-    impatience_ms: int = 500
+    retry_after_ms: int = 500
     # Delay before fetching when this node is only slightly behind, since consensus may still deliver the block.
     grace_ms: int = 200
     grace_blocks: int = 1  # if more blocks than this are missing, fetch at once
@@ -98,8 +98,8 @@ class Syncer:
         self._held: dict[int, tuple[bytes, Block, Certificate]] = {}
         self._held_bytes = 0
         self._behind_ms: int | None = None  # when this node learned that a peer has the next block
-        self._patient_until_ms: int | None = None  # when to stop waiting for consensus to bring the next block
-        self._impatient_ms: int | None = None  # when to ask another peer for the next block
+        self._grace_until_ms: int | None = None  # when to stop waiting for consensus to bring the next block
+        self._retry_at_ms: int | None = None  # when to ask another peer for the next block
         self._faults: dict[bytes, int] = {}  # bad, late or empty answers per peer; survives a disconnect
         self._drops: list[Drop] = []
 
@@ -159,7 +159,7 @@ class Syncer:
         if self._drops:
             return 0  # at once: `next_to_apply` found a bad block, so its peer must be dropped and another one asked
         deadlines = [peer.asked_ms + self._policy.deadline_ms for peer in self._peers.values() if peer.asked]
-        deadlines.extend(at for at in (self._patient_until_ms, self._impatient_ms) if at is not None)
+        deadlines.extend(at for at in (self._grace_until_ms, self._retry_at_ms) if at is not None)
         return min(deadlines, default=None)
 
     def _note_peer_height(self, peer: bytes, height: int) -> None:
@@ -239,15 +239,15 @@ class Syncer:
 
     def _plan(self, now_ms: int) -> list[Fetch]:
         highest = self.highest
-        self._patient_until_ms = self._impatient_ms = None
+        self._grace_until_ms = self._retry_at_ms = None
         if highest <= self._head_height:
             self._behind_ms = None
             return []
         if self._behind_ms is None:
             self._behind_ms = now_ms
-        patience_ms = self._behind_ms + self._policy.grace_ms
-        if now_ms < patience_ms and highest - self._head_height <= self._policy.grace_blocks:
-            self._patient_until_ms = patience_ms
+        grace_until_ms = self._behind_ms + self._policy.grace_ms
+        if now_ms < grace_until_ms and highest - self._head_height <= self._policy.grace_blocks:
+            self._grace_until_ms = grace_until_ms
             return []
         fetches: list[Fetch] = []
         # Peers with the fewest faults come first. The address breaks ties, so that a simulation can be repeated.
@@ -258,7 +258,7 @@ class Syncer:
                 if fetch is not None:
                     known.asked, known.asked_ms = fetch, now_ms
                     fetches.append(fetch)
-        self._impatient_ms = self._next_block_retry_ms(now_ms)
+        self._retry_at_ms = self._next_block_retry_ms(now_ms)
         return fetches
 
     def _should_skip(self, peer: bytes) -> bool:
@@ -273,7 +273,7 @@ class Syncer:
     def _next_block_retry_ms(self, now_ms: int) -> int | None:
         """When to ask another peer for the next block; None if that is due already, or if no peer was asked yet."""
         asked_ms = [known.asked_ms for known in self._peers.values() if self._awaits_next(known)]
-        at_ms = max(asked_ms, default=now_ms) + self._policy.impatience_ms
+        at_ms = max(asked_ms, default=now_ms) + self._policy.retry_after_ms
         return at_ms if asked_ms and at_ms > now_ms else None
 
     def _awaits_next(self, known: _Peer) -> bool:

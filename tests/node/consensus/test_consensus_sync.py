@@ -191,7 +191,7 @@ def test_one_liar_neither_raises_the_height_nor_holds_the_next_block_back() -> N
     assert follower.syncer.credible_height(signers.validators) == 3
     follower.run(random.Random(1))
     assert follower.head.header.number == 3
-    assert follower.now_ms < POLICY.deadline_ms * POLICY.strikes_max + POLICY.impatience_ms * 4
+    assert follower.now_ms < POLICY.deadline_ms * POLICY.strikes_max + POLICY.retry_after_ms * 4
 
 
 def test_the_next_block_is_asked_of_another_after_a_while_and_of_one_at_a_time() -> None:
@@ -203,7 +203,7 @@ def test_the_next_block_is_asked_of_another_after_a_while_and_of_one_at_a_time()
     assert [fetch.peer for fetch in follower.asked] == [silent]
     for peer in (first, second):
         deadline = follower.syncer.deadline_ms()
-        assert deadline == follower.now_ms + POLICY.impatience_ms
+        assert deadline == follower.now_ms + POLICY.retry_after_ms
         follower.now_ms = deadline
         follower.step(Tick())
         assert (follower.asked[-1].peer, follower.asked[-1].from_height) == (peer, 1)
