@@ -226,10 +226,10 @@ def load(data_dir: Path) -> Network | None:
         raise ClusterError(f"{data_dir} is not a folder: choose another --data-dir")
     if (data_dir / f"{FILE}.new").is_file():  # left by a killed `init`; no process has used its keys
         return None
-    strangers = sorted(str(path.relative_to(data_dir)) for path in data_dir.rglob("*") if not path.is_dir())
-    if strangers:
+    other_files = sorted(str(path.relative_to(data_dir)) for path in data_dir.rglob("*") if not path.is_dir())
+    if other_files:
         raise ClusterError(
-            f"{data_dir} holds other files ({', '.join(strangers[:3])}{', …' if strangers[3:] else ''}): "
+            f"{data_dir} holds other files ({', '.join(other_files[:3])}{', …' if other_files[3:] else ''}): "
             "choose another --data-dir, or empty it"
         )
     return None

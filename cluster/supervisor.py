@@ -240,8 +240,8 @@ class Supervisor:
                 view.show_lan(self.console, gateway, self.admin_key)
             else:
                 line = view.vote_line(gateway, DEMO_ELECTION)
-                view.copyable(self.console, "cast a ballot, again and again", line)
-            view.copyable(self.console, "and count them", view.results_line(gateway, DEMO_ELECTION))
+                view.print_copyable(self.console, "cast a ballot, again and again", line)
+            view.print_copyable(self.console, "and count them", view.results_line(gateway, DEMO_ELECTION))
         data_dir = self.table.data_dir
         self.console.print(f"\nlogs: {data_dir / 'logs'}", soft_wrap=True, highlight=False)
         if detach:

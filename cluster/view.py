@@ -55,7 +55,7 @@ def show_lan(console: Console, gateway: Process, key: str) -> None:
     url = address(gateway) + "/"
     console.print(f"\n[bold]open on a phone in the same LAN[/bold]\n{url}", soft_wrap=True)
     console.file.write(qr_text(url))
-    copyable(console, "API key for creating elections and sending anchors", key)
+    print_copyable(console, "API key for creating elections and sending anchors", key)
 
 
 def vote_line(gateway: Process, election_id: int) -> str:
@@ -115,7 +115,7 @@ def status_table(rows: list[dict[str, object]], data_dir: Path) -> Table:
     return table
 
 
-def copyable(console: Console, label: str, command: str) -> None:
+def print_copyable(console: Console, label: str, command: str) -> None:
     """Print a command on its own line, which is never wrapped, so that it can be copied."""
     console.print(f"\n[bold]{label}[/bold]")
     console.print(command, soft_wrap=True, markup=False, highlight=False)

@@ -69,9 +69,9 @@ def run(options: argparse.Namespace) -> int:
         raise ClusterError(f"--clients {options.clients}: must be from 1 to 200")
     console = Console(highlight=False)
     network, table = require(options.data_dir), ProcessTable(options.data_dir)
-    strangers = [process.name for process in network if process.host != LOCAL]
-    if strangers:
-        raise ClusterError(f"{strangers[0]} is on another host: chaos needs all processes on this machine")
+    remote = [process.name for process in network if process.host != LOCAL]
+    if remote:
+        raise ClusterError(f"{remote[0]} is on another host: chaos needs all processes on this machine")
     seed = secrets.randbelow(1 << 32) if options.seed is None else options.seed
     kinds, names = parse_kinds(options.faults), parse_attacks(options.attack) if options.attack else ()
     with _lock_data_dir(table):

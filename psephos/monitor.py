@@ -29,7 +29,7 @@ class Unavailable(RuntimeError):
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class SeenHead:
     """A verified head of a log; hashes are in hex."""
 
     chain_id: int
@@ -79,7 +79,7 @@ def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Na
         if trusted is None:
             raise ClusterError("the network is unknown: give --genesis FILE or --genesis-hash HASH, from a safe source")
         verify_head(head, trusted, overrides=trusted_overrides(options, trusted))
-        seen = _seen(head)
+        seen = _to_seen_head(head)
         if seen.log != url.rpartition("/")[2]:
             raise InvalidReceipt("the head", f"it belongs to the log {seen.log}")
         if last is not None:
@@ -96,7 +96,7 @@ def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Na
     return HONEST
 
 
-def _check_extends(client: httpx.Client, url: str, last: Seen, seen: Seen, state: Path) -> None:
+def _check_extends(client: httpx.Client, url: str, last: SeenHead, seen: SeenHead, state: Path) -> None:
     """Check that the log seen now extends the log seen before. Raises InvalidProof."""
     if (last.genesis_hash, last.log) != (seen.genesis_hash, seen.log):
         raise ClusterError(f"{state} belongs to another log: use another --state")
@@ -133,8 +133,8 @@ def _get(client: httpx.Client, url: str) -> bytes:
     return response.content
 
 
-def _seen(head: LogHead) -> Seen:
-    return Seen(
+def _to_seen_head(head: LogHead) -> SeenHead:
+    return SeenHead(
         head.chain_id,
         head.genesis_hash.hex(),
         "anchors" if head.election is None else str(head.election),
@@ -145,24 +145,24 @@ def _seen(head: LogHead) -> Seen:
     )
 
 
-def _network_of(last: Seen | None) -> Domain | None:
+def _network_of(last: SeenHead | None) -> Domain | None:
     return None if last is None else Domain(last.chain_id, bytes.fromhex(last.genesis_hash))
 
 
-def _load(state: Path) -> Seen | None:
+def _load(state: Path) -> SeenHead | None:
     """Read the last verified head; None if there is no state file.
 
     A damaged file raises ClusterError, because ignoring it could hide a fork.
     """
     try:
-        return Seen(**json.loads(state.read_text(encoding="utf-8")))
+        return SeenHead(**json.loads(state.read_text(encoding="utf-8")))
     except FileNotFoundError:
         return None
     except (OSError, ValueError, TypeError) as error:
         raise ClusterError(f"{state} is not a valid state file: {error}") from None
 
 
-def _save(state: Path, seen: Seen) -> None:
+def _save(state: Path, seen: SeenHead) -> None:
     try:
         write_atomically(state, json.dumps(asdict(seen), indent=1))
     except OSError as error:

@@ -16,7 +16,7 @@ from psephos.options import add_key_options, add_node_options
 # By default, new rules take effect this many blocks after the proposal. These blocks take seconds under load, and
 # minutes on an idle network.
 AHEAD_BLOCKS = 100
-_OLD = {"version": "0x1", "newest": "0x1", "decided": None}  # assumed for 0.1.0 nodes, which report no rules
+_LEGACY_RULES = {"version": "0x1", "newest": "0x1", "decided": None}  # assumed for 0.1.0 nodes, which report no rules
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -55,7 +55,7 @@ class _Network:
 
     def __init__(self, node: NodeClient, names: dict[str, str]) -> None:
         status = node.ask("poa_status")
-        rules = status.get("rules", _OLD)
+        rules = status.get("rules", _LEGACY_RULES)
         decided = rules["decided"]
         self.names = names
         self.height = int(status["height"], 16)
@@ -119,23 +119,23 @@ def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -
 
 
 def _withdraw(options: argparse.Namespace, node: NodeClient, network: _Network) -> int:
-    standing = [read for address in node.view("gateways") if (read := read_marker(address))]
-    chosen = choose(standing, options.version, options.height)
+    pending = [read for address in node.view("gateways") if (read := read_marker(address))]
+    chosen = select_decision(pending, options.version, options.height)
     print(f"withdraw {_describe(chosen)}:")
     return _vote(options, node, network, ProposalKind.REMOVE_GATEWAY, chosen)
 
 
-def choose(standing: list[Upgrade], version: int | None, height: int | None) -> Upgrade:
+def select_decision(pending: list[Upgrade], version: int | None, height: int | None) -> Upgrade:
     """Select the pending decision with this version and height. An argument of None matches any value.
 
     Raises ClusterError unless exactly one decision matches.
     """
-    named = [each for each in standing if version in (None, each.version) and height in (None, each.height)]
+    named = [each for each in pending if version in (None, each.version) and height in (None, each.height)]
     if len(named) == 1:
         return named[0]
-    if not standing:
+    if not pending:
         raise ClusterError("there is nothing to withdraw: no decision is pending")
-    listed = "".join(f"\n  {_describe(each)}" for each in standing)
+    listed = "".join(f"\n  {_describe(each)}" for each in pending)
     raise ClusterError(f"name the decision to withdraw with --version and --height. Pending decisions:{listed}")
 
 

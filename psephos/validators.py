@@ -24,7 +24,7 @@ def run(options: argparse.Namespace) -> int:
     return 0
 
 
-def strength(count: int) -> str:
+def describe_fault_tolerance(count: int) -> str:
     """Describe the quorum and the fault tolerance of a set of `count` validators."""
     return (
         f"{count} validators, quorum {quorum(count)}: tolerates {crash_tolerance(count)} crashed and "
@@ -37,8 +37,8 @@ def _propose(options: argparse.Namespace, node: NodeClient) -> None:
     now = node.ask("poa_getValidators")["next"]
     keys = voting_keys(options, now)
     after = change.apply(now)
-    print(f"now:   {strength(len(now))}")
-    print(f"after: {strength(len(after))}")
+    print(f"now:   {describe_fault_tolerance(len(now))}")
+    print(f"after: {describe_fault_tolerance(len(after))}")
     _check_active_quorum(options, node, after, now)
     vote(node, keys, change, known_names(options.data_dir))
 
@@ -61,7 +61,7 @@ def _show_validators(options: argparse.Namespace, node: NodeClient) -> None:
     sets, names = node.ask("poa_getValidators"), known_names(options.data_dir)
     status = node.ask("poa_status")
     heights = {peer["address"]: peer.get("height") for peer in status["peers"]} | {status["address"]: status["height"]}
-    print(f"height {int(sets['height'], 16) + 1}: {strength(len(sets['next']))}")
+    print(f"height {int(sets['height'], 16) + 1}: {describe_fault_tolerance(len(sets['next']))}")
     for address in sets["next"]:
         height = heights.get(address)
         seen = f"at height {int(height, 16)}" if height else "connected" if address in heights else "not connected"

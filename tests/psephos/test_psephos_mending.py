@@ -10,7 +10,7 @@ from node.config import read_overrides
 from node.consensus.guard import replay
 from node.storage.guardfile import GuardFile
 from psephos.cli import main
-from psephos.validators import strength
+from psephos.validators import describe_fault_tolerance
 from serving.keyfiles import load_key
 from serving.settings import load_genesis
 
@@ -127,4 +127,4 @@ def test_propose_without_a_node_or_a_key_says_what_to_do(folder: Path, capsys: p
 )
 def test_what_a_set_can_bear_is_told_as_it_is(count: int, quorum: int, crashed: int, byzantine: int) -> None:
     expected = f"{count} validators, quorum {quorum}: tolerates {crashed} crashed and {byzantine} Byzantine"
-    assert strength(count) == expected
+    assert describe_fault_tolerance(count) == expected
