@@ -229,7 +229,12 @@ class Service:
         exit_code = 0
         try:
             async with asyncio.TaskGroup() as tasks:
-                works = [self._loop(), self._take_peer_transactions(), self._warm(), watch_database(self._database)]
+                works = [
+                    self._loop(),
+                    self._take_peer_transactions(),
+                    self._rebuild_filters(),
+                    watch_database(self._database),
+                ]
                 if self._trustee is not None:
                     works.append(self._trustee.run())
                 workers = list(map(tasks.create_task, works))
@@ -250,9 +255,9 @@ class Service:
             timeout_s = None if deadline_ms is None else max(0, deadline_ms - _now_ms()) / 1000
             await self._runtime.handle(await self._inbox.get(timeout_s))
 
-    async def _warm(self) -> None:
+    async def _rebuild_filters(self) -> None:
         pace = Pace()
-        for _ in self.chain.warm():
+        for _ in self.chain.rebuild_index_filters():
             await pace.yield_to_loop()
 
     async def _take_peer_transactions(self) -> None:

@@ -121,7 +121,7 @@ def _collect_ballots(scan: _DiskScan, block: Block, receipts: tuple[TransactionR
 def _check_log(scan: _DiskScan, head: Header) -> tuple[int, ...]:
     """Compare the election's log with the ballots found in the blocks. Return the contract's tally."""
     ids = RecordIndex(scan.store.database)
-    for _ in ids.fill():  # load the whole index first: this detects corruption and speeds up lookups
+    for _ in ids.rebuild_filters():  # load the whole index first: this detects corruption and speeds up lookups
         pass
     state = State(ids, head.state_root)
     election = read_election(state, scan.election)

@@ -146,9 +146,9 @@ class Ledger:
         writes = block_writes(executed, certificate, validators_changed=changed, overridden=overridden)
         return self._index.pack(executed.block.number, writes)
 
-    def warm(self) -> Iterator[None]:
+    def rebuild_index_filters(self) -> Iterator[None]:
         """Rebuild the index's Bloom filters, yielding after each small step. Optional: it only speeds up look-ups."""
-        return self._index.fill()
+        return self._index.rebuild_filters()
 
     def advance(self, executed: Executed) -> None:
         """Make this block the head. Its writes must be on disk already."""

@@ -9,7 +9,7 @@ next block. A run is never changed or merged. It consists of pages of PAGE_KEYS 
 and the page's first id. Its value holds the last four bytes and the position of each id. After a restart, the in-memory
 ids are reloaded from the logs, using the ranges stored under `_STATE`.
 
-Each run has a Bloom filter, and so does each group of RUNS_A_GROUP runs. With these filters, 999 of 1,000 new ids are
+Each run has a Bloom filter, and so does each group of RUNS_PER_GROUP runs. With them, 999 of 1,000 new ids are
 recognised as new without searching any run. The filters use Python's hash, which has a secret seed in each process, so
 nobody can choose ids that collide. The filters are not stored. After a restart, look-ups search a run directly until
 its filter has been rebuilt.
@@ -32,21 +32,21 @@ KEY_BYTES = 38  # prefix (1 byte) ‖ log number (4) ‖ "n" for an id or "r" fo
 VALUE_BYTES = 6
 # A key's "kind" is its log number (4 bytes) and its letter "n" or "r" (1). All keys of a page have the same kind.
 _KIND_BYTES = 5
-_MARK_BYTES = 4  # a page stores only the last bytes of each id, as a fingerprint
-_ITEM_BYTES = _MARK_BYTES + VALUE_BYTES
+_FINGERPRINT_BYTES = 4  # a page stores only the last bytes of each id, as a fingerprint
+_ITEM_BYTES = _FINGERPRINT_BYTES + VALUE_BYTES
 _PREFIX = keyspace.RECORD[0]
 # This key's value is the number of runs (u32), followed by the ranges of log entries that are not in a run yet.
 _STATE = keyspace.META + b"index"
 # A key prefix, followed by a run's number (u32). The value lists the ranges of log entries that the run covers.
 _RUN_SPANS = keyspace.META + b"run"
 _SPAN = Struct(">IQQ")  # a log's number, and the start and end of a range of its entries
-RUNS_A_GROUP = 64
+RUNS_PER_GROUP = 64
 # The Bloom filters' false-positive rate. This rate needs 14 bits per key. The filter of a group of runs has a higher
 # rate if the runs hold more keys than planned.
 _FALSE_POSITIVES = 0.001
-_PAGES_A_SLICE = 8
-_ROWS_A_SLICE = 2
-_BEHIND_ALL = b"\xff" * KEY_BYTES
+_PAGES_PER_STEP = 8
+_ROWS_PER_STEP = 2
+_MAX_KEY = b"\xff" * KEY_BYTES
 _DAMAGED = "the database is damaged; move it away and start again: the node fetches the chain from its peers"
 
 
@@ -75,12 +75,12 @@ class _Run:
 class _Group:
     """Consecutive runs of the index, with one Bloom filter that covers all their ids."""
 
-    __slots__ = ("filter", "runs", "unread_count")
+    __slots__ = ("filter", "runs", "unfiltered_count")
 
     def __init__(self, run_keys: int) -> None:
-        self.filter = Bloom(RUNS_A_GROUP * run_keys, _FALSE_POSITIVES)
+        self.filter = Bloom(RUNS_PER_GROUP * run_keys, _FALSE_POSITIVES)
         self.runs: list[_Run] = []
-        self.unread_count = 0
+        self.unfiltered_count = 0
 
 
 class _Packed(NamedTuple):
@@ -124,7 +124,7 @@ class RecordIndex:
         if len(key) != KEY_BYTES or key[0] != _PREFIX:
             return self._database.get(key)
         for group in self._groups:
-            if key in group.filter or group.unread_count:
+            if key in group.filter or group.unfiltered_count:
                 if (value := self._recent.get(key)) is not None:
                     return value
                 for run in group.runs:
@@ -168,7 +168,7 @@ class RecordIndex:
         self._spans = packed.spans
         self._keep(packed.pairs)
 
-    def fill(self) -> Iterator[None]:
+    def rebuild_filters(self) -> Iterator[None]:
         """Rebuild the filters of stored runs in small steps, yielding after each. Filters speed up look-ups of new ids.
 
         Raises LedgerError if a run or a part of it is missing.
@@ -180,14 +180,14 @@ class RecordIndex:
                 keys: list[bytes] = []
                 spans = _unpack(self._database.get(_spans_key(run.number)) or b"")
                 for count, found in enumerate(self._stored_ids(spans)):
-                    if count % _ROWS_A_SLICE == 0:
+                    if count % _ROWS_PER_STEP == 0:
                         yield
                     group.filter.update(found)
                     keys += found
                 yield
                 in_pages = 0
-                for count, (_, page) in enumerate(self._database.scan(run.start, run.start + _BEHIND_ALL)):
-                    if count % _PAGES_A_SLICE == 0:
+                for count, (_, page) in enumerate(self._database.scan(run.start, run.start + _MAX_KEY)):
+                    if count % _PAGES_PER_STEP == 0:
                         yield
                     in_pages += len(page) // _ITEM_BYTES
                 if not keys or in_pages != len(keys):  # without this check, the run's ids would be taken for new ones
@@ -196,7 +196,7 @@ class RecordIndex:
                         f"entries that it covers hold {len(keys)}: {_DAMAGED}"
                     )
                 run.filter = _filter(keys)
-                group.unread_count -= 1
+                group.unfiltered_count -= 1
 
     def _stored_ids(self, spans: Spans) -> Iterator[dict[bytes, bytes]]:
         for log, (first, end) in spans.items():
@@ -208,8 +208,8 @@ class RecordIndex:
     def _append(self, run: _Run) -> None:
         group = self._groups[-1]
         group.runs.append(run)
-        group.unread_count += run.filter is None
-        if len(group.runs) == RUNS_A_GROUP:
+        group.unfiltered_count += run.filter is None
+        if len(group.runs) == RUNS_PER_GROUP:
             self._groups.append(_Group(self._run_keys))
 
     def _keep(self, pairs: Mapping[bytes, bytes]) -> None:
@@ -224,7 +224,7 @@ class RecordIndex:
         writes = {_spans_key(self._runs): _pack(self._spans)}
         at = 0
         while at < len(items):
-            kind_ends = items[at][:_KIND_BYTES] + _BEHIND_ALL
+            kind_ends = items[at][:_KIND_BYTES] + _MAX_KEY
             page = items[at : bisect(items, kind_ends, at, min(at + PAGE_KEYS, len(items)))]
             writes[start + page[0][:-VALUE_BYTES]] = b"".join([item[-_ITEM_BYTES:] for item in page])
             at += len(page)
@@ -232,16 +232,16 @@ class RecordIndex:
 
     def _search(self, run: _Run, key: bytes) -> bytes | None:
         """The value of `key` in one run."""
-        mark = key[-_MARK_BYTES:]
+        fingerprint = key[-_FINGERPRINT_BYTES:]
         kind = run.start + key[1 : 1 + _KIND_BYTES]
         for _, page in self._database.scan(kind, run.start + key[1:] + b"\0", reverse=True):
-            at = page.find(mark)
+            at = page.find(fingerprint)
             while at >= 0:
                 if at % _ITEM_BYTES == 0:
-                    value = page[at + _MARK_BYTES : at + _ITEM_BYTES]
+                    value = page[at + _FINGERPRINT_BYTES : at + _ITEM_BYTES]
                     if flatlog.is_stored_at(self._database.get, key, int.from_bytes(value, "big")):
                         return value
-                at = page.find(mark, at + 1)
+                at = page.find(fingerprint, at + 1)
             break  # only the last page that begins at or before the key can hold it
         return None
 

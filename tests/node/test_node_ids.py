@@ -58,7 +58,7 @@ class Life:
         self.path, self.genesis, self.random = path, genesis, random
         self.run_keys = random.choice((1, 7, 30))
         self.database = LevelDB(path)
-        self.filling: Iterator[None] = iter(())
+        self.filter_rebuild: Iterator[None] = iter(())
         self.ledger = Ledger(self.database, genesis, run_keys=self.run_keys)
         self.pool = [random.randbytes(32) for _ in range(150)]
 
@@ -66,7 +66,7 @@ class Life:
         self.database.close()
         self.database = LevelDB(self.path)
         self.ledger = Ledger(self.database, self.genesis, run_keys=self.run_keys)
-        self.filling = self.ledger.warm()
+        self.filter_rebuild = self.ledger.rebuild_index_filters()
 
     def ballots(self) -> list[Ballot]:
         random = self.random
@@ -140,7 +140,7 @@ def test_no_id_is_used_twice(tmp_path: Path, genesis: Genesis, seed: int) -> Non
         assert receipts[4].succeeded == (batch_id not in anchored)
         anchored.add(batch_id)
         past.append((expected.copy(), set(anchored)))
-        next(life.filling, None)
+        next(life.filter_rebuild, None)
         height = random.randrange(len(past))
         then, anchored_then = past[height]
         for id_ in random.sample(life.pool, 5):

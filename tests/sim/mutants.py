@@ -144,7 +144,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
     ),
     "a run of the index is not written": (Change(f"{INDEX}.pack", "writes |= self._run()", "pass"),),
     "a run whose filter is not there yet is not searched": (
-        Change(f"{INDEX}.get", "key in group.filter or group.unread_count", "key in group.filter"),
+        Change(f"{INDEX}.get", "key in group.filter or group.unfiltered_count", "key in group.filter"),
     ),
     "runs of the index are made anew after a restart": (
         Change(f"{INDEX}.__init__", 'self._runs = int.from_bytes(state[:4], "big")', "state, self._runs = bytes(4), 0"),

@@ -144,8 +144,10 @@ class Process:
         self._early: dict[int, list[tuple[bytes, Statement]]] = {}  # future height → [(sender, statement)]
         database, genesis = machine.storage.database, world.foundation.genesis
         self.ledger = Ledger(database, genesis, machine.overrides, run_keys=RUN_KEYS)
-        self._warming = self.ledger.warm()
-        self._warm_every = (1, SLOW_WARM_EVENTS)[machine.starts % 2]  # events between two steps of `Ledger.warm`
+        self._filter_rebuild = self.ledger.rebuild_index_filters()
+        self._rebuild_every = (1, SLOW_WARM_EVENTS)[
+            machine.starts % 2
+        ]  # events between two steps of the filter rebuild
         self._events_count = 0
         if machine.honest:
             world.referee.booted(machine.name, self.ledger, database.head_height)
@@ -282,8 +284,8 @@ class Process:
     def _handled(self, height: int) -> None:
         self._is_busy = False
         self._events_count += 1
-        if self._events_count % self._warm_every == 0:
-            next(self._warming, None)
+        if self._events_count % self._rebuild_every == 0:
+            next(self._filter_rebuild, None)
         if self.runtime.engine.height != height:
             self._check_early()
         self.wake()

@@ -94,7 +94,7 @@ def test_it_answers_as_a_dictionary_does(
             index.add(height)
         else:
             index = RecordIndex(database, run_keys=run)
-            filling = index.fill()
+            filling = index.rebuild_filters()
         if what == "fill":
             next(filling, None)
         asked = [*expected, *filter(is_of_id, writes), *(key for id_ in ids for key in keys_of(id_, log=2))]
@@ -147,7 +147,7 @@ def test_blocks_larger_than_a_run_make_no_search_either(again: bool) -> None:
         store(index, database, height, numbered(range(1_000 * height, 1_000 * height + 1_000)))
     if again:
         index = RecordIndex(database, run_keys=100)
-        for _ in index.fill():
+        for _ in index.rebuild_filters():
             pass
     database.searched = 0
     absent = [key for id_ in numbered(range(1_000_000, 1_001_000)) for key in keys_of(id_)]
@@ -167,7 +167,7 @@ def test_more_runs_than_a_group_has() -> None:
     for reader in (index, again):
         assert {key: reader.get(key) for key in expected} == expected
         assert not any(map(reader.get, absent))
-    for _ in again.fill():
+    for _ in again.rebuild_filters():
         assert again.get(keys_of((70).to_bytes(32, "big"))[0]) == (70).to_bytes(6, "big")
     database.searched = 0
     assert not any(map(again.get, absent))
@@ -180,7 +180,7 @@ def test_filling_gives_way() -> None:
     index = RecordIndex(database, run_keys=1_000)
     for height in range(1, 4):
         store(index, database, height, numbered(range(1_000 * height, 1_000 * height + 1_000)))
-    assert sum(1 for _ in RecordIndex(database, run_keys=1_000).fill()) > 10
+    assert sum(1 for _ in RecordIndex(database, run_keys=1_000).rebuild_filters()) > 10
 
 
 def test_ids_that_end_alike_are_told_apart_by_their_entries() -> None:
@@ -211,7 +211,7 @@ def test_a_run_that_is_not_whole_is_told(lost: str) -> None:
     for key in {"a page": pages[:1], "all pages": pages, "what it spans": spans}[lost]:
         del database.values[key]
     with pytest.raises(LedgerError, match=r"run 1 of the id index \(3 runs\) holds .* damaged; move it away"):
-        list(RecordIndex(database, run_keys=100).fill())
+        list(RecordIndex(database, run_keys=100).rebuild_filters())
 
 
 def test_a_row_that_is_gone_is_told() -> None:
