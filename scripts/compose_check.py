@@ -41,7 +41,7 @@ def until(condition: Callable[[], bool], what: str) -> None:
         time.sleep(0.25)
 
 
-class Composed:
+class ComposeProject:
     """The running Compose project."""
 
     def __init__(self, compose: list[str]) -> None:
@@ -137,11 +137,11 @@ class Composed:
         return int(results["total"]) if results["verified"] and not results["stale"] else -1
 
 
-def check_hardening(composed: Composed, services: tuple[str, ...]) -> None:
+def check_hardening(project: ComposeProject, services: tuple[str, ...]) -> None:
     """Check that the containers are hardened: read-only files, no privileges, and bounded resources."""
     owners: dict[str, str] = {}
     for service in services:
-        found = composed.inspect(service)
+        found = project.inspect(service)
         host = found["HostConfig"]
         assert host["ReadonlyRootfs"], f"{service}: its root file system is writable"
         assert host["CapDrop"] == ["ALL"], f"{service}: capabilities {host['CapDrop']}"
@@ -160,81 +160,81 @@ def check_hardening(composed: Composed, services: tuple[str, ...]) -> None:
                 assert mount["Type"] == "volume", f"{service}: {mount}"
                 assert owners.setdefault(mount["Name"], service) == service, f"{mount['Name']} is in two containers"
                 assert mount["RW"] != mount["Destination"].endswith("-secrets"), f"{service}: {mount}"
-        status = composed.docker("exec", found["Id"], "cat", "/proc/self/status")
+        status = project.docker("exec", found["Id"], "cat", "/proc/self/status")
         fields = dict(line.split(":", 1) for line in status.splitlines())
         assert {fields[name].strip() for name in ("CapEff", "CapPrm", "CapBnd")} == {"0" * 16}, f"{service}: {status}"
         assert fields["NoNewPrivs"].strip() == "1", f"{service}: {status}"
-        write = composed.docker("exec", found["Id"], "sh", "-c", "touch /app/x /etc/x 2>&1; pip 2>&1", check=False)
+        write = project.docker("exec", found["Id"], "sh", "-c", "touch /app/x /etc/x 2>&1; pip 2>&1", check=False)
         assert write.count("Read-only file system") == 2, f"{service}: {write}"
         assert "not found" in write, f"{service}: pip is installed"
     say(f"{len(services)} containers pass the hardening checks")
 
 
-def check_secrets(composed: Composed) -> None:
+def check_secrets(project: ComposeProject) -> None:
     """Check that the gateway's key and secret are on a separate volume, and that no log shows a secret."""
-    listing = composed.run("exec", "-T", "gateway", "find", "/network", "-name", "*.key", "-o", "-name", "*.secret")
+    listing = project.run("exec", "-T", "gateway", "find", "/network", "-name", "*.key", "-o", "-name", "*.secret")
     assert {Path(line).parent.name for line in listing.split()} == {"gateway-secrets"}, listing
-    logs = composed.run("logs", "--no-color")
+    logs = project.run("logs", "--no-color")
     for service, path in (*((name, f"/network/{name}/node.key") for name in VALIDATORS),
                           *(("gateway", line) for line in listing.split())):  # fmt: skip
-        secret = composed.run("exec", "-T", service, "cat", path).strip().removeprefix("0x")
+        secret = project.run("exec", "-T", service, "cat", path).strip().removeprefix("0x")
         assert len(secret) == 64, f"{service}: {path}"
         assert secret not in logs, f"the logs show {path} of {service}"
-        assert composed.run("exec", "-T", service, "stat", "-c", "%a", path) == "600", path
+        assert project.run("exec", "-T", service, "stat", "-c", "%a", path) == "600", path
 
 
-def check_kill(composed: Composed) -> None:
+def check_kill(project: ComposeProject) -> None:
     """Check that Docker restarts a crashed process, and that `docker compose up` restarts a killed container."""
-    before = composed.inspect("validator-2")["RestartCount"]
+    before = project.inspect("validator-2")["RestartCount"]
     # Kill the validator, which is the child of the container's init process. The container then exits.
-    composed.run("exec", "-T", "validator-2", "sh", "-c", "kill -9 $(cat /proc/1/task/1/children)")
-    composed.check_votes_confirm("a validator's process killed")
-    until(lambda: composed.inspect("validator-2")["RestartCount"] > before, "validator-2 is restarted")
-    composed.wait_until_healthy()
-    composed.docker("kill", composed.container("gateway"))
-    composed.docker("kill", composed.container("validator-3"))
-    composed.run("up", "--detach", "--wait")
-    composed.wait_until_healthy()
-    composed.check_votes_confirm("after killing and restarting the gateway and a validator")
+    project.run("exec", "-T", "validator-2", "sh", "-c", "kill -9 $(cat /proc/1/task/1/children)")
+    project.check_votes_confirm("a validator's process killed")
+    until(lambda: project.inspect("validator-2")["RestartCount"] > before, "validator-2 is restarted")
+    project.wait_until_healthy()
+    project.docker("kill", project.container("gateway"))
+    project.docker("kill", project.container("validator-3"))
+    project.run("up", "--detach", "--wait")
+    project.wait_until_healthy()
+    project.check_votes_confirm("after killing and restarting the gateway and a validator")
 
 
-def check_pause(composed: Composed) -> None:
+def check_pause(project: ComposeProject) -> None:
     """Check that voting continues with one validator paused.
 
     With two validators paused, no acknowledged vote may be lost, even if the gateway is killed.
     """
-    composed.pause("validator-3")
-    composed.check_votes_confirm("a validator paused")
-    composed.pause("validator-2")
-    answers = [composed.vote(wait_s=1) for _ in range(3)]
+    project.pause("validator-3")
+    project.check_votes_confirm("a validator paused")
+    project.pause("validator-2")
+    answers = [project.vote(wait_s=1) for _ in range(3)]
     assert {answer.status_code for answer in answers} == {202}, [answer.text for answer in answers]
-    composed.docker("kill", composed.container("gateway"))
-    composed.docker("start", composed.container("gateway"))
-    composed.run("unpause", "validator-2", "validator-3")
-    composed.wait_until_healthy()
+    project.docker("kill", project.container("gateway"))
+    project.docker("start", project.container("gateway"))
+    project.run("unpause", "validator-2", "validator-3")
+    project.wait_until_healthy()
     say("no pending vote was lost while two validators were paused and the gateway was killed")
 
 
-def check_partition(composed: Composed) -> None:
+def check_partition(project: ComposeProject) -> None:
     """Check that voting continues while one validator has no network, and that it catches up afterwards."""
-    network = next(iter(composed.inspect("validator-1")["NetworkSettings"]["Networks"]))
-    composed.docker("network", "disconnect", network, composed.container("validator-1"))
-    composed.check_votes_confirm("a validator cut off")
-    composed.docker("network", "connect", "--alias", "validator-1", network, composed.container("validator-1"))
-    composed.wait_until_healthy()
+    network = next(iter(project.inspect("validator-1")["NetworkSettings"]["Networks"]))
+    project.docker("network", "disconnect", network, project.container("validator-1"))
+    project.check_votes_confirm("a validator cut off")
+    project.docker("network", "connect", "--alias", "validator-1", network, project.container("validator-1"))
+    project.wait_until_healthy()
     say("the validator that was cut off has caught up")
 
 
-def check_observer(composed: Composed) -> None:
+def check_observer(project: ComposeProject) -> None:
     """Check that the observer follows the chain, is not a validator, and has no sign guard."""
-    profile = Composed([*composed.compose, "--profile", "observer"])
+    profile = ComposeProject([*project.compose, "--profile", "observer"])
     profile.run("up", "--detach", "--wait", "observer")
     check_hardening(profile, ("observer",))
-    composed.check_votes_confirm("with an observer")
-    height = composed.height("validator-1")
+    project.check_votes_confirm("with an observer")
+    height = project.height("validator-1")
     until(lambda: profile.height("observer") >= height, "the observer follows")
     blocks = [each.call(name, "eth_getBlockByNumber", hex(height), False)["hash"]
-              for each, name in ((composed, "validator-1"), (profile, "observer"))]  # fmt: skip
+              for each, name in ((project, "validator-1"), (profile, "observer"))]  # fmt: skip
     assert blocks[0] == blocks[1], blocks
     status = profile.call("observer", "poa_status")
     assert status["address"] not in profile.call("observer", "poa_getValidators")["next"], status
@@ -245,19 +245,19 @@ def check_observer(composed: Composed) -> None:
     profile.run("rm", "--stop", "--force", "observer")
 
 
-def check_down_and_up(composed: Composed) -> None:
+def check_down_and_up(project: ComposeProject) -> None:
     """Check that the chain survives `docker compose down`."""
-    height = composed.height("validator-1")
-    composed.run("down", "--timeout", "20")
-    composed.run("up", "--detach", "--wait")
-    composed.wait_until_healthy()
-    assert composed.height("validator-1") >= height, f"the chain is below its earlier height {height}"
-    composed.check_votes_confirm("after down and up")
+    height = project.height("validator-1")
+    project.run("down", "--timeout", "20")
+    project.run("up", "--detach", "--wait")
+    project.wait_until_healthy()
+    assert project.height("validator-1") >= height, f"the chain is below its earlier height {height}"
+    project.check_votes_confirm("after down and up")
 
 
-def check_profiles(composed: Composed) -> None:
+def check_profiles(project: ComposeProject) -> None:
     """Check that the profiles parse. They are not started, since their images are not available everywhere."""
-    text = composed.run("--profile", "observability", "--profile", "observer", "config", "--format", "json")
+    text = project.run("--profile", "observability", "--profile", "observer", "config", "--format", "json")
     services: dict[str, dict[str, Any]] = json.loads(text)["services"]
     for name, service in services.items():
         assert service["read_only"], name
@@ -275,15 +275,15 @@ def _bind_mounts(service: dict[str, Any]) -> Iterator[Path]:
 
 def main(compose: list[str]) -> int:
     """Run all checks. Returns exit code 0 if they pass; a failed check raises AssertionError."""
-    composed = Composed(compose)
-    check_profiles(composed)
-    composed.check_votes_confirm("after the start")
-    composed.wait_until_healthy()
-    check_hardening(composed, SERVICES)
-    check_secrets(composed)
+    project = ComposeProject(compose)
+    check_profiles(project)
+    project.check_votes_confirm("after the start")
+    project.wait_until_healthy()
+    check_hardening(project, SERVICES)
+    check_secrets(project)
     for trial in (check_kill, check_pause, check_partition, check_observer, check_down_and_up):
-        trial(composed)
-    say(f"passed: {composed.acknowledged} acknowledged votes, each counted once")
+        trial(project)
+    say(f"passed: {project.acknowledged} acknowledged votes, each counted once")
     return 0
 
 
