@@ -370,7 +370,7 @@ class Runtime:
             executed = await self._execute(block)
         except NeedsNewerRules as error:
             raise error.reason from None
-        await self._disk.commit(self._ledger.writes_of(executed, certificate))
+        await self._disk.commit(self._ledger.prepare_writes(executed, certificate))
         self._ledger.advance(executed)
         state = self.intake.state()
         # Use the executed block's transactions: a peer may have sent `block` with the right header but a wrong body.

@@ -383,7 +383,7 @@ class Service:
             "0x%s signed two different %s messages at height %d round %d",
             evidence.validator.hex(), statement.kind.name, statement.height, statement.round,
         )  # fmt: skip
-        self._disk.later(self.chain.keep_evidence, evidence)
+        self._disk.queue_evidence_write(self.chain.keep_evidence, evidence)
 
     def _on_added(self, transactions: list[Transaction], from_client: bool) -> None:
         if not self._runtime.has_work:

@@ -106,7 +106,7 @@ def _verify_block(
     except (PeerError, LedgerError) as error:
         verdict.add_fault(f"block {height}: {error}")
         return False
-    anew.write(ledger.writes_of(executed, certificate), synced=False)
+    anew.write(ledger.prepare_writes(executed, certificate), synced=False)
     ledger.advance(executed)
     verdict.blocks += 1
     verdict.transactions += len(raws)

@@ -37,16 +37,16 @@ class FileDisk:
         await asyncio.get_running_loop().run_in_executor(self._thread, self._database.write, writes)
         self._syncs.observe("block", time.perf_counter() - began_s)
 
-    def later(self, write: Callable[[Evidence], None], evidence: Evidence) -> None:
+    def queue_evidence_write(self, write: Callable[[Evidence], None], evidence: Evidence) -> None:
         """Queue a write of evidence after all earlier writes. The caller does not wait for it."""
 
-        def logged() -> None:
+        def write_or_log() -> None:
             try:
                 write(evidence)
             except Exception:
                 log.exception("evidence could not be written")
 
-        self._thread.submit(logged)
+        self._thread.submit(write_or_log)
 
     @staticmethod
     def _append(guard: GuardFile, records: tuple[bytes, ...]) -> None:

@@ -24,7 +24,7 @@ from node.storage.store import Database, Store, block_writes
 
 # Maximum number of cached execution results for one height. Each round usually adds one.
 EXECUTED_MAX = 8
-KNOWN_MAX = 8_192  # the cache of the head's state is cleared above this many accounts or storage slots
+STATE_CACHE_MAX = 8_192  # the cache of the head's state is cleared above this many accounts or storage slots
 RECENT_MAX = 64  # final blocks kept decoded, for clients that follow the head
 # Maximum total encoded size of the recent blocks. Small transactions take ten times as much memory once decoded.
 RECENT_BYTES_MAX = 8 << 20
@@ -57,7 +57,7 @@ class Ledger:
         self._recent: OrderedDict[int, tuple[Block, tuple[TransactionReceipt, ...]]] = OrderedDict()
         self._recent_bytes = 0
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
-        self._known = StateValues({}, {})  # cached values of the state after the head; a new object for each head
+        self._state_cache = StateValues({}, {})  # cached values of the state after the head; a new object for each head
         first = build_genesis(genesis)
         self.domain = Domain(genesis.chain_id, first.block.hash)
         found = self._store.genesis_hash()
@@ -139,7 +139,7 @@ class Ledger:
             self._remember(executed)
         return executed
 
-    def writes_of(self, executed: Executed, certificate: Certificate) -> dict[bytes, bytes]:
+    def prepare_writes(self, executed: Executed, certificate: Certificate) -> dict[bytes, bytes]:
         """The database writes that make this block final. Commit them as one batch, sync, and then call `advance`."""
         changed = executed.next_validators != self.next_validators
         overridden = self.override is not None
@@ -160,7 +160,7 @@ class Ledger:
         self._choose_next(executed.next_validators)
         self._executed.clear()
         self._keep_recent(block, executed.receipts)
-        self._known = self._known.with_changes(executed.changed)
+        self._state_cache = self._state_cache.with_changes(executed.changed)
         self._read_rules()
 
     def _read_rules(self) -> None:
@@ -221,11 +221,11 @@ class Ledger:
     def _values(self) -> StateValues:
         """The cache of accounts and storage slots in the head's state.
 
-        The cache is cleared when it exceeds KNOWN_MAX, because it is copied for each new block.
+        The cache is cleared when it exceeds STATE_CACHE_MAX, because it is copied for each new block.
         """
-        if max(len(self._known.accounts), len(self._known.slots)) > KNOWN_MAX:
-            self._known = StateValues({}, {})
-        return self._known
+        if max(len(self._state_cache.accounts), len(self._state_cache.slots)) > STATE_CACHE_MAX:
+            self._state_cache = StateValues({}, {})
+        return self._state_cache
 
     def header(self, height: int) -> Header | None:
         """The final header at `height`."""

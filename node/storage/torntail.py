@@ -49,7 +49,7 @@ def cut_torn_tail(path: Path) -> int:
     the batch that names the next log, so the damaged batch was once complete. Cutting it would silently lose data.
     """
     data = path.read_bytes()
-    end = torn_from(data)
+    end = find_torn_tail(data)
     if end is None or (path.name.startswith("MANIFEST") and not _has_log(path.parent, data[:end])):
         return 0
     with path.with_name(path.name + ".torn").open("wb") as kept:
@@ -62,7 +62,7 @@ def cut_torn_tail(path: Path) -> int:
     return len(data) - end
 
 
-def torn_from(data: bytes) -> int | None:
+def find_torn_tail(data: bytes) -> int | None:
     """The offset of the log's last batch if it is damaged. None if the log is intact or is damaged earlier."""
     position = batch = 0
     while position < len(data):

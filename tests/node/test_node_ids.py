@@ -81,7 +81,7 @@ class Life:
         ledger, height = self.ledger, self.ledger.head.number + 1
         miner = proposer(ledger.next_validators, height, 0)
         executed = ledger.build(transactions, miner=miner, timestamp=ledger.head.timestamp + 1).executed
-        writes = ledger.writes_of(executed, certify(ledger.domain, height, executed.block.hash))
+        writes = ledger.prepare_writes(executed, certify(ledger.domain, height, executed.block.hash))
         if lost:
             self.restart()
             return

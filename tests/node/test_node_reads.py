@@ -45,12 +45,12 @@ async def test_while_a_block_is_being_written_everything_is_answered(tmp_path: P
     executed = [ledger.execute(blocks[0].block)]
     assert certificates[0] is not None
     assert certificates[1] is not None
-    await disk.commit(ledger.writes_of(executed[0], certificates[0]))
+    await disk.commit(ledger.prepare_writes(executed[0], certificates[0]))
     ledger.advance(executed[0])
     second = ledger.execute(blocks[1].block)
     database.begun.clear()
     database.let_go.clear()
-    writing = asyncio.create_task(disk.commit(ledger.writes_of(second, certificates[1])))
+    writing = asyncio.create_task(disk.commit(ledger.prepare_writes(second, certificates[1])))
     async with asyncio.timeout(30):
         while not database.begun.is_set():  # noqa: ASYNC110 - a thread's event, and nobody tells the loop
             await asyncio.sleep(0.005)

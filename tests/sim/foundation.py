@@ -69,7 +69,7 @@ def foundation(count: int, candidates: int = 0, *, is_secret: bool = False) -> F
     executed = ledger.build([creation], miner=miner, timestamp=WALL_START_S - 999).executed
     digest = seal_digest(ledger.domain, 1, 0, executed.block.hash)
     certificate = Certificate(1, 0, executed.block.hash, tuple(key.sign(digest) for key in keys))
-    database.write(ledger.writes_of(executed, certificate))
+    database.write(ledger.prepare_writes(executed, certificate))
     genesis_header = ledger.header(0)
     assert genesis_header is not None
     assert executed.receipts[0].succeeded, "the election was created"

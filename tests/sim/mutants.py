@@ -21,7 +21,7 @@ GUARD = "node.consensus.guard"
 INDEX = "node.storage.recordindex:RecordIndex"
 JUSTIFICATION = "node.consensus.justification"
 RUNTIME = "node.runtime:Runtime"
-_COMMIT = "await self._disk.commit(self._ledger.writes_of(executed, certificate))"
+_COMMIT = "await self._disk.commit(self._ledger.prepare_writes(executed, certificate))"
 _ANY_ROUND_CHANGE = Change(
     f"{GUARD}:_carries", "if prepared is None:", "if True:\n        return True\n    if prepared is None:"
 )
@@ -35,7 +35,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         Change(
             f"{RUNTIME}._finalise",
             _COMMIT,
-            "writes = self._ledger.writes_of(executed, certificate)\n"
+            "writes = self._ledger.prepare_writes(executed, certificate)\n"
             "    first = {key: value for key, value in writes.items() if key[:1] == b'm'}\n"
             "    await self._disk.commit(first)\n"
             "    await self._disk.commit(writes)",

@@ -47,7 +47,7 @@ class Chain:
         assert len(executed.block.transactions) == len(calls)
         digest = seal_digest(self.ledger.domain, height, 0, executed.block.hash)
         certificate = Certificate(height, 0, executed.block.hash, tuple(key.sign(digest) for key in KEYS[:sealers]))
-        self.database.write(self.ledger.writes_of(executed, certificate))
+        self.database.write(self.ledger.prepare_writes(executed, certificate))
         self.ledger.advance(executed)
         return transactions[0].hash if transactions else b""
 

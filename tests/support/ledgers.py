@@ -33,7 +33,7 @@ def extend(ledger: Ledger, database: LevelDB, transactions: list[Transaction]) -
     miner = proposer(ledger.next_validators, height, 0)
     executed = ledger.build(transactions, miner=miner, timestamp=ledger.head.timestamp + 1).executed
     certificate = certify(ledger.domain, height, executed.block.hash)
-    database.write(ledger.writes_of(executed, certificate))
+    database.write(ledger.prepare_writes(executed, certificate))
     ledger.advance(executed)
     return certificate
 
@@ -51,5 +51,5 @@ def catch_up(ledger: Ledger, database: Writable, source: Ledger) -> None:
         assert block is not None
         assert certificate is not None
         executed = ledger.execute(block)
-        database.write(ledger.writes_of(executed, certificate))
+        database.write(ledger.prepare_writes(executed, certificate))
         ledger.advance(executed)

@@ -202,7 +202,7 @@ class LoneNode:
         executed = self.chain.build(transactions, miner=miner, timestamp=timestamp).executed
         digest = seal_digest(self.chain.domain, height, 0, executed.block.hash)
         seals = tuple(key.sign(digest) for key in VALIDATOR_KEYS[: quorum(len(VALIDATOR_KEYS))])
-        self.database.write(self.chain.writes_of(executed, Certificate(height, 0, executed.block.hash, seals)))
+        self.database.write(self.chain.prepare_writes(executed, Certificate(height, 0, executed.block.hash, seals)))
         self.chain.advance(executed)
         state = self.chain.state()
         self.mempool.finalised(executed.block.transactions, state.nonce)

@@ -92,23 +92,23 @@ def test_what_the_ledger_remembers_of_the_state_is_what_the_database_holds(
 def test_of_the_state_no_more_is_remembered_than_may_be(
     open_database: OpenDatabase, genesis: Genesis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.storage.ledger.KNOWN_MAX", 3)
+    monkeypatch.setattr("node.storage.ledger.STATE_CACHE_MAX", 3)
     ledger = Ledger(open_database(), genesis)
     for number in range(20):
         ledger.state().nonce(bytes([number]) * 20)
-        assert len(ledger._known.accounts) <= 4
+        assert len(ledger._state_cache.accounts) <= 4
 
 
 def test_who_executes_a_chain_and_never_asks_for_its_state_remembers_no_more_either(
     open_database: OpenDatabase, genesis: Genesis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.storage.ledger.KNOWN_MAX", 10)
+    monkeypatch.setattr("node.storage.ledger.STATE_CACHE_MAX", 10)
     database = open_database()
     ledger = Ledger(database, genesis)
     for nonce in range(20):
         extend(ledger, database, [transfer(nonce, to=bytes([nonce + 1]) * 20)])
-        assert len(ledger._known.accounts) <= 13  # KNOWN_MAX (10), plus three accounts that a block may add
-    monkeypatch.setattr("node.storage.ledger.KNOWN_MAX", 1000)
+        assert len(ledger._state_cache.accounts) <= 13  # STATE_CACHE_MAX (10), plus three accounts that a block may add
+    monkeypatch.setattr("node.storage.ledger.STATE_CACHE_MAX", 1000)
     assert [ledger.state().balance(bytes([nonce + 1]) * 20) for nonce in range(20)] == [1] * 20
 
 
@@ -135,7 +135,7 @@ def test_a_batch_that_was_never_written_leaves_the_last_final_block(
     final = ledger.head
     executed = ledger.build([transfer(1)], miner=genesis.validators[0], timestamp=final.timestamp).executed
     # The writes are made but not stored, as if the process was killed in between.
-    ledger.writes_of(executed, certify(ledger.domain, 2, executed.block.hash))
+    ledger.prepare_writes(executed, certify(ledger.domain, 2, executed.block.hash))
     ledger = Ledger(open_database(), genesis)
     assert ledger.head == final
     assert ledger.locate(transfer(1).hash) is None

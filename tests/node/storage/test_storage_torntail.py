@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.storage.leveldb import DatabaseError, LevelDB, watch_database
-from node.storage.torntail import torn_from
+from node.storage.torntail import find_torn_tail
 
 BATCHES = 6
 
@@ -49,7 +49,7 @@ def test_any_damage_to_the_last_batch_is_cut_off(written: tuple[Path, list[int]]
     ends_early = data.draw(st.booleans(), label="ends early")
     if ends_early:
         del torn[where:]
-    found = torn_from(bytes(torn))
+    found = find_torn_tail(bytes(torn))
     assert found in (None, begin)
     if found is None:  # LevelDB itself accepts this: nothing changed, or the file merely ends early
         assert ends_early or torn == log[:end]
@@ -62,7 +62,7 @@ def test_damage_before_the_last_batch_is_no_torn_tail(written: tuple[Path, list[
     log = bytearray(max(image.glob("*.log")).read_bytes())
     where = data.draw(st.integers(0, ends[-2] - 1), label="byte")
     log[where] ^= data.draw(st.integers(1, 255), label="bits")
-    assert torn_from(bytes(log)) is None
+    assert find_torn_tail(bytes(log)) is None
 
 
 @pytest.mark.parametrize("lost", [1, 40, 40_020])
