@@ -65,7 +65,7 @@ def test_every_folder_is_self_contained(made: tuple[Path, Network]) -> None:
     assert genesis.gateways == tuple(sorted((bytes.fromhex(gateway.address[2:]), client.address)))
 
 
-def test_secrets_are_closed_to_others(made: tuple[Path, Network]) -> None:
+def test_secret_files_are_readable_only_by_their_owner(made: tuple[Path, Network]) -> None:
     data_dir, _ = made
     secret_files = [*data_dir.rglob("*.key"), *data_dir.rglob("master.secret")]
     assert len(secret_files) == 6
@@ -74,7 +74,7 @@ def test_secrets_are_closed_to_others(made: tuple[Path, Network]) -> None:
         assert len(bytes.fromhex(path.read_text().strip().removeprefix("0x"))) == 32
 
 
-def test_the_other_configuration_files_say_what_the_network_is(made: tuple[Path, Network]) -> None:
+def test_gateway_and_client_configs_match_the_network(made: tuple[Path, Network]) -> None:
     data_dir, network = made
     gateway = tomllib.loads((data_dir / "gateway" / "gateway.toml").read_text())
     assert gateway["bind"] == "127.0.0.1:8000"
@@ -89,7 +89,7 @@ def test_the_other_configuration_files_say_what_the_network_is(made: tuple[Path,
     assert client["gateway_url"] == "http://127.0.0.1:8000"
 
 
-def test_outside_development_nobody_is_funded_and_nothing_is_created_on_demand(tmp_path: Path) -> None:
+def test_production_network_has_no_funded_accounts_and_no_auto_create(tmp_path: Path) -> None:
     network = create(tmp_path, blank(dev=False))
     genesis = parse_genesis(json.loads((tmp_path / "genesis.json").read_text()))
     assert not genesis.alloc
@@ -108,7 +108,7 @@ def test_containers_reach_each_other_by_name(tmp_path: Path) -> None:
     assert network.named("gateway").url == "http://gateway:8000"
 
 
-def test_an_observer_is_let_in_and_signs_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_observer_is_allowlisted_and_does_not_sign(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["init", "--data-dir", str(tmp_path / "d"), "--observer"]) == 0
     network = load(tmp_path / "d")
     assert network is not None
@@ -152,7 +152,7 @@ def test_a_closed_network_lists_who_may_send(tmp_path: Path, capsys: pytest.Capt
     assert "expected an address" in capsys.readouterr().err
 
 
-def test_an_interrupted_creation_is_done_again(tmp_path: Path) -> None:
+def test_interrupted_creation_can_be_repeated(tmp_path: Path) -> None:
     first = create(tmp_path, blank())
     (tmp_path / FILE).rename(tmp_path / f"{FILE}.new")  # as if the process was killed before it renamed the file
     assert load(tmp_path) is None
@@ -172,7 +172,7 @@ def test_a_key_is_never_replaced(tmp_path: Path) -> None:
     assert (tmp_path / "master.secret").read_text() == secret
 
 
-def test_ports_move_and_keys_stay(made: tuple[Path, Network]) -> None:
+def test_reconfigure_changes_ports_and_keeps_keys(made: tuple[Path, Network]) -> None:
     data_dir, network = made
     moved = replace(network.with_ports(Ports(9000, 9001, 9101, 9100)), block_interval_ms=20)
     key = (data_dir / "validator-1" / "node.key").read_text()
@@ -182,7 +182,7 @@ def test_ports_move_and_keys_stay(made: tuple[Path, Network]) -> None:
     assert (data_dir / "validator-1" / "node.key").read_text() == key
 
 
-def test_what_people_wrote_into_a_file_stays_when_ports_move(made: tuple[Path, Network]) -> None:
+def test_reconfigure_keeps_manual_edits(made: tuple[Path, Network]) -> None:
     data_dir, network = made
     path = data_dir / "validator-3" / "node.toml"
     path.write_text(path.read_text().replace("round_timeout_ms = 1000  ", "round_timeout_ms = 900") + "# mine\n")
@@ -201,7 +201,7 @@ def test_a_port_that_was_edited_is_not_overwritten(made: tuple[Path, Network]) -
     assert load(data_dir) == network
 
 
-def test_a_network_of_0_1_0_moves_its_ports(tmp_path: Path) -> None:
+def test_reconfigure_changes_the_ports_of_a_0_1_0_network(tmp_path: Path) -> None:
     old = Path(__file__).parents[1] / "data" / "rules-1" / "network.tar.xz"
     with lzma.open(old) as file, tarfile.open(fileobj=file) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python before 3.11.4 has no filters
@@ -215,7 +215,9 @@ def test_a_network_of_0_1_0_moves_its_ports(tmp_path: Path) -> None:
     assert load(tmp_path) == moved
 
 
-def test_init_refuses_a_network_and_if_missing_accepts_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_init_refuses_an_existing_network_unless_if_missing_is_given(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     arguments = ["init", "--validators", "1", "--data-dir", str(tmp_path / "d")]
     assert main(arguments) == 0
     before = (tmp_path / "d" / FILE).read_text()
@@ -225,7 +227,9 @@ def test_init_refuses_a_network_and_if_missing_accepts_it(tmp_path: Path, capsys
     assert (tmp_path / "d" / FILE).read_text() == before
 
 
-def test_keys_new_and_genesis_never_move_a_key(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_genesis_builds_a_network_from_addresses_without_private_keys(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     addresses = []
     for host, kind in (("alpha", "validator"), ("beta", "validator"), ("gamma", "gateway")):
         assert main(["keys", "new", "--folder", str(tmp_path / host), "--kind", kind]) == 0
@@ -268,7 +272,7 @@ def test_processes_that_share_a_host_share_no_port(tmp_path: Path) -> None:
         (["--validator", "0x" + "1" * 40 + "@a", "--chain-id", "0"], "--chain-id 0"),
     ],
 )
-def test_genesis_names_what_is_wrong(
+def test_genesis_explains_invalid_options(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], arguments: list[str], message: str
 ) -> None:
     assert main(["genesis", "--data-dir", str(tmp_path / "out"), *arguments]) == 1
@@ -276,7 +280,9 @@ def test_genesis_names_what_is_wrong(
     assert not (tmp_path / "out").exists()
 
 
-def test_what_one_network_cannot_become(made: tuple[Path, Network], capsys: pytest.CaptureFixture[str]) -> None:
+def test_up_refuses_to_change_the_validator_count_or_chain_id(
+    made: tuple[Path, Network], capsys: pytest.CaptureFixture[str]
+) -> None:
     data_dir, network = made
     for option, value, message in (("--validators", "4", "3 validators, not 4"), ("--chain-id", "5", "chain 7770")):
         assert main(["up", "--data-dir", str(data_dir), option, value]) == 1

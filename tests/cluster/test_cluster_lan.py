@@ -11,9 +11,7 @@ from gateway.access import hash_api_key
 from gateway.config import load_config
 
 
-def test_an_open_gateway_asks_for_a_key_and_is_closed_without_a_trace(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_lan_access_requires_an_api_key_and_can_be_undone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     network = create(tmp_path, local_network(1, Ports(), chain_id=7770, dev=True, block_interval_ms=100))
     gateway = network.named("gateway")
     folder = tmp_path / gateway.name
@@ -35,5 +33,5 @@ def test_an_open_gateway_asks_for_a_key_and_is_closed_without_a_trace(
     assert load_config(folder / "gateway.toml").bind == "127.0.0.1:8000"
 
 
-def test_a_terminal_can_show_an_address_as_a_picture() -> None:
+def test_url_is_rendered_as_a_text_qr_code() -> None:
     assert len(qr_text("http://192.168.1.5:8000/").splitlines()) > 10

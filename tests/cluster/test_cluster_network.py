@@ -27,7 +27,9 @@ def three(**changes: int) -> Network:
 
 
 @given(st.integers(1, 7), st.integers(1, 2**62), st.booleans(), st.integers(1, 10_000), st.booleans())
-def test_round_trip(validators: int, chain_id: int, dev: bool, interval_ms: int, containers: bool) -> None:
+def test_network_survives_dump_and_parse(
+    validators: int, chain_id: int, dev: bool, interval_ms: int, containers: bool
+) -> None:
     network = local_network(
         validators, Ports(), chain_id=chain_id, dev=dev, block_interval_ms=interval_ms, containers=containers
     )
@@ -35,7 +37,7 @@ def test_round_trip(validators: int, chain_id: int, dev: bool, interval_ms: int,
     assert parse(dump(network), Path("cluster.json")) == network
 
 
-def test_the_ports_that_the_documents_promise() -> None:
+def test_default_ports_are_the_documented_ones() -> None:
     found = {process.name: process.ports for process in three()}
     assert found == {
         "bootnode": (30300,),
@@ -62,7 +64,7 @@ def test_overlapping_or_impossible_ports_are_refused(count: int, gateway: int, r
             chosen.check(count)
 
 
-def test_hosts_apart_may_use_one_port_twice() -> None:
+def test_separate_hosts_may_use_the_same_port() -> None:
     chosen = Ports(gateway=8003)
     with pytest.raises(ClusterError, match="port 8003 belongs to both"):
         chosen.check(3)
@@ -72,17 +74,17 @@ def test_hosts_apart_may_use_one_port_twice() -> None:
 
 
 @pytest.mark.parametrize("validators", [0, 8, -1])
-def test_one_to_seven_validators(validators: int) -> None:
+def test_validator_count_outside_one_to_seven_is_refused(validators: int) -> None:
     with pytest.raises(ClusterError, match="from 1 to 7"):
         local_network(validators, Ports(), chain_id=1, dev=False, block_interval_ms=1)
 
 
-def test_an_unknown_name_is_answered_with_the_known_ones() -> None:
+def test_unknown_process_name_error_lists_the_valid_names() -> None:
     with pytest.raises(ClusterError, match=r"bootnode, validator-1, validator-2, validator-3, gateway"):
         three().named("validator-4")
 
 
-def test_nothing_there_yet(tmp_path: Path) -> None:
+def test_missing_or_empty_folder_holds_no_network(tmp_path: Path) -> None:
     assert load(tmp_path / "absent") is None
     assert load(tmp_path) is None
     (tmp_path / "validator-1").mkdir()  # a volume's empty mount point does not count as a network
@@ -91,7 +93,7 @@ def test_nothing_there_yet(tmp_path: Path) -> None:
         require(tmp_path)
 
 
-def test_a_foreign_folder_is_refused_by_name(tmp_path: Path) -> None:
+def test_folder_with_unrelated_files_is_refused(tmp_path: Path) -> None:
     (tmp_path / "photos").mkdir()
     (tmp_path / "photos" / "cat.png").write_bytes(b"")
     with pytest.raises(ClusterError, match=r"photos/cat\.png.*another --data-dir"):
@@ -101,7 +103,7 @@ def test_a_foreign_folder_is_refused_by_name(tmp_path: Path) -> None:
         load(tmp_path / "file")
 
 
-def test_an_init_that_was_killed_is_begun_again(tmp_path: Path) -> None:
+def test_interrupted_init_counts_as_no_network(tmp_path: Path) -> None:
     (tmp_path / f"{FILE}.new").write_text(dump(three()))
     (tmp_path / "validator-1").mkdir()
     (tmp_path / "validator-1" / "node.key").write_text("half")
@@ -109,13 +111,13 @@ def test_an_init_that_was_killed_is_begun_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"format": 1}', '{"format": 1, "chainId": "x"}'])
-def test_a_damaged_file_is_no_foreign_folder(tmp_path: Path, text: str) -> None:
+def test_damaged_cluster_file_is_reported_as_damaged(tmp_path: Path, text: str) -> None:
     (tmp_path / FILE).write_text(text)
     with pytest.raises(ClusterError, match="is damaged"):
         load(tmp_path)
 
 
-def test_another_format_is_named(tmp_path: Path) -> None:
+def test_unknown_format_version_is_reported(tmp_path: Path) -> None:
     (tmp_path / FILE).write_text(dump(three()).replace('"format": 1', '"format": 9'))
     with pytest.raises(ClusterError, match="format 9"):
         load(tmp_path)

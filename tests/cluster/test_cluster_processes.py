@@ -63,7 +63,7 @@ def spawn() -> Iterator[Spawn]:
         child.stdout.close()
 
 
-def test_states(spawn: Spawn) -> None:
+def test_state_follows_stop_continue_and_kill_signals(spawn: Spawn) -> None:
     identity = spawn(GENTLE)
     assert state_of(identity) == "running"
     send(identity, signal.SIGSTOP)
@@ -96,7 +96,7 @@ def test_a_recycled_pid_is_another_process(spawn: Spawn) -> None:
     assert state_of(identity) == "running"
 
 
-def test_ps_tells_processes_apart_too(spawn: Spawn) -> None:
+def test_ps_fallback_identifies_processes(spawn: Spawn) -> None:
     identity = spawn(GENTLE)
     try:
         first = _stat_by_ps(identity.pid)
@@ -110,7 +110,7 @@ def test_ps_tells_processes_apart_too(spawn: Spawn) -> None:
     assert own[0] in "RS"
 
 
-def test_records_survive_their_writer(tmp_path: Path, spawn: Spawn) -> None:
+def test_process_records_are_visible_to_another_table(tmp_path: Path, spawn: Spawn) -> None:
     identity = spawn(GENTLE)
     ProcessTable(tmp_path).record("validator-1", identity)
     table = ProcessTable(tmp_path)  # a new table, as another terminal would have
@@ -124,14 +124,14 @@ def test_records_survive_their_writer(tmp_path: Path, spawn: Spawn) -> None:
         table.signal("validator-1", signal.SIGSTOP)
 
 
-def test_a_damaged_record_is_no_process(tmp_path: Path) -> None:
+def test_damaged_process_record_is_ignored(tmp_path: Path) -> None:
     (tmp_path / "run").mkdir()
     for text in ("", "{}", "[]", '{"pid": "x", "started": 1}'):
         (tmp_path / "run" / "gateway.json").write_text(text)
         assert ProcessTable(tmp_path).alive("gateway") is None
 
 
-def test_stop_asks_first_and_then_kills(tmp_path: Path, spawn: Spawn) -> None:
+def test_stop_sends_sigterm_before_sigkill(tmp_path: Path, spawn: Spawn) -> None:
     table = ProcessTable(tmp_path)
     gentle, stubborn, paused = spawn(GENTLE), spawn(STUBBORN), spawn(GENTLE)
     for name, identity in (("gentle", gentle), ("stubborn", stubborn), ("paused", paused)):
@@ -146,7 +146,7 @@ def test_stop_asks_first_and_then_kills(tmp_path: Path, spawn: Spawn) -> None:
     assert table.recorded("gentle") is None
 
 
-def test_hurry_cuts_the_grace_short(tmp_path: Path, spawn: Spawn) -> None:
+def test_hurry_shortens_the_grace_period(tmp_path: Path, spawn: Spawn) -> None:
     table = ProcessTable(tmp_path)
     table.record("stubborn", spawn(STUBBORN))
     began = time.monotonic()
@@ -154,7 +154,7 @@ def test_hurry_cuts_the_grace_short(tmp_path: Path, spawn: Spawn) -> None:
     assert time.monotonic() - began < 5
 
 
-def test_whoever_is_told_of_as_gone_has_been_reaped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_process_is_reaped_before_it_is_reported_as_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A process must be reaped before it is reported as gone. Nothing checks it later, so it would stay a zombie."""
     table = ProcessTable(tmp_path)
     with subprocess.Popen([sys.executable, "-c", GENTLE]) as child:
@@ -173,7 +173,7 @@ def test_whoever_is_told_of_as_gone_has_been_reaped(tmp_path: Path, monkeypatch:
         assert child.returncode == -signal.SIGKILL
 
 
-def test_a_used_port_is_seen(unused_port: int) -> None:
+def test_port_in_use_is_detected(unused_port: int) -> None:
     import socket
 
     assert port_is_free("127.0.0.1", unused_port)
@@ -182,7 +182,7 @@ def test_a_used_port_is_seen(unused_port: int) -> None:
     assert port_is_free("127.0.0.1", unused_port)
 
 
-def test_the_end_of_a_log(tmp_path: Path) -> None:
+def test_last_log_line_skips_blank_lines_and_the_start_marker(tmp_path: Path) -> None:
     table = ProcessTable(tmp_path)
     assert table.last_log_line("gateway") == ""
     log = table.log_file("gateway")

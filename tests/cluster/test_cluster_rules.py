@@ -9,11 +9,11 @@ from psephos.rules import select_decision
 PENDING = [Upgrade(2, 300), Upgrade(2, 500), Upgrade(3, 500)]
 
 
-def test_the_only_decision_needs_no_name() -> None:
+def test_single_decision_is_selected_without_options() -> None:
     assert select_decision(PENDING[:1], None, None) == PENDING[0]
 
 
-def test_one_of_several_is_withdrawn_by_its_name_alone() -> None:
+def test_one_of_several_decisions_needs_a_unique_version_or_height() -> None:
     assert select_decision(PENDING, 3, None) == select_decision(PENDING, 3, 500) == PENDING[2]
     assert select_decision(PENDING, None, 300) == PENDING[0]
     for version, height in ((None, None), (2, None), (None, 500), (3, 300)):

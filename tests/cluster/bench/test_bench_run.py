@@ -37,7 +37,7 @@ def series_of(steps: Sequence[tuple[float, int]]) -> list[tuple[float, int]]:
 
 
 @given(st.lists(st.floats(0, 1e6, allow_nan=False), min_size=1), st.integers(1, 100))
-def test_a_percentile_is_the_least_value_that_covers_its_share(values: list[float], percent: int) -> None:
+def test_percentile_uses_the_nearest_rank(values: list[float], percent: int) -> None:
     found = figures.percentile(sorted(values), percent)
     assert found in values
     assert 100 * sum(value <= found for value in values) >= percent * len(values)
@@ -45,7 +45,7 @@ def test_a_percentile_is_the_least_value_that_covers_its_share(values: list[floa
 
 
 @given(STEPS, st.floats(0, 100, allow_nan=False), st.integers(0, 2_000))
-def test_a_series_is_read_as_a_slow_reader_would(steps: list[tuple[float, int]], at_s: float, records: int) -> None:
+def test_series_lookups_match_a_linear_search(steps: list[tuple[float, int]], at_s: float, records: int) -> None:
     series = series_of(steps)
     assert figures.final_at(series, at_s) == max(count for when, count in series if when <= at_s)
     assert figures.reached_s(series, records) == min(
@@ -54,14 +54,16 @@ def test_a_series_is_read_as_a_slow_reader_would(steps: list[tuple[float, int]],
 
 
 @given(STEPS, st.floats(0, 50, allow_nan=False), st.floats(0, 50, allow_nan=False))
-def test_the_longest_gap_is_the_longest_silence(steps: list[tuple[float, int]], one: float, other: float) -> None:
+def test_longest_gap_is_the_longest_time_without_a_final_record(
+    steps: list[tuple[float, int]], one: float, other: float
+) -> None:
     series, begins, ends = series_of(steps), min(one, other), max(one, other)
     gap = figures.longest_gap_s(series, begins, ends)
     inside = sorted([begins, ends, *(when for when, _ in series if begins < when < ends)])
     assert gap == max(inside[at + 1] - inside[at] for at in range(len(inside) - 1))
 
 
-def test_a_death_is_judged_by_what_is_final_before_and_after() -> None:
+def test_failover_figures_compare_rates_before_and_after_the_kill() -> None:
     # 1,000 records a second for 10 s, then a pause of 1.5 s, and then 500 records a second for 10 s.
     before = [(second / 10, 100 * second) for second in range(1, 101)]
     after = [(11.5 + second / 10, 10_000 + 50 * second) for second in range(1, 101)]
@@ -175,7 +177,7 @@ async def test_every_request_is_sent_once_and_judged_however_its_answer_arrives(
     assert all(0 < sent <= answered for sent, answered in zip(generator.sent, generator.answered, strict=True))
 
 
-async def test_lanes_keep_their_order_and_what_is_in_flight_is_bounded() -> None:
+async def test_generator_keeps_lane_order_and_limits_records_in_flight() -> None:
     async with server(lambda _number, _body: (0, http(b"yes"))) as (endpoint, bodies):
         requests = Requests([endpoint.post(b"%d" % number) for number in range(40)], 1, lanes=4)
         generator = Generator([endpoint], requests, count_accepted, clients=4, in_flight_max=10)
@@ -196,7 +198,7 @@ async def test_lanes_keep_their_order_and_what_is_in_flight_is_bounded() -> None
         assert [number for number in map(int, bodies) if number % 4 == lane] == list(range(lane, 40, 4))
 
 
-async def test_an_open_loop_counts_from_when_a_request_was_due() -> None:
+async def test_open_loop_latency_starts_at_the_scheduled_send_time() -> None:
     """A stall of 0.3 s delays all requests that are due during the stall. Their latencies must include that delay."""
 
     def answer(number: int, _body: bytes) -> tuple[float, bytes]:
@@ -223,7 +225,7 @@ async def test_a_lost_connection_is_replaced_and_its_request_sent_again() -> Non
     assert set(map(int, bodies)) == set(range(12))
 
 
-async def test_a_caller_tells_what_was_refused() -> None:
+async def test_rpc_caller_raises_on_errors_and_reconnects() -> None:
     said = iter([b'{"result": 7}', b'{"error": {"code": 1, "message": "not so"}}', b"", b'{"result": 8}'])
     async with server(lambda _number, _body: (0, http(body) if (body := next(said)) else b"")) as (endpoint, _):
         caller = RpcCaller(f"http://127.0.0.1:{endpoint.port}/x")
@@ -236,7 +238,7 @@ async def test_a_caller_tells_what_was_refused() -> None:
         caller.close()
 
 
-async def test_a_node_that_is_a_block_behind_is_waited_for() -> None:
+async def test_finality_watcher_waits_for_a_lagging_node() -> None:
     """At first, this node lacks the newest block and the election, so the benchmark must ask it again."""
     said = iter([b'{"result": "0x0"}', b'{"error": {"message": "there is no election"}}'])
     later = {
@@ -261,7 +263,7 @@ async def test_a_node_that_is_a_block_behind_is_waited_for() -> None:
 # -- what is sent ----------------------------------------------------------------------------------------------------
 
 
-def test_transfers_are_the_same_bytes_each_time_and_nonces_go_on() -> None:
+def test_transfers_are_deterministic_and_have_consecutive_nonces() -> None:
     one, other = (transactions.sign(7770, [0, 5], 12, 3) for _ in range(2))
     assert one.requests.data == other.requests.data
     decoded = [[decode_transaction(raw) for raw in raws] for raws in one.raws]
@@ -272,7 +274,7 @@ def test_transfers_are_the_same_bytes_each_time_and_nonces_go_on() -> None:
     assert transactions.judge(200, b'[{"id":1,"result":"0xaa"},{"id":2,"error":{}},{"id":3,"result":"0xbb"}]') == 2
 
 
-def test_votes_are_all_different_and_counted_beforehand() -> None:
+def test_prepared_votes_are_distinct_and_match_the_expected_counts() -> None:
     requests, counts = votes.prepare("http://127.0.0.1:1", 9, 1_000, 250, "v")
     sent = [vote for data in requests.data for vote in json.loads(data.partition(b"\r\n\r\n")[2])["votes"]]
     assert len(requests.data) == 4
@@ -284,7 +286,7 @@ def test_votes_are_all_different_and_counted_beforehand() -> None:
     assert anchors.judge(409, b"") == 0
 
 
-def test_what_a_process_takes_is_read_from_proc(tmp_path: Path) -> None:
+def test_cpu_memory_and_folder_size_are_measured(tmp_path: Path) -> None:
     program = "import time\nwhile time.process_time() < 0.3: pass\nprint('done', flush=True)\ninput()"
     with subprocess.Popen(
         [sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -323,13 +325,13 @@ def psephos(*arguments: str) -> "subprocess.CompletedProcess[str]":
         (["transactions", "--rpc", "http://127.0.0.1:1"], "eth_chainId"),
     ],
 )
-def test_the_command_says_what_it_wants(arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_bench_explains_invalid_options(arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["bench", *arguments]) == 1
     assert told in capsys.readouterr().err
 
 
 @pytest.mark.e2e
-def test_votes_are_measured_on_a_network_of_its_own(tmp_path: Path) -> None:
+def test_vote_benchmark_starts_its_own_network_and_survives_a_kill(tmp_path: Path) -> None:
     """The measurement goes on when a validator dies, and cleans up afterwards."""
     began_s = time.time()
     done = psephos(
@@ -369,7 +371,7 @@ async def test_a_network_that_runs_is_measured_by_its_urls() -> None:
 
 
 @pytest.mark.e2e
-def test_a_wiped_validator_catches_up_and_is_compared(tmp_path: Path) -> None:
+def test_catch_up_benchmark_measures_and_checks_a_wiped_validator(tmp_path: Path) -> None:
     picture = tmp_path / "run.png"
     done = psephos("catch-up", "--count", "1000", "--json", str(tmp_path / "told.json"), "--plot", str(picture))
     assert done.returncode == 0, done.stdout + done.stderr

@@ -24,7 +24,7 @@ from cluster.processes import ProcessTable
 # -- profiles --------------------------------------------------------------------------------------------------------
 
 
-def test_a_process_runs_as_ever_under_the_sampler(tmp_path: Path) -> None:
+def test_sampler_wraps_the_command_and_keeps_its_arguments(tmp_path: Path) -> None:
     table = profile.SampledTable(tmp_path)
     network = local_network(1, Ports(), chain_id=1, dev=True, block_interval_ms=100)
     (node,) = network.of_kind("validator")
@@ -50,7 +50,7 @@ def test_a_profiles_rows_add_up() -> None:
     assert sum(profile.parts_us(rows, 60.0).values()) == pytest.approx(60.0)
 
 
-def test_a_profiles_columns_add_up_to_what_proc_says(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_profile_columns_add_up_to_the_measured_cpu_time(monkeypatch: pytest.MonkeyPatch) -> None:
     spent = {
         "validator-1": {"signatures": 10.0, profile.LOOP_PART: 2.0},
         "validator-2": {"signatures": 20.0},
@@ -78,7 +78,7 @@ def test_a_profiles_columns_add_up_to_what_proc_says(monkeypatch: pytest.MonkeyP
     assert profile.sections(f"{text}\n\n{other}\n") == {"votes, batch": text, "catch-up, ballots": other}
 
 
-def test_time_of_imports_and_before_the_sampler_is_the_starts() -> None:
+def test_imports_and_time_before_sampling_count_as_startup() -> None:
     imported = [
         "/x/node/chain/block.py:Header",
         "/x/node/chain/block.py:<module>",
@@ -104,7 +104,7 @@ sampler.toggle(0, None)
 """
 
 
-def test_a_sampler_from_the_start_tells_all_that_a_process_took(tmp_path: Path) -> None:
+def test_sampling_from_the_start_accounts_for_all_cpu_time(tmp_path: Path) -> None:
     path = tmp_path / "samples.json"
     done = subprocess.run([sys.executable, "-c", SAMPLED, str(path)], capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stderr
@@ -125,7 +125,7 @@ def test_a_profile_names_only_files_that_exist() -> None:
     assert [mark for mark in own if not any(mark in file for file in files)] == []
 
 
-def test_a_target_is_held_against_its_bound() -> None:
+def test_target_table_compares_each_median_with_its_bound() -> None:
     (row,) = [row for row in targets.ROWS if row.name == "growth"]
     medians: dict[str, Any] = {
         "ratio": 1.3,
@@ -142,7 +142,7 @@ def test_a_target_is_held_against_its_bound() -> None:
     assert [line for line in lines if "as it was" in line or "replaced" in line] == ["| as it was |"]
 
 
-def test_a_rate_says_what_slowed_cores_took_from_it() -> None:
+def test_target_table_estimates_rates_at_full_core_speed() -> None:
     rate = targets.Target("x", lambda figures: figures["rate"], 1.0, True, "/s")
     row = targets.Row("one", ("--count", "1000"), (rate, replace(rate, what="y", unit=" ms")))
     runs: list[dict[str, Any]] = [
@@ -157,7 +157,7 @@ def test_a_rate_says_what_slowed_cores_took_from_it() -> None:
     assert lines[0].split("|")[7].strip() == "", "a run that does not tell is not guessed at"
 
 
-def test_growth_says_what_it_had_been_at_one_speed() -> None:
+def test_growth_row_also_shows_the_ratio_at_equal_core_speed() -> None:
     (row,) = [row for row in targets.ROWS if row.name == "growth"]
     growth = replace(row, targets=row.targets[:1])
     run: dict[str, Any] = {"ratio": 1.3, "ratio_at_equal_speed": 1.1, "speed": Speed(2.0, 1.5)}
@@ -174,7 +174,7 @@ def test_the_cores_speed_is_sampled_while_something_else_runs() -> None:
     assert burnt > 0
 
 
-def test_a_lap_knows_nothing_of_the_time_before(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_speed_lap_excludes_earlier_samples(monkeypatch: pytest.MonkeyPatch) -> None:
     ours, theirs = Pipe()
     samples = iter([4.0, 2.0, 1.0, 3.0])
     monkeypatch.setattr(speed, "work", lambda: next(samples))
@@ -187,7 +187,7 @@ def test_a_lap_knows_nothing_of_the_time_before(monkeypatch: pytest.MonkeyPatch)
     assert [ours.recv()[0] for _ in range(4)] == [4.0, 2.0, 1.0, 2.5]
 
 
-def test_runs_take_turns_one_that_fails_is_tried_again_and_no_run_begins_too_late(
+def test_run_series_alternates_rows_records_failures_and_keeps_its_deadline(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     rate = targets.Target("x", lambda figures: figures["rate"], 1.0, True)
@@ -222,7 +222,7 @@ def test_runs_take_turns_one_that_fails_is_tried_again_and_no_run_begins_too_lat
     assert targets.scaled(one, 0.25).command == ("--count", "250")
 
 
-def test_a_run_that_is_given_up_is_stopped_and_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_run_that_times_out_or_fails_raises_with_the_reason(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(targets, "OUT", tmp_path)
     monkeypatch.setattr(targets, "RUN_WITHIN_S", 0.5)
     sleeps = targets.Row("sleeps", ("-c", "import time; time.sleep(60)"), ())
@@ -237,7 +237,7 @@ def figures_of(rate: float, *, spent_us: float = 1.0) -> dict[str, Any]:
     return {"per_second": rate, "processes": processes, "generator_was_limit": False}
 
 
-def test_peers_are_compared_run_by_run_and_whoever_is_missing_is_named() -> None:
+def test_anvil_comparison_pairs_runs_and_lists_failures() -> None:
     found = peers.Comparison(versions={peers.ANVIL: "anvil/v1"})
     for number, (own, other) in enumerate([(100.0, 50.0), (10.0, 100.0), (90.0, 100.0)], 1):
         found.runs[peers.PSEPHOS, "single", number] = figures_of(own)
@@ -254,7 +254,7 @@ def test_peers_are_compared_run_by_run_and_whoever_is_missing_is_named() -> None
     assert "✗ the nodes did not get the same requests" in peers.text_of(found, 400, "")
 
 
-async def test_an_anvil_that_does_not_start_is_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_anvil_startup_failure_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(peers, "MODULES", tmp_path)
     with pytest.raises(FileNotFoundError, match="anvil"):
         async with peers.anvil():
@@ -268,7 +268,7 @@ async def test_an_anvil_that_does_not_start_is_named(monkeypatch: pytest.MonkeyP
             pass
 
 
-def test_a_table_is_put_beside_prose_that_stays(tmp_path: Path) -> None:
+def test_replacing_a_table_keeps_the_surrounding_text(tmp_path: Path) -> None:
     path = tmp_path / "x.md"
     path.write_text("# Head\n\n<!-- a -->\nold\n<!-- b -->\n\n## Prose\n")
     for _ in range(2):

@@ -33,13 +33,13 @@ def test_attacks_stay_on_this_machine() -> None:
                 target(replace(network, processes=tuple(processes)))
 
 
-async def test_no_door_but_the_networks_own_is_opened() -> None:
+async def test_attacker_refuses_a_port_outside_the_network() -> None:
     own = target(local_network(3, Ports(), chain_id=1, dev=True, block_interval_ms=100))
     with pytest.raises(ClusterError, match="not a port of this network"):
         await own.open(own.gateway._replace(port=22))
 
 
-def test_attacks_go_by_name_and_are_documented() -> None:
+def test_attack_names_are_parsed_and_documented() -> None:
     assert parse_attacks("all") == parse_attacks("together") == tuple(ATTACKS)
     assert parse_attacks("gas, logs,gas") == ("gas", "logs")
     with pytest.raises(ClusterError, match="--attack meteor: expected all, together, or a comma-separated list"):
@@ -54,7 +54,7 @@ def request(name: str, began_s: float, ended_s: float, outcome: Outcome) -> Ball
     return BallotRequest("submit", record, record, b"\0", began_s, ended_s, outcome)
 
 
-def test_a_ballot_waits_from_its_first_sending_until_its_caller_knows() -> None:
+def test_ballot_latency_runs_from_first_send_to_final_answer() -> None:
     requests = [
         request("before", 0.0, 3.0, "ok"),
         request("quick", 1.0, 1.1, "ok"),
@@ -66,7 +66,7 @@ def test_a_ballot_waits_from_its_first_sending_until_its_caller_knows() -> None:
     assert ballot_latencies(requests, 1.0, 2.0) == pytest.approx([0.1, 0.1, 3.0, float("inf")])
 
 
-def test_each_part_of_the_bound_is_judged() -> None:
+def test_each_exceeded_limit_is_reported_as_a_breach() -> None:
     ballots = [LoggedBallot(str(n).encode().ljust(32), str(n).encode().ljust(32), b"\0", 1, b"") for n in range(100)]
     requests = [request(str(n), 1.0, 1.5, "ok") for n in range(100)]
     anchor = LoggedAnchor(b"a" * 32, b"r" * 32)

@@ -106,7 +106,7 @@ def test_an_acknowledged_anchor_is_on_each_disk_once() -> None:
         assert found.startswith("an acknowledged anchor is on each disk exactly once: validator-2: batch 0x6262")
 
 
-def test_no_disk_is_no_proof() -> None:
+def test_check_without_any_disk_reports_a_violation() -> None:
     run = Run()
     assert [violation.rule for violation in check(run.requests, [], [])] == ["each disk can be read and is consistent"]
 
@@ -248,7 +248,7 @@ def _unreadable(run: Run) -> None:
         (_unreadable, {"each disk can be read and is consistent"}),
     ],
 )
-def test_each_bad_history_is_found_and_named(spoil: Callable[[Run], None], rules: set[str]) -> None:
+def test_each_bad_history_reports_the_rules_it_breaks(spoil: Callable[[Run], None], rules: set[str]) -> None:
     run = Run()
     spoil(run)
     run.others = [replace(disk, ballots=tuple(run.ballots), counts=run.counts) for disk in run.others]

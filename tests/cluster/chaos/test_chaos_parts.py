@@ -31,7 +31,7 @@ def network() -> Network:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_plan_is_drawn_from_its_seed_and_keeps_within_bounds(network: Network, seed: int) -> None:
+def test_fault_plan_depends_on_its_seed_and_stays_within_bounds(network: Network, seed: int) -> None:
     plan = draw_plan(seed, 100.0, tuple(KINDS), network, every_s=2.0)
     assert plan == draw_plan(seed, 100.0, tuple(KINDS), network, every_s=2.0)
     assert plan != draw_plan(seed + 1, 100.0, tuple(KINDS), network, every_s=2.0)
@@ -45,7 +45,7 @@ def test_a_plan_is_drawn_from_its_seed_and_keeps_within_bounds(network: Network,
             held[target] = fault.ends_s
 
 
-def test_only_the_wanted_faults_come(network: Network) -> None:
+def test_fault_plan_contains_only_the_requested_kinds(network: Network) -> None:
     plan = draw_plan(1, 200.0, parse_kinds("pause, blackout"), network, every_s=1.0)
     assert {fault.kind for fault in plan} == {"pause", "blackout"}
     blackout = next(fault for fault in plan if fault.kind == "blackout")
@@ -60,7 +60,7 @@ def test_only_the_wanted_faults_come(network: Network) -> None:
 # -- disks -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_disk_is_read_and_proven(tmp_path: Path) -> None:
+def test_read_disk_returns_the_ballots_of_an_intact_chain(tmp_path: Path) -> None:
     chain = Chain(tmp_path / "chain")
     chain.create()
     first = chain.cast([(number(1), number(11), 0), (number(2), number(12), 2), (number(1), number(13), 1)])
@@ -78,7 +78,7 @@ def test_a_disk_is_read_and_proven(tmp_path: Path) -> None:
     )
 
 
-def test_what_is_wrong_on_a_disk_is_told(tmp_path: Path) -> None:
+def test_read_disk_reports_each_problem(tmp_path: Path) -> None:
     chain = Chain(tmp_path / "chain")
     chain.create()
     chain.cast([(number(1), number(11), 0), (number(2), number(12), 2)])
@@ -109,7 +109,7 @@ def count_pixels(picture: bytes, colour: str) -> int:
     return int((abs(pixels - to_rgb(colour)) < 0.002).all(axis=2).sum())
 
 
-def test_a_run_is_drawn_with_its_faults() -> None:
+def test_chart_shows_curves_and_fault_bands() -> None:
     panel = Panel("height", [Curve("v", [(0, 5), (50, 10), (100, 20)], RED)])
     without = draw("t", [panel], ["v"], [], [], 100.0)
     marked = draw("t", [panel], ["v"], [Band("v", 20.0, 40.0, BLUE)], [("pause", BLUE)], 100.0)
@@ -118,7 +118,7 @@ def test_a_run_is_drawn_with_its_faults() -> None:
     assert draw("nothing", [Panel("empty", [])], [], [], [], 0.0)
 
 
-def test_without_the_library_for_pictures_the_error_says_how_to_get_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chart_without_matplotlib_says_how_to_install_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "matplotlib", None)
     with pytest.raises(ClusterError, match="pip install matplotlib"):
         draw("t", [], [], [], [], 1.0)
@@ -127,7 +127,7 @@ def test_without_the_library_for_pictures_the_error_says_how_to_get_it(monkeypat
 # -- the command -----------------------------------------------------------------------------------------------------
 
 
-def test_chaos_says_what_it_needs(tmp_path: Path) -> None:
+def test_chaos_explains_a_missing_network_and_invalid_options(tmp_path: Path) -> None:
     def psephos(*arguments: str) -> subprocess.CompletedProcess[str]:
         command = [sys.executable, "-P", "-m", "psephos", *arguments, "--data-dir", str(tmp_path / "d")]
         return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
