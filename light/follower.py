@@ -22,13 +22,13 @@ BLOCKS_MAX = 64
 JUMP_HEIGHTS = 2_000
 PAUSE_S = 0.2
 CHANGES_MAX = 4_096  # the maximum number of validator set changes in one jump
-CLOCK_S_MAX = 10.0  # the local clock is ignored if it differs this much from the validators' time
+CLOCK_SKEW_S_MAX = 10.0  # the local clock is ignored if it differs this much from the validators' time
 # While records are pending, the follower switches to another validator if no block arrives within this time.
-PATIENCE_S = 0.3
-HELD_BACK_S = 1.0  # once any validator has a block, the polled validator must serve it within this time
+SWITCH_AFTER_S = 0.3
+WITHHOLD_S_MAX = 1.0  # once any validator has a block, the polled validator must serve it within this time
 
 
-class HeldBack(PeerError):
+class BlockWithheld(PeerError):
     """A validator does not serve a block that it claims to have."""
 
 
@@ -74,7 +74,7 @@ class Follower:
         # The time.monotonic() at which the head arrived. None if the validators already had a newer block then.
         self._fresh_at: float | None = None
         # The validator that most recently failed or was too slow. `_choose` prefers the other validators.
-        self._left: Validator | None = None
+        self._avoided: Validator | None = None
         pool.note_head(self.head.header.number, self.head.validators)
 
     async def start(self) -> None:
@@ -88,14 +88,14 @@ class Follower:
     def now_s(self) -> float:
         """The Unix time for deciding whether an election is open.
 
-        This is normally the local time. If the local clock is off by CLOCK_S_MAX or more, the time is estimated from
-        the newest block's timestamp.
+        This is normally the local time. If the local clock is off by CLOCK_SKEW_S_MAX or more, the time is estimated
+        from the newest block's timestamp.
         """
         clock_s = time.time()
         if self._fresh_at is None:
             return clock_s
-        told_s = self.head.header.timestamp + time.monotonic() - self._fresh_at
-        return clock_s if abs(clock_s - told_s) < CLOCK_S_MAX else told_s
+        chain_s = self.head.header.timestamp + time.monotonic() - self._fresh_at
+        return clock_s if abs(clock_s - chain_s) < CLOCK_SKEW_S_MAX else chain_s
 
     async def wait_for(self, height: int, timeout_s: float) -> bool:
         """Wait until the verified head reaches a height. Returns False on timeout."""
@@ -137,12 +137,12 @@ class Follower:
                 advanced = await self._step(validator)
             except (RpcFailure, ValidatorRefusal) as error:
                 log.debug("%s: %s", validator.node.node_id, error)
-                self._left = validator
+                self._avoided = validator
                 await asyncio.sleep(PAUSE_S)
             except PeerError as error:
                 # The validator lies or is broken: from now on, ask others first, and trust its reported height less.
                 validator.faults += 1
-                if not isinstance(error, HeldBack):
+                if not isinstance(error, BlockWithheld):
                     log.warning("⚠ %s serves wrong data: %s", validator.node.node_id, error)
                 elif validator.faults == 1:
                     log.warning("⚠ %s %s", validator.node.node_id, error)
@@ -159,11 +159,11 @@ class Follower:
 
     def _choose(self) -> Validator:
         """Choose the validator to poll. Prefer active validators, then the fewest faults, then the greatest height."""
-        mine, left = self.head.header.number, self._left
+        mine, avoided = self.head.header.number, self._avoided
 
         def rank(one: Validator) -> tuple[bool, bool, int, bool, int]:
             ahead = max(one.height - mine, 0) // BLOCKS_MAX
-            return not one.reachable, one.apart is not None, one.faults, one is left, -ahead
+            return not one.reachable, one.inactive_reason is not None, one.faults, one is avoided, -ahead
 
         return min(self._pool.ordered(), key=rank)  # among equals, the first in the pool's order
 
@@ -173,11 +173,11 @@ class Follower:
         if validator.height - height > self._jump_heights:
             return await self._jump(validator)
         claimed = validator.height
-        items = await self._follow(validator, height + 1)
+        items = await self._poll_blocks(validator, height + 1)
         if items is None:
             return True
         if not items and claimed > height:
-            raise HeldBack(f"says that it has block {claimed}, but does not serve block {height + 1}")
+            raise BlockWithheld(f"says that it has block {claimed}, but does not serve block {height + 1}")
         for item in items:
             wanted = self._wants_blocks()
             block = _block(item, contents=wanted)
@@ -191,35 +191,35 @@ class Follower:
             await asyncio.sleep(0)
         return bool(items)
 
-    async def _follow(self, validator: Validator, height: int) -> list[Any] | None:
-        """Wait until the validator serves blocks from `height` on. Returns them unchecked. Raises HeldBack, RpcFailure.
+    async def _poll_blocks(self, validator: Validator, height: int) -> list[Any] | None:
+        """Wait for the validator's blocks from `height` on. Returns them unchecked. Raises BlockWithheld, RpcFailure.
 
-        Returns None if records are pending and no block arrives within PATIENCE_S. The next poll then tries another
-        validator.
+        Returns None if records are pending and no block arrives within SWITCH_AFTER_S. The next poll then tries
+        another validator.
         """
         loop = asyncio.get_running_loop()
         poll = asyncio.create_task(self._get_items(validator, height, BLOCKS_MAX, self._poll_s))
         ahead_since_s: float | None = None
-        patient_until_s = loop.time() + PATIENCE_S
+        switch_at_s = loop.time() + SWITCH_AFTER_S
         try:
             while not poll.done():
-                # Once any validator has the block, the polled validator has HELD_BACK_S to serve it.
+                # Once any validator has the block, the polled validator has WITHHOLD_S_MAX to serve it.
                 if ahead_since_s is None and self._pool.best_height() >= height:
                     ahead_since_s = loop.time()
                 if not validator.reachable:
                     raise RpcFailure("cannot be reached any more")
-                if validator.apart is not None and self._pool.taking_part():
-                    raise RpcFailure(validator.apart)
-                if loop.time() > patient_until_s and self._wants_blocks():
-                    self._left = validator
+                if validator.inactive_reason is not None and self._pool.taking_part():
+                    raise RpcFailure(validator.inactive_reason)
+                if loop.time() > switch_at_s and self._wants_blocks():
+                    self._avoided = validator
                     return None
-                if ahead_since_s and loop.time() - ahead_since_s > HELD_BACK_S:
+                if ahead_since_s and loop.time() - ahead_since_s > WITHHOLD_S_MAX:
                     if validator.height >= height:
-                        raise HeldBack(f"holds back block {height}")
+                        raise BlockWithheld(f"holds back block {height}")
                     raise RpcFailure("is behind the height that another validator claims")
                 change = asyncio.create_task(self._pool.changed())
                 try:
-                    await asyncio.wait((poll, change), timeout=PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
+                    await asyncio.wait((poll, change), timeout=SWITCH_AFTER_S, return_when=asyncio.FIRST_COMPLETED)
                 finally:
                     change.cancel()
             return poll.result()
@@ -232,7 +232,7 @@ class Follower:
         """Skip to the validator's newest block. Verifies that block and every validator set change on the way."""
         blocks = await self.blocks(validator, validator.height, 1)
         if not blocks:
-            raise HeldBack(f"says that it has block {validator.height}, but does not serve it")
+            raise BlockWithheld(f"says that it has block {validator.height}, but does not serve it")
         header = blocks[0].header
         if header.number <= self.head.header.number:
             return False

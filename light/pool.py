@@ -17,14 +17,14 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-KEEP_UP_S = 2.0  # a validator counts as behind if it lacks a block that was verified this long ago
+LAG_S_MAX = 2.0  # a validator counts as behind if it lacks a block that was verified this long ago
 SLOW_MS = 1_000.0
 REVERTED = 3  # the JSON-RPC error code for a reverted contract call
 HEIGHT_MAX = (1 << 53) - 1
 ADDRESS_BYTES = 20
 PROBE_S_MAX = 1.0
 # The number of recent probe results to keep. A validator is degraded if at least a quarter of them are failures.
-FAILURES_KEPT = 8
+PROBE_RESULTS_KEPT = 8
 
 
 class ValidatorStatus(Enum):
@@ -67,7 +67,7 @@ class Validator:
     last_seen_at: float | None = None  # seconds since 1970
     probed: bool = False
     reachable: bool = False  # the last probe or call got a valid answer
-    apart: str | None = None  # why the validator cannot take part in consensus despite being reachable
+    inactive_reason: str | None = None  # why the validator cannot take part in consensus despite being reachable
     busy: int = 0  # calls under way
     recent: list[bool] = field(default_factory=list)  # whether each of the last probes was answered
     faults: int = 0  # how often this validator served an invalid block, or withheld a block
@@ -119,14 +119,14 @@ class Pool:
     def note_head(self, height: int, members: Iterable[bytes]) -> None:
         """Record a verified height and the next validator set. Both are used to judge each validator's status."""
         self._heads.append((time.monotonic(), height))
-        self._due_height()
+        self._required_height()
         if self._members != (deciding := frozenset(members)):
             self._members = deciding
             self._count()
 
-    def _due_height(self) -> int:
+    def _required_height(self) -> int:
         """The minimum height that a validator must have reached by now to count as active in consensus."""
-        due_s = time.monotonic() - KEEP_UP_S
+        due_s = time.monotonic() - LAG_S_MAX
         while len(self._heads) > 1 and self._heads[1][0] <= due_s:
             self._heads.popleft()
         return self._heads[0][1] if self._heads and self._heads[0][0] <= due_s else 0
@@ -136,7 +136,7 @@ class Pool:
 
         `connected` holds the addresses of the validator and of its peers.
         """
-        if height < (due := self._due_height()):
+        if height < (due := self._required_height()):
             return f"is behind: at height {height}, expected at least {due}"
         within_reach = len(connected & self._members)
         if self._members and within_reach < quorum(len(self._members)):
@@ -152,7 +152,7 @@ class Pool:
         deciding = [
             one for one in self.validators if not (one.address and self._members) or one.address in self._members
         ]
-        active = [one for one in deciding if one.reachable and one.apart is None]
+        active = [one for one in deciding if one.reachable and one.inactive_reason is None]
         self._taking_part = len({one.address or one for one in active})
         self._all_take_part = len(active) == len(deciding)
 
@@ -321,12 +321,12 @@ class Pool:
         validator.last_seen_at = self._now_s()
         _record_probe(validator, True)
         validator.reachable = True
-        validator.apart = self._explain_inactivity(height, connected)
-        partly = validator.recent.count(False) * 4 >= FAILURES_KEPT
+        validator.inactive_reason = self._explain_inactivity(height, connected)
+        partly = validator.recent.count(False) * 4 >= PROBE_RESULTS_KEPT
         slow = validator.latency_ms > SLOW_MS
-        degraded = validator.apart is not None or partly or slow
-        if validator.apart is not None or not degraded:
-            validator.last_error = validator.apart
+        degraded = validator.inactive_reason is not None or partly or slow
+        if validator.inactive_reason is not None or not degraded:
+            validator.last_error = validator.inactive_reason
         self._set(validator, ValidatorStatus.DEGRADED if degraded else ValidatorStatus.HEALTHY)
 
     async def _watch(self, validator: Validator) -> None:
@@ -370,4 +370,4 @@ class Pool:
 
 def _record_probe(validator: Validator, answered: bool) -> None:
     validator.recent.append(answered)
-    del validator.recent[:-FAILURES_KEPT]
+    del validator.recent[:-PROBE_RESULTS_KEPT]

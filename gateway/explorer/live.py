@@ -71,7 +71,7 @@ def _validator_view(one: Validator, deciding: tuple[bytes, ...]) -> dict[str, An
     silent_since = None if one.reachable or one.last_seen_at is None else int(one.last_seen_at)
     address = "0x" + one.address.hex() if one.address else None
     decides = not one.address or one.address in deciding
-    return _validator_fields(one.node.node_id, address, one.status.value, decides, one.apart, silent_since)
+    return _validator_fields(one.node.node_id, address, one.status.value, decides, one.inactive_reason, silent_since)
 
 
 def _validator_fields(

@@ -35,7 +35,7 @@ class Rpc:
 
 async def pool_of(rpc: Rpc, monkeypatch: pytest.MonkeyPatch) -> Pool:
     """Return a pool of the validators in `rpc`, set up as if block 100 had been verified long ago."""
-    monkeypatch.setattr(validators, "KEEP_UP_S", 0)
+    monkeypatch.setattr(validators, "LAG_S_MAX", 0)
     nodes = [ValidatorNode(f"validator-{url}", url, "") for url in rpc.told]
     pool = Pool(nodes, cast(RpcClient, cast(Any, rpc)), DOMAIN, timeout_s=1, probe_interval_s=1)
     pool.note_head(100, MEMBERS)
