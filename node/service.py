@@ -161,10 +161,10 @@ class Service:
         self._rules_logger = RulesLogger(self.chain.rules)
 
     def _make_trustee(self, key: SigningKey) -> Trustee | None:
-        kept = self._config.trustee.secrets
-        if kept is None:
+        path = self._config.trustee.secrets
+        if path is None:
             return None
-        return Trustee(kept, key, self.chain, self.mempool, self.submit, lambda: self.syncing() is not None)
+        return Trustee(path, key, self.chain, self.mempool, self.submit, lambda: self.syncing() is not None)
 
     # -- the process ---------------------------------------------------------------------------------------------
 

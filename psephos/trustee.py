@@ -14,8 +14,8 @@ from cluster.configs import render_trustee
 from cluster.creation import KEY_FILES, join, new_keys
 from cluster.network import CONFIG_FILES, LOCAL, ClusterError, Network, Ports, Process
 from node.config import NodeConfig, load_config
-from node.trustee.duties import Kept
-from node.trustee.secretsfile import read_kept, write_kept
+from node.trustee.duties import TrusteeSecrets
+from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from psephos.nodeclient import NodeClient
 from psephos.trustees import ROUNDS, CeremonyStatus, newest_ceremonies, read_ceremony
 from serving.files import sync_folder, write_atomically
@@ -112,7 +112,7 @@ def _print_ceremony(newest: CeremonyStatus, address: str) -> None:
         print(f"This trustee has done its part, and waits for {', '.join(newest.awaited)}.")
 
 
-def _print_shares(kept: Kept, in_force: CeremonyStatus | None, folder: Path) -> None:
+def _print_shares(kept: TrusteeSecrets, in_force: CeremonyStatus | None, folder: Path) -> None:
     for number in kept.shares:
         use = "new elections" if in_force is not None and number == in_force.number else "elections not yet counted"
         print(f"✓ This trustee has its share of key {number}, for {use}.")
@@ -134,7 +134,7 @@ def _backup(options: argparse.Namespace) -> int:
         for name in COPIED:
             shutil.copy(options.folder / name, out / name)
         # Omit the key ceremony's temporary secrets. The node erases them later, but could not erase them from a backup.
-        write_kept(out / _secrets_name(options.folder), replace(kept, secrets={}))
+        write_trustee_secrets(out / _secrets_name(options.folder), replace(kept, secrets={}))
         sync_folder(out)
     except FileExistsError:
         raise ClusterError(f"{out} exists already: name a new folder, and then destroy the old copy") from None
@@ -174,12 +174,12 @@ def _read_public_share(node: NodeClient, number: int, address: str) -> bytes | N
     return dict(zip(members, group.shares, strict=True)).get(address)
 
 
-def _open(folder: Path) -> tuple[NodeConfig, str, Kept]:
+def _open(folder: Path) -> tuple[NodeConfig, str, TrusteeSecrets]:
     """The trustee's configuration, address and secrets."""
     config = load_config(folder / CONFIG_FILES["observer"])
     if config.trustee.secrets is None:
         raise ClusterError(f"{folder} is not a trustee's folder: its node.toml has no `secrets` under [trustee]")
-    return config, describe_key(config.key)[0] or "", read_kept(config.trustee.secrets)
+    return config, describe_key(config.key)[0] or "", read_trustee_secrets(config.trustee.secrets)
 
 
 def _secrets_name(folder: Path) -> str:

@@ -1,6 +1,6 @@
 """Reads from the chain's state what a trustee has to do next: help to make a key, decrypt a sum, or publish counts.
 
-This module does no I/O and keeps no state besides `Kept`, so its answers are right even after a crash or a restore.
+This module does no I/O and keeps no state besides `TrusteeSecrets`, so it works even after a crash or a restore.
 
 The chain's state may be out of date while the node catches up, so secrets that a later block may need are not erased.
 A sum is decrypted only after a block's timestamp shows that no more ballots can arrive. Otherwise, the difference
@@ -31,7 +31,7 @@ from chain.state import State
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class TrusteeSecrets:
     """A trustee's secrets, by ceremony number. They are saved to disk before anything derived from them is sent.
 
     `secrets` holds the secrets of unfinished ceremonies. `shares` holds the key shares that elections still need.
@@ -45,17 +45,23 @@ class Kept:
 class Duty:
     """A trustee's next step: save the secrets in `kept` to disk, then send `data` to the address `to`.
 
-    If `to` is empty, nothing is sent. `words` is the duty's description for the log.
+    If `to` is empty, nothing is sent. `description` is for the log.
     """
 
-    kept: Kept
-    words: str
+    kept: TrusteeSecrets
+    description: str
     to: bytes = b""
     data: bytes = b""
 
 
 def next_duty(
-    state: State, domain: Domain, timestamp: int, address: bytes, kept: Kept, watched: Iterable[int], draw: Draw
+    state: State,
+    domain: Domain,
+    timestamp: int,
+    address: bytes,
+    kept: TrusteeSecrets,
+    watched: Iterable[int],
+    draw: Draw,
 ) -> Duty | None:
     """The next thing that the trustee with this `address` has to do; None if there is nothing.
 
@@ -79,7 +85,7 @@ def next_duty(
 # --- the ceremony ------------------------------------------------------------------------------------------------
 
 
-def _next_ceremony_duty(state: State, found: Ceremony, address: bytes, kept: Kept, draw: Draw) -> Duty | None:
+def _next_ceremony_duty(state: State, found: Ceremony, address: bytes, kept: TrusteeSecrets, draw: Draw) -> Duty | None:
     number, place = found.number, found.members.index(address)
     secrets = kept.secrets.get(number)
     if found.phase is Phase.COMMIT:
@@ -104,19 +110,21 @@ def _next_ceremony_duty(state: State, found: Ceremony, address: bytes, kept: Kep
     return _ceremony_call(kept, number, "confirm", "confirms its share of a new key", confirmation)
 
 
-def _ceremony_call(kept: Kept, number: int, name: str, words: str, *part: object) -> Duty:
-    return Duty(kept, f"{words}, ceremony {number}", TRUSTEES, trustees.ABI.encode_call(name, number, *part))
+def _ceremony_call(kept: TrusteeSecrets, number: int, name: str, description: str, *part: object) -> Duty:
+    return Duty(kept, f"{description}, ceremony {number}", TRUSTEES, trustees.ABI.encode_call(name, number, *part))
 
 
-def _file_complaint(state: State, found: Ceremony, kept: Kept, place: int, dealer: int, reason: str) -> Duty | None:
+def _file_complaint(
+    state: State, found: Ceremony, kept: TrusteeSecrets, place: int, dealer: int, reason: str
+) -> Duty | None:
     """File a complaint to get a new ceremony. After too many complaints, validators must vote for other trustees."""
     if trustees.complaints(state, found)[0][place] >= trustees.COMPLAINTS_MAX:
         return None
-    words = f"asks for a new ceremony, since {reason}"
-    return Duty(kept, words, TRUSTEES, trustees.ABI.encode_call("complain", found.number, dealer + 1))
+    description = f"asks for a new ceremony, since {reason}"
+    return Duty(kept, description, TRUSTEES, trustees.ABI.encode_call("complain", found.number, dealer + 1))
 
 
-def _forget(newest: Ceremony | None, needed: set[int], kept: Kept) -> Duty | None:
+def _forget(newest: Ceremony | None, needed: set[int], kept: TrusteeSecrets) -> Duty | None:
     """Erase the secrets of ceremonies that are over, and the shares of keys that are not `needed` any more.
 
     The secrets of a ceremony that the state does not list yet are kept. After a restore from backup, the node may
@@ -128,14 +136,20 @@ def _forget(newest: Ceremony | None, needed: set[int], kept: Kept) -> Duty | Non
     shares = {number: share for number, share in kept.shares.items() if number > over or number in needed}
     if len(secrets) == len(kept.secrets) and len(shares) == len(kept.shares):
         return None
-    return Duty(Kept(secrets, shares), "erases secrets that are no longer needed")
+    return Duty(TrusteeSecrets(secrets, shares), "erases secrets that are no longer needed")
 
 
 # --- counting ----------------------------------------------------------------------------------------------------
 
 
 def _count(
-    state: State, domain: Domain, timestamp: int, secret: SecretElectionInfo, address: bytes, kept: Kept, draw: Draw
+    state: State,
+    domain: Domain,
+    timestamp: int,
+    secret: SecretElectionInfo,
+    address: bytes,
+    kept: TrusteeSecrets,
+    draw: Draw,
 ) -> Duty | None:
     """Decrypt this trustee's part of a finished election's sum. Once there are enough parts, publish the counts."""
     key = trustees.read_ceremony(state, secret.ceremony)

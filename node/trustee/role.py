@@ -17,13 +17,13 @@ from chain.transaction import sign_transaction
 from node.mempool import Mempool
 from node.storage.ledger import Ledger
 from node.trustee.duties import Duty, next_duty
-from node.trustee.secretsfile import read_kept, write_kept
+from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 
 log = logging.getLogger(__name__)
 
 GAS = 100_000_000
-AGAIN_AFTER_S = 10.0  # delay before retrying a duty, so that repeated failures do not cause many useless blocks
-CLOCK_S = 1.0  # how often to check whether an election has ended
+RETRY_AFTER_S = 10.0  # delay before retrying a duty, so that repeated failures do not cause many useless blocks
+END_POLL_S = 1.0  # how often to check whether an election has ended
 Submit = Callable[[Sequence[bytes]], Awaitable[list[bytes | InvalidTransaction]]]
 
 
@@ -51,7 +51,7 @@ class Trustee:
         self._ledger = ledger
         self._mempool = mempool
         self._submit = submit
-        self._kept = read_kept(path)
+        self._kept = read_trustee_secrets(path)
         self._watched: set[int] = set()  # secret elections that are not finished
         self._seen = 0  # number of secret elections read from the chain so far
         self._advanced = asyncio.Event()
@@ -68,31 +68,38 @@ class Trustee:
                 while await self._work():
                     pass
             except Exception:
-                log.exception("the trustee failed, and will try again in %.0f s", AGAIN_AFTER_S)
-                await asyncio.sleep(AGAIN_AFTER_S)
+                log.exception("the trustee failed, and will try again in %.0f s", RETRY_AFTER_S)
+                await asyncio.sleep(RETRY_AFTER_S)
             with contextlib.suppress(TimeoutError):  # also wake on a timer: an election may end without a new block
-                await asyncio.wait_for(self._advanced.wait(), CLOCK_S if self._watched else None)
+                await asyncio.wait_for(self._advanced.wait(), END_POLL_S if self._watched else None)
             self._advanced.clear()
 
     async def _work(self) -> bool:
         """Carry out the next duty. Returns whether to look for another duty at once."""
         state, timestamp = self._ledger.state(), self._ledger.head.timestamp
-        if self._is_behind() or not trustees.newest(state) or self._is_waiting(state):
+        if self._is_behind() or not trustees.newest(state) or self._has_pending_transaction(state):
             return False
         new = secrecy.ids_from(state, self._seen)
         self._seen += len(new)
         self._watched = {id_ for id_ in self._watched.union(new) if not _is_finished(state, id_, timestamp)}
         duty = await asyncio.to_thread(
-            next_duty, state, self._ledger.domain, timestamp, self._key.address, self._kept, self._watched, _draw
+            next_duty,
+            state,
+            self._ledger.domain,
+            timestamp,
+            self._key.address,
+            self._kept,
+            self._watched,
+            _random_scalar,
         )
         duty = duty or self._request_closing_block(state, timestamp)
-        if duty is None or (duty.words == self._last[0] and time.monotonic() < self._last[1] + AGAIN_AFTER_S):
+        if duty is None or (duty.description == self._last[0] and time.monotonic() < self._last[1] + RETRY_AFTER_S):
             return False
         if duty.kept != self._kept:
-            await asyncio.to_thread(write_kept, self._path, duty.kept)
+            await asyncio.to_thread(write_trustee_secrets, self._path, duty.kept)
             self._kept = duty.kept
         if not duty.to:
-            log.info("the trustee %s", duty.words)
+            log.info("the trustee %s", duty.description)
             return True
         await self._send(state, duty)
         return False
@@ -107,7 +114,7 @@ class Trustee:
                 return Duty(self._kept, f"asks for a block, since election {id_} is over", self._key.address)
         return None
 
-    def _is_waiting(self, state: State) -> bool:
+    def _has_pending_transaction(self, state: State) -> bool:
         """Whether one of this node's transactions is still in the mempool. Its outcome may change the next duty."""
         nonce = state.nonce(self._key.address)
         return self._mempool.pending_nonce(self._key.address, nonce) > nonce
@@ -121,17 +128,17 @@ class Trustee:
             gas_limit=GAS,
             data=duty.data,
         )
-        self._last = duty.words, time.monotonic()
+        self._last = duty.description, time.monotonic()
         (outcome,) = await self._submit([transaction.raw])
         if isinstance(outcome, InvalidTransaction):
-            log.warning("the trustee %s, but its transaction was refused: %s", duty.words, outcome)
+            log.warning("the trustee %s, but its transaction was refused: %s", duty.description, outcome)
         else:
-            log.info("the trustee %s", duty.words)
+            log.info("the trustee %s", duty.description)
 
 
 def _is_finished(state: State, id_: int, timestamp: int) -> bool:
     return secrecy.is_finished(state, secrecy.require_secret(state, id_), timestamp)
 
 
-def _draw() -> int:
+def _random_scalar() -> int:
     return secrets.randbelow(ORDER)

@@ -6,15 +6,15 @@ from typing import Any
 
 from chain.secret.ceremony import Secrets
 from chain.secret.group import ORDER
-from node.trustee.duties import Kept
+from node.trustee.duties import TrusteeSecrets
 from serving.files import write_atomically
 from serving.keyfiles import SecretError, read_private
 
 
-def read_kept(path: Path) -> Kept:
+def read_trustee_secrets(path: Path) -> TrusteeSecrets:
     """Read the secrets. A missing file means no secrets. Raises SecretError, whose message never contains a secret."""
     if not path.exists():
-        return Kept()
+        return TrusteeSecrets()
     content = read_private(path, "the trustee's secrets")
     try:
         document = json.loads(content)
@@ -22,10 +22,10 @@ def read_kept(path: Path) -> Kept:
         shares = {int(number): _read_scalar(share) for number, share in document["shares"].items()}
     except (ValueError, KeyError, TypeError):
         raise SecretError(f"the trustee's secrets in {path} are damaged: restore the latest backup") from None
-    return Kept(secrets, shares)
+    return TrusteeSecrets(secrets, shares)
 
 
-def write_kept(path: Path, kept: Kept) -> None:
+def write_trustee_secrets(path: Path, kept: TrusteeSecrets) -> None:
     """Replace the file; a crash leaves the old one or the new one. Raises OSError."""
     document = {
         "ceremonies": {str(number): _secrets_document(each) for number, each in kept.secrets.items()},

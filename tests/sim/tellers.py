@@ -14,7 +14,7 @@ from chain.secret.packed import encrypt_and_pack
 from chain.signing import SigningKey
 from chain.state import State
 from chain.transaction import sign_transaction
-from node.trustee.duties import Kept, next_duty
+from node.trustee.duties import TrusteeSecrets, next_duty
 from tests.sim.clock import WALL_START_S
 from tests.sim.foundation import CHAIN_ID, CHEAT_KEY, ORGANISER_KEY, TRUSTEE_KEYS, Foundation
 from tests.sim.node import Machine, Process
@@ -51,7 +51,7 @@ class SimTrustee:
     key: SigningKey
     machine: Machine
     is_faulty: bool
-    kept: Kept
+    kept: TrusteeSecrets
     losses_left: int = LOSSES_MAX
 
 
@@ -64,7 +64,9 @@ class SecretElection:
         self._draw: group.Draw = lambda: random.randrange(group.ORDER)
         honest = [machine for machine in world.machines if machine.honest]
         faulty = random.choice(TRUSTEE_KEYS)
-        self._trustees = [SimTrustee(key, random.choice(honest), key is faulty, Kept()) for key in TRUSTEE_KEYS]
+        self._trustees = [
+            SimTrustee(key, random.choice(honest), key is faulty, TrusteeSecrets()) for key in TRUSTEE_KEYS
+        ]
         self._choices = [random.randrange(len(OPTIONS)) for _ in range(VOTERS)]
         self._ballots: list[bytes] = []
         self._opened: set[bytes] = set()  # the encrypted sums that trustees have decrypted
@@ -137,7 +139,7 @@ class SecretElection:
             trustee.machine = self._random.choice(
                 [one for one in self._world.machines if one.honest and not one.is_gone]
             )
-            trustee.kept = Kept(shares=trustee.kept.shares)
+            trustee.kept = TrusteeSecrets(shares=trustee.kept.shares)
         process = trustee.machine.process
         if process is None:
             return
@@ -167,7 +169,7 @@ class SecretElection:
             return False
         if trustee.losses_left and self._random.random() < 0.1:
             trustee.losses_left -= 1
-            trustee.kept = Kept()
+            trustee.kept = TrusteeSecrets()
         return self._random.random() < 0.3
 
     def _send(self, process: Process, key: SigningKey, to: bytes, data: bytes) -> None:

@@ -10,8 +10,8 @@ from chain.rules import NEWEST
 from chain.secret import group
 from chain.secret.ballot import encrypt_ballot
 from chain.secret.packed import check_and_pack
-from node.trustee.duties import Duty, Kept, next_duty
-from node.trustee.secretsfile import read_kept, write_kept
+from node.trustee.duties import Duty, TrusteeSecrets, next_duty
+from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from tests.support.chain import (
     ABIS,
     ELECTIONS,
@@ -47,7 +47,7 @@ class Trustees:
             for id_ in secrecy.ids_from(state, 0)
             if not secrecy.is_finished(state, secrecy.require_secret(state, id_), head.timestamp)
         ]
-        kept = read_kept(self.path(address))
+        kept = read_trustee_secrets(self.path(address))
         return next_duty(state, self.chain.domain, head.timestamp, address, kept, open_, self.draw)
 
     def work(self, *present: bytes) -> list[str]:
@@ -55,15 +55,15 @@ class Trustees:
         done = []
         while duties := [(each, duty) for each in present or VALIDATORS if (duty := self.duty(each))]:
             address, duty = duties[0]
-            write_kept(self.path(address), duty.kept)
-            done.append(duty.words)
+            write_trustee_secrets(self.path(address), duty.kept)
+            done.append(duty.description)
             if duty.to:
                 (receipt,) = self.chain.take([self.chain.sign(TRUSTED[address], duty.to, duty.data, gas_limit=10**8)])
-                assert receipt.succeeded, duty.words
+                assert receipt.succeeded, duty.description
         return done
 
-    def kept(self, address: bytes) -> Kept:
-        return read_kept(self.path(address))
+    def kept(self, address: bytes) -> TrusteeSecrets:
+        return read_trustee_secrets(self.path(address))
 
     def vote(self, id_: int, choices: list[int]) -> None:
         """Create an election, cast ballots, and wait until the election has ended."""

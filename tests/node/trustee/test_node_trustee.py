@@ -12,9 +12,9 @@ from chain.contracts.trustees import Phase
 from chain.errors import InvalidTransaction
 from chain.transaction import Transaction, decode_transaction
 from node.storage.ledger import Ledger
-from node.trustee.duties import Kept
+from node.trustee.duties import TrusteeSecrets
 from node.trustee.role import Trustee
-from node.trustee.secretsfile import read_kept, write_kept
+from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from serving.keyfiles import SecretError
 from tests.support.chain import (
     KEYS,
@@ -68,7 +68,7 @@ def test_secrets_lost_between_making_and_committing_begin_it_anew_too(network: T
     assert sent is not None
     assert made is not None
     network.chain.take([network.chain.sign(KEYS[0], sent.to, sent.data, gas_limit=10**8)])
-    write_kept(network.path(VALIDATORS[0]), made.kept)
+    write_trustee_secrets(network.path(VALIDATORS[0]), made.kept)
     assert any("its secrets are lost" in words for words in network.work())
     assert trustees.key_in_force(network.chain.state()) == 2
 
@@ -106,10 +106,10 @@ def test_a_restored_back_up_outlives_the_blocks_that_do_not_know_its_key_yet(net
     network.vote(7, [0, 1])
     restored = VALIDATORS[0]
     share = network.kept(restored).shares[2]
-    write_kept(network.path(restored), Kept(shares={2: share}))
+    write_trustee_secrets(network.path(restored), TrusteeSecrets(shares={2: share}))
     for height in range(len(network.chain.blocks)):
         while (duty := network.duty(restored, height)) is not None:
-            write_kept(network.path(restored), duty.kept)
+            write_trustee_secrets(network.path(restored), duty.kept)
             if duty.to:
                 break  # do not send it: the chain would refuse a transaction built on an old state
         assert network.kept(restored).shares[2] == share
@@ -147,10 +147,10 @@ async def test_a_sum_is_opened_once_a_block_shows_that_no_ballot_comes(network: 
 
 def test_a_damaged_file_is_named_and_not_quoted(tmp_path: Path) -> None:
     path = tmp_path / "trustee.json"
-    write_kept(path, Kept(shares={1: 12345}))
+    write_trustee_secrets(path, TrusteeSecrets(shares={1: 12345}))
     assert path.stat().st_mode & 0o777 == 0o600
     path.write_text(path.read_text().replace("0x3039", "0x3039zz"))
     with pytest.raises(SecretError) as raised:
-        read_kept(path)
+        read_trustee_secrets(path)
     assert str(path) in str(raised.value)
     assert "3039" not in str(raised.value)

@@ -9,7 +9,7 @@ from chain.contracts import secrecy, trustees
 from chain.contracts.addresses import SECRET_ELECTIONS, TRUSTEES
 from chain.contracts.trustees import COMPLAINTS_MAX, Phase
 from node.trustee.duties import Duty
-from node.trustee.secretsfile import write_kept
+from node.trustee.secretsfile import write_trustee_secrets
 from tests.support.chain import KEYS, VALIDATORS
 from tests.support.trustees import TRUSTED, Trustees
 
@@ -44,7 +44,7 @@ class Scene:
             accused = self.dice.randrange(3) + 1
             self.send(self.faulty, TRUSTEES, trustees.ABI.encode_call("complain", number, accused))
         elif deed != "stall" and duty is not None:
-            write_kept(network.path(self.faulty), duty.kept)
+            write_trustee_secrets(network.path(self.faulty), duty.kept)
             data = bytearray(duty.data)
             if deed == "garble" and data:
                 data[self.dice.randrange(4, len(data))] ^= 1 << self.dice.randrange(8)
@@ -56,7 +56,7 @@ class Scene:
         for address in self.dice.sample(self.honest, 2):
             duty = self.network.duty(address)
             if duty is not None:
-                write_kept(self.network.path(address), duty.kept)
+                write_trustee_secrets(self.network.path(address), duty.kept)
                 if duty.to:
                     self.send(address, duty.to, duty.data)
                 return True
