@@ -33,7 +33,7 @@ SAFE = trees.algorithm(trees.RFC6962)
 
 class TestVerify:
     @pytest.mark.parametrize("name", ["an-anchor", "an-old-ballot-later", "without-the-choice", "log-head"])
-    def test_what_holds(self, name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_valid_documents_are_accepted(self, name: str, capsys: pytest.CaptureFixture[str]) -> None:
         assert main(["verify", str(OLD / f"{name}.json"), *GENESIS]) == 0
         out = capsys.readouterr().out
         assert "The document is valid." in out
@@ -51,7 +51,7 @@ class TestVerify:
         for part in (*document["log"]["inclusionProof"], *document["validatorSets"][2]["validators"]):
             assert part in out
 
-    def test_a_lie(self, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_tampered_receipt_is_rejected(self, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
         document = json.loads((OLD / "an-old-ballot-later.json").read_text())
         document["record"]["content"] = "0x00"
         (tmp_path / "lie.json").write_text(json.dumps(document))
@@ -60,7 +60,7 @@ class TestVerify:
         assert "✗ The document is not valid. the record" in out
         assert "The document is valid" not in out
 
-    def test_networks_are_named(self, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_verify_requires_the_matching_network(self, capsys: pytest.CaptureFixture[str]) -> None:
         path = OLD / "an-anchor.json"
         genesis_hash = json.loads(path.read_text())["genesisHash"]
         assert main(["verify", str(path), "--genesis-hash", genesis_hash]) == 0
@@ -68,7 +68,7 @@ class TestVerify:
         assert main(["verify", str(path)]) == 1
         assert "the network is unknown" in capsys.readouterr().err
 
-    def test_checkpoints(self) -> None:
+    def test_only_a_matching_checkpoint_is_accepted(self) -> None:
         path = OLD / "an-old-ballot-later.json"
         sets = json.loads(path.read_text())["validatorSets"]
         block_hash = keccak256(bytes.fromhex(sets[1]["header"][2:])).hex()
@@ -86,7 +86,7 @@ class TestVerify:
             (str(OLD / "README.md"), *GENESIS),
         ],
     )
-    def test_what_cannot_be_checked_is_no_success(self, arguments: tuple[str, ...]) -> None:
+    def test_unusable_input_exits_with_1(self, arguments: tuple[str, ...]) -> None:
         assert main(["verify", *arguments]) == 1
 
 
@@ -98,7 +98,7 @@ def batch(tmp_path: Path) -> Path:
 
 
 class TestMerkle:
-    def test_from_products_to_a_products_receipt(
+    def test_build_prove_and_verify_produce_a_valid_product_receipt(
         self, batch: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
     ) -> None:
         assert main(["merkle", "build", str(batch), "--proofs", str(tmp_path / "proofs.jsonl")]) == 0
@@ -156,7 +156,7 @@ class TestMerkle:
             ("a.json", "\ufeff[5.0, 1e2]", (), [5, 100]),
         ],
     )
-    def test_formats(
+    def test_each_input_format_gives_the_expected_root(
         self,
         tmp_path: Path,
         capsys: pytest.CaptureFixture[str],
@@ -192,7 +192,7 @@ class TestMerkle:
             ("a.txt", "id\n", ("--algorithm", "sha256-hex-pipe"), "only checks old roots"),
         ],
     )
-    def test_what_is_wrong_is_named(
+    def test_invalid_input_is_explained_and_writes_no_tree(
         self,
         tmp_path: Path,
         capsys: pytest.CaptureFixture[str],
@@ -211,7 +211,7 @@ class TestMerkle:
     @pytest.mark.parametrize(
         ("encoding", "told"), [("utf-16", None), ("utf-16-le", "utf-16-le"), ("latin-1", "latin-1")]
     )
-    def test_other_encodings(
+    def test_other_encodings_need_a_bom_or_the_encoding_option(
         self, tmp_path: Path, capsys: pytest.CaptureFixture[str], encoding: str, told: str | None
     ) -> None:
         path = tmp_path / "a.txt"
@@ -223,7 +223,9 @@ class TestMerkle:
         hashes = [SAFE.leaf_hash(leaf_of(f"Jörg {number}")) for number in (1, 2)]
         assert capsys.readouterr().out.strip() == trees.root(SAFE, hashes).hex()
 
-    def test_it_says_what_was_taken(self, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_build_reports_first_leaf_last_leaf_and_duplicates(
+        self, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    ) -> None:
         path = tmp_path / "serials.csv"
         path.write_text("SN-1\nSN-2\nSN-1\nSN-3\n")
         assert main(["merkle", "build", str(path), "--no-header"]) == 0
@@ -232,7 +234,7 @@ class TestMerkle:
         assert "4 leaves" in said
         assert "1 leaf is the same as an earlier leaf; the first duplicate has index 2" in said
 
-    def test_a_person_is_asked_for_the_heading(
+    def test_build_asks_in_a_terminal_whether_the_csv_has_a_heading(
         self, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
     ) -> None:
         path = tmp_path / "serials.csv"
@@ -244,7 +246,7 @@ class TestMerkle:
             assert main(["merkle", "build", str(path)]) == 0
             assert f"{size} leaves" in capsys.readouterr().err
 
-    def test_old_roots_of_the_same_file(self, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_roots_made_by_0_1_0_still_verify(self, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
         """Version 0.1.0 did not normalise numbers before hashing. Its roots still verify, and proofs can be made."""
         path = tmp_path / "a.jsonl"
         path.write_text('{"w":5.0}\n{"serial":123456789012345678901}\n')
@@ -258,7 +260,9 @@ class TestMerkle:
         assert main(["merkle", "build", str(path), "--expect-root", new]) == 0
         capsys.readouterr()
 
-    def test_repeats_are_found_in_parts(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_duplicates_are_counted_in_one_pass_or_several(
+        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
         hashes = [log.leaf_hash((number % 90).to_bytes()) for number in range(100)]
         write_tree(tmp_path / "a.tree", hashes)
         for at_once in (1_000, 7):
@@ -267,7 +271,9 @@ class TestMerkle:
                 assert tree.count_duplicates() == (10, 90)
 
     @pytest.mark.parametrize("name", [trees.SORTED_PAIRS, trees.HEX_PIPE])
-    def test_old_roots_of_unsafe_trees(self, batch: Path, capsys: pytest.CaptureFixture[str], name: str) -> None:
+    def test_unsafe_algorithms_check_old_roots_but_write_no_tree(
+        self, batch: Path, capsys: pytest.CaptureFixture[str], name: str
+    ) -> None:
         how = trees.algorithm(name)
         root = trees.root(how, [how.leaf_hash(f"product {number}".encode()) for number in range(11)]).hex()
         assert main(["merkle", "build", str(batch), "--algorithm", name, "--expect-root", root]) == 0
@@ -279,7 +285,7 @@ class TestMerkle:
 
     @settings(max_examples=30, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
     @given(size=st.integers(0, 300), data=st.data())
-    def test_a_tree_in_a_file_is_the_tree(self, tmp_path: Path, size: int, data: st.DataObject) -> None:
+    def test_tree_file_matches_the_tree_in_memory(self, tmp_path: Path, size: int, data: st.DataObject) -> None:
         hashes = [log.leaf_hash(number.to_bytes(4, "big")) for number in range(size)]
         path = tmp_path / "any.tree"
         assert write_tree(path, iter(hashes)) == (size, log.root(hashes))
@@ -380,7 +386,7 @@ def grown(*sizes: int, first: int = 0) -> World:
 
 
 class TestMonitor:
-    def test_an_honest_log(self, watch: Watch, site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_growing_log_is_accepted(self, watch: Watch, site: Site, capsys: pytest.CaptureFixture[str]) -> None:
         site.show(grown(), 1)
         assert watch.look() == 0
         site.show(grown(3), 1)
@@ -396,7 +402,9 @@ class TestMonitor:
             "✓ grew from 8 to 8 entries",
         ]
 
-    def test_a_rewritten_log(self, watch: Watch, site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_rewritten_log_is_reported_as_dishonest(
+        self, watch: Watch, site: Site, capsys: pytest.CaptureFixture[str]
+    ) -> None:
         """A quorum has sealed the rewritten log, so only the monitor's saved state can reveal the change."""
         site.show(grown(3), 1)
         assert watch.look() == 0
@@ -413,7 +421,7 @@ class TestMonitor:
         assert watch.look() == 1
         assert watch.state.read_bytes() == memory
 
-    def test_a_shorter_log(self, watch: Watch, site: Site) -> None:
+    def test_shrunken_log_is_reported_as_dishonest(self, watch: Watch, site: Site) -> None:
         site.show(grown(3), 1)
         assert watch.look() == 0
         other = grown(2)
@@ -422,7 +430,7 @@ class TestMonitor:
         site.show(other, 1)
         assert watch.look() == 1
 
-    def test_two_blocks_of_one_height(self, watch: Watch, site: Site) -> None:
+    def test_two_blocks_at_one_height_are_reported_as_dishonest(self, watch: Watch, site: Site) -> None:
         site.show(grown(3), 1)
         assert watch.look() == 0
         other = World()
@@ -431,13 +439,13 @@ class TestMonitor:
         site.show(other, 1)
         assert watch.look() == 1
 
-    def test_one_that_is_behind_is_not_a_liar(self, watch: Watch, site: Site) -> None:
+    def test_lagging_gateway_gives_no_verdict(self, watch: Watch, site: Site) -> None:
         site.show(grown(3, 5), 1)
         assert watch.look() == 0
         site.show(grown(3), 1)
         assert watch.look() == 2
 
-    def test_heads_that_do_not_hold(self, watch: Watch, site: Site) -> None:
+    def test_invalid_heads_are_rejected(self, watch: Watch, site: Site) -> None:
         world = grown(3)
         site.show(world, 1)
         honest = json.loads(site.answers["/log/1/head"])
@@ -457,7 +465,7 @@ class TestMonitor:
         site.answers["/log/1/head"] = encode(receipt_document(world.receipt(make_ballot(1, 1), 1)))
         assert watch.look() == 1
 
-    def test_no_answer_is_no_verdict(self, watch: Watch, site: Site) -> None:
+    def test_missing_answer_gives_no_verdict(self, watch: Watch, site: Site) -> None:
         assert watch.look() == 2
         site.show(grown(3), 1)
         assert watch.look() == 0
@@ -466,7 +474,7 @@ class TestMonitor:
         site.url = "http://127.0.0.1:1"
         assert watch.look() == 2
 
-    def test_a_consistency_proof_that_is_none(self, watch: Watch, site: Site) -> None:
+    def test_malformed_consistency_proof_is_rejected(self, watch: Watch, site: Site) -> None:
         site.show(grown(3), 1)
         assert watch.look() == 0
         site.show(grown(3, 8), 1, 3)
@@ -475,7 +483,7 @@ class TestMonitor:
             site.answers[path] = proof
             assert watch.look() == 1
 
-    def test_the_network_is_remembered_and_a_damaged_memory_is_no_excuse(self, watch: Watch, site: Site) -> None:
+    def test_state_file_pins_the_network_and_must_be_intact(self, watch: Watch, site: Site) -> None:
         site.show(grown(3), 1)
         assert main(["monitor", f"{site.url}/log/1", "--state", str(watch.state)]) == 1  # the network is unknown
         assert watch.look() == 0

@@ -38,7 +38,7 @@ def bind_of(name: str, port: int, host: str = "0.0.0.0") -> str:
 
 
 @pytest.mark.parametrize("name", sorted(BINDS))
-def test_it_finds_its_process(
+def test_healthcheck_finds_the_config_and_queries_its_process(
     tmp_path: Path, name: str, server: HTTPServer, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     folder = tmp_path / "one"
@@ -55,7 +55,7 @@ def test_it_finds_its_process(
     assert "127.0.0.1:9 does not answer" in capsys.readouterr().err
 
 
-def test_where_to_ask(tmp_path: Path) -> None:
+def test_endpoint_is_derived_from_the_bind_address(tmp_path: Path) -> None:
     config = tmp_path / "node.toml"
     for text, expected in (
         ("", ("127.0.0.1", 8001)),
@@ -66,7 +66,7 @@ def test_where_to_ask(tmp_path: Path) -> None:
         assert endpoint(config, {}) == expected
 
 
-def test_what_cannot_be_asked(tmp_path: Path) -> None:
+def test_missing_ambiguous_or_invalid_config_is_unhealthy(tmp_path: Path) -> None:
     with pytest.raises(Unhealthy, match="holds 0 configuration files"):
         find_config(tmp_path)
     for name in ("node.toml", "gateway.toml"):

@@ -68,7 +68,9 @@ def test_import_from_geth_and_export_to_it(tmp_path: Path, password: Path, capsy
     assert SECRET.hex() not in "".join(capsys.readouterr())
 
 
-def test_export_shows_a_key_only_where_asked(tmp_path: Path, hex_key: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_export_writes_the_key_only_to_the_requested_destination(
+    tmp_path: Path, hex_key: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     with pytest.raises(SystemExit):
         main(["keys", "export", str(hex_key)])
     assert main(["keys", "export", str(hex_key), "--out", str(tmp_path / "copy")]) == 0
@@ -80,9 +82,7 @@ def test_export_shows_a_key_only_where_asked(tmp_path: Path, hex_key: Path, caps
     assert capsys.readouterr().out == f"0x{SECRET.hex()}\n"
 
 
-def test_a_key_is_imported_as_it_is_and_never_over_another(
-    tmp_path: Path, hex_key: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_import_never_overwrites_a_key(tmp_path: Path, hex_key: Path, capsys: pytest.CaptureFixture[str]) -> None:
     arguments = ["keys", "import", str(hex_key), "--folder", str(tmp_path / "v")]
     assert main(arguments) == 0
     assert main(arguments) == 1
@@ -90,7 +90,9 @@ def test_a_key_is_imported_as_it_is_and_never_over_another(
     assert [path.name for path in (tmp_path / "v").iterdir()] == ["node.key"]
 
 
-def test_what_cannot_be_used_is_named(tmp_path: Path, hex_key: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_exposed_or_missing_key_file_is_reported(
+    tmp_path: Path, hex_key: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     hex_key.chmod(0o644)
     assert main(["keys", "list", str(tmp_path)]) == 1
     assert f"chmod 600 {hex_key}" in capsys.readouterr().out

@@ -42,7 +42,7 @@ def test_a_new_members_key_comes_with_a_fresh_guard_and_the_genesis(
     assert main(["keys", "new", "--folder", str(tmp_path / "x"), "--genesis", str(folder / "node.toml")]) == 1
 
 
-def test_guard_show(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_guard_show_prints_the_state_and_changes_nothing(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["guard", "show", str(folder)]) == 0
     assert "has never signed" in capsys.readouterr().out
     guard = open_guard(folder)
@@ -113,7 +113,9 @@ def test_an_override_is_made_signed_and_shown(folder: Path, tmp_path: Path, caps
     assert "expected an address" in capsys.readouterr().err
 
 
-def test_propose_without_a_node_or_a_key_says_what_to_do(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_listing_members_without_a_reachable_node_says_why_it_fails(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     data_dir = str(folder.parent)
     assert main(["validators", "list", "--data-dir", data_dir]) == 1
     assert "start one, or name a node with --rpc" in capsys.readouterr().err
@@ -125,6 +127,8 @@ def test_propose_without_a_node_or_a_key_says_what_to_do(folder: Path, capsys: p
     ("count", "quorum", "crashed", "byzantine"),
     [(1, 1, 0, 0), (2, 2, 0, 0), (3, 2, 1, 0), (4, 3, 1, 1), (5, 4, 1, 1), (6, 4, 2, 1), (7, 5, 2, 2)],
 )
-def test_what_a_set_can_bear_is_told_as_it_is(count: int, quorum: int, crashed: int, byzantine: int) -> None:
+def test_quorum_and_fault_tolerance_are_described_for_each_set_size(
+    count: int, quorum: int, crashed: int, byzantine: int
+) -> None:
     expected = f"{count} validators, quorum {quorum}: tolerates {crashed} crashed and {byzantine} Byzantine"
     assert describe_fault_tolerance(count) == expected

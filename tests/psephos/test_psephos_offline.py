@@ -53,7 +53,7 @@ def psephos(capsysbinary: pytest.CaptureFixture[bytes], *arguments: str) -> tupl
 # -- integrity -------------------------------------------------------------------------------------------------------
 
 
-def test_a_sound_chain_is_what_its_blocks_make(chain: Chain) -> None:
+def test_intact_chain_passes_verification(chain: Chain) -> None:
     verdict = checked(chain)
     assert (verdict.is_intact, verdict.blocks, verdict.transactions, verdict.ballots) == (True, 5, 4, 2)
     assert verdict.entries > 50
@@ -70,7 +70,7 @@ def test_a_pruned_node_may_lack_old_states_and_nothing_else(chain: Chain) -> Non
     assert checked(chain).faults == [f"state: key 0x{number(1).hex()} is stored, but no block creates it"]
 
 
-def test_a_pruned_node_may_not_lack_what_a_kept_state_has(chain: Chain) -> None:
+def test_incomplete_retained_state_of_a_pruned_node_is_a_fault(chain: Chain) -> None:
     prune(chain.database, chain.ledger, 2)
     root = chain.ledger.head.state_root
     chain.database.delete([keyspace.TRIE_NODE + root])
@@ -78,7 +78,7 @@ def test_a_pruned_node_may_not_lack_what_a_kept_state_has(chain: Chain) -> None:
     assert fault.startswith("states from height 4 on: a state that must be kept is incomplete")
 
 
-def test_what_of_a_pruned_node_was_not_compared_is_told(
+def test_inspect_reports_which_pruned_states_were_not_compared(
     chain: Chain, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     prune(chain.database, chain.ledger, 2)
@@ -149,7 +149,7 @@ def _a_lower_head(_database: LevelDB) -> dict[bytes, bytes]:
         (_a_lower_head, "is stored, but no block creates it"),
     ],
 )
-def test_what_was_changed_behind_the_nodes_back_is_found(
+def test_tampered_database_fails_verification(
     chain: Chain, tamper: Callable[[LevelDB], dict[bytes, bytes]], fault: str
 ) -> None:
     chain.database.write(tamper(chain.database))
@@ -158,7 +158,7 @@ def test_what_was_changed_behind_the_nodes_back_is_found(
     assert any(fault in found for found in verdict.faults), verdict.faults
 
 
-def test_a_tally_that_its_ballots_do_not_make_is_told(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tally_that_differs_from_its_ballots_is_a_fault(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node and the re-execution share the faulty `read_tally`, so only an independent recount finds the error."""
     real = ballots.read_tally
     monkeypatch.setattr(ballots, "read_tally", lambda *found: real(*found)._replace(counts=[2, 0, 0]))
@@ -223,14 +223,14 @@ def test_another_users_database_is_left_alone(chain: Chain, monkeypatch: pytest.
         pass
 
 
-def test_a_fault_is_the_exit_code(chain: Chain, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_inspect_exits_with_1_on_a_fault(chain: Chain, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
     chain.database.write(_another_record(chain.database))
     chain.database.close()
     code, out = psephos(capsysbinary, "inspect", "--data-dir", str(chain.folder.parent), "--verify")
     assert (code, "✗ records" in out) == (1, True)
 
 
-def test_export_is_a_json_object_a_line_in_the_order_of_the_chain(
+def test_export_writes_json_lines_in_chain_order(
     chain: Chain, capsysbinary: pytest.CaptureFixture[bytes], tmp_path: Path
 ) -> None:
     chain.database.close()
@@ -252,7 +252,7 @@ def test_export_is_a_json_object_a_line_in_the_order_of_the_chain(
     assert [json.loads(line) for line in file.read_text().splitlines()] == cast
 
 
-def test_export_refuses_what_is_not_there(chain: Chain, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_export_refuses_unknown_kinds_and_heights(chain: Chain, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
     chain.database.close()
     folder = str(chain.folder.parent)
     for options, message in (
@@ -283,7 +283,7 @@ def test_memory_does_not_grow_with_what_is_exported(tmp_path: Path) -> None:
     assert grown_kib < 8 << 10
 
 
-def test_a_node_that_runs_and_a_folder_that_holds_nothing_are_told(chain: Chain, tmp_path: Path) -> None:
+def test_opening_a_running_node_or_a_wrong_folder_is_refused(chain: Chain, tmp_path: Path) -> None:
     with (
         pytest.raises(ClusterError, match="another process uses the database"),
         open_stopped_node(chain.folder.parent, None),

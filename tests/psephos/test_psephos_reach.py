@@ -21,7 +21,7 @@ def status(**changes: Any) -> dict[str, Any]:
     return {"address": OWN, "name": "validator-1", "height": hex(100), "syncing": False, "peers": peers} | changes
 
 
-def test_who_is_not_there_or_behind_takes_no_part() -> None:
+def test_disconnected_or_lagging_validators_count_as_absent() -> None:
     absent = absent_of(status(), [OWN, NEAR, FAR, NEW, GONE], 98)
     assert absent == {
         FAR: "is connected but not synced: at height 97, while the chain is at 98",
@@ -32,7 +32,7 @@ def test_who_is_not_there_or_behind_takes_no_part() -> None:
 
 
 @pytest.mark.parametrize("count", range(1, 8))
-def test_a_change_below_its_quorum_needs_a_yes(count: int) -> None:
+def test_change_without_an_active_quorum_requires_yes(count: int) -> None:
     for present in range(count + 1):
         if present >= quorum(count):
             assert check_quorum(count, present, is_sure=False) == ""

@@ -32,7 +32,7 @@ def text_of(rows: list[dict[str, object]], pace: GrowthRate) -> list[str]:
     return out.getvalue().splitlines()
 
 
-def test_pace_is_growth_a_second_and_unknown_at_first() -> None:
+def test_growth_rate_is_per_second_and_needs_two_samples() -> None:
     pace = GrowthRate()
     pace.note({"validator-1": Health(height=10, ballots=100), "gateway": Health()}, 50.0)
     assert pace.per_s("validator-1", "height") is None
@@ -43,7 +43,7 @@ def test_pace_is_growth_a_second_and_unknown_at_first() -> None:
     assert pace.per_s("gateway", "height") is None
 
 
-def test_the_live_table_shows_who_lags_and_who_is_gone() -> None:
+def test_live_table_shows_lagging_and_stopped_processes() -> None:
     pace = GrowthRate()
     pace.note({"validator-1": Health(height=10)}, 0.0)
     pace.note({"validator-1": Health(height=30)}, 2.0)
@@ -64,7 +64,7 @@ def test_the_live_table_shows_who_lags_and_who_is_gone() -> None:
     assert "ready, level 3" in lines[4]
 
 
-def test_without_a_terminal_it_prints_once(data_dir: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_status_prints_once_without_a_terminal(data_dir: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["status", "--data-dir", str(data_dir)]) == 0
     assert capsys.readouterr().out.count("stopped") == 5
     assert main(["status", "--data-dir", str(data_dir), "--json"]) == 0
@@ -75,7 +75,7 @@ def test_without_a_terminal_it_prints_once(data_dir: Path, capsys: pytest.Captur
     assert "--interval-s 0: expected more than 0" in capsys.readouterr().err
 
 
-def test_in_a_terminal_it_looks_again_until_it_is_interrupted(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_refreshes_in_a_terminal_until_interrupted(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     out = io.StringIO()
     terminal = Console(file=out, force_terminal=True, width=140)
     monkeypatch.setattr("cluster.view.Console", lambda **_: terminal)
@@ -95,7 +95,7 @@ def test_in_a_terminal_it_looks_again_until_it_is_interrupted(data_dir: Path, mo
     assert len(pauses) == 3
 
 
-def test_in_a_file_every_cell_is_on_one_line(
+def test_redirected_status_does_not_wrap_rows(
     data_dir: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("COLUMNS", raising=False)

@@ -54,7 +54,7 @@ def test_ctrl_c_through_make_ends_with_success(tmp_path: Path) -> None:
         os.close(terminal)
 
 
-def test_without_a_terminal_nothing_moves() -> None:
+def test_process_group_is_unchanged_without_a_terminal() -> None:
     program = "import os; from cluster.terminal import own_foreground\nbefore = os.getpgrp()\n"
     program += "with own_foreground(): assert os.getpgrp() == before"
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
