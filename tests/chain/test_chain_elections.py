@@ -185,7 +185,7 @@ def test_election_state_follows_its_schedule() -> None:
     assert chain.refusal(GATEWAY, ELECTIONS, "cancel", 1) == ("ElectionNotOpen", (1, 4))
 
 
-def test_creator_can_close_or_cancel_an_election_and_others_cannot() -> None:
+def test_only_the_creator_or_a_registrar_may_close_or_cancel_an_election() -> None:
     chain = Chain()
     create_election(chain, 1, grace=100)
     create_election(chain, 2, registrars=[POOR.address])

@@ -263,7 +263,7 @@ def test_transactions_that_do_not_fit_wait_for_the_next_block() -> None:
         )
 
 
-def test_gas_limits_in_a_block_add_up_to_at_most_half_the_block_gas_limit() -> None:
+def test_transaction_gas_limit_must_fit_into_the_remaining_half_of_block_gas() -> None:
     chain = Chain(replace(Chain().genesis, gas_limit=100_000_000))
     transactions = [chain.sign(GATEWAY, POOR.address, ahead=n, gas_limit=50_000_000 - n * 21_000) for n in range(5)]
     late = [chain.sign(RICH, POOR.address, ahead=n, gas_limit=49_900_000) for n in range(2)]
