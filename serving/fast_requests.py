@@ -64,14 +64,14 @@ class FastHandler(web.RequestHandler):
             super().data_received(data)
         finally:
             self._waiter = waiter
-        if self._messages and self._pending is None and not self._paused and not self._takes_first():
+        if self._messages and self._pending is None and not self._paused and not self._offer_first():
             waiter.set_result(None)
 
     def resume_writing(self) -> None:
         super().resume_writing()
-        self._go_on()
+        self._continue_serving()
 
-    def _go_on(self) -> None:
+    def _continue_serving(self) -> None:
         """Continue after an answer: let aiohttp serve the next request, or end the connection if it is closing."""
         waiter = self._waiter
         if self._pending is not None or self._paused or waiter is None or waiter.done():
@@ -81,7 +81,7 @@ class FastHandler(web.RequestHandler):
         elif self._messages:
             waiter.set_result(None)
 
-    def _takes_first(self) -> bool:
+    def _offer_first(self) -> bool:
         """Offer the first queued request to `begin`. Returns whether `begin` accepted it.
 
         Only a complete, plain JSON POST to one of `paths` is offered, and only if no other request is queued.
@@ -107,7 +107,7 @@ class FastHandler(web.RequestHandler):
         body = payload.read_nowait()
         self._pending = self.begin(message, body)
         if self._pending is None:
-            self._messages[0] = (message, _refilled(body, self))
+            self._messages[0] = (message, _body_stream(body, self))
             return False
         self._messages.clear()  # from now on, the queue holds only the requests that come after this one
         if self._parser is not None:
@@ -127,13 +127,13 @@ class FastHandler(web.RequestHandler):
         if self.transport is not None:
             if status != web.HTTPNoContent.status_code:
                 headers = f"Content-Type: {JSON}\r\n{headers}Content-Length: {len(body)}\r\n"
-            head = f"HTTP/1.1 {status} {_REASONS[status]}\r\n{headers}{_dated(int(time.time()))}"
+            head = f"HTTP/1.1 {status} {_REASONS[status]}\r\n{headers}{_final_headers(int(time.time()))}"
             self.transport.write(head.encode() + body)
         self._request_in_progress = False
         self._next_keepalive_close_time = self._loop.time() + self._keepalive_timeout
         if self._handler_waiter is not None:
             self._handler_waiter.set_result(None)
-        self._go_on()
+        self._continue_serving()
 
     def hand_over(self, pending: PendingRequest) -> None:
         """Let aiohttp finish this request, unless the client has disconnected."""
@@ -141,7 +141,7 @@ class FastHandler(web.RequestHandler):
         is_there = self.transport is not None and not self.transport.is_closing()
         if is_there and self._waiter is not None and not self._waiter.done():
             self.handed_over = pending
-            self._messages.appendleft((pending.message, _refilled(b"", self)))
+            self._messages.appendleft((pending.message, _body_stream(b"", self)))
             self._waiter.set_result(None)
             return
         self.guard.end_request(pending.connection)
@@ -168,7 +168,7 @@ class FastHandler(web.RequestHandler):
             self._keepalive_handle = self._loop.call_later(self._keepalive_timeout, self._process_keepalive)
 
 
-def _refilled(raw: bytes, handler: FastHandler) -> StreamReader:
+def _body_stream(raw: bytes, handler: FastHandler) -> StreamReader:
     """Put the body into a new stream for aiohttp, because the request's original stream has been consumed."""
     payload = StreamReader(handler, len(raw), loop=handler._loop)  # the whole body fits, so reading never pauses
     payload.feed_data(raw)
@@ -177,7 +177,7 @@ def _refilled(raw: bytes, handler: FastHandler) -> StreamReader:
 
 
 @lru_cache(maxsize=2)
-def _dated(now_s: int) -> str:
+def _final_headers(now_s: int) -> str:
     """The Date and Server headers and the closing blank line. Cached, since the date changes only once a second."""
     moment = time.gmtime(now_s)
     day = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")[moment.tm_wday]

@@ -64,13 +64,13 @@ class Hosts:
         """Whether a request with this Host header is answered."""
         if header in self._known:
             return True
-        if header is None or not self._fits(header):
+        if header is None or not self._is_allowed(header):
             return False
         if len(self._known) < KNOWN_MAX:
             self._known.add(header)
         return True
 
-    def _fits(self, header: str) -> bool:
+    def _is_allowed(self, header: str) -> bool:
         if ANY in self._names:
             return True
         host = host_of(header)

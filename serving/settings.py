@@ -107,7 +107,7 @@ def load_settings(model: type[Model], path: Path) -> Model:
         variable = f"{model.model_config.get('env_prefix', '')}…"
         raise ConfigError(f"environment variable {variable}: {error}; lists and tables must be JSON") from None
     except ValidationError as error:
-        raise ConfigError(f"{path}: {'; '.join(_faults(error))}") from None
+        raise ConfigError(f"{path}: {'; '.join(_describe_errors(error))}") from None
     return _resolve_paths(settings, path.resolve().parent)
 
 
@@ -139,7 +139,7 @@ def make_folders(part: BaseModel) -> None:
                 raise ConfigError(f"{name}: the folder {value.parent} cannot be made: {error.strerror}") from None
 
 
-def _faults(error: ValidationError) -> Iterator[str]:
+def _describe_errors(error: ValidationError) -> Iterator[str]:
     for fault in error.errors(include_url=False):
         where = ".".join(map(str, fault["loc"])) or "file"
         yield f"{where}{_format_value(fault)}: {fault['msg']}"

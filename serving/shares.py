@@ -15,14 +15,14 @@ SLICE_S = 0.002  # after this many seconds of work, a Budget yields to the event
 CLIENT: ContextVar[str] = ContextVar("client", default="")
 """The client whose request is being served: an IP address, or an API key's name."""
 
-BEGUN: ContextVar[bool] = ContextVar("begun", default=False)
+ANSWER_STARTED: ContextVar[bool] = ContextVar("answer_started", default=False)
 """Whether the current request's answer is partly built, and so already uses memory."""
 # A request with a partly built answer holds memory, so it skips ahead in its client's queue. At most this many requests
 # stay in front of it.
 AHEAD_MAX = 3
 
 
-class Shares:
+class FairSlots:
     """A pool of `places` slots that clients share.
 
     A client that holds less than an equal share gets a slot even if the pool is full, so no client can lock out
@@ -66,7 +66,7 @@ class FairQueue(Generic[Item]):
     def put(self, item: Item) -> None:
         """Add an item of the current client."""
         items = self._by_client.setdefault(CLIENT.get(), deque())
-        items.insert(AHEAD_MAX if BEGUN.get() else len(items), item)
+        items.insert(AHEAD_MAX if ANSWER_STARTED.get() else len(items), item)
 
     def take(self) -> Item:
         """Remove and return the next item. Raises StopIteration if there is none."""
@@ -123,25 +123,25 @@ class Budget(FairLock):
     """A lock that throttles expensive work to the fraction `share` of a core, by pausing between uses.
 
     Without this limit, one caller's long requests would delay the process's urgent work. After an idle period, up to
-    `saved_s` seconds of work can run without a pause.
+    `burst_s` seconds of work can run without a pause.
 
     The budget counts elapsed time, not CPU time. When the cores are busy, throttled work therefore gets less CPU time,
     and urgent work gets more.
     """
 
-    def __init__(self, share: float, saved_s: float = 1.0, is_scarce: Callable[[], bool] = lambda: True) -> None:
-        """`is_scarce` returns whether urgent work is waiting. The budget is charged only while it returns True."""
+    def __init__(self, share: float, burst_s: float = 1.0, is_contended: Callable[[], bool] = lambda: True) -> None:
+        """`is_contended` returns whether urgent work is waiting. The budget is charged only while that is so."""
         super().__init__()
-        self._share, self._saved_s, self._is_scarce = share, saved_s, is_scarce
-        self._earned_s = 0.0  # the monotonic time at which the budget will be fully replenished
-        self._at_once_s = 0.0  # seconds of work since the last yield to the event loop
+        self._share, self._burst_s, self._is_contended = share, burst_s, is_contended
+        self._full_at_s = 0.0  # the monotonic time at which the budget will be fully replenished
+        self._since_yield_s = 0.0  # seconds of work since the last yield to the event loop
 
     async def acquire(self) -> None:
         """Wait for the lock. If the budget is overdrawn, also wait until it has recovered."""
         await super().acquire()
-        rest_s = self._earned_s - self._saved_s / self._share - time.monotonic()
-        if rest_s > 0 or self._at_once_s >= SLICE_S:
-            self._at_once_s = 0.0
+        rest_s = self._full_at_s - self._burst_s / self._share - time.monotonic()
+        if rest_s > 0 or self._since_yield_s >= SLICE_S:
+            self._since_yield_s = 0.0
             try:
                 await asyncio.sleep(max(rest_s, 0))
             except asyncio.CancelledError:
@@ -150,9 +150,9 @@ class Budget(FairLock):
 
     def spend(self, seconds: float) -> None:
         """Record how long the holder has worked."""
-        if self._is_scarce():
-            self._earned_s = max(self._earned_s, time.monotonic()) + seconds / self._share
-        self._at_once_s += seconds
+        if self._is_contended():
+            self._full_at_s = max(self._full_at_s, time.monotonic()) + seconds / self._share
+        self._since_yield_s += seconds
 
     async def run(self, work: Callable[[], Result], thread: Executor | None = None) -> Result:
         """Run `work` in a thread, under the lock, and return its result."""

@@ -13,7 +13,7 @@ from gateway.core import Core
 from light.pool import Validator
 from light.proofs import FinalBlock
 from merkle.patricia import EMPTY_ROOT
-from serving.shares import Shares
+from serving.shares import FairSlots
 
 BLOCKS_KEPT = 120
 BEAT_S = 0.5  # the time between messages to a page, since nobody can read ten blocks a second
@@ -120,7 +120,7 @@ class Live:
         self._network = b""
         self._beat = asyncio.Event()
         self._beating: asyncio.Task[None] | None = None  # sends updates while there are viewers
-        self.viewer_slots = Shares(VIEWERS_MAX)  # limits how many viewers are connected
+        self.viewer_slots = FairSlots(VIEWERS_MAX)  # limits how many viewers are connected
         self._viewers = 0
         # The cache of `_message`: (viewer's state before, message, viewer's state after).
         self._last = (_Seen(-1, b""), b"", _Seen(-1, b""))

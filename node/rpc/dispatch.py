@@ -15,7 +15,7 @@ from node.rpc.methods import Method
 from node.rpc.pacing import READ_SLICE_S, Turns
 from serving.distribution import Calls
 from serving.logs import REQUEST_ID
-from serving.shares import BEGUN
+from serving.shares import ANSWER_STARTED
 
 logger = logging.getLogger(__name__)
 
@@ -56,7 +56,7 @@ class Dispatcher:
         `is_connected` returns whether the caller is still connected. If not, a long batch ends early and returns None.
         """
         limits = self._limits
-        BEGUN.set(False)
+        ANSWER_STARTED.set(False)
         if len(body) > LARGE_BYTES:
             async with self._turns.take():
                 message = self._read(body)

@@ -20,7 +20,7 @@ from node.rpc.methods import JsonType, Param, rpc
 from node.rpc.params import BOOLEAN, LOG_FILTER, QUANTITY, BlockRef, LogQuery
 from node.rpc.ports import NodePort
 from node.rpc.results import EVENT_LOG, HASHES, list_of
-from serving.shares import CLIENT, Shares
+from serving.shares import CLIENT, FairSlots
 
 _ID = Param("filterId", QUANTITY, "The filter's id, as returned when the filter was made.")
 _QUERY = Param("filter", LOG_FILTER, "The blocks, addresses and topics that event logs must match.")
@@ -74,7 +74,7 @@ class LogMethods:
         self._limits = limits
         self._search = LogSearch(blocks, limits)
         self._filters: dict[int, Filter] = {}
-        self._filter_slots = Shares(limits.filters_max)
+        self._filter_slots = FairSlots(limits.filters_max)
         self._arrivals = Arrivals(limits.filter_hashes_max)
 
     @rpc("eth_getLogs", _QUERY, result=list_of(EVENT_LOG))

@@ -24,7 +24,7 @@ from serving.connections import ConnectionGuard, stop_listening
 from serving.distribution import Calls
 from serving.hosts import Hosts
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
-from serving.shares import CLIENT, Shares
+from serving.shares import CLIENT, FairSlots
 from serving.stopping import StopSignal
 
 SHUTDOWN_S = 0.5  # time that running calls get to finish when the server stops; long polls are then cut off
@@ -80,7 +80,7 @@ class RpcListener:
         self._calls = calls or Calls()
         self._dispatcher = Dispatcher(methods, limits, self._operator_only, self._calls, api.turns)
         self._connections: set[WebSocketCaller] = set()
-        self._websockets = Shares(limits.websockets_max)
+        self._websockets = FairSlots(limits.websockets_max)
         self._guard = ConnectionGuard(
             connections_max=limits.connections_max,
             per_address_max=limits.connections_per_address_max,

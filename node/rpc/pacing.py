@@ -9,7 +9,7 @@ from typing import TypeVar
 
 import orjson
 
-from serving.shares import BEGUN, Budget
+from serving.shares import ANSWER_STARTED, Budget
 
 SLICE_S = 0.004
 # The time slice of a long read. A message between validators can be delayed by one slice at each hop.
@@ -93,7 +93,7 @@ class Turn:
         if self.is_held:
             self.is_held = False  # set first: a task cancelled below must not release a turn that it does not hold
             self._lock.release()
-            BEGUN.set(True)
+            ANSWER_STARTED.set(True)
         await self._lock.acquire()  # queues behind the reads that are already waiting
         self.is_held, self._slice_s = True, READ_SLICE_S
         self._resume_s = time.monotonic()
@@ -128,7 +128,7 @@ class Turns:
         """
         await asyncio.sleep(0)
         async with self._budget:
-            BEGUN.set(True)
+            ANSWER_STARTED.set(True)
 
     @asynccontextmanager
     async def take(self, *, immediate: bool = False) -> AsyncIterator[Turn]:

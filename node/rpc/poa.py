@@ -22,7 +22,7 @@ from node.rpc.ports import NodePort
 from node.rpc.results import CERTIFICATE, STRING, list_of, nullable, record
 from node.rpc.views import View, certificate_view
 from node.storage.ledger import Ledger
-from serving.shares import CLIENT, Shares
+from serving.shares import CLIENT, FairSlots
 
 _VALIDATORS = record(
     "validators",
@@ -85,7 +85,7 @@ class PoaMethods:
         self._blocks = blocks
         self._limits = limits
         self._counts = RecordCounts(node.chain)
-        self._waiting = Shares(limits.polls_waiting_max)
+        self._waiting = FairSlots(limits.polls_waiting_max)
 
     @rpc(
         "poa_getValidators", optional("block", BLOCK, "The block; the head when left out.", LATEST), result=_VALIDATORS

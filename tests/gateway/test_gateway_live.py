@@ -12,7 +12,7 @@ import pytest
 from gateway.api.chain_answers import LiveMessage
 from gateway.config import PagesConfig
 from gateway.explorer import live
-from serving.shares import Shares
+from serving.shares import FairSlots
 from tests.support.gateway_network import Caller, Network
 
 
@@ -80,7 +80,7 @@ async def test_live_feed_refuses_foreign_origins_except_the_public_address(netwo
 
 
 async def test_viewers_are_limited_and_release_their_slots(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(live, "Shares", lambda _: Shares(2))
+    monkeypatch.setattr(live, "FairSlots", lambda _: FairSlots(2))
     async with network.gateway() as (_, api):
         for _ in range(2):
             async with viewer(api) as one, viewer(api) as two:
