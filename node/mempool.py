@@ -4,7 +4,7 @@ This is each node's own policy, and never part of a block's validity.
 
 Transactions and accounts are free here, so a sender must not gain priority by paying more or by using many accounts.
 Senders have one of three ranks: members (validators and gateways), accounts known to the chain, and new accounts. Each
-rank has its own capacity and its own queue, called a line, in which senders take turns. Transactions that wait for an
+rank has its own capacity and its own queue, in which senders take turns. Transactions that wait for an
 earlier nonce are "parked": they have a small capacity of their own, and expire after a time.
 """
 
@@ -14,8 +14,9 @@ from enum import IntEnum
 from itertools import islice
 from typing import Protocol
 
+from chain.evm.budget import check_contract_transaction, runs_evm_code
+
 from chain.errors import InvalidTransaction
-from chain.evm.room import check_contract_transaction, runs_evm_code
 from chain.processing import check_sender, check_static, cost_max
 from chain.transaction import Transaction
 from node.parking import Parking
@@ -118,7 +119,7 @@ class Mempool:
         self._by_hash: dict[bytes, Transaction] = {}
         self._senders: dict[bytes, _Sender] = {}
         # For each rank, the senders that have executable transactions, in the order in which they began to wait.
-        self._lines: tuple[dict[bytes, _Sender], ...] = ({}, {}, {})
+        self._rank_queues: tuple[dict[bytes, _Sender], ...] = ({}, {}, {})
         self._counts = [0, 0, 0]  # transactions of each rank
         self._bytes_counts = [0, 0, 0]
         self._large_left = LARGE_BYTES_SHARE  # the next block's byte budget for large transactions; may be negative
@@ -147,7 +148,9 @@ class Mempool:
     @property
     def ready_count(self) -> int:
         """How many transactions can be executed now, as far as this pool knows. The rest wait for a missing nonce."""
-        return sum(sender.ready_end - sender.nonce for line in self._lines for sender in line.values())
+        return sum(
+            sender.ready_end - sender.nonce for rank_queue in self._rank_queues for sender in rank_queue.values()
+        )
 
     def get(self, transaction_hash: bytes) -> Transaction | None:
         """The waiting transaction with this hash."""
@@ -161,7 +164,7 @@ class Mempool:
         sender = self._senders[transaction.sender]
         return transaction.nonce < sender.ready_end or sender.rank is Rank.MEMBER
 
-    def follow(self, *, members: Set[bytes], gas_max: int) -> None:
+    def set_members_and_gas_max(self, *, members: Set[bytes], gas_max: int) -> None:
         """Set the members (the addresses of validators and gateways) and the highest gas limit, as of the head."""
         self._gas_max = gas_max
         changed = members ^ self.members
@@ -210,7 +213,7 @@ class Mempool:
                 "insufficient funds for gas * price + value",
                 f"balance {balance}, queued cost {queued}, tx cost {cost}",
             )
-        self._check_room(transaction, sender, old)
+        self._check_capacity(transaction, sender, old)
         if nonce > sender.ready_end and sender.rank is not Rank.MEMBER:
             for leaving in self._parkings[sender.rank].make_room(len(transaction.raw), now_ms=self._now_ms):
                 self.remove(leaving)
@@ -223,7 +226,7 @@ class Mempool:
     def select(self, *, gas_max: int, bytes_max: int, next_nonce: Callable[[bytes], int]) -> Iterator[Transaction]:
         """Yield the next block's transactions in execution order, up to a total of `gas_max` and `bytes_max`.
 
-        Each sender's first transaction comes before any sender's second, and so on. In each line, the senders who have
+        Each sender's first transaction comes before any sender's second, and so on. In each rank, the senders who have
         waited longest come first. So a busy sender does not delay others, and members never queue behind non-members.
         `gas_max` limits the sum of the transactions' intrinsic gas, not of their gas limits.
 
@@ -232,22 +235,22 @@ class Mempool:
         non-members get LARGE_BYTES_SHARE bytes per block on average. An otherwise empty block may take one of them
         beyond that budget. Do not change the mempool while you iterate.
         """
-        room = _Room(gas_max, bytes_max, self._gas_max // 2, self._large_left)
-        yield from self._fill(room, next_nonce)
-        if room.gas_left == gas_max and room.large_left <= 0:
-            room.large_left = 1
-            yield from self._fill(room, next_nonce)
+        budget = _BlockBudget(gas_max, bytes_max, self._gas_max // 2, self._large_left)
+        yield from self._fill(budget, next_nonce)
+        if budget.gas_left == gas_max and budget.large_left <= 0:
+            budget.large_left = 1
+            yield from self._fill(budget, next_nonce)
 
-    def _fill(self, room: "_Room", next_nonce: Callable[[bytes], int]) -> Iterator[Transaction]:
-        greedy = self._find_high_gas(room, next_nonce)
-        if greedy is not None and room.reserve(*greedy):
-            yield greedy[0]
+    def _fill(self, budget: "_BlockBudget", next_nonce: Callable[[bytes], int]) -> Iterator[Transaction]:
+        high_gas = self._find_high_gas(budget, next_nonce)
+        if high_gas is not None and budget.reserve(*high_gas):
+            yield high_gas[0]
         turns = {
-            rank: _take_turns(line, rank, room, next_nonce)
-            for rank, line in zip(Rank, self._lines, strict=True)
-            if line
+            rank: _take_turns(rank_queue, rank, budget, next_nonce)
+            for rank, rank_queue in zip(Rank, self._rank_queues, strict=True)
+            if rank_queue
         }
-        used = dict.fromkeys(turns, 0)  # each line's gas so far, divided by its share
+        used = dict.fromkeys(turns, 0)  # each rank's gas so far, divided by its share
         while len(turns) > 1:
             rank = min(turns, key=used.__getitem__)
             transaction = next(turns[rank], None)
@@ -259,20 +262,22 @@ class Mempool:
         for rest in turns.values():
             yield from rest
 
-    def _find_high_gas(self, room: "_Room", next_nonce: Callable[[bytes], int]) -> tuple[Transaction, Rank] | None:
+    def _find_high_gas(
+        self, budget: "_BlockBudget", next_nonce: Callable[[bytes], int]
+    ) -> tuple[Transaction, Rank] | None:
         """Find a transaction with a gas limit so high that it fits only at the start of a block.
 
-        Only the first sender of each line is considered.
+        Only the first sender of each rank is considered.
         """
-        for rank, line in zip(Rank, self._lines, strict=True):
-            for address, sender in line.items():
+        for rank, rank_queue in zip(Rank, self._rank_queues, strict=True):
+            for address, sender in rank_queue.items():
                 transaction = sender.queue[sender.nonce].transaction
-                if transaction.gas_limit > room.gas_limit_max and next_nonce(address) == sender.nonce:
+                if transaction.gas_limit > budget.gas_limit_max and next_nonce(address) == sender.nonce:
                     return transaction, rank
                 break
         return None
 
-    def finalised(self, transactions: Collection[Transaction], next_nonce: Callable[[bytes], int]) -> None:
+    def remove_finalised(self, transactions: Collection[Transaction], next_nonce: Callable[[bytes], int]) -> None:
         """Drop the transactions of a final block, and any pending transactions whose nonces the block has used."""
         large = [transaction for transaction in transactions if len(transaction.raw) > LARGE_BYTES]
         used = sum(len(transaction.raw) for transaction in large if transaction.sender not in self.members)
@@ -284,9 +289,9 @@ class Mempool:
                 continue
             if sender.rank is Rank.NEW:
                 self._set_rank(address, sender, Rank.KNOWN)
-            line = self._lines[sender.rank]
-            if line.pop(address, None) is not None:
-                line[address] = sender  # move the sender to the back of the line
+            rank_queue = self._rank_queues[sender.rank]
+            if rank_queue.pop(address, None) is not None:
+                rank_queue[address] = sender  # move the sender to the back of the queue
 
     def remove(self, transaction_hash: bytes) -> None:
         """Drop one transaction. The sender's later transactions must then wait until the nonce gap is filled."""
@@ -309,13 +314,17 @@ class Mempool:
         return account_nonce if known is None else known.ready_end
 
     @property
-    def do_members_wait(self) -> bool:
+    def has_member_transactions(self) -> bool:
         """Whether the mempool holds a transaction from a validator or gateway, such as a batch of ballots."""
         return self._counts[Rank.MEMBER] > 0
 
     def has_work(self, next_nonce: Callable[[bytes], int]) -> bool:
         """Whether any transaction can be executed now."""
-        return any(next_nonce(address) in sender.queue for line in self._lines for address, sender in line.items())
+        return any(
+            next_nonce(address) in sender.queue
+            for rank_queue in self._rank_queues
+            for address, sender in rank_queue.items()
+        )
 
     # -- one sender's queue --------------------------------------------------------------------------------------
 
@@ -329,7 +338,7 @@ class Mempool:
         for position, sign in ((sender.rank, -1), (rank, 1)):
             self._counts[position] += sign * len(sender.queue)
             self._bytes_counts[position] += sign * sender.bytes_count
-        self._lines[sender.rank].pop(address, None)
+        self._rank_queues[sender.rank].pop(address, None)
         before, sender.rank = sender.rank, rank
         for nonce, entry in sender.queue.items():
             if nonce > sender.ready_end:
@@ -376,16 +385,16 @@ class Mempool:
         self._reindex_sender(address, sender)
 
     def _reindex_sender(self, address: bytes, sender: _Sender) -> None:
-        """Advance `ready_end` over consecutive nonces. Keep the sender in its line only if a transaction can run."""
+        """Advance `ready_end` over consecutive nonces. Keep the sender queued only if a transaction can run."""
         end, queue, parking = sender.ready_end, sender.queue, self._parkings[sender.rank]
         while (entry := queue.get(end)) is not None:
             parking.pop(entry.transaction.hash)
             end += 1
         sender.ready_end = end
         if end > sender.nonce:
-            self._lines[sender.rank].setdefault(address, sender)
+            self._rank_queues[sender.rank].setdefault(address, sender)
         else:
-            self._lines[sender.rank].pop(address, None)
+            self._rank_queues[sender.rank].pop(address, None)
             if not queue:
                 self._senders.pop(address, None)
 
@@ -393,7 +402,7 @@ class Mempool:
         if sender.rank is not Rank.MEMBER:
             self._parkings[sender.rank].put(transaction.hash, len(transaction.raw), now_ms=self._now_ms)
 
-    def _check_room(self, transaction: Transaction, sender: _Sender, old: _Entry | None) -> None:
+    def _check_capacity(self, transaction: Transaction, sender: _Sender, old: _Entry | None) -> None:
         limits = self._limits
         size = len(transaction.raw)
         count, count_bytes = len(sender.queue), sender.bytes_count
@@ -417,7 +426,7 @@ class Mempool:
             raise InvalidTransaction("txpool is full", f"{total} transactions ({total_bytes} bytes) are waiting")
 
 
-class _Room:
+class _BlockBudget:
     """The gas and bytes still available in the block that is being filled."""
 
     __slots__ = ("bytes_left", "gas_left", "gas_limit_max", "large_left")
@@ -429,14 +438,14 @@ class _Room:
         # The byte budget left for large transactions. The last transaction admitted may overdraw it.
         self.large_left = large_left
 
-    def is_open_to(self, transaction: Transaction, rank: Rank) -> bool:
-        """Whether the block still has room for a transaction of this size from a sender of this rank."""
+    def allows_size(self, transaction: Transaction, rank: Rank) -> bool:
+        """Whether the budget for large transactions allows this one from a sender of this rank."""
         return self.large_left > 0 or len(transaction.raw) <= LARGE_BYTES or rank is Rank.MEMBER
 
     def reserve(self, transaction: Transaction, rank: Rank) -> bool:
-        """Reserve room for a transaction; False if it does not fit."""
+        """Reserve gas and bytes for a transaction; False if it does not fit."""
         gas, size = transaction.intrinsic_gas, len(transaction.raw)
-        if gas > self.gas_left or size > self.bytes_left or not self.is_open_to(transaction, rank):
+        if gas > self.gas_left or size > self.bytes_left or not self.allows_size(transaction, rank):
             return False
         if size > LARGE_BYTES and rank is not Rank.MEMBER:
             self.large_left -= size
@@ -446,16 +455,16 @@ class _Room:
 
 
 def _take_turns(
-    line: dict[bytes, _Sender], rank: Rank, room: _Room, next_nonce: Callable[[bytes], int]
+    rank_queue: dict[bytes, _Sender], rank: Rank, budget: _BlockBudget, next_nonce: Callable[[bytes], int]
 ) -> Iterator[Transaction]:
-    """Yield transactions round-robin from the senders at the front of the line, until the block is full."""
+    """Yield transactions round-robin from the senders at the front of the queue, until the block is full."""
     able = (
         sender
-        for address, sender in line.items()
+        for address, sender in rank_queue.items()
         # Skip a sender whose nonce is out of date because the mempool has not processed the newest block yet.
         if next_nonce(address) == sender.nonce
-        and (first := sender.queue[sender.nonce].transaction).gas_limit <= room.gas_limit_max
-        and room.is_open_to(first, rank)
+        and (first := sender.queue[sender.nonce].transaction).gas_limit <= budget.gas_limit_max
+        and budget.allows_size(first, rank)
     )
     waiting: Iterable[_Sender] = able if rank is Rank.MEMBER else islice(able, SENDERS_MAX)
     offset = 0
@@ -464,8 +473,8 @@ def _take_turns(
         for sender in waiting:
             nonce = sender.nonce + offset
             transaction = sender.queue[nonce].transaction
-            if transaction.gas_limit > room.gas_limit_max or not room.reserve(transaction, rank):
-                if room.gas_left < _TRANSACTION_GAS_MIN:
+            if transaction.gas_limit > budget.gas_limit_max or not budget.reserve(transaction, rank):
+                if budget.gas_left < _TRANSACTION_GAS_MIN:
                     return
                 continue
             yield transaction

@@ -374,7 +374,7 @@ class Runtime:
         self._ledger.advance(executed)
         state = self.intake.state()
         # Use the executed block's transactions: a peer may have sent `block` with the right header but a wrong body.
-        self.mempool.finalised(executed.block.transactions, state.nonce)
+        self.mempool.remove_finalised(executed.block.transactions, state.nonce)
         self._follow_state()
         head = consensus.HeadAdvanced(self._head())
         self._plan(head)
@@ -471,7 +471,7 @@ class Runtime:
         now = members.changes(state), rules.version
         if now != self._followed:
             self._followed = now
-            self.mempool.follow(
+            self.mempool.set_members_and_gas_max(
                 members=frozenset((*members.next_validators(state), *members.gateways(state))),
                 gas_max=rules.transaction_gas_max(self._ledger.genesis.gas_limit),
             )

@@ -129,7 +129,7 @@ class Service:
             peers_file=config.p2p.peers_file,
             rpc_url=f"http://{config.rpc.bind}",
         )
-        recovery = Recovery(lambda: self.mempool.do_members_wait, self._is_pending_from_member)
+        recovery = Recovery(lambda: self.mempool.has_member_transactions, self._is_pending_from_member)
         self._runtime = Runtime(
             ledger=self.chain,
             key=key,

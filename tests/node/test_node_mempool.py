@@ -114,7 +114,7 @@ def test_a_flood_from_one_account_does_not_delay_anothers(
         chosen = select(mempool, accounts)
         for transaction in chosen:
             accounts.nonces[transaction.sender] = transaction.nonce + 1
-        mempool.finalised(chosen, accounts.nonce)
+        mempool.remove_finalised(chosen, accounts.nonce)
         return chosen
 
     for _ in range(before):
@@ -189,7 +189,7 @@ def fill(mempool: Mempool, accounts: Accounts, transactions: list[Transaction]) 
 @pytest.mark.parametrize("nonce", [0, 1], ids=["can run", "cannot run"])
 def test_new_accounts_crowd_out_nobody(nonce: int) -> None:
     accounts, mempool = Accounts(), pool(transactions_max=100)
-    mempool.follow(members={GATEWAY.address}, gas_max=GAS_MAX)
+    mempool.set_members_and_gas_max(members={GATEWAY.address}, gas_max=GAS_MAX)
     flood = [make(key, nonce) for key in strangers(200, accounts)]
     assert fill(mempool, accounts, flood) == (5 if nonce else 20)
     assert mempool.should_announce(flood[0].hash) == (nonce == 0)
@@ -215,7 +215,7 @@ def test_a_block_has_few_senders_that_are_no_members_and_the_next_block_has_the_
     chosen = select(mempool, accounts)
     assert chosen == flood[:-1]
     accounts.nonces |= {transaction.sender: 1 for transaction in chosen}
-    mempool.finalised(chosen, accounts.nonce)
+    mempool.remove_finalised(chosen, accounts.nonce)
     assert select(mempool, accounts) == flood[-1:]
 
 
@@ -250,7 +250,7 @@ def test_gas_that_is_asked_for_and_not_used_crowds_nobody_out() -> None:
         assert chosen == [greedy[position], *(modest if position == 0 else [])]
         for transaction in chosen:
             accounts.nonces[transaction.sender] = 1
-        mempool.finalised(chosen, accounts.nonce)
+        mempool.remove_finalised(chosen, accounts.nonce)
 
 
 def test_what_offers_nothing_can_be_replaced_for_nothing_but_not_for_ever() -> None:
@@ -316,7 +316,7 @@ class Model:
         self.replaced: dict[bytes, list[bytes]] = {}  # hash → hashes that it replaced without a higher fee
         self.members: set[bytes] = set()
         self.known = {key.address for key in SENDERS} - {NEWCOMER.address}
-        self.line: list[bytes] = []  # accounts that can run a transaction, oldest first
+        self.queue: list[bytes] = []  # accounts that can run a transaction, oldest first
         self.parked: dict[bytes, int] = {}  # transaction hash → when it began to wait for an earlier nonce
         self.now_ms = 0
 
@@ -365,16 +365,16 @@ class Model:
     def finalise(self, transactions: list[Transaction]) -> None:
         for transaction in transactions:
             self.accounts.nonces[transaction.sender] = transaction.nonce + 1
-        self.mempool.finalised(transactions, self.accounts.nonce)
+        self.mempool.remove_finalised(transactions, self.accounts.nonce)
         for place in [place for place in self.waiting if place[1] < self.accounts.nonce(place[0])]:
             del self.waiting[place]
         for address in dict.fromkeys(transaction.sender for transaction in transactions):
             if self.has(address) and address not in self.known:
                 self.known.add(address)
                 self.begin_anew(address)
-            if address in self.line:
-                self.line.remove(address)
-                self.line.append(address)
+            if address in self.queue:
+                self.queue.remove(address)
+                self.queue.append(address)
 
     def begin_anew(self, address: bytes) -> None:
         """Restart the waiting time of an account's parked transactions. This happens when its rank changes."""
@@ -384,14 +384,14 @@ class Model:
 
     def follow(self, members: frozenset[SigningKey]) -> None:
         before, self.members = self.members, {key.address for key in members}
-        self.mempool.follow(members=self.members, gas_max=GAS_MAX)
+        self.mempool.set_members_and_gas_max(members=self.members, gas_max=GAS_MAX)
         self.known |= {address for address in before - self.members if self.has(address)}
         for address in before ^ self.members:
             self.begin_anew(address)
-        for address in sorted(before ^ self.members):  # each account moves to the end of its new line
-            if address in self.line:
-                self.line.remove(address)
-                self.line.append(address)
+        for address in sorted(before ^ self.members):  # each account moves to the end of its new queue
+            if address in self.queue:
+                self.queue.remove(address)
+                self.queue.append(address)
 
     def wait(self, ms: int) -> None:
         self.now_ms += ms
@@ -408,10 +408,10 @@ class Model:
 
     def check(self) -> None:
         mempool, accounts, waiting = self.mempool, self.accounts, self.waiting
-        self.line = [address for address in self.line if self.end_of(address) > accounts.nonce(address)]
+        self.queue = [address for address in self.queue if self.end_of(address) > accounts.nonce(address)]
         for key in SENDERS:
-            if self.end_of(key.address) > accounts.nonce(key.address) and key.address not in self.line:
-                self.line.append(key.address)  # each step adds at most one account
+            if self.end_of(key.address) > accounts.nonce(key.address) and key.address not in self.queue:
+                self.queue.append(key.address)  # each step adds at most one account
         parked = [
             each.hash
             for (sender, nonce), each in waiting.items()
@@ -421,7 +421,7 @@ class Model:
         assert set(mempool) == set(waiting.values())
         assert len(mempool) == len(waiting)
         assert mempool.bytes_count == sum(len(transaction.raw) for transaction in waiting.values())
-        assert mempool.ready_count == sum(self.end_of(each) - accounts.nonce(each) for each in self.line)
+        assert mempool.ready_count == sum(self.end_of(each) - accounts.nonce(each) for each in self.queue)
         assert all(mempool.should_announce(each.hash) == (each.hash not in parked) for each in waiting.values())
         chosen = select(mempool, accounts)
         assert chosen == self.choose()
@@ -432,18 +432,18 @@ class Model:
     def choose(self) -> list[Transaction]:
         """Members, known accounts and new accounts each have their own queue. The next transaction comes from the queue
         that has used the least gas relative to its share."""
-        lines: list[list[Transaction]] = [[], [], []]
+        by_rank: list[list[Transaction]] = [[], [], []]
         for turn in range(max((nonce for _, nonce in self.waiting), default=0) + 1):
-            for address in self.line:
+            for address in self.queue:
                 nonce = self.accounts.nonce(address) + turn
                 if nonce < self.end_of(address):
                     rank = 0 if address in self.members else 1 if address in self.known else 2
-                    lines[rank].append(self.waiting[address, nonce])
+                    by_rank[rank].append(self.waiting[address, nonce])
         used = [0.0, 0.0, 0.0]
         chosen = []
-        while any(lines):
-            rank = min((rank for rank in range(3) if lines[rank]), key=used.__getitem__)
-            transaction = lines[rank].pop(0)
+        while any(by_rank):
+            rank = min((rank for rank in range(3) if by_rank[rank]), key=used.__getitem__)
+            transaction = by_rank[rank].pop(0)
             used[rank] += transaction.intrinsic_gas // (8, 1, 1)[rank]
             chosen.append(transaction)
         return chosen

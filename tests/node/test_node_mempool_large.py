@@ -7,7 +7,7 @@ from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, pool, sele
 
 def test_large_transactions_of_strangers_leave_blocks_small_and_all_have_their_turn() -> None:
     accounts, mempool = Accounts(), pool()
-    mempool.follow(members={GATEWAY.address}, gas_max=GAS_MAX)
+    mempool.set_members_and_gas_max(members={GATEWAY.address}, gas_max=GAS_MAX)
     size = 4 * LARGE_BYTES_SHARE
     flood = [make(key, data=bytes(size), gas_limit=GAS_MAX // 4) for key in strangers(5, accounts)]
     small = [make(key) for key in (RICH, NEWCOMER)]
@@ -22,7 +22,7 @@ def test_large_transactions_of_strangers_leave_blocks_small_and_all_have_their_t
         assert nonce or set(chosen) >= set(small)
         sizes.append(sum(len(transaction.raw) for transaction in set(chosen).intersection(flood)))
         accounts.nonces |= {transaction.sender: transaction.nonce + 1 for transaction in chosen}
-        mempool.finalised(chosen, accounts.nonce)
+        mempool.remove_finalised(chosen, accounts.nonce)
     assert len(mempool) == 0
     assert max(sizes) < size + LARGE_BYTES
     assert all(sum(sizes[end - 4 : end]) < size + LARGE_BYTES for end in range(4, len(sizes)))
@@ -36,4 +36,4 @@ def test_a_block_is_never_empty_because_all_that_waits_is_large() -> None:
     for transaction in flood:
         assert select(mempool, accounts) == [transaction]
         accounts.nonces[transaction.sender] = 1
-        mempool.finalised([transaction], accounts.nonce)
+        mempool.remove_finalised([transaction], accounts.nonce)

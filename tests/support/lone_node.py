@@ -205,7 +205,7 @@ class LoneNode:
         self.database.write(self.chain.prepare_writes(executed, Certificate(height, 0, executed.block.hash, seals)))
         self.chain.advance(executed)
         state = self.chain.state()
-        self.mempool.finalised(executed.block.transactions, state.nonce)
+        self.mempool.remove_finalised(executed.block.transactions, state.nonce)
         self._advanced.set()
         self._advanced = asyncio.Event()
         for watcher in self.watchers:
