@@ -8,14 +8,14 @@ from chain.state import State
 from chain.transaction import Transaction
 
 # Maximum number of contract calls deferred to the end of a block. More would exceed the block's gas limit anyway.
-HELD_MAX = 2_000
-# After contract code has run for a time t, no contract code runs for PAUSE × t.
-PAUSE = 16
+DEFERRED_MAX = 2_000
+# After contract code has run for a time t, no contract code runs for PAUSE_FACTOR × t.
+PAUSE_FACTOR = 16
 # If only contract calls have arrived for this long, contract code runs without pauses.
-ALONE_AFTER_MS = 1_000
+UNTHROTTLE_AFTER_MS = 1_000
 
 
-class CodeTurns:
+class CodeThrottle:
     """Limits the share of time spent on contract code while other transactions are pending.
 
     Each run of contract code is followed by a proportional pause. Blocks built in that pause have no contract calls.
@@ -25,29 +25,29 @@ class CodeTurns:
         self._now_ms = now_ms
         self._began_ms: int | None = None  # when the current run of contract code began
         self._next_ms = now_ms()  # when contract code may run again
-        self._alone_ms = now_ms()  # pauses are skipped after this time; any non-contract transaction postpones it
+        self._unthrottle_ms = now_ms()  # pauses are skipped from then on; any non-contract transaction postpones it
 
     def put_code_last(self, transactions: Iterable[Transaction], state: State, round_: int) -> Iterator[Transaction]:
         """Yield the transactions with the contract calls last. Each sender's nonce order is preserved.
 
         The proposer executes them in this order until its build time is up. `state` is the parent block's state.
         Contract calls are omitted in rounds above 0, and during the pause that follows earlier calls. Neither
-        restriction applies if only contract calls have arrived for ALONE_AFTER_MS.
+        restriction applies if only contract calls have arrived for UNTHROTTLE_AFTER_MS.
         """
-        held: list[Transaction] = []
+        deferred: list[Transaction] = []
         senders: set[bytes] = set()
         for transaction in transactions:
             if transaction.sender in senders or runs_evm_code(state, transaction.to):
                 senders.add(transaction.sender)
-                if len(held) < HELD_MAX:
-                    held.append(transaction)
+                if len(deferred) < DEFERRED_MAX:
+                    deferred.append(transaction)
             else:
-                self._alone_ms = self._now_ms() + ALONE_AFTER_MS
+                self._unthrottle_ms = self._now_ms() + UNTHROTTLE_AFTER_MS
                 yield transaction
         now_ms = self._now_ms()
-        if held and (now_ms >= self._alone_ms or (now_ms >= self._next_ms and not round_)):
+        if deferred and (now_ms >= self._unthrottle_ms or (now_ms >= self._next_ms and not round_)):
             self._began_ms = now_ms
-            yield from held
+            yield from deferred
 
     def begin(self, transactions: Iterable[Transaction], state: State) -> None:
         """Start timing the execution of another proposer's block, if the block runs contract code."""
@@ -62,11 +62,11 @@ class CodeTurns:
         """
         if self._began_ms is not None:
             now_ms = self._now_ms()
-            self._next_ms = max(self._next_ms, now_ms + (now_ms - self._began_ms) * PAUSE * proposers)
+            self._next_ms = max(self._next_ms, now_ms + (now_ms - self._began_ms) * PAUSE_FACTOR * proposers)
             self._began_ms = None
 
 
-class BuildTime:
+class BuildTimeLimit:
     """Limits the time to build one block, since every validator needs about as long to check it.
 
     After an outage, the backlog could fill a block up to its gas limit. Each validator would take two seconds to

@@ -19,7 +19,7 @@ from chain.rules import rules_of
 from chain.signing import SigningKey
 from chain.transaction import Transaction
 from node import payloads
-from node.building import BuildTime, CodeTurns
+from node.building import BuildTimeLimit, CodeThrottle
 from node.consensus import events as consensus
 from node.consensus.clocks import Clocks
 from node.consensus.codec import decode_message, encode_message
@@ -116,7 +116,7 @@ class Runtime:
         self._now_ms = now_ms
         self._wall_clock_s = wall_clock_s
         self._build_ms_max = int(policy.round_timeout_ms * BUILD_SHARE)
-        self._code_turns = CodeTurns(now_ms)
+        self._code_throttle = CodeThrottle(now_ms)
         self._clock_drift_max_s = clock_drift_max_s
         self._clocks = Clocks(key.address, clock_drift_max_s)
         self._recover_senders = recover_senders
@@ -310,9 +310,9 @@ class Runtime:
             next_nonce=self.intake.state().nonce,
         )
         if genesis.evm is not None:
-            selected = self._code_turns.put_code_last(selected, self.intake.state(), request.round)
+            selected = self._code_throttle.put_code_last(selected, self.intake.state(), request.round)
         ready = partial(self.readiness.is_quorum_ready, self._ledger.next_validators)
-        time = BuildTime(self._now_ms, self._build_ms_max)
+        time = BuildTimeLimit(self._now_ms, self._build_ms_max)
         built = self._ledger.build(
             time.limit(selected),
             miner=self._key.address,
@@ -320,7 +320,7 @@ class Runtime:
             upgrade_ready=ready,
             on_tick=time.refuse_slow_code,
         )
-        self._code_turns.end(len(self._ledger.next_validators))
+        self._code_throttle.end(len(self._ledger.next_validators))
         for transaction, refusal in built.dropped:
             log.debug("dropped transaction 0x%s: %s", transaction.hash.hex(), refusal)
             self.mempool.remove(transaction.hash)
@@ -356,9 +356,9 @@ class Runtime:
         if executed is None:
             await self._recover_senders(block.transactions)
             await self._check_ballots(block.transactions, self.intake.state())
-            self._code_turns.begin(block.transactions, self.intake.state())
+            self._code_throttle.begin(block.transactions, self.intake.state())
             executed = self._ledger.execute(block)
-            self._code_turns.end()
+            self._code_throttle.end()
         return executed
 
     async def _finalise(self, block: Block, certificate: Certificate, pending: deque[consensus.Event]) -> None:
