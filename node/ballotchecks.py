@@ -14,7 +14,7 @@ from chain.transaction import Transaction
 from serving.workers import compute
 
 # Ballots per job of a worker thread. A job takes about 0.1 s, and other work can run between jobs.
-AT_ONCE = 200
+BALLOTS_PER_JOB = 200
 
 
 class BallotChecks:
@@ -58,7 +58,7 @@ class BallotChecks:
 
 
 async def _check(transaction: Transaction, found: SecretBallots) -> None:
-    size = ceil(len(found.ballots) / ceil(len(found.ballots) / AT_ONCE)) if found.ballots else 1
+    size = ceil(len(found.ballots) / ceil(len(found.ballots) / BALLOTS_PER_JOB)) if found.ballots else 1
     parts = [found.ballots[at : at + size] for at in range(0, len(found.ballots), size)]
     checks: list[Any] = [asyncio.create_task(compute(check_ballots, found.election, part)) for part in parts]
     try:

@@ -22,7 +22,7 @@ ASKED_MAX = 65_536  # requested hashes that are remembered
 Messages = Iterator[tuple[FrameKind, bytes]]
 
 
-class Waiting(Protocol):
+class MempoolView(Protocol):
     """The part of the mempool that gossip uses."""
 
     def __contains__(self, transaction_hash: object) -> bool: ...
@@ -39,7 +39,7 @@ class Gossip:
     announced. This saves each validator from receiving the same bytes from all the others.
     """
 
-    def __init__(self, mempool: Waiting, is_gateway: Callable[[bytes], bool]) -> None:
+    def __init__(self, mempool: MempoolView, is_gateway: Callable[[bytes], bool]) -> None:
         """`is_gateway` says whether an address is that of a gateway."""
         self._mempool = mempool
         self._is_gateway = is_gateway
@@ -79,7 +79,7 @@ class Offers:
     others are offered at growing intervals.
     """
 
-    def __init__(self, mempool: Waiting) -> None:
+    def __init__(self, mempool: MempoolView) -> None:
         self._mempool = mempool
         self._levels: list[list[bytes]] = [[] for _ in range(_LEVELS)]  # hashes, by how often they were offered
         self._ticks = 0

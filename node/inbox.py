@@ -9,7 +9,7 @@ from node.p2p.kinds import URGENT_KINDS, FrameKind
 
 URGENT_MAX = 4_096  # the maximum number of urgent messages queued for one peer
 BULK_MAX = 256
-GIVE_WAY_AFTER_S = 0.004  # yield to the event loop at this interval, so that sockets and JSON-RPC calls are served
+YIELD_EVERY_S = 0.004  # yield to the event loop at this interval, so that sockets and JSON-RPC calls are served
 LANE_BYTES_MAX = 32 << 20  # size limit of one peer's messages in one lane; a single message always fits
 
 
@@ -78,7 +78,7 @@ class Inbox:
         self._bulk = _Lane()
         self._filled = asyncio.Event()
         self._is_woken = False
-        self._gave_way_at_s = 0.0
+        self._yielded_at_s = 0.0
 
     def put(self, event: Connected | Disconnected | FrameReceived) -> None:
         """Queue an event. Raises InboxFull; Connected and Disconnected always fit."""
@@ -97,13 +97,13 @@ class Inbox:
         """Wait for the next event. Returns WOKEN instead if `wake` is called or the timeout expires first.
 
         If the timeout has already expired, WOKEN is returned ahead of bulk messages, so a flood cannot delay deadlines.
-        Under load, this method yields to the event loop every GIVE_WAY_AFTER_S to let sockets and JSON-RPC calls run.
+        Under load, this method yields to the event loop every YIELD_EVERY_S to let sockets and JSON-RPC calls run.
         Yielding more often would delay consensus, because each round consists of many events.
         """
         loop = asyncio.get_running_loop()
-        if loop.time() - self._gave_way_at_s >= GIVE_WAY_AFTER_S:
+        if loop.time() - self._yielded_at_s >= YIELD_EVERY_S:
             await asyncio.sleep(0)
-            self._gave_way_at_s = loop.time()
+            self._yielded_at_s = loop.time()
         event = self.take(is_late=timeout_s is not None and timeout_s <= 0)
         if event is not None:
             return event
@@ -114,7 +114,7 @@ class Inbox:
         except TimeoutError:
             return WOKEN
         finally:
-            self._gave_way_at_s = loop.time()
+            self._yielded_at_s = loop.time()
         return self.take() or WOKEN
 
     def take_statement(self) -> FrameReceived | None:

@@ -7,7 +7,7 @@ import gc
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # of <malloc.h>
 
 
-def settle() -> None:
+def tune() -> None:
     """Apply the memory settings. Call this once, after creating everything that lives as long as the process."""
     _tune_garbage_collector()
     _tune_malloc()

@@ -141,7 +141,7 @@ class NodeMetrics:
         self._proposed_at_s: float | None = None  # when this height was first seen to have a proposal
         self._stored: RecordCounts | None = None
 
-    def progressed(self, height: int, step: str) -> None:
+    def record_progress(self, height: int, step: str) -> None:
         """Record that consensus has reached another height, round or step."""
         now_s = self._now_s()
         if self._step and height >= self._height:
@@ -160,7 +160,7 @@ class NodeMetrics:
             return None
         return self._now_s() - self._proposed_at_s
 
-    def finalised(self, executed: Executed, certificate: Certificate, missing: Sequence[bytes]) -> tuple[int, int]:
+    def record_block(self, executed: Executed, certificate: Certificate, missing: Sequence[bytes]) -> tuple[int, int]:
         """Record a final block. `missing` lists the validators without a seal in the certificate.
 
         Returns how many ballots and anchors the block holds, whatever their outcome.

@@ -281,7 +281,7 @@ class Runtime:
                 await self._finalise(ready.decided.block, ready.decided.certificate, pending)
             self._report(ready)
             if ready.behind is not None:
-                self._plan(consensus.PeerStatus(ready.behind.peer, ready.behind.height - 1))
+                self._step_syncer(consensus.PeerStatus(ready.behind.peer, ready.behind.height - 1))
 
     def sealers(self, certificate: Certificate) -> tuple[bytes, ...]:
         """The addresses whose seals a certificate holds. Seals already received as COMMITs are not recovered again."""
@@ -377,7 +377,7 @@ class Runtime:
         self.mempool.remove_finalised(executed.block.transactions, state.nonce)
         self._follow_state()
         head = consensus.HeadAdvanced(self._head())
-        self._plan(head)
+        self._step_syncer(head)
         self._on_final(executed, certificate)
         pending.extend(self._unknown_seals(certificate))
         self._has_work = self.mempool.has_work(state.nonce)
@@ -405,18 +405,18 @@ class Runtime:
 
     async def _sync(self, event: SyncEvent) -> None:
         """Pass an event to the syncer, send its requests, and apply any verified blocks that are ready."""
-        self._plan(event)
+        self._step_syncer(event)
         while (item := self.syncer.next_to_apply(self._head())) is not None:
             peer, block, certificate = item
             pending: deque[consensus.Event] = deque()
             try:
                 await self._finalise(block, certificate, pending)
             except PeerError as error:
-                self._plan(FetchFailed(peer, f"served block {block.number}, which is not valid: {error}"))
+                self._step_syncer(FetchFailed(peer, f"served block {block.number}, which is not valid: {error}"))
             await self._step(*pending)
-        self._plan(consensus.Tick())  # lets the syncer drop any peer whose block failed verification
+        self._step_syncer(consensus.Tick())  # lets the syncer drop any peer whose block failed verification
 
-    def _plan(self, event: SyncEvent) -> None:
+    def _step_syncer(self, event: SyncEvent) -> None:
         """Step the syncer and send its requests. Only `_sync` applies the blocks that arrive."""
         events = deque((event,))
         while events:

@@ -55,7 +55,7 @@ from serving.version import VERSION
 
 log = logging.getLogger(__name__)
 
-JWT = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
+JWT_SECRET_LABEL = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
 
 CLIENT_VERSION = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
 FILES_SPARE = 1_536  # file descriptors that JSON-RPC must leave free; LevelDB alone opens up to 1,000 files
@@ -71,7 +71,7 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
         make_folders(config)
         configure(config.name, config.log.level, log_format or config.log.format)
         service = Service(config)
-        memory.settle()
+        memory.tune()
         favour_event_loop()
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             return runner.run(service.run())
@@ -220,7 +220,7 @@ class Service:
             dev_accounts=rpc.dev_accounts,
             calls=self._metrics.calls,
             stop=self._stop,
-            operators=Operators(parse_bind(operators.bind), read_or_make_secret(operators.jwt_secret, JWT))
+            operators=Operators(parse_bind(operators.bind), read_or_make_secret(operators.jwt_secret, JWT_SECRET_LABEL))
             if operators.bind
             else None,
         )
@@ -314,7 +314,7 @@ class Service:
         block = executed.block
         validators, sealers = self.chain.validators(block.number), self._runtime.sealers(certificate)
         missing = [validator for validator in validators if validator not in sealers]
-        ballots, anchors = self._metrics.finalised(executed, certificate, missing)
+        ballots, anchors = self._metrics.record_block(executed, certificate, missing)
         level = logging.INFO if block.transactions or certificate.round else logging.DEBUG
         if not log.isEnabledFor(level):
             return
@@ -336,7 +336,7 @@ class Service:
     def _on_progress(self, height: int, round_: int, step: str) -> None:
         """Record the progress of consensus. Log each round above 0, because it means that the previous round failed."""
         before, self._position = self._position, (height, round_, step)
-        self._metrics.progressed(height, step)
+        self._metrics.record_progress(height, step)
         if round_ == 0 or before[:2] == (height, round_):
             return
         if before[0] != height:  # this node has just reached the height

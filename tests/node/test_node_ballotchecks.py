@@ -20,7 +20,7 @@ VOTERS = 9
 
 @pytest.fixture(autouse=True)
 def _small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ballotchecks, "AT_ONCE", 4)
+    monkeypatch.setattr(ballotchecks, "BALLOTS_PER_JOB", 4)
 
 
 @pytest.fixture(scope="module")

@@ -109,9 +109,9 @@ async def test_others_have_their_turn_once_in_a_while_however_much_waits(
 ) -> None:
     """The inbox yields to other tasks at intervals. If it never yielded, a backlog of large messages would block all
     socket reads. If it yielded before every small message, busy readers could delay a round."""
-    monkeypatch.setattr(inbox, "GIVE_WAY_AFTER_S", after_s)
+    monkeypatch.setattr(inbox, "YIELD_EVERY_S", after_s)
     queue = Inbox()
-    assert await queue.get(0) is WOKEN  # starts the GIVE_WAY_AFTER_S interval
+    assert await queue.get(0) is WOKEN  # starts the YIELD_EVERY_S interval
     for _ in range(4):
         queue.put(message(FrameKind.BLOCKS))
     turns = 0

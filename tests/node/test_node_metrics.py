@@ -52,7 +52,7 @@ def test_steps_and_finality_are_timed_from_what_consensus_says() -> None:
         (0.125, 8, "waiting"),
     ):
         clock.now_s += seconds
-        metrics.progressed(height, step)
+        metrics.record_progress(height, step)
         if step == "decided":
             assert metrics.since_proposed_s(7) == 0.75
     assert samples(metrics, "steps") == {"waiting": 2.0, "proposed": 0.5, "prepared": 0.25, "decided": 0.125}
@@ -63,23 +63,23 @@ def test_steps_and_finality_are_timed_from_what_consensus_says() -> None:
 def test_a_failed_round_counts_from_the_first_proposal() -> None:
     clock = Clock()
     metrics = NodeMetrics(clock)
-    metrics.progressed(7, "waiting")
-    metrics.progressed(7, "proposed")
+    metrics.record_progress(7, "waiting")
+    metrics.record_progress(7, "proposed")
     clock.now_s += 1.0
-    metrics.progressed(7, "waiting")  # the next round
+    metrics.record_progress(7, "waiting")  # the next round
     clock.now_s += 1.0
-    metrics.progressed(7, "prepared")
+    metrics.record_progress(7, "prepared")
     clock.now_s += 1.0
-    metrics.progressed(8, "waiting")
+    metrics.record_progress(8, "waiting")
     assert metrics._finality.sum == 3.0
 
 
 def test_heights_that_were_fetched_have_no_finality() -> None:
     clock = Clock()
     metrics = NodeMetrics(clock)
-    metrics.progressed(7, "proposed")
+    metrics.record_progress(7, "proposed")
     clock.now_s += 1.0
-    metrics.progressed(40, "waiting")
+    metrics.record_progress(40, "waiting")
     assert metrics._finality.count == 0
 
 
@@ -107,7 +107,7 @@ def test_ballots_are_counted_by_outcome(genesis: Genesis) -> None:
     )
     metrics = NodeMetrics()
     certificate = Certificate(1, 2, executed.block.hash, ())
-    assert metrics.finalised(executed, certificate, [VALIDATOR_KEYS[2].address]) == (5, 0)
+    assert metrics.record_block(executed, certificate, [VALIDATOR_KEYS[2].address]) == (5, 0)
     assert metrics._transactions == {"succeeded": 2, "failed": 1}
     assert metrics._proposals == {"0x" + miner.hex(): 1}
     assert metrics._missing == {"0x" + VALIDATOR_KEYS[2].address.hex(): 1}
@@ -123,8 +123,8 @@ async def test_a_page_has_all_there_is_to_say(tmp_path: Path) -> None:
     peer = PeerInfo(RPC_KEYS[1].address, "x", "127.0.0.1:1", "out", 0, 0, 1, 10, 20, 3)
     metrics = NodeMetrics()
     metrics._ballots += Counter(accepted=3)
-    metrics.progressed(1, "waiting")
-    metrics.progressed(1, "proposed")
+    metrics.record_progress(1, "waiting")
+    metrics.record_progress(1, "proposed")
     metrics.syncs.observe("block", 0.01)
     metrics.calls.note("eth_call", 0.01)
     page = Page(METRICS)
