@@ -51,7 +51,7 @@ class Expected:
         return other
 
 
-class Life:
+class RestartingNode:
     """A node that builds blocks, restarts, and loses unwritten data."""
 
     def __init__(self, path: Path, genesis: Genesis, random: Random) -> None:
@@ -114,24 +114,26 @@ def anchor_of(batch_id: bytes) -> bytes:
 @pytest.mark.parametrize("seed", range(6))
 def test_no_id_is_used_twice(tmp_path: Path, genesis: Genesis, seed: int) -> None:
     random = Random(seed)
-    life = Life(tmp_path / "chain", genesis, random)
+    subject = RestartingNode(tmp_path / "chain", genesis, random)
     creation = ABI.encode_call("create", ELECTION, "Ids", ["a", "b"], 1, 0, 0, 0, [], bytes(32))
-    life.make_final([life.sign(0, ELECTIONS, creation)])
+    subject.make_final([subject.sign(0, ELECTIONS, creation)])
     expected, anchored = Expected(), set[bytes]()
     past: list[tuple[Expected, set[bytes]]] = []
     while len(past) < BLOCKS:
         if random.random() < 0.2:
-            life.make_final([life.sign(0, ELECTIONS, batch_of(life.ballots()))], lost=True)
-        life.ledger.build(  # a rival block, which never becomes final
-            [life.sign(0, ELECTIONS, batch_of(life.ballots()))], miner=bytes(20), timestamp=life.ledger.head.timestamp
+            subject.make_final([subject.sign(0, ELECTIONS, batch_of(subject.ballots()))], lost=True)
+        subject.ledger.build(  # a rival block, which never becomes final
+            [subject.sign(0, ELECTIONS, batch_of(subject.ballots()))],
+            miner=bytes(20),
+            timestamp=subject.ledger.head.timestamp,
         )
-        batches = [life.ballots() for _ in range(3)]
-        single = (random.choice(life.pool), random.choice(life.pool), random.randrange(2))
-        batch_id = random.choice(life.pool)
-        transactions = [life.sign(ahead, ELECTIONS, batch_of(ballots)) for ahead, ballots in enumerate(batches)]
-        transactions += [life.sign(3, ELECTIONS, cast_of(single)), life.sign(4, ANCHORS, anchor_of(batch_id))]
-        life.make_final(transactions)
-        receipts = life.ledger.receipts(life.ledger.head.number)
+        batches = [subject.ballots() for _ in range(3)]
+        single = (random.choice(subject.pool), random.choice(subject.pool), random.randrange(2))
+        batch_id = random.choice(subject.pool)
+        transactions = [subject.sign(ahead, ELECTIONS, batch_of(ballots)) for ahead, ballots in enumerate(batches)]
+        transactions += [subject.sign(3, ELECTIONS, cast_of(single)), subject.sign(4, ANCHORS, anchor_of(batch_id))]
+        subject.make_final(transactions)
+        receipts = subject.ledger.receipts(subject.ledger.head.number)
         assert receipts is not None
         for ballots, receipt in zip(batches, receipts, strict=False):
             outcomes = receipt.event_logs[0].data[4 * 32 :][: len(ballots)]
@@ -140,24 +142,24 @@ def test_no_id_is_used_twice(tmp_path: Path, genesis: Genesis, seed: int) -> Non
         assert receipts[4].succeeded == (batch_id not in anchored)
         anchored.add(batch_id)
         past.append((expected.copy(), set(anchored)))
-        next(life.filter_rebuild, None)
+        next(subject.filter_rebuild, None)
         height = random.randrange(len(past))
         then, anchored_then = past[height]
-        for id_ in random.sample(life.pool, 5):
-            ballot = (id_, random.choice(life.pool), 0)
-            assert life.call(height + 2, ELECTIONS, cast_of(ballot)) == (then.judge(ballot) is Outcome.ACCEPTED)
-            assert life.call(height + 2, ANCHORS, anchor_of(id_)) == (id_ not in anchored_then)
-    assert len(list(life.database.scan(keyspace.ID_RUN, keyspace.BLOCK))) > 3, "several runs were made"
-    assert _same_as_in_one_go(life, tmp_path / "again")
-    life.database.close()
+        for id_ in random.sample(subject.pool, 5):
+            ballot = (id_, random.choice(subject.pool), 0)
+            assert subject.call(height + 2, ELECTIONS, cast_of(ballot)) == (then.judge(ballot) is Outcome.ACCEPTED)
+            assert subject.call(height + 2, ANCHORS, anchor_of(id_)) == (id_ not in anchored_then)
+    assert len(list(subject.database.scan(keyspace.ID_RUN, keyspace.BLOCK))) > 3, "several runs were made"
+    assert _matches_node_without_restarts(subject, tmp_path / "again")
+    subject.database.close()
 
 
-def _same_as_in_one_go(life: Life, path: Path) -> bool:
+def _matches_node_without_restarts(subject: RestartingNode, path: Path) -> bool:
     """Whether a node that fetches this chain without any restart has the same database in the end."""
     database = LevelDB(path)
-    ledger = Ledger(database, life.genesis, run_keys=life.run_keys)
-    catch_up(ledger, database, life.ledger)
+    ledger = Ledger(database, subject.genesis, run_keys=subject.run_keys)
+    catch_up(ledger, database, subject.ledger)
     ends = b"", b"\xff"
-    same = list(database.scan(*ends)) == list(life.database.scan(*ends))
+    same = list(database.scan(*ends)) == list(subject.database.scan(*ends))
     database.close()
     return same

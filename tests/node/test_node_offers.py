@@ -15,7 +15,7 @@ def make(nonce: int) -> Transaction:
     return sign_transaction(CLIENT, chain_id=GENESIS.chain_id, nonce=nonce, to=bytes(20), gas_limit=21_000)
 
 
-class Line(RuntimeNetwork):
+class LineNetwork(RuntimeNetwork):
     """Three validators and a line of observers: each is linked only to its neighbours, the first to a validator."""
 
     def __init__(self) -> None:
@@ -41,7 +41,7 @@ class Line(RuntimeNetwork):
 
 
 async def test_a_transaction_crosses_observers_to_the_validators() -> None:
-    network = Line()
+    network = LineNetwork()
     network.start()
     assert await network.run(network.all_reach(1))
     await network.submit_to(OBSERVERS[2], make(0))
@@ -50,7 +50,7 @@ async def test_a_transaction_crosses_observers_to_the_validators() -> None:
 
 
 async def test_a_later_nonce_that_came_first_and_elsewhere_becomes_final() -> None:
-    network = Line()
+    network = LineNetwork()
     network.start()
     assert await network.run(network.all_reach(1))
     await network.submit_to(OBSERVERS[1], make(2))
@@ -63,7 +63,7 @@ async def test_a_later_nonce_that_came_first_and_elsewhere_becomes_final() -> No
 
 
 async def test_what_was_lost_on_the_way_is_sent_again() -> None:
-    network = Line()
+    network = LineNetwork()
     network.start()
     assert await network.run(network.all_reach(1))
     lost: list[FrameKind] = []

@@ -69,7 +69,7 @@ async def test_the_rules_wait_for_a_quorum_that_is_ready_and_no_block_is_late() 
 
 
 @contextmanager
-def knows(newest: int) -> Iterator[None]:
+def newest_rules_version(newest: int) -> Iterator[None]:
     """Within this context, the program is an older one, which knows the rules up to version `newest`."""
     with patch("chain.rules.NEWEST", newest), patch("chain.execution.NEWEST", newest):
         yield
@@ -81,7 +81,7 @@ def make_old(node: Node) -> None:
     handle = node.runtime.handle
 
     async def handle_as_old(event: InboxEvent) -> None:
-        with knows(1):
+        with newest_rules_version(1):
             await handle(event)
 
     node.runtime.handle = handle_as_old  # type: ignore[method-assign]

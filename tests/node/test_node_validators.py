@@ -131,7 +131,7 @@ async def test_any_votes_among_restarts_leave_one_chain(seed: int) -> None:
 # --- the override --------------------------------------------------------------------------------------------------
 
 
-def overriding(node: Node, keys: list[SigningKey]) -> Override:
+def make_override(node: Node, keys: list[SigningKey]) -> Override:
     validators = tuple(sorted(key.address for key in keys))
     made = Override(node.ledger.domain, node.height, node.ledger.head.hash, validators)
     for key in keys:
@@ -172,7 +172,7 @@ async def prepared_and_stuck() -> tuple[RuntimeNetwork, int]:
 async def test_survivors_go_on_whatever_the_lost_had_prepared_with_them() -> None:
     net, height = await prepared_and_stuck()
     survivors = [net.nodes[key.address] for key in (KEYS[0], KEYS[1], KEYS[4])]
-    override = overriding(survivors[0], [KEYS[0], KEYS[1], KEYS[4]])
+    override = make_override(survivors[0], [KEYS[0], KEYS[1], KEYS[4]])
     for node in survivors:
         node.overrides = (override,)
         node.start()
@@ -204,7 +204,7 @@ async def test_who_was_not_given_the_override_does_not_follow_it() -> None:
     net, height = await prepared_and_stuck()
     survivors = [net.nodes[key.address] for key in KEYS[:2]]
     bystander = net.nodes[KEYS[5].address]
-    override = overriding(survivors[0], KEYS[:2])
+    override = make_override(survivors[0], KEYS[:2])
     for node in survivors:
         node.overrides = (override,)
         node.start()
@@ -240,7 +240,7 @@ async def test_an_override_that_contradicts_what_is_final_is_refused() -> None:
 
 def test_an_override_is_signed_by_each_of_its_validators_and_nobody_else() -> None:
     net = network(3)
-    override = overriding(net.nodes[KEYS[0].address], KEYS[:2])
+    override = make_override(net.nodes[KEYS[0].address], KEYS[:2])
     verify_override(override)
     assert override.signed(KEYS[0]) == override
     with pytest.raises(OverrideError, match="repeated or extra signatures"):
@@ -257,7 +257,7 @@ def test_an_override_is_signed_by_each_of_its_validators_and_nobody_else() -> No
 
 def test_override_files(tmp_path: Path) -> None:
     net = network(3)
-    override = overriding(net.nodes[KEYS[0].address], KEYS[:2])
+    override = make_override(net.nodes[KEYS[0].address], KEYS[:2])
     file = tmp_path / "override.json"
     file.write_text(override_text(override))
     assert read_overrides(file) == (override,)
@@ -295,7 +295,7 @@ def test_override_files(tmp_path: Path) -> None:
 )
 def test_faulty_documents_name_the_field(field: str, value: object) -> None:
     net = network(1)
-    document = override_document(overriding(net.nodes[KEYS[0].address], KEYS[:1]))
+    document = override_document(make_override(net.nodes[KEYS[0].address], KEYS[:1]))
     with pytest.raises(OverrideError, match=field):
         parse_override(document | {field: value})
 

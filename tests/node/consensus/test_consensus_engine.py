@@ -33,7 +33,7 @@ from tests.support.engines import GENESIS, RECOVER, Signers, assert_proves_equiv
 POLICY = Policy(block_interval_empty_ms=5_000)
 
 
-class Bench:
+class EngineHarness:
     """Validator `me` at height 1, where the proposer of round r is validator (1 + r) % n."""
 
     def __init__(self, signers: Signers, me: int, *, connected: Iterable[int] | None = None) -> None:
@@ -103,7 +103,7 @@ def bare_changes(signers: Signers, round_: int, who: Iterable[int]) -> tuple[Sig
 
 
 def test_one_round_from_proposal_to_certificate(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.hear(1, signers.proposal(0, block))
     assert bench.kinds() == [MessageKind.PREPARE]
     bench.hear(1, signers.say(1, MessageKind.PREPARE, 0, block.hash))
@@ -118,7 +118,7 @@ def test_one_round_from_proposal_to_certificate(signers: Signers) -> None:
 
 
 def test_commits_of_others_decide_without_an_own_one(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.hear(1, signers.proposal(0, block))
     for who in (1, 2):
         assert bench.hear(who, signers.say(who, MessageKind.COMMIT, 0, block.hash)).decided is None
@@ -127,7 +127,7 @@ def test_commits_of_others_decide_without_an_own_one(signers: Signers) -> None:
 
 
 def test_commits_of_different_rounds_do_not_add_up_and_an_earlier_rounds_quorum_does(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.hear(1, signers.proposal(0, block))
     bench.wait(POLICY.round_timeout_ms)
     assert bench.round == 1
@@ -140,7 +140,7 @@ def test_commits_of_different_rounds_do_not_add_up_and_an_earlier_rounds_quorum_
 
 
 def test_a_proposal_that_comes_after_its_round_can_still_become_final(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.step(WorkChanged(True))
     bench.wait(2 * POLICY.round_timeout_ms)
     assert bench.round == 1
@@ -152,7 +152,7 @@ def test_a_proposal_that_comes_after_its_round_can_still_become_final(signers: S
 
 
 def test_an_invalid_block_is_not_prepared(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.valid = False
     bench.hear(1, signers.proposal(0, block))
     for who in (1, 2, 3):
@@ -163,7 +163,7 @@ def test_an_invalid_block_is_not_prepared(signers: Signers) -> None:
 
 
 def test_a_block_refused_as_fresh_is_committed_once_a_quorum_has_prepared_it(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.valid = False  # by this validator's slow clock, the block is from the future
     assert [each.fresh for each in bench.hear(1, signers.proposal(0, block)).validate] == [True]
     bench.valid = True
@@ -176,7 +176,7 @@ def test_a_block_refused_as_fresh_is_committed_once_a_quorum_has_prepared_it(sig
 
 
 def test_a_block_refused_as_fresh_is_executed_again_once_a_quorum_vouches_for_it(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.valid = False  # for example, its timestamp is too far in the future
     ready = bench.hear(1, signers.proposal(0, block))
     assert [each.fresh for each in ready.validate] == [True]
@@ -190,7 +190,7 @@ def test_a_block_refused_as_fresh_is_executed_again_once_a_quorum_vouches_for_it
 @pytest.mark.parametrize("sender", [0, 2, 3])
 def test_only_the_proposer_proposes(signers: Signers, sender: int) -> None:
     me = 1 if sender != 1 else 0
-    bench = Bench(signers, me)
+    bench = EngineHarness(signers, me)
     block = signers.block(0)
     statement = signers.say(sender, MessageKind.PROPOSAL, 0, block.hash)
     ready = bench.hear(sender, Message(statement.signed, Attachments(block)))
@@ -199,14 +199,14 @@ def test_only_the_proposer_proposes(signers: Signers, sender: int) -> None:
 
 
 def test_a_justified_proposal_of_a_higher_round_is_followed_at_once(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(2)
+    bench, block = EngineHarness(signers, 0), signers.block(2)
     bench.hear(3, signers.proposal(2, block, bare_changes(signers, 2, (1, 2, 3))))
     assert bench.round == 2
     assert bench.signed == [Statement(MessageKind.PREPARE, 1, 2, block.hash)]
 
 
 def test_f_plus_one_in_higher_rounds_draw_along_and_one_does_not(signers: Signers) -> None:
-    bench = Bench(signers, 0)
+    bench = EngineHarness(signers, 0)
     bench.hear(1, signers.round_change(1, 9))
     assert (bench.round, bench.signed) == (0, [])
     bench.hear(2, signers.round_change(2, 4))
@@ -215,7 +215,7 @@ def test_f_plus_one_in_higher_rounds_draw_along_and_one_does_not(signers: Signer
 
 
 def test_timers_above_round_zero_wait_for_a_quorum(signers: Signers) -> None:
-    bench = Bench(signers, 0)
+    bench = EngineHarness(signers, 0)
     bench.step(WorkChanged(True))
     bench.wait(600_000)
     assert bench.round == 1, "alone it goes one round ahead and no further"
@@ -230,7 +230,7 @@ def test_timers_above_round_zero_wait_for_a_quorum(signers: Signers) -> None:
 
 
 def test_the_proposer_of_a_higher_round_reproposes_the_highest_prepared_block(signers: Signers) -> None:
-    bench = Bench(signers, 3)  # validator 3 proposes in round 2
+    bench = EngineHarness(signers, 3)  # validator 3 proposes in round 2
     old, new = signers.block(0), signers.block(1)
     bench.hear(0, signers.round_change(0, 2, (0, old)))
     ready = bench.hear(1, signers.round_change(1, 2, (1, new)))
@@ -243,7 +243,7 @@ def test_the_proposer_of_a_higher_round_reproposes_the_highest_prepared_block(si
 
 
 def test_an_unjustified_claim_is_not_reproposed(signers: Signers) -> None:
-    bench, block = Bench(signers, 3), signers.block(0)
+    bench, block = EngineHarness(signers, 3), signers.block(0)
     false = signers.round_change(0, 2, (1, signers.block(1)))
     forged = Message(false.signed, Attachments(false.attachments.block, (), signers.prepares(1, block)))
     assert bench.hear(0, forged).refused
@@ -253,7 +253,7 @@ def test_an_unjustified_claim_is_not_reproposed(signers: Signers) -> None:
 
 
 def test_a_round_change_carries_what_was_prepared(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.hear(1, signers.proposal(0, block))
     for who in (1, 2):
         bench.hear(who, signers.say(who, MessageKind.PREPARE, 0, block.hash))
@@ -263,21 +263,21 @@ def test_a_round_change_carries_what_was_prepared(signers: Signers) -> None:
 
 def test_a_proposer_that_is_gone_or_has_left_the_round_gets_a_short_timer(signers: Signers) -> None:
     for connected, event in (((2, 3), None), ((1, 2, 3), PeerGone(signers.validators[1]))):
-        bench = Bench(signers, 0, connected=connected)
+        bench = EngineHarness(signers, 0, connected=connected)
         bench.step(WorkChanged(True))
         bench.wait(POLICY.block_interval_min_ms)
         if event:
             bench.step(event)
         bench.wait(POLICY.dead_proposer_timeout_ms)
         assert bench.round == 1
-    bench = Bench(signers, 0)
+    bench = EngineHarness(signers, 0)
     bench.hear(1, signers.round_change(1, 1))
     bench.wait(POLICY.dead_proposer_timeout_ms)
     assert bench.round == 1
 
 
 def test_a_proposer_has_four_times_as_long_as_others_took_lately(signers: Signers) -> None:
-    bench = Bench(signers, 0)
+    bench = EngineHarness(signers, 0)
     peers = bench.engine._peers
     assert peers.patience_ms == POLICY.round_timeout_ms, "nothing is known yet"
     for _ in range(20):
@@ -294,7 +294,7 @@ def test_a_proposer_has_four_times_as_long_as_others_took_lately(signers: Signer
 
 
 def test_a_proposer_without_a_block_asks_again(signers: Signers) -> None:
-    bench = Bench(signers, 1)
+    bench = EngineHarness(signers, 1)
     assert bench.engine.deadline_ms() == POLICY.block_interval_empty_ms
     bench.step(WorkChanged(True))
     bench.now_ms = POLICY.block_interval_min_ms
@@ -310,7 +310,7 @@ def test_a_proposer_without_a_block_asks_again(signers: Signers) -> None:
 
 @pytest.mark.parametrize(("full", "due_ms"), [(0.25, 25), (1.0, 100), (9.0, 100)])
 def test_the_fuller_a_block_was_the_later_comes_the_next(full: float, due_ms: int) -> None:
-    bench = Bench(Signers(4, replace(GENESIS, gas_used=int(POLICY.block_gas_full * full))), 1)
+    bench = EngineHarness(Signers(4, replace(GENESIS, gas_used=int(POLICY.block_gas_full * full))), 1)
     assert bench.step(WorkChanged(True)).build is None
     assert bench.engine.deadline_ms() == due_ms
     bench.now_ms = due_ms
@@ -318,7 +318,7 @@ def test_the_fuller_a_block_was_the_later_comes_the_next(full: float, due_ms: in
 
 
 def test_equivocation_is_kept_as_evidence_once_and_only_the_first_counts(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.hear(1, signers.proposal(0, block))
     other = signers.block(0, salt=1)
     ready = bench.hear(1, signers.proposal(0, other))
@@ -335,7 +335,7 @@ def test_equivocation_is_kept_as_evidence_once_and_only_the_first_counts(signers
 
 
 def test_a_body_under_a_right_header_does_not_stand_in_for_the_right_one(signers: Signers) -> None:
-    bench = Bench(signers, 0)
+    bench = EngineHarness(signers, 0)
     wrong = Block(replace(signers.block(0).header, transactions_root=bytes(32)))
     ready = bench.hear(1, signers.proposal(0, wrong))
     assert "transactions" in ready.refused[0].reason
@@ -343,7 +343,7 @@ def test_a_body_under_a_right_header_does_not_stand_in_for_the_right_one(signers
 
 
 def test_whoever_speaks_of_a_final_height_gets_it_and_late_commits_do_not_count_as_such(signers: Signers) -> None:
-    bench = Bench(signers, 0)
+    bench = EngineHarness(signers, 0)
     block = signers.block(0)
     second = make_header(block.header, signers.validators[2])
     bench.step(HeadAdvanced(Head(block.header, signers.validators)))
@@ -360,14 +360,14 @@ def test_whoever_speaks_of_a_final_height_gets_it_and_late_commits_do_not_count_
 
 
 def test_a_slower_validator_is_not_sent_blocks_that_it_is_about_to_finish(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     for header in (block.header, make_header(block.header, signers.validators[2])):
         bench.step(HeadAdvanced(Head(header, signers.validators)))
     assert bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash)).lagging == ()
 
 
 def test_a_late_statement_need_not_be_checked_where_its_sender_has_signed_as_much(signers: Signers) -> None:
-    bench, block, slow = Bench(signers, 0), signers.block(0), signers.validators[3]
+    bench, block, slow = EngineHarness(signers, 0), signers.block(0), signers.validators[3]
     commit = signers.say(3, MessageKind.COMMIT, 0, block.hash)
 
     def can_skip_verification(message: Message) -> bool:
@@ -385,7 +385,7 @@ def test_a_late_statement_need_not_be_checked_where_its_sender_has_signed_as_muc
 
 
 def test_messages_of_the_next_height_wait_for_it_and_are_bounded(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     after = Signers(4, block.header)
     child = after.block(0)
     ready = bench.hear(2, after.proposal(0, child))
@@ -402,7 +402,7 @@ def test_messages_of_the_next_height_wait_for_it_and_are_bounded(signers: Signer
 
 
 def test_strangers_are_not_heard(signers: Signers) -> None:
-    bench = Bench(signers, 0)
+    bench = EngineHarness(signers, 0)
     seven = Signers(7)
     stranger = next(i for i in range(7) if seven.validators[i] not in signers.validators)
     message = seven.round_change(stranger, 9)
@@ -413,7 +413,7 @@ def test_strangers_are_not_heard(signers: Signers) -> None:
 
 
 def test_what_is_current_is_said_again_to_whom_can_be_reached_again_and_when_it_takes_long(signers: Signers) -> None:
-    bench, block = Bench(signers, 0), signers.block(0)
+    bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.hear(1, signers.proposal(0, block))
     sent = bench.step(PeerConnected(signers.validators[2])).send
     assert [(each.message.statement.kind, each.to) for each in sent] == [(MessageKind.PREPARE, signers.validators[2])]
@@ -426,7 +426,7 @@ def test_what_is_current_is_said_again_to_whom_can_be_reached_again_and_when_it_
 
 
 def test_nothing_is_signed_by_who_is_no_validator(signers: Signers) -> None:
-    bench = Bench(signers, 0)
+    bench = EngineHarness(signers, 0)
     others = Head(signers.block(0).header, signers.validators[1:])
     bench.step(HeadAdvanced(others))
     bench.step(WorkChanged(True))

@@ -45,7 +45,7 @@ def prepared(round_: int, which: int) -> Prepared:
 
 
 @st.composite
-def wishes(draw: st.DrawFn) -> Step:
+def signing_attempts(draw: st.DrawFn) -> Step:
     """A statement that a faulty or forgetful engine might want to sign."""
     kind = draw(st.sampled_from(MessageKind))
     height, round_, which = draw(st.integers(1, 3)), draw(st.integers(0, 4)), draw(st.integers(0, 2))
@@ -57,7 +57,7 @@ def wishes(draw: st.DrawFn) -> Step:
     return Statement(kind, height, round_, HASHES[which]), proof
 
 
-def obey(guard: GuardState, steps: list[Step]) -> tuple[list[Step], bytes]:
+def sign_allowed(guard: GuardState, steps: list[Step]) -> tuple[list[Step], bytes]:
     """Sign each step that the guard allows. Returns the allowed steps and the content of the guard file."""
     passed, data = [], create_records(SIGNERS.domain, ME)
     for statement, proof in steps:
@@ -69,10 +69,10 @@ def obey(guard: GuardState, steps: list[Step]) -> tuple[list[Step], bytes]:
     return passed, data
 
 
-@given(st.lists(wishes(), max_size=25))
+@given(st.lists(signing_attempts(), max_size=25))
 def test_what_passes_breaks_no_promise(steps: list[Step]) -> None:
     """No two statements that the guard allowed may contradict each other, so the test compares every pair."""
-    passed, _ = obey(fresh_guard(), steps)
+    passed, _ = sign_allowed(fresh_guard(), steps)
     for later, (statement, _) in enumerate(passed):
         shown = [proof for (s, proof) in passed[:later] if proof is not None and s.height == statement.height]
         for earlier, _ in passed[:later]:
@@ -88,23 +88,23 @@ def test_what_passes_breaks_no_promise(steps: list[Step]) -> None:
             assert statement.prepared_round == highest, "forgot what was prepared"
 
 
-@given(st.lists(wishes(), max_size=25), st.integers(0, 25))
+@given(st.lists(signing_attempts(), max_size=25), st.integers(0, 25))
 def test_a_restart_or_a_compaction_anywhere_changes_nothing(steps: list[Step], at: int) -> None:
-    straight, _ = obey(fresh_guard(), steps)
+    straight, _ = sign_allowed(fresh_guard(), steps)
     guard = fresh_guard()
-    before, data = obey(guard, steps[:at])
+    before, data = sign_allowed(guard, steps[:at])
     compacted = guard.snapshot_records()
     for image in (data, compacted):
         reborn, whole = replay(image, SIGNERS.domain, ME)
         assert whole == len(image)
         assert reborn == guard
-        after, more = obey(reborn, steps[at:])
+        after, more = sign_allowed(reborn, steps[at:])
         assert before + after == straight
         again, _ = replay(image + more[len(create_records(SIGNERS.domain, ME)) :], SIGNERS.domain, ME)
         assert again == reborn
 
 
-@given(st.lists(wishes(), min_size=8, max_size=20), st.data())
+@given(st.lists(signing_attempts(), min_size=8, max_size=20), st.data())
 def test_a_torn_tail_is_cut_to_the_last_whole_record(steps: list[Step], data: st.DataObject) -> None:
     image = create_records(SIGNERS.domain, ME)
     ends, guard = [len(image)], fresh_guard()

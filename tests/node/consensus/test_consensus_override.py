@@ -95,7 +95,7 @@ def test_a_guard_that_has_signed_above_knows_that_the_height_was_final() -> None
 
 @given(st.lists(st.sampled_from([*STATEMENTS, *DIGESTS]), max_size=8), st.integers(0, 8))
 def test_a_restart_or_a_compaction_anywhere_changes_nothing(steps: list[Statement | bytes], at: int) -> None:
-    def obey(guard: GuardState, todo: list[Statement | bytes]) -> bytes:
+    def sign_allowed(guard: GuardState, todo: list[Statement | bytes]) -> bytes:
         data = b""
         for step in todo:
             if isinstance(step, bytes):
@@ -106,12 +106,12 @@ def test_a_restart_or_a_compaction_anywhere_changes_nothing(steps: list[Statemen
         return data
 
     straight, guard = fresh_guard(), fresh_guard()
-    obey(straight, steps)
-    image = create_records(OLD.domain, ME) + obey(guard, steps[:at])
+    sign_allowed(straight, steps)
+    image = create_records(OLD.domain, ME) + sign_allowed(guard, steps[:at])
     for each in (image, guard.snapshot_records()):
         reborn, whole = replay(each, OLD.domain, ME)
         assert (whole, reborn) == (len(each), guard)
-        obey(reborn, steps[at:])
+        sign_allowed(reborn, steps[at:])
         assert reborn == straight
 
 
@@ -151,7 +151,7 @@ def test_what_was_prepared_among_the_lost_justifies_nothing_even_with_enough_of_
 # --- the engine ----------------------------------------------------------------------------------------------------
 
 
-class Bench:
+class EngineHarness:
     """One engine with its guard; each message that it signs comes back to it."""
 
     def __init__(self, guard: GuardState, head: Head) -> None:
@@ -179,7 +179,7 @@ class Bench:
 
 
 def test_a_survivor_begins_with_a_round_change_above_all_that_it_signed() -> None:
-    bench = Bench(stuck_guard(), Head(GENESIS, CHOSEN, OVERRIDE))
+    bench = EngineHarness(stuck_guard(), Head(GENESIS, CHOSEN, OVERRIDE))
     for other in CHOSEN:
         bench.step(PeerStatus(other, 0))
     assert bench.signed == [Statement(MessageKind.ROUND_CHANGE, 1, 3, None)]
@@ -190,7 +190,7 @@ def test_a_survivor_begins_with_a_round_change_above_all_that_it_signed() -> Non
 
 
 def test_a_survivor_that_signed_nothing_there_begins_as_ever() -> None:
-    bench = Bench(fresh_guard(), Head(GENESIS, CHOSEN, OVERRIDE))
+    bench = EngineHarness(fresh_guard(), Head(GENESIS, CHOSEN, OVERRIDE))
     bench.step(Tick())
     assert bench.signed == []
     assert bench.engine.status().round == 0
@@ -202,7 +202,7 @@ def test_messages_of_a_height_to_come_are_kept_of_whom_the_block_in_between_make
     three, four = OLD.validators[:3], OLD.validators
     block = Block(make_header(GENESIS, proposer(three, 1, 0)))
     second = Block(make_header(block.header, proposer(four, 2, 0)))
-    bench = Bench(fresh_guard(), Head(GENESIS, three))
+    bench = EngineHarness(fresh_guard(), Head(GENESIS, three))
     bench.step(PeerConnected(newcomer))
     early = SignedStatement(
         statement := Statement(MessageKind.ROUND_CHANGE, 2, 1, None), OLD.keys[3].sign(statement.digest(OLD.domain))
@@ -212,7 +212,7 @@ def test_messages_of_a_height_to_come_are_kept_of_whom_the_block_in_between_make
     assert newcomer in bench.engine.status().heard_ms
     assert second.number == bench.engine.height
 
-    stranger = Bench(fresh_guard(), Head(GENESIS, three))
+    stranger = EngineHarness(fresh_guard(), Head(GENESIS, three))
     stranger.step(PeerConnected(newcomer))
     stranger.step(MessageReceived(Message(early), newcomer))
     stranger.step(HeadAdvanced(Head(block.header, three)))

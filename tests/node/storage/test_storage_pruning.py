@@ -78,7 +78,7 @@ def answers(chain: Ledger, database: Any, height: int) -> list[object]:
     return found + [prove_account(database, header.state_root, address, SLOTS) for address in ADDRESSES]
 
 
-def reached_slowly(database: Mapping[bytes, bytes], root: bytes) -> set[bytes]:
+def reachable_by_brute_force(database: Mapping[bytes, bytes], root: bytes) -> set[bytes]:
     """The keys of all nodes under a root, found slowly: any 32 bytes in a node's RLP may be another node's hash."""
     found: set[bytes] = set()
 
@@ -113,7 +113,7 @@ def test_a_pruned_chain_is_an_archive_from_its_horizon_on(before: list[int], kee
     for height in range(oldest, head + 1):
         header = node.chain.header(height)
         assert header is not None
-        kept |= reached_slowly(everything, header.state_root)
+        kept |= reachable_by_brute_force(everything, header.state_root)
         assert answers(node.chain, node.database, height) == answers(node.chain, archive, height)
     assert nodes_of(node.database) == (kept if oldest else nodes_of(archive))
     others = {key: value for key, value in everything.items() if key[:1] not in (NODE, keyspace.META)}
@@ -126,7 +126,7 @@ def test_a_pruned_chain_is_an_archive_from_its_horizon_on(before: list[int], kee
     assert answers(node.chain, node.database, node.chain.head.number) == answers(twin, archive, twin.head.number)
 
 
-class Mortal:
+class FailingDatabase:
     """A database that fails before its n-th change; a deletion may also fail halfway."""
 
     def __init__(self, database: MemoryDatabase, changes: int) -> None:
@@ -161,7 +161,7 @@ def test_killed_anywhere_it_opens_goes_on_and_the_next_start_does_the_rest(
     for changes in count():
         database = copied(whole)
         try:
-            prune(Mortal(database, changes), node.chain, 3)
+            prune(FailingDatabase(database, changes), node.chain, 3)
             died = False
         except KeyboardInterrupt:
             died = True

@@ -18,7 +18,7 @@ CHOICES = [0, 1, 1, 0, 1]
 COUNTS = (2, 3)
 
 
-class Scene:
+class FaultyTrusteeScenario:
     """Three trustees, one of them faulty. The operators can vote to remove the faulty one."""
 
     def __init__(self, folder: Path, seed: int) -> None:
@@ -85,11 +85,11 @@ class Scene:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_a_faulty_trustee_delays_and_never_falsifies(tmp_path: Path, seed: int) -> None:
-    scene = Scene(tmp_path, seed)
-    scene.run_until("key")
-    network = scene.network
+    scenario = FaultyTrusteeScenario(tmp_path, seed)
+    scenario.run_until("key")
+    network = scenario.network
     network.vote(7, CHOICES)
-    scene.run_until("counts")
+    scenario.run_until("counts")
     assert network.counts(7) == COUNTS
     state = network.chain.state()
     for number in range(1, trustees.newest(state) + 1):
