@@ -42,7 +42,7 @@ def batch(chain: SecretChain, *, false: int | None = None) -> Transaction:
     return decode_transaction(chain.sign(GATEWAY, ELECTIONS, data, gas_limit=900_000_000).raw)
 
 
-async def test_a_ballot_is_checked_once_whoever_brings_it(chain: SecretChain, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_ballot_is_checked_once_for_all_callers(chain: SecretChain, monkeypatch: pytest.MonkeyPatch) -> None:
     checks, transaction = BallotChecks(chain.domain), batch(chain)
     checked: list[bytes] = []
 

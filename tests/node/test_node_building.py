@@ -9,7 +9,7 @@ from tests.support.assembler import creation_of
 from tests.support.chain import GENESIS, POOR, RICH, STRANGER, Chain
 
 
-def test_contracts_code_runs_behind_the_rest_and_beside_it_for_a_share_of_the_time() -> None:
+def test_contract_calls_go_last_and_are_throttled_while_other_transactions_wait() -> None:
     chain, now_ms = Chain(replace(GENESIS, rules=NEWEST, evm=EvmSettings())), 0
     code = chain.sign(RICH, b"", creation_of(b"\0"))
     behind_code = chain.sign(RICH, STRANGER.address, ahead=1)

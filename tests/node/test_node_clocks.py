@@ -26,7 +26,7 @@ async def height_after(net: RuntimeNetwork, duration_ms: int) -> int:
 
 
 @pytest.mark.parametrize("error_s", [6, HOUR_S, 30 * HOUR_S, -HOUR_S])
-async def test_one_wrong_clock_slows_nobody_and_is_told_how_wrong_it_is(error_s: int) -> None:
+async def test_one_wrong_clock_does_not_slow_the_chain_and_its_node_measures_the_error(error_s: int) -> None:
     right, wrong = network(0, 0, 0), network(error_s, 0, 0)
     for net in (right, wrong):
         net.start()
@@ -39,7 +39,7 @@ async def test_one_wrong_clock_slows_nobody_and_is_told_how_wrong_it_is(error_s:
     wrong.check()
 
 
-async def test_where_nobody_can_tell_whose_clock_is_wrong_it_costs_no_more_than_a_dead_proposer() -> None:
+async def test_clock_skew_without_a_majority_costs_about_as_much_as_a_dead_proposer() -> None:
     """Two of three validators are running, and their clocks disagree. No majority can show which clock is right."""
     dead, wrong = network(0, 0, 0), network(HOUR_S, 0, 0)
     for net in (dead, wrong):

@@ -29,7 +29,7 @@ def test_defaults_and_paths_relative_to_the_file(tmp_path: Path) -> None:
     assert config.override is None
 
 
-def test_an_override_is_named_and_observers_are_listed(tmp_path: Path) -> None:
+def test_override_file_and_observers_are_configurable(tmp_path: Path) -> None:
     text = f'name = "a"\noverride = "override.json"\n[p2p]\nobservers = ["0x{"ab" * 20}"]\n'
     config = load_config(write(tmp_path / "node.toml", text))
     assert config.override == tmp_path / "override.json"
@@ -44,12 +44,12 @@ def test_limits_of_json_rpc_are_settings(tmp_path: Path, monkeypatch: pytest.Mon
 
 
 @pytest.mark.parametrize("line", ["logs_max = 0", 'logs_max = "many"', "logs_most = 5"])
-def test_a_limit_that_is_none_is_refused(tmp_path: Path, line: str) -> None:
+def test_invalid_rpc_limit_is_refused(tmp_path: Path, line: str) -> None:
     with pytest.raises(ConfigError, match="logs_m"):
         load_config(write(tmp_path / "node.toml", f'name = "a"\n[rpc.limits]\n{line}\n'))
 
 
-def test_the_environment_wins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_environment_overrides_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = write(tmp_path / "node.toml", 'name = "a"\n[rpc]\nbind = "127.0.0.1:9001"\n[p2p]\nbind = "127.0.0.1:1"\n')
     monkeypatch.setenv("PSEPHOS_NODE_RPC__BIND", "0.0.0.0:8545")
     monkeypatch.setenv("PSEPHOS_NODE_P2P__BOOTNODES", '["http://bootnode:30300"]')
@@ -76,26 +76,26 @@ def test_the_environment_wins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
         ("", "name"),
     ],
 )
-def test_mistakes_are_named(tmp_path: Path, text: str, expected: str) -> None:
+def test_config_errors_name_the_mistake(tmp_path: Path, text: str, expected: str) -> None:
     with pytest.raises(ConfigError, match=expected):
         load_config(write(tmp_path / "node.toml", text))
 
 
-def test_a_variable_that_is_no_json_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_environment_variable_with_invalid_json_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PSEPHOS_NODE_P2P__BOOTNODES", "http://bootnode:30300")
     with pytest.raises(ConfigError, match=r"PSEPHOS_NODE_.*p2p.*lists and tables must be JSON"):
         load_config(write(tmp_path / "node.toml", 'name = "a"\n'))
 
 
 @pytest.mark.parametrize("prefix", ["", "0x"])
-def test_a_key_that_stands_where_its_file_should_be_named_is_not_repeated(tmp_path: Path, prefix: str) -> None:
+def test_key_given_instead_of_a_file_name_is_not_quoted_in_the_error(tmp_path: Path, prefix: str) -> None:
     key = "5eC7" * 16
     with pytest.raises(SecretError, match="expected a file name") as refusal:
         load_key(tmp_path / f"{prefix}{key}")
     assert key not in str(refusal.value)
 
 
-def test_half_a_key_does_not_stand_in_the_way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_key_write_does_not_block_the_next_attempt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fails(_descriptor: int) -> None:
         raise OSError(28, "No space left on device")
 
@@ -112,7 +112,7 @@ def test_a_missing_file_says_how_to_make_one(tmp_path: Path) -> None:
         load_config(tmp_path / "node.toml")
 
 
-def test_endpoints() -> None:
+def test_endpoints_are_parsed_as_host_and_port() -> None:
     assert parse_endpoint("validator-1:30303") == ("validator-1", 30303)
     assert parse_endpoint("[::1]:80") == ("::1", 80)
     for text in ("host", ":80", "host:", "host:http", "host:70000"):
@@ -120,7 +120,7 @@ def test_endpoints() -> None:
             parse_endpoint(text)
 
 
-def test_a_key_file_comes_back_and_is_private(tmp_path: Path) -> None:
+def test_key_file_round_trips_and_is_private(tmp_path: Path) -> None:
     path = tmp_path / "node.key"
     key = create_key(path)
     assert path.stat().st_mode & 0o777 == 0o600
@@ -132,7 +132,7 @@ def test_a_key_file_comes_back_and_is_private(tmp_path: Path) -> None:
         load_key(path)
 
 
-def test_a_key_may_be_open_to_a_group_that_is_its_owners_alone(
+def test_key_file_may_be_group_readable_if_its_owner_is_the_only_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A kubelet gives a volume's files mode 0660. That is safe only if the owner is the only member of the group."""

@@ -38,7 +38,7 @@ async def submit(network: RuntimeNetwork, transactions: list[Transaction]) -> in
 
 
 @pytest.mark.parametrize("flood", FLOODS)
-async def test_a_flood_keeps_nobody_else_waiting(flood: str) -> None:
+async def test_flood_does_not_delay_other_senders(flood: str) -> None:
     network = RuntimeNetwork(GENESIS, VALIDATORS)
     network.start()
     assert await network.run(network.all_reach(1))

@@ -34,7 +34,7 @@ def make(key: SigningKey, nonce: int) -> Transaction:
     return sign_transaction(key, chain_id=7770, nonce=nonce, to=bytes(20), gas_limit=21_000)
 
 
-def test_a_gateways_transactions_are_announced_later_and_only_where_they_still_wait() -> None:
+def test_gateway_transactions_are_announced_later_and_only_if_still_pending() -> None:
     mempool = Pool()
     gossip = Gossip(mempool, is_gateway=GATEWAY.address.__eq__)
     theirs, own = [make(CLIENT, nonce) for nonce in range(3)], [make(GATEWAY, nonce) for nonce in range(3)]
@@ -54,7 +54,7 @@ def test_a_gateways_transactions_are_announced_later_and_only_where_they_still_w
     assert list(gossip.send()) == []
 
 
-def test_many_hashes_are_told_in_messages_that_peers_take() -> None:
+def test_long_announcement_is_split_into_messages_within_the_limit() -> None:
     hashes = [number.to_bytes(32, "big") for number in range(HASHES_MAX + 1)]
     assert [unpack_hashes(payload) for _, payload in announcement(hashes)] == [hashes[:-1], hashes[-1:]]
 
@@ -63,7 +63,7 @@ def offered(offers: Offers, now_ms: int) -> list[bytes]:
     return [digest for _, payload in offers.tick(now_ms=now_ms) for digest in unpack_hashes(payload)]
 
 
-def test_what_waits_is_offered_ever_more_rarely_but_never_for_the_last_time() -> None:
+def test_pending_transaction_is_offered_with_backoff_indefinitely() -> None:
     mempool = Pool()
     offers = Offers(mempool)
     transaction = make(CLIENT, 0)
@@ -89,7 +89,7 @@ def test_what_waits_is_offered_ever_more_rarely_but_never_for_the_last_time() ->
         assert offered(offers, now) == []
 
 
-def test_what_cannot_run_is_offered_as_soon_as_it_can() -> None:
+def test_parked_transaction_is_offered_once_it_becomes_executable() -> None:
     mempool = Pool()
     offers = Offers(mempool)
     transaction = make(CLIENT, 1)
@@ -101,7 +101,7 @@ def test_what_cannot_run_is_offered_as_soon_as_it_can() -> None:
     assert offered(offers, 100_000) == [transaction.hash]
 
 
-def test_however_many_wait_each_is_offered_and_few_at_a_time() -> None:
+def test_every_pending_transaction_is_offered_in_bounded_batches() -> None:
     mempool = Pool()
     offers = Offers(mempool)
     transactions = [make(CLIENT, nonce) for nonce in range(3 * OFFER_MAX)]

@@ -16,7 +16,7 @@ def message(kind: FrameKind, payload: bytes = b"", peer: bytes = PEER) -> FrameR
     return FrameReceived(peer, kind, payload)
 
 
-async def test_consensus_goes_first_then_wakes_then_bulk() -> None:
+async def test_consensus_messages_go_before_wakeups_and_wakeups_before_bulk() -> None:
     queue = Inbox()
     bulk, urgent = message(FrameKind.BLOCKS), message(FrameKind.CONSENSUS)
     queue.put(bulk)
@@ -26,7 +26,7 @@ async def test_consensus_goes_first_then_wakes_then_bulk() -> None:
     assert [await queue.get(1) for _ in range(3)] == [urgent, WOKEN, bulk]
 
 
-async def test_a_deadline_that_is_over_goes_before_bulk() -> None:
+async def test_expired_deadline_goes_before_bulk_messages() -> None:
     """A validator must still propose and time out rounds while a peer keeps the low-priority (bulk) queue full."""
     queue = Inbox()
     bulk, urgent = message(FrameKind.TRANSACTION_HASHES), message(FrameKind.STATUS)
@@ -35,7 +35,7 @@ async def test_a_deadline_that_is_over_goes_before_bulk() -> None:
     assert [await queue.get(timeout_s) for timeout_s in (0, 0, 1)] == [urgent, WOKEN, bulk]
 
 
-async def test_statements_overtake_what_others_sent_and_nothing_of_their_own_sender() -> None:
+async def test_statement_overtakes_other_peers_messages_but_not_its_senders() -> None:
     queue = Inbox()
     first, second, status = (
         message(FrameKind.CONSENSUS),
@@ -49,11 +49,11 @@ async def test_statements_overtake_what_others_sent_and_nothing_of_their_own_sen
     assert [await queue.get(1) for _ in range(2)] == [status, first]
 
 
-async def test_time_over_is_a_wake() -> None:
+async def test_timeout_returns_woken() -> None:
     assert await Inbox().get(0.001) is WOKEN
 
 
-async def test_both_queues_are_bounded_but_comings_and_goings_fit(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_both_queues_are_bounded_but_connection_events_always_fit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inbox, "URGENT_MAX", 2)
     monkeypatch.setattr(inbox, "BULK_MAX", 1)
     queue = Inbox()
@@ -69,7 +69,7 @@ async def test_both_queues_are_bounded_but_comings_and_goings_fit(monkeypatch: p
     assert [(await queue.get(1)) for _ in range(4)][2] == gone
 
 
-async def test_who_floods_waits_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_flooding_peer_delays_only_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inbox, "URGENT_MAX", 3)
     queue = Inbox()
     flood = [message(FrameKind.CONSENSUS, bytes((number,))) for number in range(3)]
@@ -104,7 +104,7 @@ async def test_bytes_are_bounded_and_one_message_always_fits(monkeypatch: pytest
 
 
 @pytest.mark.parametrize(("after_s", "turns_expected"), [(0.0, 3), (3600.0, 0)])
-async def test_others_have_their_turn_once_in_a_while_however_much_waits(
+async def test_busy_inbox_yields_to_the_event_loop_at_intervals(
     monkeypatch: pytest.MonkeyPatch, after_s: float, turns_expected: int
 ) -> None:
     """The inbox yields to other tasks at intervals. If it never yielded, a backlog of large messages would block all

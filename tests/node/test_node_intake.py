@@ -46,7 +46,7 @@ def make(ledger: Ledger) -> tuple[Intake, Mempool, Recorder]:
 @pytest.mark.parametrize(
     "bad", [b"\x05", transfer(0).raw[:-1], transfer(0).raw[:-66] + b"\xa0" + b"\xff" * 32 + transfer(0).raw[-33:]]
 )
-async def test_a_peer_pays_for_what_is_no_transaction(ledger: Ledger, bad: bytes) -> None:
+async def test_undecodable_transaction_from_a_peer_is_a_peer_error(ledger: Ledger, bad: bytes) -> None:
     intake, mempool, _ = make(ledger)
     with pytest.raises(GarbledTransaction):
         await intake.submit([transfer(0).raw, bad, transfer(1).raw], from_client=False)
@@ -75,7 +75,7 @@ async def test_outcomes_keep_their_order(ledger: Ledger) -> None:
     assert len(mempool) == 2
 
 
-async def test_what_is_known_is_not_recovered_again(ledger: Ledger) -> None:
+async def test_sender_of_a_known_transaction_is_not_recovered_again(ledger: Ledger) -> None:
     intake, _, recorder = make(ledger)
     raw = transfer(0).raw
     await intake.submit([raw], from_client=True)
@@ -97,9 +97,7 @@ async def test_the_state_is_that_of_the_head(ledger: Ledger, database: LevelDB) 
     assert outcome.reason == "nonce too low"
 
 
-async def test_senders_are_not_remembered_without_bound_while_no_block_comes(
-    ledger: Ledger, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_cached_state_is_renewed_even_if_no_block_comes(ledger: Ledger, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.intake.STATE_USES_MAX", 3)
     intake, mempool, _ = make(ledger)
     first = intake.state()

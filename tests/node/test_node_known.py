@@ -16,7 +16,7 @@ def make(nonce: int, data: bytes = b"") -> Transaction:
     return sign_transaction(KEY, chain_id=1, nonce=nonce, to=b"\2" * 20, gas_limit=21_000, data=data)
 
 
-def test_equal_bytes_are_one_transaction_with_one_recovered_sender() -> None:
+def test_equal_bytes_decode_to_the_same_cached_transaction() -> None:
     known = KnownTransactions()
     raw = make(0).raw
     first = known.decode(raw)
@@ -27,7 +27,7 @@ def test_equal_bytes_are_one_transaction_with_one_recovered_sender() -> None:
     assert again.is_sender_known
 
 
-def test_what_is_refused_is_refused_again_and_not_kept() -> None:
+def test_invalid_transaction_is_not_cached() -> None:
     known = KnownTransactions()
     for _ in range(2):
         with pytest.raises(InvalidTransaction):
@@ -35,7 +35,7 @@ def test_what_is_refused_is_refused_again_and_not_kept() -> None:
     assert len(known) == 0
 
 
-def test_the_oldest_give_way_by_count_and_by_bytes() -> None:
+def test_oldest_transactions_are_evicted_by_count_and_by_bytes() -> None:
     raws = [make(nonce).raw for nonce in range(4)]
     few = KnownTransactions(count_max=3)
     objects = [few.decode(raw) for raw in raws]

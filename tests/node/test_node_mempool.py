@@ -25,7 +25,7 @@ def refusal(mempool: Mempool, transaction: Transaction, accounts: Accounts) -> s
     return str(error.value)
 
 
-def test_who_adds_after_blocks_that_the_pool_was_not_told_of_has_no_stale_ones() -> None:
+def test_add_drops_the_senders_stale_transactions_after_missed_blocks() -> None:
     accounts = Accounts()
     mempool = pool(nonce_gap_max=3, sender_transactions_max=2)
     for nonce in (0, 1):
@@ -80,7 +80,7 @@ def test_a_higher_price_replaces_and_the_old_one_is_gone() -> None:
     assert mempool.pending_nonce(RICH.address, 0) == 2
 
 
-def test_who_sends_little_does_not_wait_for_who_sends_much() -> None:
+def test_light_sender_does_not_wait_behind_a_heavy_sender() -> None:
     accounts = Accounts()
     mempool = pool()
     flood = [make(RICH, nonce) for nonce in range(50)]
@@ -125,7 +125,7 @@ def test_a_flood_from_one_account_does_not_delay_anothers(
     assert modest in [transaction for block in blocks for transaction in block]
 
 
-def test_what_does_not_fit_is_passed_over_with_what_waits_behind_it() -> None:
+def test_transaction_that_does_not_fit_is_skipped_with_its_later_nonces() -> None:
     accounts = Accounts()
     mempool = pool()
     large, behind, small = make(RICH, 0, data=b"x" * 1_000, gas_limit=50_000), make(RICH, 1), make(POOR, 0)
@@ -136,7 +136,7 @@ def test_what_does_not_fit_is_passed_over_with_what_waits_behind_it() -> None:
     assert select(mempool, accounts) == [large, small, behind]
 
 
-def test_room_is_bounded_and_a_part_is_kept_for_small_senders() -> None:
+def test_capacity_is_bounded_and_partly_reserved_for_light_senders() -> None:
     accounts = Accounts()
     shares: dict[str, Any] = {"rank_shares": (1.0, 1.0, 1.0), "reserved_share": 0.25}
     mempool = pool(transactions_max=40, reserved_transactions=4, sender_transactions_max=35, **shares)
@@ -207,7 +207,7 @@ def test_new_accounts_crowd_out_nobody(nonce: int) -> None:
         assert newcomer in select(mempool, accounts)
 
 
-def test_a_block_has_few_senders_that_are_no_members_and_the_next_block_has_the_next() -> None:
+def test_non_member_senders_per_block_are_limited_and_the_rest_go_next() -> None:
     accounts, mempool = Accounts(), pool()
     flood = [make(key) for key in strangers(SENDERS_MAX + 1, accounts)]
     for transaction in flood:
@@ -219,7 +219,7 @@ def test_a_block_has_few_senders_that_are_no_members_and_the_next_block_has_the_
     assert select(mempool, accounts) == flood[-1:]
 
 
-def test_what_waits_for_a_nonce_gives_way_in_time_and_is_forgotten_at_last() -> None:
+def test_parked_transactions_become_evictable_and_finally_expire() -> None:
     # A mempool of 200 has 10 slots for new accounts' transactions that wait for an earlier nonce.
     accounts, mempool = Accounts(), pool(transactions_max=200)
     early = [make(key, 1) for key in strangers(12, accounts)]
@@ -239,7 +239,7 @@ def test_what_waits_for_a_nonce_gives_way_in_time_and_is_forgotten_at_last() -> 
     assert sorted(transaction.nonce for transaction in mempool) == [0, 1], "what can run is kept"
 
 
-def test_gas_that_is_asked_for_and_not_used_crowds_nobody_out() -> None:
+def test_high_gas_limits_do_not_crowd_out_other_transactions() -> None:
     accounts, mempool = Accounts(), pool()
     greedy = [make(key, gas_limit=GAS_MAX) for key in strangers(200, accounts)]
     modest = [make(key, gas_limit=GAS_MAX // 2) for key in (POOR, STRANGER, RICH)]
@@ -253,7 +253,7 @@ def test_gas_that_is_asked_for_and_not_used_crowds_nobody_out() -> None:
         mempool.remove_finalised(chosen, accounts.nonce)
 
 
-def test_what_offers_nothing_can_be_replaced_for_nothing_but_not_for_ever() -> None:
+def test_transaction_without_a_tip_can_be_replaced_for_free_a_limited_number_of_times() -> None:
     accounts, mempool = Accounts(balance=20_999), pool()
     versions = [make(to=bytes([number]) * 20) for number in range(1, REPLACEMENTS_MAX + 3)]
     for transaction in versions[:-1]:
@@ -268,7 +268,7 @@ def test_what_offers_nothing_can_be_replaced_for_nothing_but_not_for_ever() -> N
     assert refusal(mempool, make(nonce=1, to=bytes(20)), accounts).startswith(underpriced), "it can offer more"
 
 
-def test_what_is_behind_a_removed_one_waits() -> None:
+def test_later_nonces_wait_after_a_transaction_is_removed() -> None:
     accounts = Accounts()
     mempool = pool()
     queue = [make(RICH, nonce) for nonce in range(4)]
@@ -298,7 +298,7 @@ steps = st.one_of(
 
 @settings(max_examples=300, deadline=None)
 @given(st.lists(steps, max_size=60))
-def test_it_agrees_with_a_slow_model(script: list[tuple[Any, ...]]) -> None:
+def test_mempool_agrees_with_a_slow_model(script: list[tuple[Any, ...]]) -> None:
     model = Model()
     for name, *arguments in script:
         getattr(model, name)(*arguments)
@@ -449,7 +449,7 @@ class Model:
         return chosen
 
 
-def test_a_block_it_was_not_told_of_selects_nothing_stale() -> None:
+def test_select_returns_nothing_stale_after_a_missed_block() -> None:
     accounts = Accounts()
     mempool = pool()
     for nonce in range(3):

@@ -5,7 +5,7 @@ from tests.support.chain import GATEWAY, RICH
 from tests.support.mempools import GAS_MAX, NEWCOMER, Accounts, make, pool, select, strangers
 
 
-def test_large_transactions_of_strangers_leave_blocks_small_and_all_have_their_turn() -> None:
+def test_large_non_member_transactions_are_rationed_but_all_get_selected() -> None:
     accounts, mempool = Accounts(), pool()
     mempool.set_members_and_gas_max(members={GATEWAY.address}, gas_max=GAS_MAX)
     size = 4 * LARGE_BYTES_SHARE

@@ -41,7 +41,7 @@ def samples(metrics: NodeMetrics, name: str) -> dict[str, float]:
     return {label: one.sum for label, one in found}
 
 
-def test_steps_and_finality_are_timed_from_what_consensus_says() -> None:
+def test_steps_and_finality_are_timed_from_consensus_progress() -> None:
     clock = Clock()
     metrics = NodeMetrics(clock)
     for seconds, height, step in (
@@ -60,7 +60,7 @@ def test_steps_and_finality_are_timed_from_what_consensus_says() -> None:
     assert metrics.since_proposed_s(8) is None
 
 
-def test_a_failed_round_counts_from_the_first_proposal() -> None:
+def test_finality_time_counts_from_the_first_proposal_despite_a_failed_round() -> None:
     clock = Clock()
     metrics = NodeMetrics(clock)
     metrics.record_progress(7, "waiting")
@@ -74,7 +74,7 @@ def test_a_failed_round_counts_from_the_first_proposal() -> None:
     assert metrics._finality.sum == 3.0
 
 
-def test_heights_that_were_fetched_have_no_finality() -> None:
+def test_fetched_blocks_record_no_finality_time() -> None:
     clock = Clock()
     metrics = NodeMetrics(clock)
     metrics.record_progress(7, "proposed")
@@ -114,7 +114,7 @@ def test_ballots_are_counted_by_outcome(genesis: Genesis) -> None:
     assert metrics._rounds.sum == 3
 
 
-async def test_a_page_has_all_there_is_to_say(tmp_path: Path) -> None:
+async def test_metrics_page_has_samples_for_every_metric(tmp_path: Path) -> None:
     """Every metric has samples, and no counter disappears, since that would look like a restart."""
     node = LoneNode()
     head = node.chain.head
@@ -166,7 +166,7 @@ def positions(genesis: Genesis, monkeypatch: pytest.MonkeyPatch) -> list[tuple[i
     return told
 
 
-async def test_a_runtime_tells_each_step_once_and_in_order(
+async def test_runtime_reports_each_step_once_and_in_order(
     genesis: Genesis, positions: list[tuple[int, int, str]]
 ) -> None:
     network = RuntimeNetwork(genesis, VALIDATOR_KEYS)

@@ -49,7 +49,7 @@ async def test_a_transaction_crosses_observers_to_the_validators() -> None:
     assert network.drops == []
 
 
-async def test_a_later_nonce_that_came_first_and_elsewhere_becomes_final() -> None:
+async def test_nonces_submitted_out_of_order_to_different_nodes_become_final() -> None:
     network = LineNetwork()
     network.start()
     assert await network.run(network.all_reach(1))
@@ -62,7 +62,7 @@ async def test_a_later_nonce_that_came_first_and_elsewhere_becomes_final() -> No
     assert await network.run(lambda: network.are_final(make(0), make(1), make(2)))
 
 
-async def test_what_was_lost_on_the_way_is_sent_again() -> None:
+async def test_transaction_lost_in_gossip_is_sent_again() -> None:
     network = LineNetwork()
     network.start()
     assert await network.run(network.all_reach(1))

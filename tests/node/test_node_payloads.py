@@ -26,17 +26,17 @@ UNPACKERS: list[Callable[[bytes], object]] = [
 
 
 @given(st.integers(min_value=0, max_value=2**63 - 1), st.binary(min_size=32, max_size=32))
-def test_status(height: int, block_hash: bytes) -> None:
+def test_status_round_trips(height: int, block_hash: bytes) -> None:
     assert payloads.unpack_status(payloads.pack_status(height, block_hash)) == (height, block_hash)
 
 
 @given(HASHES)
-def test_hashes(hashes: list[bytes]) -> None:
+def test_hashes_round_trip(hashes: list[bytes]) -> None:
     assert payloads.unpack_hashes(payloads.pack_hashes(hashes)) == hashes
 
 
 @given(st.lists(st.binary(max_size=200), max_size=20))
-def test_transactions(raws: list[bytes]) -> None:
+def test_transactions_round_trip(raws: list[bytes]) -> None:
     assert payloads.unpack_transactions(payloads.pack_transactions(raws)) == raws
 
 
@@ -45,7 +45,7 @@ def test_get_blocks_is_capped() -> None:
     assert payloads.unpack_get_blocks(payloads.pack_get_blocks(7, 10**6)) == (7, payloads.BLOCKS_MAX)
 
 
-def test_blocks(genesis: Genesis) -> None:
+def test_blocks_round_trip(genesis: Genesis) -> None:
     block = build_genesis(genesis).block
     certificate = certify(Domain(7770, block.hash), 5, block.hash)
     raws = [transfer(0).raw, transfer(1).raw]
@@ -65,7 +65,7 @@ def test_blocks(genesis: Genesis) -> None:
     .filter(lambda value: not isinstance(value, int) or abs(value) < 2**63)
     .map(lambda value: _packed(value))
 )
-def test_whatever_comes_is_read_or_refused(payload: bytes) -> None:
+def test_arbitrary_payload_is_decoded_or_refused(payload: bytes) -> None:
     for unpack in UNPACKERS:
         try:
             unpack(payload)
@@ -95,6 +95,6 @@ def _packed(value: object) -> bytes:
         (payloads.unpack_blocks, [None] * (payloads.BLOCKS_MAX + 1)),
     ],
 )
-def test_what_is_refused(unpack: Callable[[bytes], object], value: object) -> None:
+def test_malformed_payloads_are_refused(unpack: Callable[[bytes], object], value: object) -> None:
     with pytest.raises(BadPayload):
         unpack(msgpack.packb(value))

@@ -29,7 +29,7 @@ class SlowDisk(LevelDB):
         super().write(puts, synced=synced)
 
 
-async def test_while_a_block_is_being_written_everything_is_answered(tmp_path: Path) -> None:
+async def test_rpc_reads_are_answered_while_a_block_is_being_written(tmp_path: Path) -> None:
     node = LoneNode()
     database = SlowDisk(tmp_path / "chain")
     ledger = Ledger(database, node.chain.genesis)

@@ -49,7 +49,7 @@ async def most_in_a_pass(callers: list[asyncio.Task[None]], recovered: Callable[
     return most
 
 
-async def test_between_two_turns_of_others_one_caller_has_one_slice(recovered: Callable[[], int]) -> None:
+async def test_large_requests_get_one_time_slice_per_event_loop_pass(recovered: Callable[[], int]) -> None:
     recovery, batches = Recovery(), [fresh(SMALL_BATCH_MAX + 1) for _ in range(8)]
     callers = [asyncio.create_task(recovery.of_submitted(batch)) for batch in batches]
     await asyncio.sleep(0)  # let each caller recover its first sender, to see if it is a validator or gateway
@@ -58,7 +58,7 @@ async def test_between_two_turns_of_others_one_caller_has_one_slice(recovered: C
     assert {each.sender for batch in batches for each in batch} == {RICH_KEY.address}
 
 
-async def test_a_few_wait_for_nobodys_turn(recovered: Callable[[], int]) -> None:
+async def test_small_request_does_not_wait_behind_a_flood(recovered: Callable[[], int]) -> None:
     """Small requests, such as a gateway's, are served even if a flood has used up the time for large ones."""
     recovery = Recovery(lambda: True)
     flood = asyncio.create_task(recovery.of_submitted(fresh(100)))
@@ -71,7 +71,7 @@ async def test_a_few_wait_for_nobodys_turn(recovered: Callable[[], int]) -> None
     flood.cancel()
 
 
-async def test_a_members_many_do_not_wait_behind_strangers(recovered: Callable[[], int]) -> None:
+async def test_members_large_request_does_not_wait_behind_non_members(recovered: Callable[[], int]) -> None:
     recovery = Recovery(lambda: True, lambda transaction: transaction.nonce >= 1000)
     flood = asyncio.create_task(recovery.of_submitted(fresh(100)))
     await asyncio.sleep(0)
@@ -82,7 +82,7 @@ async def test_a_members_many_do_not_wait_behind_strangers(recovered: Callable[[
     flood.cancel()
 
 
-async def test_small_requests_share_each_pass_of_the_loop_and_known_transactions_wait_for_none(
+async def test_small_requests_share_one_slice_per_pass_and_known_senders_do_not_wait(
     recovered: Callable[[], int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(intake, "SMALL_SLICE_S", 1e-9)  # a slice ends after one request
@@ -106,7 +106,7 @@ async def test_a_block_does_not_wait_behind_callers(recovered: Callable[[], int]
     await asyncio.gather(*callers)
 
 
-async def test_a_signature_that_is_none_is_left_to_the_reader_and_what_is_known_costs_nothing(
+async def test_recovery_skips_invalid_signatures_and_known_senders(
     recovered: Callable[[], int],
 ) -> None:
     recovery, known = Recovery(), transfer(1)

@@ -108,7 +108,7 @@ async def test_a_validator_that_is_too_old_stops_at_the_height_and_says_why() ->
     net.check()
 
 
-def test_the_log_tells_of_a_decision_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_upgrade_decision_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     news, known, unknown = RulesLogger(rules(1)), Upgrade(2, 100), Upgrade(NEWEST + 1, 200)
     for version, upgrade in ((1, None), (1, known), (1, known), (2, None), (2, unknown), (2, unknown)):

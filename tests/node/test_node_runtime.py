@@ -133,7 +133,7 @@ def node(open_database: Callable[[], LevelDB], genesis: Genesis) -> Node:
     return Node(open_database(), genesis)
 
 
-async def test_a_block_that_is_known_is_final_with_its_own_body_whatever_a_peer_sends_as_its_body(node: Node) -> None:
+async def test_known_block_is_finalised_with_its_own_body_despite_a_forged_one(node: Node) -> None:
     """A certificate covers only the header, so the node must ignore a forged body for a block it already has."""
     await node.runtime.intake.submit([transfer(0).raw], from_client=True)
     block = node.build([transfer(0)])
@@ -145,7 +145,7 @@ async def test_a_block_that_is_known_is_final_with_its_own_body_whatever_a_peer_
     assert len(node.runtime.mempool) == 0
 
 
-async def test_a_range_is_not_asked_of_whom_nothing_can_be_sent(node: Node) -> None:
+async def test_blocks_are_not_requested_from_an_unreachable_peer(node: Node) -> None:
     """A block may be announced through a relay by an unreachable peer. The node must fetch it from another peer."""
     block = node.build([transfer(0)])
     node.peers.reach = {OTHER}
@@ -154,7 +154,7 @@ async def test_a_range_is_not_asked_of_whom_nothing_can_be_sent(node: Node) -> N
     assert [(peer, kind) for peer, kind, _ in node.peers.sent] == [(OTHER, FrameKind.GET_BLOCKS)]
 
 
-async def test_what_is_asked_for_many_times_is_sent_once_and_a_full_queue_ends_it(node: Node) -> None:
+async def test_repeated_hashes_are_served_once_and_serving_stops_at_a_full_queue(node: Node) -> None:
     """A 130 KB request that repeats the hashes of large transactions must not make the node send gigabytes."""
     large = [_large(nonce) for nonce in range(3)]
     await node.runtime.intake.submit([transaction.raw for transaction in large], from_client=True)
@@ -168,7 +168,7 @@ async def test_what_is_asked_for_many_times_is_sent_once_and_a_full_queue_ends_i
 
 
 @pytest.mark.parametrize("block_bytes_max", BLOCK_BYTES_MAX_RANGE)
-async def test_no_answer_is_larger_than_its_kind_may_be(
+async def test_no_answer_exceeds_the_size_limit_of_its_frame_kind(
     open_database: Callable[[], LevelDB], genesis: Genesis, block_bytes_max: int
 ) -> None:
     """The network layer refuses to send an oversized message, and that error would stop the node."""
@@ -195,7 +195,7 @@ async def test_no_answer_is_larger_than_its_kind_may_be(
     assert sent == [transaction.raw for transaction in waiting]
 
 
-async def test_a_block_is_built_in_a_part_of_its_round(node: Node) -> None:
+async def test_build_time_is_limited_to_a_share_of_the_round_timeout(node: Node) -> None:
     """After an outage, the mempool may hold more than can be executed before the round ends."""
     await node.runtime.intake.submit([transfer(nonce).raw for nonce in range(40)], from_client=True)
     began_ms = node.now_ms
@@ -213,7 +213,7 @@ async def test_a_block_is_built_in_a_part_of_its_round(node: Node) -> None:
     assert len(node.runtime.mempool) == 40  # building a block removes nothing from the mempool
 
 
-async def test_nobody_speaks_in_anothers_name(node: Node) -> None:
+async def test_peer_that_relays_another_validators_statement_is_dropped(node: Node) -> None:
     statement = Statement(StatementKind.PREPARE, 1, 0, bytes(32))
     signed = SignedStatement(statement, VALIDATOR_KEYS[2].sign(statement.digest(node.ledger.domain)))
     payload = encode_message(Message(signed))

@@ -7,7 +7,7 @@ from tests.support.runtime_network import MemoryDatabase, RuntimeNetwork
 KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 5)), key=lambda key: key.address)
 
 
-async def test_an_own_seal_on_the_chain_that_the_guard_does_not_know_shows_that_it_is_stale() -> None:
+async def test_own_seal_in_a_fetched_certificate_reveals_a_stale_guard() -> None:
     """All other validators restart, so none remembers its messages. The validator fetches the chain from them."""
     net = RuntimeNetwork(
         Genesis(chain_id=7770, timestamp=1_700_000_000, validators=tuple(k.address for k in KEYS)), KEYS

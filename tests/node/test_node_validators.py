@@ -32,7 +32,7 @@ async def vote(
     return max(height for height in range(1, node.height + 2) if node.ledger.validators(height) == before) + 1
 
 
-async def test_who_is_added_signs_from_then_on_and_who_is_removed_no_more() -> None:
+async def test_added_validator_starts_signing_and_removed_validator_stops() -> None:
     net = network(3)
     net.start()
     newcomer, leaver = net.nodes[KEYS[3].address], net.nodes[KEYS[0].address]
@@ -84,7 +84,7 @@ async def test_an_unknown_node_follows_from_block_zero_across_all_changes() -> N
     assert len(again.validator_changes(1, height)) == 3
 
 
-async def test_a_validator_that_slept_through_a_change_wakes_into_the_new_set() -> None:
+async def test_validator_that_was_offline_during_a_change_joins_the_new_set() -> None:
     net = network(4)
     net.start()
     sleeper = net.nodes[KEYS[0].address]
@@ -100,7 +100,7 @@ async def test_a_validator_that_slept_through_a_change_wakes_into_the_new_set() 
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_any_votes_among_restarts_leave_one_chain(seed: int) -> None:
+async def test_random_votes_and_restarts_cause_no_fork(seed: int) -> None:
     """While nodes stop and start, random votes cause no fork and no wrong seal. Then all nodes make blocks again."""
     dice = random.Random(seed)
     net = network(dice.randint(1, 4), observers=2)
@@ -169,7 +169,7 @@ async def prepared_and_stuck() -> tuple[RuntimeNetwork, int]:
     return net, heights.pop()
 
 
-async def test_survivors_go_on_whatever_the_lost_had_prepared_with_them() -> None:
+async def test_survivors_continue_after_an_override_despite_a_prepared_block() -> None:
     net, height = await prepared_and_stuck()
     survivors = [net.nodes[key.address] for key in (KEYS[0], KEYS[1], KEYS[4])]
     override = make_override(survivors[0], [KEYS[0], KEYS[1], KEYS[4]])
@@ -200,7 +200,7 @@ async def test_survivors_go_on_whatever_the_lost_had_prepared_with_them() -> Non
     assert net.evidence == []
 
 
-async def test_who_was_not_given_the_override_does_not_follow_it() -> None:
+async def test_node_without_the_override_does_not_follow_it() -> None:
     net, height = await prepared_and_stuck()
     survivors = [net.nodes[key.address] for key in KEYS[:2]]
     bystander = net.nodes[KEYS[5].address]
@@ -255,7 +255,7 @@ def test_an_override_is_signed_by_each_of_its_validators_and_nobody_else() -> No
             verify_override(changed)
 
 
-def test_override_files(tmp_path: Path) -> None:
+def test_override_files_are_read_and_invalid_ones_refused(tmp_path: Path) -> None:
     net = network(3)
     override = make_override(net.nodes[KEYS[0].address], KEYS[:2])
     file = tmp_path / "override.json"
@@ -303,7 +303,7 @@ def test_faulty_documents_name_the_field(field: str, value: object) -> None:
 # --- who may connect -----------------------------------------------------------------------------------------------
 
 
-def test_membership_follows_the_set_and_lets_the_removed_hear_of_it(caplog: pytest.LogCaptureFixture) -> None:
+def test_admitted_peers_follow_the_set_and_briefly_include_removed_validators(caplog: pytest.LogCaptureFixture) -> None:
     now = [0.0]
     a, b, c, watcher = (key.address for key in KEYS[:4])
     members = AdmittedPeers(a, signs=True, validators=(a, b), observers=[watcher], now_s=lambda: now[0])

@@ -20,7 +20,7 @@ def clocks(errors_s: list[int], known: int) -> tuple[Clocks, tuple[bytes, ...]]:
 
 
 @given(st.lists(ERRORS_S, min_size=1, max_size=7), st.data())
-def test_the_clock_of_most_validators_counts(errors_s: list[int], data: st.DataObject) -> None:
+def test_clock_error_is_measured_against_the_majority_of_validators(errors_s: list[int], data: st.DataObject) -> None:
     known = data.draw(st.integers(0, len(errors_s) - 1))
     found, validators = clocks(errors_s, known)
     error_s = found.error_s(validators, START_S + 60 + errors_s[0], now_ms=60_000)
@@ -39,7 +39,7 @@ def test_a_clock_at_the_edge_of_the_tolerance_does_not_change_sides() -> None:
     assert errors_s == [0, 6, 5, 3, 0, 0]
 
 
-def test_a_clock_that_is_set_right_is_right_at_once() -> None:
+def test_corrected_clock_has_no_error_at_once() -> None:
     found, validators = clocks([3600, 0, 0], 2)
     assert found.error_s(validators, START_S + 60 + 3600, now_ms=60_000) == 3600
     assert found.error_s(validators, START_S + 61, now_ms=61_000) == 0

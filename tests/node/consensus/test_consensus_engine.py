@@ -117,7 +117,7 @@ def test_one_round_from_proposal_to_certificate(signers: Signers) -> None:
     assert bench.engine.deadline_ms() is None, "waits for its disk"
 
 
-def test_commits_of_others_decide_without_an_own_one(signers: Signers) -> None:
+def test_quorum_of_other_validators_commits_decides_without_own_commit(signers: Signers) -> None:
     bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.hear(1, signers.proposal(0, block))
     for who in (1, 2):
@@ -126,7 +126,7 @@ def test_commits_of_others_decide_without_an_own_one(signers: Signers) -> None:
     assert MessageKind.COMMIT not in bench.kinds()
 
 
-def test_commits_of_different_rounds_do_not_add_up_and_an_earlier_rounds_quorum_does(signers: Signers) -> None:
+def test_commit_quorum_must_be_from_one_round_but_may_be_from_an_earlier_one(signers: Signers) -> None:
     bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.hear(1, signers.proposal(0, block))
     bench.wait(POLICY.round_timeout_ms)
@@ -205,7 +205,7 @@ def test_a_justified_proposal_of_a_higher_round_is_followed_at_once(signers: Sig
     assert bench.signed == [Statement(MessageKind.PREPARE, 1, 2, block.hash)]
 
 
-def test_f_plus_one_in_higher_rounds_draw_along_and_one_does_not(signers: Signers) -> None:
+def test_validator_joins_a_higher_round_only_when_f_plus_one_are_ahead(signers: Signers) -> None:
     bench = EngineHarness(signers, 0)
     bench.hear(1, signers.round_change(1, 9))
     assert (bench.round, bench.signed) == (0, [])
@@ -276,7 +276,7 @@ def test_a_proposer_that_is_gone_or_has_left_the_round_gets_a_short_timer(signer
     assert bench.round == 1
 
 
-def test_a_proposer_has_four_times_as_long_as_others_took_lately(signers: Signers) -> None:
+def test_proposal_timeout_is_four_times_the_recent_proposal_delay(signers: Signers) -> None:
     bench = EngineHarness(signers, 0)
     peers = bench.engine._peers
     assert peers.patience_ms == POLICY.round_timeout_ms, "nothing is known yet"
@@ -293,7 +293,7 @@ def test_a_proposer_has_four_times_as_long_as_others_took_lately(signers: Signer
     assert peers.patience_ms == POLICY.round_timeout_ms, "it may have been too soon"
 
 
-def test_a_proposer_without_a_block_asks_again(signers: Signers) -> None:
+def test_proposer_retries_when_building_yields_no_block(signers: Signers) -> None:
     bench = EngineHarness(signers, 1)
     assert bench.engine.deadline_ms() == POLICY.block_interval_empty_ms
     bench.step(WorkChanged(True))
@@ -309,7 +309,7 @@ def test_a_proposer_without_a_block_asks_again(signers: Signers) -> None:
 
 
 @pytest.mark.parametrize(("full", "due_ms"), [(0.25, 25), (1.0, 100), (9.0, 100)])
-def test_the_fuller_a_block_was_the_later_comes_the_next(full: float, due_ms: int) -> None:
+def test_block_interval_grows_with_the_parents_gas(full: float, due_ms: int) -> None:
     bench = EngineHarness(Signers(4, replace(GENESIS, gas_used=int(POLICY.block_gas_full * full))), 1)
     assert bench.step(WorkChanged(True)).build is None
     assert bench.engine.deadline_ms() == due_ms
@@ -334,7 +334,7 @@ def test_equivocation_is_kept_as_evidence_once_and_only_the_first_counts(signers
     assert bench.kinds() == [MessageKind.PREPARE], "an equivocator's second PREPARE completes no quorum"
 
 
-def test_a_body_under_a_right_header_does_not_stand_in_for_the_right_one(signers: Signers) -> None:
+def test_proposal_with_correct_header_but_wrong_body_is_refused(signers: Signers) -> None:
     bench = EngineHarness(signers, 0)
     wrong = Block(replace(signers.block(0).header, transactions_root=bytes(32)))
     ready = bench.hear(1, signers.proposal(0, wrong))
@@ -342,7 +342,7 @@ def test_a_body_under_a_right_header_does_not_stand_in_for_the_right_one(signers
     assert ready.validate == ()
 
 
-def test_whoever_speaks_of_a_final_height_gets_it_and_late_commits_do_not_count_as_such(signers: Signers) -> None:
+def test_lagging_peer_is_sent_the_final_block_unless_its_commit_is_merely_late(signers: Signers) -> None:
     bench = EngineHarness(signers, 0)
     block = signers.block(0)
     second = make_header(block.header, signers.validators[2])
@@ -366,7 +366,7 @@ def test_a_slower_validator_is_not_sent_blocks_that_it_is_about_to_finish(signer
     assert bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash)).lagging == ()
 
 
-def test_a_late_statement_need_not_be_checked_where_its_sender_has_signed_as_much(signers: Signers) -> None:
+def test_late_statement_skips_verification_if_its_sender_was_verified_at_that_height(signers: Signers) -> None:
     bench, block, slow = EngineHarness(signers, 0), signers.block(0), signers.validators[3]
     commit = signers.say(3, MessageKind.COMMIT, 0, block.hash)
 
@@ -384,7 +384,7 @@ def test_a_late_statement_need_not_be_checked_where_its_sender_has_signed_as_muc
     assert not can_skip_verification(commit), "it lags behind"
 
 
-def test_messages_of_the_next_height_wait_for_it_and_are_bounded(signers: Signers) -> None:
+def test_messages_for_the_next_height_are_buffered_up_to_a_limit(signers: Signers) -> None:
     bench, block = EngineHarness(signers, 0), signers.block(0)
     after = Signers(4, block.header)
     child = after.block(0)
@@ -401,7 +401,7 @@ def test_messages_of_the_next_height_wait_for_it_and_are_bounded(signers: Signer
     assert not held
 
 
-def test_strangers_are_not_heard(signers: Signers) -> None:
+def test_messages_from_non_validators_are_ignored(signers: Signers) -> None:
     bench = EngineHarness(signers, 0)
     seven = Signers(7)
     stranger = next(i for i in range(7) if seven.validators[i] not in signers.validators)
@@ -412,7 +412,7 @@ def test_strangers_are_not_heard(signers: Signers) -> None:
     assert bench.engine.status() == before
 
 
-def test_what_is_current_is_said_again_to_whom_can_be_reached_again_and_when_it_takes_long(signers: Signers) -> None:
+def test_own_messages_are_resent_on_reconnect_and_when_the_round_is_slow(signers: Signers) -> None:
     bench, block = EngineHarness(signers, 0), signers.block(0)
     bench.hear(1, signers.proposal(0, block))
     sent = bench.step(PeerConnected(signers.validators[2])).send
@@ -425,7 +425,7 @@ def test_what_is_current_is_said_again_to_whom_can_be_reached_again_and_when_it_
     assert [(each.message.statement.kind, each.to) for each in again] == [(MessageKind.ROUND_CHANGE, None)]
 
 
-def test_nothing_is_signed_by_who_is_no_validator(signers: Signers) -> None:
+def test_non_validator_signs_nothing(signers: Signers) -> None:
     bench = EngineHarness(signers, 0)
     others = Head(signers.block(0).header, signers.validators[1:])
     bench.step(HeadAdvanced(others))

@@ -48,12 +48,12 @@ def statements(draw: st.DrawFn) -> Statement:
 
 
 @given(statements(), st.binary(min_size=65, max_size=65))
-def test_statements_survive_the_wire(statement: Statement, signature: bytes) -> None:
+def test_statements_round_trip(statement: Statement, signature: bytes) -> None:
     message = Message(SignedStatement(statement, signature))
     assert decode_message(encode_message(message)) == message
 
 
-def test_messages_with_attachments_survive_the_wire(signers: Signers) -> None:
+def test_messages_with_attachments_round_trip(signers: Signers) -> None:
     block = signers.block(0)
     round_changes = tuple(signers.round_change(i, 2, (1, block)).signed for i in range(3))
     for message in (
@@ -66,13 +66,13 @@ def test_messages_with_attachments_survive_the_wire(signers: Signers) -> None:
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_message_or_a_peers_error(data: bytes) -> None:
+def test_arbitrary_bytes_decode_or_raise_peer_error(data: bytes) -> None:
     with contextlib.suppress(PeerError):
         decode_message(data)
 
 
 @given(st.data())
-def test_damaged_messages_are_a_message_or_a_peers_error(data: st.DataObject) -> None:
+def test_damaged_messages_decode_or_raise_peer_error(data: st.DataObject) -> None:
     signers = Signers(4)
     raw = bytearray(encode_message(signers.round_change(0, 2, (1, signers.block(0)))))
     for _ in range(data.draw(st.integers(1, 3))):
@@ -109,7 +109,7 @@ def test_attachments_out_of_place_are_refused(signers: Signers) -> None:
 
 
 @given(statements())
-def test_what_is_signed_is_as_documented(statement: Statement) -> None:
+def test_statement_digest_matches_the_documented_format(statement: Statement) -> None:
     domain = make_domain()
     items: list[object] = [int(statement.kind), domain.chain_id, domain.genesis_hash, statement.height, statement.round]
     if statement.kind is MessageKind.ROUND_CHANGE:
@@ -126,7 +126,7 @@ def test_different_statements_and_networks_have_different_digests(one: Statement
     assert one.digest(domain) != one.digest(Domain(domain.chain_id, bytes(32)))
 
 
-def test_a_signature_names_its_signer(signers: Signers) -> None:
+def test_authenticate_recovers_the_signer(signers: Signers) -> None:
     unsigned = Unsigned(Statement(MessageKind.COMMIT, 1, 0, bytes(32)))
     message = unsigned.signed(signers.keys[2].sign(unsigned.digest(signers.domain)))
     assert authenticate(signers.domain, message) == signers.validators[2]
@@ -144,14 +144,14 @@ def test_quorums_share_a_correct_validator_and_survive_the_faulty(count: int) ->
     assert needed + crash_tolerance(count) == count
 
 
-def test_what_the_design_says_of_small_networks() -> None:
+def test_quorum_and_tolerance_of_small_networks_match_the_design() -> None:
     assert [(quorum(n), crash_tolerance(n), tolerance(n)) for n in (1, 2, 3, 4, 5, 6, 7)] == [
         (1, 0, 0), (2, 0, 0), (2, 1, 0), (3, 1, 1), (4, 1, 1), (4, 2, 1), (5, 2, 2),
     ]  # fmt: skip
 
 
 @given(st.integers(1, 7), st.integers(0, 50), st.integers(0, 20), st.integers(0, 6))
-def test_the_miner_was_a_proposer_of_some_round(count: int, height: int, round_: int, who: int) -> None:
+def test_proposed_by_round_agrees_with_a_brute_force_search(count: int, height: int, round_: int, who: int) -> None:
     validators = tuple(bytes([i]) for i in range(count))
     miner = bytes([who])
     slow = any(proposer(validators, height, each) == miner for each in range(round_ + 1))
@@ -164,7 +164,7 @@ def certify(signers: Signers, round_: int, who: list[int]) -> Certificate:
     return Certificate(1, round_, block.hash, seals)
 
 
-def test_certificates(signers: Signers) -> None:
+def test_valid_certificate_round_trips_and_invalid_ones_are_refused(signers: Signers) -> None:
     header = signers.block(0).header
     good = certify(signers, 2, [3, 0, 1])
     verify_certificate(good, header, signers.validators, signers.domain, RECOVER)
@@ -195,12 +195,12 @@ def test_certificates(signers: Signers) -> None:
     "packed", [None, [], [1, 0, bytes(32)], [-1, 0, bytes(32), []], [1, True, bytes(32), []], [1, 0, b"", []],
                [1, 0, bytes(32), [b"short"]], [1, 0, bytes(32), None], [1, 0, bytes(32), [bytes(65)] * 1025]]
 )  # fmt: skip
-def test_malformed_certificates(packed: object) -> None:
+def test_malformed_certificates_are_refused(packed: object) -> None:
     with pytest.raises(InvalidCertificate):
         unpack_certificate(packed)
 
 
-def test_evidence_is_read_as_it_was_stored(signers: Signers) -> None:
+def test_evidence_round_trips(signers: Signers) -> None:
     first = signers.say(1, MessageKind.PREPARE, 0, bytes(32)).signed
     second = signers.say(1, MessageKind.PREPARE, 0, b"\x01" * 32).signed
     evidence = Evidence(signers.validators[1], first, second)

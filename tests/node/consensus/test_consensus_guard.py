@@ -70,7 +70,7 @@ def sign_allowed(guard: GuardState, steps: list[Step]) -> tuple[list[Step], byte
 
 
 @given(st.lists(signing_attempts(), max_size=25))
-def test_what_passes_breaks_no_promise(steps: list[Step]) -> None:
+def test_statements_allowed_by_the_guard_never_contradict_each_other(steps: list[Step]) -> None:
     """No two statements that the guard allowed may contradict each other, so the test compares every pair."""
     passed, _ = sign_allowed(fresh_guard(), steps)
     for later, (statement, _) in enumerate(passed):
@@ -145,7 +145,7 @@ def torn_with(inside: bytes, mark: bytes) -> tuple[bytes, bytes]:
     return image, image + b"".join(guard.flush())[:-3]
 
 
-def test_nobodys_transaction_makes_a_torn_tail_look_corrupt() -> None:
+def test_record_forged_inside_a_transaction_cannot_make_a_torn_tail_look_corrupt() -> None:
     later = fresh_guard()
     later.sequence = 9
     later.note_lost()
@@ -175,7 +175,7 @@ def test_damage_in_the_middle_is_found_by_the_files_own_mark() -> None:
         replay(bytes(damaged), SIGNERS.domain, ME)
 
 
-def test_a_file_without_a_mark_of_its_own_is_read_as_ever() -> None:
+def test_guard_file_without_its_own_mark_is_still_readable() -> None:
     image = create_records(SIGNERS.domain, ME)
     assert msgpack.unpackb(image[12:]) == [0, [[0, 1, SIGNERS.domain.chain_id, SIGNERS.domain.genesis_hash, ME]]]
     floor = bytes(msgpack.packb([1, [[4, 7]]], use_bin_type=True))
@@ -208,14 +208,14 @@ def test_another_validators_or_networks_guard_is_refused() -> None:
             replay(image, domain, address)
 
 
-def test_nothing_is_noted_that_may_not_be_signed() -> None:
+def test_guard_refuses_to_record_a_statement_that_may_not_be_signed() -> None:
     guard = fresh_guard()
     guard.note_signed([Statement(MessageKind.PREPARE, 1, 0, HASHES[0])])
     with pytest.raises(GuardCorrupt, match="breaks an earlier promise"):
         guard.note_signed([Statement(MessageKind.PREPARE, 1, 0, HASHES[1])])
 
 
-def test_floor_and_loss() -> None:
+def test_lost_guard_signs_only_above_its_new_floor() -> None:
     guard = fresh_guard()
     guard.note_lost()
     assert not guard.may_sign(Statement(MessageKind.PREPARE, 9, 0, HASHES[0]))
@@ -248,7 +248,7 @@ def heads(count: int) -> Iterator[Head]:
         yield Head(parent, SIGNERS.validators)
 
 
-def test_a_lost_guard_signs_only_above_two_more_than_the_others_heads() -> None:
+def test_lost_guard_signs_only_above_the_reported_heads_plus_two() -> None:
     guard = replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0]
     engine = engine_of(guard)
     for i, height in ((1, 3), (2, 5)):
@@ -264,7 +264,7 @@ def test_a_lost_guard_signs_only_above_two_more_than_the_others_heads() -> None:
         assert engine.status().signs is signs
 
 
-def test_a_floor_holds_for_the_set_that_was_asked_for_it() -> None:
+def test_guard_floor_is_found_again_when_the_validator_set_changes() -> None:
     """The floor comes from the heads that the validators report. If the validators change, it must be found again."""
     guard = replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0]
     engine, chain = engine_of(guard), list(heads(9))
@@ -295,7 +295,7 @@ def test_an_operators_floor_holds_for_every_set() -> None:
     assert (engine.status().guard_lost, engine.status().guard_floor) == (False, 6)
 
 
-def test_two_reports_are_no_quorum_of_four() -> None:
+def test_two_head_reports_do_not_recover_a_lost_guard_among_four_validators() -> None:
     guard = replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0]
     engine = engine_of(guard)
     for _ in range(5):
@@ -313,7 +313,7 @@ def test_a_new_network_whose_guards_are_all_missing_goes_on_by_itself() -> None:
         assert network.run(20_000, network.all_reach(5)), f"{count} validators"
 
 
-def test_a_lost_guard_below_block_1_is_new_only_if_all_others_are_and_know_of_nothing() -> None:
+def test_lost_guard_at_genesis_signs_only_if_all_peers_are_new_and_echo_nothing() -> None:
     others = [each for each in SIGNERS.validators if each != ME]
     own, theirs = SIGNERS.say(0, MessageKind.PREPARE, 0, HASHES[0]), SIGNERS.say(1, MessageKind.PREPARE, 0, HASHES[0])
     for shown, height, is_new in (
@@ -332,7 +332,7 @@ def test_a_lost_guard_below_block_1_is_new_only_if_all_others_are_and_know_of_no
         assert (engine.status().signs, engine.status().guard_lost) == (is_new, not is_new), shown
 
 
-def test_an_own_signature_above_the_guard_means_that_it_is_stale() -> None:
+def test_own_signature_unknown_to_the_guard_marks_it_as_lost() -> None:
     for beyond in (
         SIGNERS.say(0, MessageKind.PREPARE, 0, HASHES[1]),  # another block at the same step
         SIGNERS.say(0, MessageKind.PREPARE, 1, HASHES[0]),
@@ -351,7 +351,7 @@ def test_an_own_signature_above_the_guard_means_that_it_is_stale() -> None:
         assert not engine.step(WorkChanged(True), now_ms=10**6).sign
 
 
-def test_peers_show_a_newcomer_its_own_newest_statement() -> None:
+def test_connecting_validator_is_sent_its_own_newest_statement() -> None:
     guard = replay(create_records(SIGNERS.domain, SIGNERS.validators[1]), SIGNERS.domain, SIGNERS.validators[1])[0]
     engine = Engine(
         domain=SIGNERS.domain,
@@ -390,7 +390,9 @@ def test_a_validator_with_a_stale_guard_rejoins_and_never_contradicts_itself() -
 
 
 @pytest.mark.parametrize(("count", "at_once", "later"), [(1, 0, 0), (2, 1, 1), (3, 2, 1), (4, 3, 2), (7, 6, 4)])
-def test_after_a_start_nothing_is_signed_before_the_others_are_heard(count: int, at_once: int, later: int) -> None:
+def test_validator_signs_nothing_after_startup_until_peers_report_their_heads(
+    count: int, at_once: int, later: int
+) -> None:
     """A validator first waits for all others. After one round timeout, a quorum (counting itself) is enough."""
     signers = Signers(count)
     me, *others = signers.validators
@@ -403,7 +405,7 @@ def test_after_a_start_nothing_is_signed_before_the_others_are_heard(count: int,
         assert engine.status().signs
 
 
-def test_a_stale_guard_signs_nothing_however_late_the_word_of_the_others_comes() -> None:
+def test_stale_guard_signs_nothing_even_if_peers_report_late() -> None:
     """The validator has signed at height 4 before, but its old guard file does not contain that signature."""
     chain = list(heads(3))
     at_four = Signers(4, chain[2].header)
@@ -438,7 +440,7 @@ def test_a_restart_resumes_its_round_and_makes_the_same_promises() -> None:
     assert len(ready.sign[0].attachments.prepares) == 3
 
 
-def test_a_record_of_the_largest_block_is_whole() -> None:
+def test_guard_record_with_the_largest_block_is_not_read_as_torn() -> None:
     """If this record were read as torn, its promise would be lost. Genesis allows blocks of up to 64 MiB."""
     key = SigningKey(b"\1" * 32)
     filler = sign_transaction(

@@ -65,11 +65,11 @@ def test_higher_rounds_need_a_quorum_of_round_changes(signers: Signers) -> None:
     refused(signers.proposal(2, block, (*justification[:2], unreadable)), signers, "bad signature")
 
 
-def test_a_fresh_block_in_a_higher_round_is_its_own_proposers(signers: Signers) -> None:
+def test_fresh_block_in_a_higher_round_must_name_that_rounds_proposer_as_miner(signers: Signers) -> None:
     refused(signers.proposal(2, signers.block(1), changes(signers, 2, {})), signers, "is not the proposer of round 2")
 
 
-def test_a_fresh_block_may_not_come_where_anybody_has_prepared(signers: Signers) -> None:
+def test_fresh_block_is_refused_if_any_round_change_claims_a_prepared_block(signers: Signers) -> None:
     prepared, fresh = signers.block(0), signers.block(3)
     justification = changes(signers, 3, {1: (0, prepared)})
     refused(signers.proposal(3, fresh, justification), signers, "is not the one prepared in round 0")
@@ -99,7 +99,7 @@ def test_the_highest_prepared_round_wins(signers: Signers) -> None:
     assert highest_prepared(signed.statement for signed in changes(signers, 3, {})) == []
 
 
-def test_a_claim_of_a_round_not_below_is_refused(signers: Signers) -> None:
+def test_prepared_round_must_be_below_the_round_of_the_round_change(signers: Signers) -> None:
     block = signers.block(0)
     liar = signers.sign(0, Statement(MessageKind.ROUND_CHANGE, 1, 2, block.hash, 2))
     justification = (liar, *changes(signers, 2, {})[1:])
@@ -114,7 +114,7 @@ def test_a_reproposed_block_keeps_the_miner_of_its_first_round(signers: Signers)
     refused(proposal, signers, "was not the proposer of any round up to 0")
 
 
-def test_round_changes_prove_what_they_claim(signers: Signers) -> None:
+def test_round_change_must_prove_its_prepared_block(signers: Signers) -> None:
     committee, block = committee_of(signers), signers.block(0)
     check_round_change(signers.round_change(0, 1), committee)
     good = signers.round_change(0, 2, (1, block))
@@ -130,13 +130,13 @@ def test_round_changes_prove_what_they_claim(signers: Signers) -> None:
     refused(Message(not_below.signed, attached), signers, "to round 1 cannot claim a block prepared in round 1")
 
 
-def test_commits_do_not_pass_for_prepares(signers: Signers) -> None:
+def test_commits_are_not_accepted_as_prepares(signers: Signers) -> None:
     block = signers.block(0)
     commits = tuple(signers.say(i, MessageKind.COMMIT, 1, block.hash).signed for i in range(3))
     refused(with_attachments(signers.round_change(0, 2, (1, block)), prepares=commits), signers, "does not match")
 
 
-def test_a_body_must_be_the_one_that_the_header_names(signers: Signers) -> None:
+def test_block_body_must_match_its_header(signers: Signers) -> None:
     block = signers.block(0)
     check_body(block)
     other = Block(replace(block.header, transactions_root=bytes(32)))

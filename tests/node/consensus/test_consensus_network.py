@@ -48,7 +48,7 @@ def test_no_fork_under_faults_and_progress_after_them(block_of_seeds: int) -> No
 
 
 @pytest.mark.parametrize("count", [3, 4, 5, 6, 7])
-def test_goes_on_with_as_many_crashed_as_it_tolerates_and_cheaply(count: int) -> None:
+def test_chain_advances_quickly_with_the_most_crashes_that_it_tolerates(count: int) -> None:
     network = Network(count, seed=count)
     network.start()
     assert network.run(2_000, network.all_reach(3))
@@ -62,7 +62,7 @@ def test_goes_on_with_as_many_crashed_as_it_tolerates_and_cheaply(count: int) ->
     assert network.now_ms - began_ms < 2 * count * 150 + turns * 2 * 120 + network.policy.round_timeout_ms
 
 
-def test_waits_below_a_quorum_and_goes_on_at_once_when_it_is_back() -> None:
+def test_chain_pauses_without_a_quorum_and_resumes_promptly() -> None:
     for count in range(2, 8):
         network = Network(count, seed=count)
         network.start()
@@ -112,7 +112,7 @@ def test_an_isolated_validator_catches_up_and_signs_again() -> None:
     assert network.run(5_000, lambda: min(network.heights()[1:]) >= height + 3)
 
 
-def test_power_loss_of_all_nodes_at_once() -> None:
+def test_chain_resumes_after_all_nodes_lose_power_at_once() -> None:
     for seed in range(20):
         network = Network(1 + seed % 5, seed)
         network.start()
@@ -127,7 +127,7 @@ def test_power_loss_of_all_nodes_at_once() -> None:
         assert network.run(4_000, network.all_reach(target)), f"seed {seed}"
 
 
-def test_an_idle_network_makes_only_empty_blocks_and_work_makes_one_soon() -> None:
+def test_idle_network_makes_blocks_slowly_and_new_work_triggers_one_soon() -> None:
     network = Network(4, seed=3)
     network.has_work = False
     network.start()

@@ -53,7 +53,7 @@ def new_block(round_: int, extra_data: bytes = OVERRIDE.committed) -> Block:
 # --- the guard -----------------------------------------------------------------------------------------------------
 
 
-def test_the_guard_forgets_what_was_prepared_and_keeps_what_was_signed_by_going_on_above_it() -> None:
+def test_override_clears_the_prepared_block_and_moves_the_guard_above_all_signed_rounds() -> None:
     guard = stuck_guard()
     old_change = guard.signed[MessageKind.ROUND_CHANGE]
     guard.note_override(1, OVERRIDE.digest)
@@ -84,7 +84,7 @@ def test_an_override_is_noted_once() -> None:
     assert [guard.prepared, guard.round] == [None, 4]
 
 
-def test_a_guard_that_has_signed_above_knows_that_the_height_was_final() -> None:
+def test_guard_ignores_an_override_below_a_height_that_it_has_signed() -> None:
     guard = fresh_guard()
     guard.note_signed([STATEMENTS[2]])
     guard.flush()
@@ -124,7 +124,7 @@ def test_a_torn_tail_of_zeros_behind_the_magic_is_no_record() -> None:
 # --- justification -------------------------------------------------------------------------------------------------
 
 
-def test_only_an_empty_block_that_names_the_chosen_set_is_taken() -> None:
+def test_override_block_must_be_empty_and_name_the_new_validators() -> None:
     committee = Committee(OLD.domain, GENESIS, CHOSEN, RECOVER, OVERRIDE)
     good = new_block(0)
     check_block(good, good.hash, 0, committee)
@@ -136,7 +136,7 @@ def test_only_an_empty_block_that_names_the_chosen_set_is_taken() -> None:
     assert good.header.transactions_root == EMPTY_ROOT
 
 
-def test_what_was_prepared_among_the_lost_justifies_nothing_even_with_enough_of_the_chosen() -> None:
+def test_prepares_from_before_the_override_do_not_justify_a_round_change() -> None:
     """After the override, two old PREPAREs are enough for a quorum. They must still not justify a ROUND-CHANGE."""
     committee = Committee(OLD.domain, GENESIS, CHOSEN, RECOVER, OVERRIDE)
     block = Block(make_header(GENESIS, proposer(CHOSEN, 1, 0)))
@@ -189,14 +189,14 @@ def test_a_survivor_begins_with_a_round_change_above_all_that_it_signed() -> Non
     assert written.overridden == Overridden(1, 3, OVERRIDE.digest), "the override must be recorded in the guard"
 
 
-def test_a_survivor_that_signed_nothing_there_begins_as_ever() -> None:
+def test_survivor_that_signed_nothing_at_the_height_starts_in_round_zero() -> None:
     bench = EngineHarness(fresh_guard(), Head(GENESIS, CHOSEN, OVERRIDE))
     bench.step(Tick())
     assert bench.signed == []
     assert bench.engine.status().round == 0
 
 
-def test_messages_of_a_height_to_come_are_kept_of_whom_the_block_in_between_makes_a_validator() -> None:
+def test_future_messages_are_kept_from_a_peer_that_is_about_to_become_a_validator() -> None:
     """The new validator is fast: its message for height 2 arrives before this node has applied block 1."""
     newcomer = OLD.keys[3].address
     three, four = OLD.validators[:3], OLD.validators

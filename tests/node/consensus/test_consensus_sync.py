@@ -101,7 +101,7 @@ def test_reaches_the_head_whatever_some_peers_serve() -> None:
         assert follower.syncer.highest == 40
 
 
-def test_a_forged_certificate_or_a_failed_execution_costs_its_peer_everything() -> None:
+def test_forged_certificate_or_failed_execution_drops_the_peer_and_its_blocks() -> None:
     signers = Signers(4)
     chain = make_chain(signers, 4)
     follower = Follower(signers, POLICY)
@@ -140,7 +140,7 @@ def test_waits_a_little_for_consensus_to_bring_the_newest_block() -> None:
     assert follower.syncer.deadline_ms() is None
 
 
-def test_unasked_blocks_are_taken_within_the_window() -> None:
+def test_unsolicited_blocks_are_accepted_within_the_window() -> None:
     signers = Signers(4)
     chain = make_chain(signers, 20)
     follower = Follower(signers, POLICY)
@@ -152,7 +152,7 @@ def test_unasked_blocks_are_taken_within_the_window() -> None:
     assert b"stranger" in follower.dropped, "a gap in a range"
 
 
-def test_a_late_peer_is_asked_no_more_after_three_strikes_and_others_fill_in() -> None:
+def test_slow_peer_is_dropped_after_three_strikes_and_another_is_asked() -> None:
     signers = Signers(4)
     follower = Follower(signers, POLICY)
     follower.step(PeerStatus(b"late", 4))
@@ -179,7 +179,7 @@ def test_held_bytes_are_bounded() -> None:
     assert follower.head.header.number == 10
 
 
-def test_one_liar_neither_raises_the_height_nor_holds_the_next_block_back() -> None:
+def test_one_lying_peer_neither_raises_the_credible_height_nor_stalls_the_sync() -> None:
     signers = Signers(4)
     follower = Follower(signers, POLICY)
     chain = make_chain(signers, 3)
@@ -194,7 +194,7 @@ def test_one_liar_neither_raises_the_height_nor_holds_the_next_block_back() -> N
     assert follower.now_ms < POLICY.deadline_ms * POLICY.strikes_max + POLICY.retry_after_ms * 4
 
 
-def test_the_next_block_is_asked_of_another_after_a_while_and_of_one_at_a_time() -> None:
+def test_next_block_is_requested_from_one_more_peer_after_each_delay() -> None:
     signers = Signers(4)
     follower = Follower(signers, POLICY)
     silent, first, second = sorted(signers.validators[1:4])
@@ -212,7 +212,7 @@ def test_the_next_block_is_asked_of_another_after_a_while_and_of_one_at_a_time()
     assert deadline > follower.now_ms
 
 
-def test_who_failed_often_is_not_asked_while_another_can_be_also_after_it_came_back() -> None:
+def test_unreliable_peer_is_a_last_resort_even_after_reconnecting() -> None:
     signers = Signers(4)
     follower = Follower(signers, POLICY)
     bad, good = sorted(signers.validators[1:3])

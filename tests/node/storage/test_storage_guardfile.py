@@ -33,7 +33,7 @@ def sign(guard: GuardFile, height: int) -> None:
     guard.append(guard.state.flush())
 
 
-def test_what_was_appended_is_remembered(path: Path) -> None:
+def test_appended_records_survive_reopening(path: Path) -> None:
     guard = GuardFile(path, DOMAIN, ADDRESS)
     for height in range(1, 20):
         sign(guard, height)
@@ -44,18 +44,16 @@ def test_what_was_appended_is_remembered(path: Path) -> None:
     assert state.may_sign(prepare(20))
 
 
-def test_the_file_is_its_owners_alone(path: Path) -> None:
+def test_guard_file_has_mode_0600(path: Path) -> None:
     assert path.stat().st_mode & 0o777 == 0o600
 
 
-def test_it_never_replaces_a_guard(path: Path) -> None:
+def test_create_never_overwrites_a_guard_file(path: Path) -> None:
     with pytest.raises(FileExistsError):
         create(path, DOMAIN, ADDRESS)
 
 
-def test_its_owner_is_told_when_it_is_lost_and_when_it_is_whole_again(
-    path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_loss_and_recovery_of_the_guard_are_logged(path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO")
     guard = GuardFile(path, DOMAIN, ADDRESS)
     sign(guard, 1)
@@ -82,7 +80,7 @@ def test_a_missing_guard_is_a_lost_one_and_stays_lost(tmp_path: Path) -> None:
         guard.close()
 
 
-def test_two_processes_cannot_share_it(path: Path) -> None:
+def test_two_processes_cannot_share_a_guard_file(path: Path) -> None:
     first = GuardFile(path, DOMAIN, ADDRESS)
     with pytest.raises(GuardError, match="another process"):
         GuardFile(path, DOMAIN, ADDRESS)
@@ -92,9 +90,7 @@ def test_two_processes_cannot_share_it(path: Path) -> None:
     first.close()
 
 
-def test_what_is_read_is_synced_before_anything_is_signed_on_its_strength(
-    path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_opening_syncs_the_guard_file_and_its_folder(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A restarted validator syncs the records that it reads. Otherwise, a power failure could still erase them."""
     guard = GuardFile(path, DOMAIN, ADDRESS)
     monkeypatch.setattr(os, "fsync", lambda _: None)
@@ -191,7 +187,7 @@ def test_a_crash_during_compaction_leaves_a_whole_guard(path: Path, monkeypatch:
     assert GuardFile(path, DOMAIN, ADDRESS).state.height == 1
 
 
-def test_what_is_read_is_written_anew_and_synced_before_it_counts(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_opening_rewrites_the_guard_to_a_new_synced_file(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Opening the guard writes a new file, because after a failed sync the OS may treat unwritten pages as synced."""
     guard = GuardFile(path, DOMAIN, ADDRESS)
     sign(guard, 1)

@@ -70,7 +70,7 @@ def test_a_restart_finds_every_block_receipt_certificate_and_sender(
         assert encoded == (block.header.encoded, [transaction.raw for transaction in block.transactions])
 
 
-def test_what_the_ledger_remembers_of_the_state_is_what_the_database_holds(
+def test_state_cache_agrees_with_the_database(
     open_database: OpenDatabase, genesis: Genesis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     database = open_database()
@@ -89,9 +89,7 @@ def test_what_the_ledger_remembers_of_the_state_is_what_the_database_holds(
         ledger.state().nonce(bytes(20))
 
 
-def test_of_the_state_no_more_is_remembered_than_may_be(
-    open_database: OpenDatabase, genesis: Genesis, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_state_cache_is_bounded(open_database: OpenDatabase, genesis: Genesis, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.storage.ledger.STATE_CACHE_MAX", 3)
     ledger = Ledger(open_database(), genesis)
     for number in range(20):
@@ -99,7 +97,7 @@ def test_of_the_state_no_more_is_remembered_than_may_be(
         assert len(ledger._state_cache.accounts) <= 4
 
 
-def test_who_executes_a_chain_and_never_asks_for_its_state_remembers_no_more_either(
+def test_state_cache_is_bounded_when_blocks_are_only_executed(
     open_database: OpenDatabase, genesis: Genesis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.storage.ledger.STATE_CACHE_MAX", 10)
@@ -112,7 +110,7 @@ def test_who_executes_a_chain_and_never_asks_for_its_state_remembers_no_more_eit
     assert [ledger.state().balance(bytes([nonce + 1]) * 20) for nonce in range(20)] == [1] * 20
 
 
-def test_what_is_not_there_is_none(open_database: OpenDatabase, genesis: Genesis) -> None:
+def test_lookups_of_missing_data_return_none(open_database: OpenDatabase, genesis: Genesis) -> None:
     ledger = Ledger(open_database(), genesis)
     assert ledger.block(1) is None
     assert ledger.header(1) is None
@@ -164,7 +162,7 @@ def test_only_a_child_of_the_head_can_become_the_head(open_database: OpenDatabas
         ledger.advance(first)
 
 
-def test_a_database_of_the_format_before_goes_on(open_database: OpenDatabase, genesis: Genesis) -> None:
+def test_database_of_the_previous_format_is_upgraded(open_database: OpenDatabase, genesis: Genesis) -> None:
     database = open_database()
     extend(Ledger(database, genesis), database, [transfer(0), transfer(1)])
     key = keyspace.META + b"format"
@@ -182,7 +180,7 @@ def test_a_database_of_the_format_before_goes_on(open_database: OpenDatabase, ge
 
 
 @pytest.mark.parametrize("version", [store.FORMAT_VERSION + 1, store.FORMAT_OLDEST - 1, None])
-def test_another_stored_format_is_refused_with_what_to_do(
+def test_unsupported_database_format_is_refused_with_advice(
     open_database: OpenDatabase, genesis: Genesis, tmp_path: Path, version: int | None
 ) -> None:
     database = open_database()
@@ -215,7 +213,7 @@ def test_a_second_process_gets_a_clear_error(open_database: OpenDatabase, tmp_pa
         LevelDB(tmp_path / "chain")
 
 
-def test_a_head_without_its_block_is_our_own_fault(genesis: Genesis) -> None:
+def test_missing_head_block_raises_ledger_error(genesis: Genesis) -> None:
     class Torn(dict[bytes, bytes]):
         def write(self, puts: Mapping[bytes, bytes]) -> None:
             self.update({key: value for key, value in puts.items() if not key.startswith(keyspace.BLOCK)})
@@ -227,7 +225,7 @@ def test_a_head_without_its_block_is_our_own_fault(genesis: Genesis) -> None:
         Ledger(Torn(), genesis)  # type: ignore[arg-type]
 
 
-def test_what_is_kept_decoded_is_bounded_in_bytes(
+def test_cache_of_decoded_blocks_is_bounded_in_bytes(
     open_database: OpenDatabase, genesis: Genesis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.storage.ledger.RECENT_BYTES_MAX", 2_000)

@@ -8,7 +8,7 @@ import pytest
 from node.storage.leveldb import LevelDB
 
 
-def test_a_batch_that_cannot_be_made_leaves_nothing_behind(open_database: Callable[[], LevelDB]) -> None:
+def test_failed_batch_writes_nothing(open_database: Callable[[], LevelDB]) -> None:
     database = open_database()
     with pytest.raises(TypeError):
         database.write({b"a": b"1", b"b": cast(bytes, None), b"head": b"2"})

@@ -101,7 +101,9 @@ def reachable_by_brute_force(database: Mapping[bytes, bytes], root: bytes) -> se
 @given(
     st.lists(st.integers(0, 4), min_size=1, max_size=14), st.integers(1, 16), st.lists(st.integers(0, 4), max_size=4)
 )
-def test_a_pruned_chain_is_an_archive_from_its_horizon_on(before: list[int], keep: int, after: list[int]) -> None:
+def test_pruned_chain_answers_like_an_archive_for_all_kept_states(
+    before: list[int], keep: int, after: list[int]
+) -> None:
     node = LoneNode()
     grow(node, before)
     archive = copied(node.database)
@@ -149,7 +151,7 @@ class FailingDatabase:
 
 
 @pytest.mark.parametrize("batch", [1, 7])
-def test_killed_anywhere_it_opens_goes_on_and_the_next_start_does_the_rest(
+def test_interrupted_pruning_leaves_a_usable_database_and_finishes_at_the_next_start(
     batch: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pruning, "DELETED_AT_ONCE", batch)
@@ -177,7 +179,7 @@ def test_killed_anywhere_it_opens_goes_on_and_the_next_start_does_the_rest(
     assert changes > len(nodes_of(whole)) - len(nodes_of(wanted))
 
 
-def test_a_state_that_is_not_whole_is_no_reason_to_delete_the_rest() -> None:
+def test_pruning_deletes_nothing_if_a_kept_state_is_incomplete() -> None:
     node = LoneNode()
     grow(node, [1, 3, 1])
     header = node.chain.header(2)
@@ -189,7 +191,7 @@ def test_a_state_that_is_not_whole_is_no_reason_to_delete_the_rest() -> None:
     assert dict(node.database.scan(b"", b"\xff")) == dict(before.scan(b"", b"\xff"))
 
 
-def test_an_archive_stays_one_and_a_horizon_never_falls() -> None:
+def test_archive_is_not_pruned_and_the_oldest_state_never_decreases() -> None:
     node = LoneNode()
     grow(node, [1] * 6)
     before = nodes_of(node.database)
@@ -200,7 +202,7 @@ def test_an_archive_stays_one_and_a_horizon_never_falls() -> None:
     assert prune(node.database, node.chain, 0) == 5
 
 
-def test_on_a_real_disk(tmp_path: Path) -> None:
+def test_pruning_works_on_leveldb(tmp_path: Path) -> None:
     node = LoneNode()
     grow(node, [1, 3, 2, 4, 1])
     database = LevelDB(tmp_path / "chain")
@@ -216,7 +218,7 @@ def test_on_a_real_disk(tmp_path: Path) -> None:
     database.close()
 
 
-async def test_clients_are_told_what_is_kept_and_blocks_are_shown_all_the_same() -> None:
+async def test_rpc_refuses_pruned_states_but_still_serves_their_blocks() -> None:
     node = LoneNode()
     grow(node, [1, 3, 2, 1])
     node.chain.oldest_state = prune(node.database, node.chain, 2)
@@ -252,7 +254,7 @@ async def test_clients_are_told_what_is_kept_and_blocks_are_shown_all_the_same()
     await server.stop()
 
 
-def test_what_a_node_refers_to_is_found_also_where_it_stands_inside() -> None:
+def test_references_are_found_in_embedded_trie_nodes_too() -> None:
     """Compare the references in every node of a chain with those that the RLP library finds."""
     node = LoneNode()
     grow(node, [1, 3, 4, 3, 1])

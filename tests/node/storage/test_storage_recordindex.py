@@ -75,7 +75,7 @@ BLOCKS = st.lists(st.tuples(IDS, OTHERS, st.sampled_from(["stored", "lost", "res
 
 @settings(deadline=None)  # the test's database sorts all its keys for each search
 @given(BLOCKS, st.integers(1, 40), st.lists(st.sampled_from([0, 1, 7]), min_size=1, max_size=3, unique=True))
-def test_it_answers_as_a_dictionary_does(
+def test_index_agrees_with_a_dictionary(
     blocks: list[tuple[list[bytes], dict[bytes, bytes], str]], run: int, logs: list[int]
 ) -> None:
     database = CountingDatabase()
@@ -104,7 +104,7 @@ def test_it_answers_as_a_dictionary_does(
     assert [index.get(key) for key in expected] == list(expected.values())
 
 
-def test_what_is_stored_depends_on_the_blocks_alone() -> None:
+def test_stored_index_does_not_depend_on_restarts() -> None:
     steady, restarted = CountingDatabase(), CountingDatabase()
     index = RecordIndex(steady, run_keys=100)
     for height in range(1, 40):
@@ -140,7 +140,7 @@ def test_new_ids_are_hardly_ever_searched_for() -> None:
 
 
 @pytest.mark.parametrize("again", [False, True])
-def test_blocks_larger_than_a_run_make_no_search_either(again: bool) -> None:
+def test_filters_stay_effective_for_blocks_larger_than_a_run(again: bool) -> None:
     database = CountingDatabase()
     index = RecordIndex(database, run_keys=100)
     for height in range(1, 12):  # makes 10 runs of 2,000 keys (each id has two keys)
@@ -156,7 +156,7 @@ def test_blocks_larger_than_a_run_make_no_search_either(again: bool) -> None:
     assert database.searched < 100
 
 
-def test_more_runs_than_a_group_has() -> None:
+def test_index_works_with_several_groups_of_runs() -> None:
     database = CountingDatabase()
     index = RecordIndex(database, run_keys=2)
     expected: dict[bytes, bytes] = {}
@@ -175,7 +175,7 @@ def test_more_runs_than_a_group_has() -> None:
     assert {key: again.get(key) for key in expected} == expected
 
 
-def test_filling_gives_way() -> None:
+def test_rebuilding_filters_yields_often() -> None:
     database = CountingDatabase()
     index = RecordIndex(database, run_keys=1_000)
     for height in range(1, 4):
@@ -199,7 +199,7 @@ def test_ids_that_end_alike_are_told_apart_by_their_entries() -> None:
 
 
 @pytest.mark.parametrize("lost", ["a page", "all pages", "what it spans"])
-def test_a_run_that_is_not_whole_is_told(lost: str) -> None:
+def test_incomplete_run_is_reported_as_damage(lost: str) -> None:
     """If the index accepted a damaged run, the ids in its missing part would count as new."""
     database = CountingDatabase()
     index = RecordIndex(database, run_keys=100)
@@ -214,7 +214,7 @@ def test_a_run_that_is_not_whole_is_told(lost: str) -> None:
         list(RecordIndex(database, run_keys=100).rebuild_filters())
 
 
-def test_a_row_that_is_gone_is_told() -> None:
+def test_missing_log_row_is_reported_as_damage() -> None:
     database = CountingDatabase()
     store(RecordIndex(database), database, 1, numbered(range(100)))
     (row,) = [key for key in database.values if key[:1] == keyspace.RECORD and key[5:] == b"w" + bytes(7) + b"\1"]

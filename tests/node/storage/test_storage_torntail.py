@@ -120,7 +120,7 @@ def _tear(manifest: Path) -> bytes:
     return bytes(torn)
 
 
-def test_a_manifest_is_not_cut_where_what_a_log_held_would_be_missing(flushed: tuple[Path, Path]) -> None:
+def test_damaged_manifest_is_not_cut_once_its_log_is_deleted(flushed: tuple[Path, Path]) -> None:
     """LevelDB deletes a log only after syncing the manifest. With the log gone, the damage cannot be a torn write."""
     folder, _ = flushed
     (manifest,) = folder.glob("MANIFEST-*")
@@ -141,7 +141,7 @@ def test_a_torn_manifest_is_cut_while_the_log_is_there(flushed: tuple[Path, Path
     database.close()
 
 
-async def test_damage_that_is_met_while_running_ends_the_node_and_says_what_to_do(flushed: tuple[Path, Path]) -> None:
+async def test_corruption_found_at_runtime_stops_the_node_with_advice(flushed: tuple[Path, Path]) -> None:
     """The node stops when any read finds corruption, even if the code that made the read ignores the error."""
     (table, *_) = sorted(flushed[0].glob("*.ldb"))
     damaged = bytearray(table.read_bytes())

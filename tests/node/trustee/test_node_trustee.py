@@ -30,7 +30,7 @@ def network(tmp_path: Path) -> Trustees:
     return Trustees(tmp_path)
 
 
-def test_they_make_a_key_and_count_with_one_of_them_lost(network: Trustees) -> None:
+def test_trustees_make_a_key_and_count_with_one_trustee_missing(network: Trustees) -> None:
     network.work()
     assert trustees.key_in_force(network.chain.state()) == 1
     assert all(not network.kept(each).secrets and list(network.kept(each).shares) == [1] for each in VALIDATORS)
@@ -41,7 +41,7 @@ def test_they_make_a_key_and_count_with_one_of_them_lost(network: Trustees) -> N
     assert network.work() == []
 
 
-def test_one_is_not_enough_and_too_few_ballots_are_not_opened(network: Trustees) -> None:
+def test_counting_needs_enough_trustees_and_enough_ballots(network: Trustees) -> None:
     network.work()
     network.vote(7, [0, 1, 1])
     assert network.work(VALIDATORS[0]) == ["decrypts its part of the sum of election 7"]
@@ -61,7 +61,7 @@ def test_a_ceremony_waits_and_starts_anew_when_secrets_are_lost(network: Trustee
     assert trustees.key_in_force(network.chain.state()) == 2
 
 
-def test_secrets_lost_between_making_and_committing_begin_it_anew_too(network: Trustees) -> None:
+def test_ceremony_restarts_when_secrets_do_not_match_the_commitment(network: Trustees) -> None:
     """The trustee loses its secrets after sending its commitment, so its new secrets do not match the commitment."""
     sent = network.duty(VALIDATORS[0])
     made = network.duty(VALIDATORS[0])
@@ -98,7 +98,7 @@ def test_a_replaced_key_is_erased_once_its_elections_are_counted(network: Truste
     assert ceremony.phase is Phase.CONFIRMED
 
 
-def test_a_restored_back_up_outlives_the_blocks_that_do_not_know_its_key_yet(network: Trustees) -> None:
+def test_restored_share_is_not_erased_while_the_node_catches_up(network: Trustees) -> None:
     network.work()
     for key in KEYS[:2]:
         network.chain.send(key, TRUSTEES, "propose", list(VALIDATORS), 2)
@@ -117,7 +117,7 @@ def test_a_restored_back_up_outlives_the_blocks_that_do_not_know_its_key_yet(net
     assert network.counts(7) == (1, 1)
 
 
-async def test_a_sum_is_opened_once_a_block_shows_that_no_ballot_comes(network: Trustees) -> None:
+async def test_sum_is_decrypted_only_after_a_block_shows_that_the_election_ended(network: Trustees) -> None:
     """By the wall clock, the election ended years ago. The trustee must still wait for a block that proves it."""
     network.work()
     network.cast(7, [0, 1])

@@ -84,7 +84,7 @@ class FaultyTrusteeScenario:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_faulty_trustee_delays_and_never_falsifies(tmp_path: Path, seed: int) -> None:
+def test_faulty_trustee_can_delay_but_not_falsify_the_count(tmp_path: Path, seed: int) -> None:
     scenario = FaultyTrusteeScenario(tmp_path, seed)
     scenario.run_until("key")
     network = scenario.network
