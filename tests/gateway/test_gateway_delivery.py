@@ -25,7 +25,7 @@ from tests.support.gateway_network import Network, until
 from tests.support.records import make_ballot
 
 
-class Nobody:
+class NullDurability:
     """Accepts outcomes, and stores nothing."""
 
     def settle(self, place: Place, items: list[Item]) -> None:
@@ -53,7 +53,7 @@ def make_delivery(
     chain: Any = None
     config = BatchConfig(gather_ms=gather_ms, ballots_max=ballots_max)
     options: Any = {"make_election": never, "refusal_of": refusal_of, "secret_gas": rules(version).secret_gas}
-    return Delivery(bytes(20), book, Nobody(), chain, config, AnchorsConfig(), **options)
+    return Delivery(bytes(20), book, NullDurability(), chain, config, AnchorsConfig(), **options)
 
 
 @pytest.mark.parametrize(("version", "count"), [(2, 48), (3, 226)])
@@ -206,7 +206,7 @@ def test_pending_ballots_are_counted_by_election() -> None:
     assert book.pending_count == 7
 
 
-class Told:
+class RevertingChain:
     """A fake chain reader. It returns `reason` for a failed transaction, and reports every anchor as missing."""
 
     def __init__(self, reason: bytes) -> None:
@@ -248,7 +248,7 @@ async def test_election_creation_is_retried_while_no_validator_answers(
     monkeypatch.setattr("gateway.delivery.ASK_AGAIN_S", 0.001)
     book = Book()
     delivery = make_delivery(book)
-    delivery._chain = Told(ELECTIONS_ABI.revert("UnknownElection", 1).data)  # type: ignore[assignment]
+    delivery._chain = RevertingChain(ELECTIONS_ABI.revert("UnknownElection", 1).data)  # type: ignore[assignment]
     asked: list[int] = []
 
     async def make(election: int) -> bool:
@@ -270,7 +270,7 @@ async def test_election_creation_is_retried_while_no_validator_answers(
 async def test_records_are_retried_after_a_forged_revert_reason(kind: str) -> None:
     book = Book()
     delivery = make_delivery(book)
-    delivery._chain = Told(ANCHORS_ABI.revert("AnchorExists", bytes(32), bytes(32)).data)  # type: ignore[assignment]
+    delivery._chain = RevertingChain(ANCHORS_ABI.revert("AnchorExists", bytes(32), bytes(32)).data)  # type: ignore[assignment]
     anchor = Anchor(b"\x01" * 32, bytes(32), 1, "")
     items = pending_items(book, [make_ballot(n) for n in range(4)] if kind == "ballots" else [anchor])
     await failed(delivery, items, ELECTIONS if kind == "ballots" else ANCHORS)

@@ -21,10 +21,10 @@ from tests.support.raw_requests import ROUTED, exchange, open_connection, read_a
 from tests.support.records import FragileDisk
 
 BODY_BYTES_MAX = 1 << 17
-QUESTION = b"GET /nowhere HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+CLOSING_REQUEST = b"GET /nowhere HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
 # Matches the parts to ignore when comparing two answers: times, ids, the ballot's position on the chain, and the suffix
 # of the voter's name, which is -x for the fast lane and -y for the router.
-OWN = re.compile(
+VARYING_PARTS = re.compile(
     rb"Date: [^\r]+|Content-Length: \d+|X-Request-Id: [0-9a-f]{32}|\"request_id\":\"[0-9a-f]{32}\"|0x[0-9a-f]+"
     rb"|\"(?:block_number|ballot_index)\":\d+|\"validator\":\"[^\"]+\"|-[xy]\b"
 )
@@ -59,7 +59,7 @@ async def test_pipelined_requests_beyond_the_queue_limit_are_answered_in_order(
 
 
 @contextlib.asynccontextmanager
-async def all_at_once(gateway: Gateway) -> AsyncIterator[Callable[[str, bytes], Awaitable[tuple[str, Any]]]]:
+async def single_write_poster(gateway: Gateway) -> AsyncIterator[Callable[[str, bytes], Awaitable[tuple[str, Any]]]]:
     """Yield a function that posts a body of any size in one write, and returns the status line and the JSON."""
     server = HttpServer(make_app(gateway))
     port = await server.start("127.0.0.1", 0)
@@ -80,7 +80,7 @@ async def all_at_once(gateway: Gateway) -> AsyncIterator[Callable[[str, bytes], 
 
 
 async def test_large_body_sent_in_one_write_is_answered(network: Network) -> None:
-    async with network.gateway() as (gateway, api), all_at_once(gateway) as post:
+    async with network.gateway() as (gateway, api), single_write_poster(gateway) as post:
         await api.vote("first")
         for content in (b"x" * 200_000, orjson.dumps({"voter_id": "v", "padding": "x" * 200_000})):
             status, document = await post(SUBMIT, content)
@@ -89,7 +89,7 @@ async def test_large_body_sent_in_one_write_is_answered(network: Network) -> Non
 
 async def test_oversized_body_sent_in_one_write_is_refused(network: Network) -> None:
     limits = LimitsConfig(body_bytes_max=BODY_BYTES_MAX)
-    async with network.gateway(limits=limits) as (gateway, api), all_at_once(gateway) as post:
+    async with network.gateway(limits=limits) as (gateway, api), single_write_poster(gateway) as post:
         await api.vote("first")
         content = request("v").partition(b"\r\n\r\n")[2]
         status, document = await post(SUBMIT, content.ljust(BODY_BYTES_MAX + 1))
@@ -252,10 +252,10 @@ async def test_fast_lane_and_router_answer_every_request_form_alike(network: Net
     async with network.gateway(limits=LimitsConfig(body_bytes_max=BODY_BYTES_MAX)) as (gateway, api):
         await api.vote("first")
         for name, made in (FAST | USUAL).items():
-            here = await exchange(await open_connection(api), made(SUBMIT, f"{name}-x"), QUESTION)
-            there = await exchange(await open_connection(api), made(ROUTED, f"{name}-y"), QUESTION)
+            here = await exchange(await open_connection(api), made(SUBMIT, f"{name}-x"), CLOSING_REQUEST)
+            there = await exchange(await open_connection(api), made(ROUTED, f"{name}-y"), CLOSING_REQUEST)
             there = there.replace(ROUTED.encode(), SUBMIT.encode())
-            assert OWN.sub(b"?", here) == OWN.sub(b"?", there), name
+            assert VARYING_PARTS.sub(b"?", here) == VARYING_PARTS.sub(b"?", there), name
             assert here.count(b"HTTP/1.") <= 2, here
         assert fast_lane == [f"{name}-x" for name in FAST]
         assert gateway.book.pending_count == 0

@@ -17,7 +17,7 @@ DEFINITION = ["string", "string[]", "uint8", "uint64", "uint64", "uint32", "uint
 BALLOT = "(uint256,bytes32,bytes32,uint8,bytes,uint64)"
 
 
-def boaster(ahead: int) -> Any:
+def claim_false_head(ahead: int) -> Any:
     """Claims a head that is `ahead` blocks higher, but serves no blocks."""
 
     def tamper(method: str, result: Any) -> Any:
@@ -32,7 +32,7 @@ def boaster(ahead: int) -> Any:
 async def test_validator_that_claims_blocks_but_serves_none_does_not_stall_the_gateway(
     network: Network, ahead: int
 ) -> None:
-    network.proxies[0].tamper = boaster(ahead)
+    network.proxies[0].tamper = claim_false_head(ahead)
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
         loop = asyncio.get_running_loop()
@@ -57,7 +57,7 @@ async def test_a_liar_is_followed_when_nobody_else_is_alive(network: Network) ->
             await until(lambda: gateway.follower.head.header == network.node.chain.head, "the head moves on")
 
 
-def forging(*methods: str) -> Any:
+def corrupt_answers(*methods: str) -> Any:
     """Changes the last byte of all data in the answers to these methods."""
 
     def forge(value: Any) -> Any:
@@ -71,7 +71,7 @@ def forging(*methods: str) -> Any:
 
 
 async def test_validator_that_forges_proofs_is_skipped(network: Network) -> None:
-    network.proxies[0].tamper = forging("eth_getProof")
+    network.proxies[0].tamper = corrupt_answers("eth_getProof")
     async with network.gateway() as (gateway, api):
         for one in gateway.pool.validators[1:]:
             one.latency_ms = 1e6  # so the liar is asked first
@@ -201,13 +201,13 @@ async def test_validator_that_returns_another_voters_ballot_is_not_believed(netw
 
 
 async def test_forged_nonce_proof_does_not_stop_sending(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
-    network.proxies[0].tamper = forging("eth_getProof")
+    network.proxies[0].tamper = corrupt_answers("eth_getProof")
     monkeypatch.setattr(Pool, "ordered", lambda self: list(self.validators))  # asks the liar first
     async with network.gateway() as (_, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
 
 
-def saying(lie: dict[str, object]) -> Any:
+def falsify_status(lie: dict[str, object]) -> Any:
     """Changes these fields in the validator's status."""
     return lambda method, result: result | lie if method == "poa_status" else result
 
@@ -216,7 +216,7 @@ async def test_impossible_height_or_address_marks_the_validator_unreachable(netw
     lies: list[dict[str, object]] = [{"height": hex(1 << 70)}, {"height": "-0x1"}, {"address": "0x" + "00" * 21}]
     async with network.gateway() as (gateway, api):
         for lie in lies:
-            network.proxies[0].tamper = saying(lie)
+            network.proxies[0].tamper = falsify_status(lie)
             await until(lambda: not gateway.pool.validators[0].reachable, "it is not believed")
             health = await api.get("/api/admin/validators/health")
             assert health.json()["validators"][0]["status"] == "unreachable"

@@ -22,7 +22,7 @@ async def viewer(api: Caller, **headers: str) -> AsyncIterator[aiohttp.ClientWeb
         yield socket
 
 
-async def told(socket: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
+async def next_message(socket: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
     """The next message, after a check against its schema."""
     text = await socket.receive_str(timeout=20)
     LiveMessage.model_validate_json(text)
@@ -34,7 +34,7 @@ async def heights(socket: aiohttp.ClientWebSocketResponse, last: int) -> list[in
     """The heights of all blocks that a viewer is told of, up to the height `last`."""
     found: list[int] = []
     while last not in found:
-        found += [one["height"] for one in (await told(socket)).get("blocks", [])]
+        found += [one["height"] for one in (await next_message(socket)).get("blocks", [])]
     return found
 
 
@@ -42,7 +42,7 @@ async def test_each_viewer_receives_every_block_once(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         await api.vote("ann", wait=30)
         async with viewer(api) as early:
-            first = await told(early)
+            first = await next_message(early)
             assert first["network"] | {"pages_url": None} == (await api.get("/api/network")).json()
             known = [one["height"] for one in first["blocks"]]
             await asyncio.gather(*(api.vote(f"voter-{number}") for number in range(20)))
@@ -57,7 +57,7 @@ async def test_live_block_names_the_scheduled_proposer_and_the_sealers(network: 
     async with network.gateway() as (gateway, api):
         await api.vote("ann", wait=30)
         async with viewer(api) as socket:
-            block = (await told(socket))["blocks"][-1]
+            block = (await next_message(socket))["blocks"][-1]
         header = gateway.follower.head.header
         assert (block["height"], block["hash"], block["empty"]) == (header.number, "0x" + header.hash.hex(), False)
         validators = ["0x" + one.hex() for one in gateway.follower.head.validators]
@@ -70,7 +70,7 @@ async def test_live_feed_refuses_foreign_origins_except_the_public_address(netwo
     async with network.gateway(pages=PagesConfig(url="https://vote.example/")) as (_, api):
         for origin in (api.url, "https://vote.example"):
             async with viewer(api, Origin=origin) as socket:
-                assert "network" in await told(socket)
+                assert "network" in await next_message(socket)
         for origin in ("https://evil.example", "null", "https://vote.example.evil.example"):
             with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
                 async with viewer(api, Origin=origin):
@@ -84,8 +84,8 @@ async def test_viewers_are_limited_and_release_their_slots(network: Network, mon
     async with network.gateway() as (_, api):
         for _ in range(2):
             async with viewer(api) as one, viewer(api) as two:
-                await told(one)
-                await told(two)
+                await next_message(one)
+                await next_message(two)
                 with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
                     async with viewer(api):
                         pass

@@ -205,10 +205,10 @@ async def test_invalid_log_requests_get_specific_error_codes(
         assert (answer.status_code, answer.json()["code"]) == (status, code), answer.text
 
 
-def places(value: Any, at: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
+def json_paths(value: Any, at: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
     yield at
     for key, item in value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ():
-        yield from places(item, (*at, key))
+        yield from json_paths(item, (*at, key))
 
 
 def altered(value: Any, chance: random.Random) -> Any:
@@ -239,7 +239,7 @@ class Liar:
             return result
         chance = random.Random(f"{self.seed} {json.dumps(result)}")
         document = {"": copy.deepcopy(result)}
-        path = chance.choice(list(places(document))[1:])
+        path = chance.choice(list(json_paths(document))[1:])
         part: Any = document
         for key in path[:-1]:
             part = part[key]
@@ -248,7 +248,7 @@ class Liar:
         return document[""]
 
 
-async def honestly(logs: Logs, height: int) -> LogHead:
+async def retry_log_head(logs: Logs, height: int) -> LogHead:
     """Return the log's head, retrying until the only honest validator is reachable."""
     async with asyncio.timeout(60):
         while True:
@@ -258,7 +258,7 @@ async def honestly(logs: Logs, height: int) -> LogHead:
                 await asyncio.sleep(0.1)
 
 
-async def patiently(api: Caller, where: str, query: dict[str, Any]) -> Any:
+async def retry_get(api: Caller, where: str, query: dict[str, Any]) -> Any:
     """GET `where` until it succeeds, and return the JSON. On a slow machine, validators may seem unreachable."""
     async with asyncio.timeout(60):
         while (answer := await api.get(where, **query)).status_code != 200:
@@ -285,7 +285,7 @@ async def test_lying_validators_cannot_cause_a_false_receipt(network: Network, m
             ("/log/1/proof/inclusion", {"index": 1, "size": 3}),
         ]
         head = running.follower.head.header.number
-        honest = [await patiently(api, where, query) for where, query in requests]
+        honest = [await retry_get(api, where, query) for where, query in requests]
         told = refused = 0
         for seed in range(5):
             liar = Liar(seed, method)
@@ -308,7 +308,7 @@ async def test_lying_validators_cannot_cause_a_false_receipt(network: Network, m
             network.proxies[2].tamper = None
             assert running.follower.head.header.number == head, "the head that was verified stays"
             if method not in ("eth_call", "eth_getBlockByHash", "eth_getTransactionReceipt"):
-                assert verify_head(await honestly(with_logs, head), network.node.chain.domain)
+                assert verify_head(await retry_log_head(with_logs, head), network.node.chain.domain)
         assert told >= 5
         if method in ("eth_getProof", "poa_getBlocks"):
             assert refused >= 5

@@ -33,7 +33,7 @@ async def api(network: Network) -> AsyncIterator[Caller]:
         yield caller
 
 
-def there(path: str) -> str:
+def fill_path(path: str) -> str:
     for name in ("election_id", "batch_id", "anchor_id"):
         path = path.replace(f"{{{name}}}", "1")
     return path
@@ -57,9 +57,9 @@ async def test_form_content_types_are_refused(api: Caller, path: str) -> None:
     body = orjson.dumps(VOTE)
     for form in FORMS:
         for content in (body, b"", None):
-            answer = await send(api, "POST", there(path), content, Content_Type=form)
+            answer = await send(api, "POST", fill_path(path), content, Content_Type=form)
             assert code(answer) == (415, "not-json-type"), (form, content)
-    bare = await send(api, "POST", there(path), body)  # as from a script that posts a Blob without a type
+    bare = await send(api, "POST", fill_path(path), body)  # as from a script that posts a Blob without a type
     assert code(bare) == (415, "not-json-type")
 
 
@@ -94,7 +94,7 @@ async def test_post_without_a_body_needs_no_content_type(api: Caller) -> None:
     ]
     for path in BODILESS:
         for more in ({}, {"Content_Type": "application/json"}):
-            answer = await send(api, "POST", there(path), None, **more)
+            answer = await send(api, "POST", fill_path(path), None, **more)
             assert answer.status_code not in (403, 415), (path, answer.text)
 
 
@@ -113,7 +113,7 @@ async def test_post_without_a_body_needs_no_content_type(api: Caller) -> None:
 )
 async def test_posts_from_other_origins_are_refused(api: Caller, page: dict[str, str]) -> None:
     for path in POSTS:
-        answer = await send(api, "POST", there(path), None, **page)
+        answer = await send(api, "POST", fill_path(path), None, **page)
         assert code(answer) == (403, "foreign-page"), path
     reading = await send(api, "GET", "/health", None, **page)
     assert reading.status_code == 200, "reading does no harm: the page is not shown the answer"

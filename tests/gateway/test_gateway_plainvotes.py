@@ -51,7 +51,7 @@ GOOD = st.fixed_dictionaries(
 )
 
 
-def of(body: VoteBody) -> VoteRequest:
+def to_request(body: VoteBody) -> VoteRequest:
     return VoteRequest(body.voter_id, body.election_id, body.choice, body.encrypted_vote, body.transaction_id)
 
 
@@ -62,15 +62,15 @@ def outcome(read: Any, document: object) -> object:
         return error.errors(include_url=False, include_context=False)
 
 
-def each(document: object) -> list[object]:
+def parse_rows(document: object) -> list[object]:
     """Parse each row of a batch with the pydantic model for a single vote."""
     return [
-        outcome(lambda row: of(VoteBody.model_validate(row)), row)
+        outcome(lambda row: to_request(VoteBody.model_validate(row)), row)
         for row in VoteBatchBody.model_validate(document).votes
     ]
 
 
-def told(rows: object) -> object:
+def valid_rows(rows: object) -> object:
     """The rows, with each invalid vote replaced by None."""
     return [row if isinstance(row, VoteRequest) else None for row in rows] if isinstance(rows, list) else rows
 
@@ -86,19 +86,19 @@ def told(rows: object) -> object:
 @example({"voter_id": "v", "election_id": ELECTION_ID_MAX + 1, "choice": 0})
 def test_fast_vote_parser_matches_the_model(document: object) -> None:
     document = json.loads(json.dumps(document))
-    assert outcome(read_vote, document) == outcome(lambda one: of(VoteBody.model_validate(one)), document)
+    assert outcome(read_vote, document) == outcome(lambda one: to_request(VoteBody.model_validate(one)), document)
 
 
 @given(VALUES | st.fixed_dictionaries({"votes": VALUES | st.lists(GOOD | VOTES | VALUES, max_size=3)}))
 def test_fast_batch_parser_matches_the_model(document: object) -> None:
     document = json.loads(json.dumps(document))
-    assert told(outcome(read_votes, document)) == told(outcome(each, document))
+    assert valid_rows(outcome(read_votes, document)) == valid_rows(outcome(parse_rows, document))
 
 
 @pytest.mark.parametrize("count", [0, 1, VOTES_MAX, VOTES_MAX + 1])
 def test_batch_size_limit_matches_the_model(count: int) -> None:
     document = {"votes": [{"voter_id": str(n), "election_id": 1, "choice": 0} for n in range(count)]}
-    assert outcome(read_votes, document) == outcome(each, document)
+    assert outcome(read_votes, document) == outcome(parse_rows, document)
 
 
 @pytest.mark.parametrize("letter", ["x", "é", "😀"])
@@ -106,5 +106,5 @@ def test_batch_size_limit_matches_the_model(count: int) -> None:
 def test_sealed_ballot_length_limit_matches_the_model(letter: str, beyond: int) -> None:
     text = letter * (CONTENT_BYTES_MAX // len(letter.encode()) + beyond)
     document = {"voter_id": "v", "election_id": 1, "encrypted_vote": text}
-    wanted = outcome(lambda one: of(VoteBody.model_validate(one)), document)
+    wanted = outcome(lambda one: to_request(VoteBody.model_validate(one)), document)
     assert outcome(read_vote, document) == wanted

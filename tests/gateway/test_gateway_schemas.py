@@ -13,7 +13,7 @@ from pydantic import BaseModel, ValidationError
 from gateway.server import OPERATIONS
 
 BODIES = {one.body: dict(one.body_example or {}) for one in OPERATIONS if one.body is not None}
-UNSAID = (  # JSON Schema cannot express these rules, so the field descriptions state them
+RULES_NOT_IN_SCHEMA = (  # JSON Schema cannot express these rules, so the field descriptions state them
     "at most ten years ahead",
     "bytes in UTF-8",
     "EIP-55",
@@ -25,12 +25,12 @@ UNSAID = (  # JSON Schema cannot express these rules, so the field descriptions 
 ODD = st.sampled_from([None, True, 0, -1, 1.0, 5.5, 250.0, 1e300, "", "x", "1", [], {}, ["x"], {"hash": "x"}])
 
 
-def near(schema: Mapping[str, Any], whole: Mapping[str, Any]) -> st.SearchStrategy[Any]:
+def boundary_values(schema: Mapping[str, Any], whole: Mapping[str, Any]) -> st.SearchStrategy[Any]:
     """Values just inside and just outside the bounds of a schema."""
     if "$ref" in schema:
-        return near(whole["$defs"][schema["$ref"].rpartition("/")[2]], whole)
+        return boundary_values(whole["$defs"][schema["$ref"].rpartition("/")[2]], whole)
     if "anyOf" in schema and "type" not in schema:
-        return st.one_of([near(one, whole) for one in schema["anyOf"]])
+        return st.one_of([boundary_values(one, whole) for one in schema["anyOf"]])
     kind = schema.get("type")
     if "enum" in schema:
         return st.sampled_from(schema["enum"]) | ODD
@@ -49,9 +49,9 @@ def near(schema: Mapping[str, Any], whole: Mapping[str, Any]) -> st.SearchStrate
             lambda size: "é1"[size % 2] * size
         )
     if kind == "array":
-        return st.lists(near(schema.get("items", {}), whole) | ODD, max_size=4)
+        return st.lists(boundary_values(schema.get("items", {}), whole) | ODD, max_size=4)
     if kind == "object" and "properties" in schema:
-        fields = {name: near(one, whole) for name, one in schema["properties"].items()}
+        fields = {name: boundary_values(one, whole) for name, one in schema["properties"].items()}
         return st.fixed_dictionaries({}, optional=fields)
     return ODD
 
@@ -75,11 +75,11 @@ def test_body_is_accepted_if_and_only_if_its_schema_allows_it(model: type[BaseMo
         if data.draw(st.booleans()):
             document.pop(name, None)
         else:
-            document[name] = data.draw(near(schema["properties"].get(name, {}), schema) | ODD)
+            document[name] = data.draw(boundary_values(schema["properties"].get(name, {}), schema) | ODD)
     document = json.loads(json.dumps(document))
     refused = reasons(model, document)
     if allows.is_valid(document):
-        assert all(any(words in reason for words in UNSAID) for reason in refused), (document, refused)
+        assert all(any(words in reason for words in RULES_NOT_IN_SCHEMA) for reason in refused), (document, refused)
     else:
         assert refused, (document, [str(fault) for fault in allows.iter_errors(document)])
 

@@ -99,7 +99,7 @@ def with_changed_shape(path: Path) -> Iterator[tuple[str, bytes]]:
             yield f"the other signature of {where}", json.dumps(other).encode()
 
 
-def ours(text: bytes, folder: Path) -> str | None:
+def our_error(text: bytes, folder: Path) -> str | None:
     """The reason why our checker refuses a file, or None if it accepts the file."""
     try:
         assert list(check_any(parse_any(text), domain(folder)))
@@ -109,7 +109,7 @@ def ours(text: bytes, folder: Path) -> str | None:
 
 
 @pytest.fixture(scope="module")
-def asked(tmp_path_factory: pytest.TempPathFactory) -> dict[Case, tuple[str, str | None]]:
+def altered_cases(tmp_path_factory: pytest.TempPathFactory) -> dict[Case, tuple[str, str | None]]:
     """Map each test case to (description of the alteration, our checker's error or None)."""
     found: dict[Case, tuple[str, str | None]] = {}
     folder = tmp_path_factory.mktemp("changed")
@@ -121,31 +121,31 @@ def asked(tmp_path_factory: pytest.TempPathFactory) -> dict[Case, tuple[str, str
         for number, (change, text) in enumerate(changes):
             file = folder / f"{path.parent.name}-{path.stem}-{number}.json"
             file.write_bytes(text)
-            reason = ours(text, path.parent)
+            reason = our_error(text, path.parent)
             if number < len(values):
                 assert reason is not None, f"{named(path)}: {change} is bound by nothing"
             found[str(file), genesis_hash(path.parent)] = f"{named(path)}: {change}", reason
     return found
 
 
-def differences(asked: dict[Case, tuple[str, str | None]], verdicts: dict[Case, Verdict]) -> list[str]:
+def differences(altered_cases: dict[Case, tuple[str, str | None]], verdicts: dict[Case, Verdict]) -> list[str]:
     return [
         f"{change}: {verdicts[case]} (we: {reason})"
-        for case, (change, reason) in asked.items()
+        for case, (change, reason) in altered_cases.items()
         if verdicts[case][0] != (reason is None)
     ]
 
 
-def test_python_checker_agrees_on_every_altered_receipt(asked: dict[Case, tuple[str, str | None]]) -> None:
-    assert differences(asked, {case: ask_python(case) for case in asked}) == []
+def test_python_checker_agrees_on_every_altered_receipt(altered_cases: dict[Case, tuple[str, str | None]]) -> None:
+    assert differences(altered_cases, {case: ask_python(case) for case in altered_cases}) == []
 
 
-def test_javascript_checker_agrees_on_every_altered_receipt(asked: dict[Case, tuple[str, str | None]]) -> None:
-    assert differences(asked, ask_javascript(asked)) == []
+def test_javascript_checker_agrees_on_every_altered_receipt(altered_cases: dict[Case, tuple[str, str | None]]) -> None:
+    assert differences(altered_cases, ask_javascript(altered_cases)) == []
 
 
-def test_web_page_checker_agrees_on_every_altered_receipt(asked: dict[Case, tuple[str, str | None]]) -> None:
+def test_web_page_checker_agrees_on_every_altered_receipt(altered_cases: dict[Case, tuple[str, str | None]]) -> None:
     """Only the files in KINDS are tested, because the web pages' own signature code is twenty times slower."""
     names = tuple(f"{path.parent.name}-{path.stem}-" for path in KINDS)
-    chosen = {case: found for case, found in asked.items() if Path(case[0]).name.startswith(names)}
+    chosen = {case: found for case, found in altered_cases.items() if Path(case[0]).name.startswith(names)}
     assert differences(chosen, ask_pages(chosen)) == []

@@ -11,7 +11,7 @@ from serving.connections import ConnectionGuard, GuardedConnection, stop_listeni
 from tests.support.gateway_network import until
 
 
-class Wire(asyncio.Transport):
+class FakeTransport(asyncio.Transport):
     """A fake connection from `address`. `abort` only counts its calls; the test itself calls `connection_lost`."""
 
     def __init__(self, address: str) -> None:
@@ -28,9 +28,9 @@ def test_burst_of_connections_stays_within_the_limits(
 ) -> None:
     guard = ConnectionGuard(connections_max=connections_max, per_address_max=per_address_max, sender_s=9, idle_s=9)
     make = guard.factory(asyncio.Protocol)
-    opened: list[tuple[GuardedConnection, Wire]] = []
+    opened: list[tuple[GuardedConnection, FakeTransport]] = []
     for number in range(10):
-        opened.append((make(), Wire(f"10.0.0.{number % addresses}")))
+        opened.append((make(), FakeTransport(f"10.0.0.{number % addresses}")))
         opened[-1][0].connection_made(opened[-1][1])
     for one, wire in opened:
         if wire.aborted:
@@ -43,7 +43,7 @@ def test_address_with_most_connections_is_evicted_first() -> None:
     """A gateway's idle connection stays, however many connections another address opens later."""
     guard = ConnectionGuard(connections_max=5, sender_s=9, idle_s=9)
     make = guard.factory(asyncio.Protocol)
-    opened = [(make(), Wire(address)) for address in ("gateway", *["flood"] * 8, "friend")]
+    opened = [(make(), FakeTransport(address)) for address in ("gateway", *["flood"] * 8, "friend")]
     for one, wire in opened:
         one.connection_made(wire)
         for ended, its in opened:
@@ -56,7 +56,7 @@ def test_largest_sender_is_disconnected_when_memory_is_full() -> None:
     """If unfinished requests together exceed the memory limit, the connection that has sent the most is closed."""
     guard = ConnectionGuard(connections_max=9, sender_s=9, idle_s=9, bytes_max=100)
     make = guard.factory(DiscardingProtocol)
-    opened = [(make(), Wire(f"10.0.0.{number}")) for number in range(4)]
+    opened = [(make(), FakeTransport(f"10.0.0.{number}")) for number in range(4)]
     for (one, wire), size in zip(opened, (40, 50, 10, 5), strict=True):
         one.connection_made(wire)
         one.data_received(bytes(size))
