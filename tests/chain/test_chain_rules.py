@@ -99,9 +99,8 @@ def test_chain_from_release_0_1_0_replays_with_the_same_hashes() -> None:
         assert (answer.succeeded, answer.gas_used) == (made["succeeded"], made["gas"])
         outputs = answer.output, bytes.fromhex(made["output"])
         assert answer.succeeded is False or outputs[0] == outputs[1]
-        errors = [
-            blank_error_strings(ABIS[to], output) for output in outputs
-        ]  # error texts are not stored and may change
+        # error texts are not stored and may change
+        errors = [blank_error_strings(ABIS[to], output) for output in outputs]
         assert errors[0] == errors[1]
     state = State(database, headers[-1].state_root)
     assert {address: state.code(bytes.fromhex(address)).hex() for address in document["codes"]} == document["codes"]

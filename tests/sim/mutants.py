@@ -166,7 +166,9 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         Change("chain.contracts.registry:begin_block", "validators.begin_block(block.state)", "pass"),
     ),
     "half of the validators decide a change": (
-        Change("chain.contracts.proposals:needed", "// 2 + 1", "// 2 + (len(members.next_validators(state)) == 1)"),
+        Change(
+            "chain.contracts.proposals:votes_needed", "// 2 + 1", "// 2 + (len(members.next_validators(state)) == 1)"
+        ),
     ),
     "the removed may still vote": (
         Change(
@@ -174,7 +176,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
             "if not members.is_validator(call.block.state, call.sender):",
             "if False:",
         ),
-        Change("chain.contracts.proposals:counts", "voter.member and", ""),
+        Change("chain.contracts.proposals:is_vote_valid", "voter.member and", ""),
     ),
     "messages of heights to come are kept of validators alone": (
         Change(
