@@ -4,8 +4,8 @@ This is each node's own policy, and never part of a block's validity.
 
 Transactions and accounts are free here, so a sender must not gain priority by paying more or by using many accounts.
 Senders have one of three ranks: members (validators and gateways), accounts known to the chain, and new accounts. Each
-rank has its own capacity and its own queue, in which senders take turns. Transactions that wait for an
-earlier nonce are "parked": they have a small capacity of their own, and expire after a time.
+rank has its own capacity and its own queue, in which senders take turns. Transactions that wait for an earlier nonce
+are "parked": they have a small capacity of their own, and expire after a time.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Set
@@ -14,9 +14,8 @@ from enum import IntEnum
 from itertools import islice
 from typing import Protocol
 
-from chain.evm.budget import check_contract_transaction, runs_evm_code
-
 from chain.errors import InvalidTransaction
+from chain.evm.room import check_contract_transaction, runs_evm_code
 from chain.processing import check_sender, check_static, cost_max
 from chain.transaction import Transaction
 from node.parking import Parking

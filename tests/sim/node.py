@@ -145,9 +145,7 @@ class Process:
         database, genesis = machine.storage.database, world.foundation.genesis
         self.ledger = Ledger(database, genesis, machine.overrides, run_keys=RUN_KEYS)
         self._filter_rebuild = self.ledger.rebuild_index_filters()
-        self._rebuild_every = (1, SLOW_WARM_EVENTS)[
-            machine.starts % 2
-        ]  # events between two steps of the filter rebuild
+        self._rebuild_every = (1, SLOW_WARM_EVENTS)[machine.starts % 2]  # events between rebuild steps
         self._events_count = 0
         if machine.honest:
             world.referee.booted(machine.name, self.ledger, database.head_height)
