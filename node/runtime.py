@@ -246,7 +246,6 @@ class Runtime:
         it is synced and sent at once, since all validators are waiting for it.
         """
         pending: deque[consensus.Event] = deque(events)
-        unsynced: list[bytes] = []
         unsent: list[bytes] = []
         while pending:
             ready = self.engine.step(*pending, now_ms=self._now_ms())
@@ -255,7 +254,6 @@ class Runtime:
             if position != self._position:
                 self._position = position
                 self._on_progress(*position)
-            unsynced += ready.guard
             for unsigned in ready.sign:
                 digest = unsigned.digest(self._ledger.domain)
                 message = unsigned.signed(self._key.sign(digest))
@@ -265,11 +263,11 @@ class Runtime:
             if unsent and not pending:
                 pending.extend(self._queued_statements())
             if not (pending and ready.can_defer_sync):
-                if unsynced:
-                    await self._disk.append_guard(tuple(unsynced))
+                if self.engine.guard is not None and (record := self.engine.guard.flush()):
+                    await self._disk.append_guard(record)
                 for payload in unsent:
                     self._peers.broadcast(FrameKind.CONSENSUS, payload)
-                unsynced, unsent = [], []
+                unsent = []
             for send in ready.send:
                 self._send(send)
             if ready.build is not None:

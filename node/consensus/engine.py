@@ -36,8 +36,8 @@ from node.consensus.pool import FutureMessages
 class Engine:
     """QBFT across heights. It never signs, waits, reads a clock or touches a disk: `step` returns what is to be done.
 
-    `address` is None in an observer, which follows the chain but signs nothing. The engine owns `guard`. Before a
-    statement is signed, the engine notes it in the guard, and returns a record that the caller must sync to disk.
+    `address` is None in an observer, which follows the chain but signs nothing. The engine notes each statement in
+    `guard`. The caller must sync these notes to disk (`GuardState.flush`) before it sends the statement's signature.
     """
 
     def __init__(
@@ -66,7 +66,7 @@ class Engine:
 
     @property
     def guard(self) -> GuardState | None:
-        """The current guard, for compaction (`snapshot_records`) and for display."""
+        """The current guard, for syncing (`flush`), for compaction (`snapshot_records`) and for display."""
         return self._signer.guard
 
     @property
@@ -88,8 +88,7 @@ class Engine:
         if self._signer.heard_out != self._head.validators:
             self._enable_signing(now_ms, out)
         self._agreement.advance(now_ms, out)
-        guard = self._signer.guard
-        return out.ready(guard.flush() if guard is not None else ())
+        return out.ready()
 
     def can_skip_verification(self, statement: Statement, sender: bytes, *, now_ms: int) -> bool:
         """Whether a late statement can be dropped without a signature check. If so, marks `sender` as alive.

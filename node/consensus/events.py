@@ -179,10 +179,9 @@ class MessageRefused:
 class Ready:
     """The actions that the consensus engine asks its caller to perform, in the order of the fields.
 
-    The caller must sync `guard` to disk before it sends any new signature.
+    The caller must sync the guard's new entries to disk (`GuardState.flush`) before it sends any new signature.
     """
 
-    guard: tuple[bytes, ...] = ()  # records to append to the guard file and sync; a failed sync ends the process
     sign: tuple[Unsigned, ...] = ()  # sign each, send it to everyone, and feed it back as a `MessageReceived`
     send: tuple[Send, ...] = ()
     build: Build | None = None
@@ -264,10 +263,9 @@ class ReadyBuilder:
     def refuse(self, peer: bytes, reason: str) -> None:
         self._refused.append(MessageRefused(peer, reason))
 
-    def ready(self, guard: tuple[bytes, ...]) -> Ready:
-        """Return the collected actions as a `Ready`. `guard` holds this step's records for the sign guard."""
+    def ready(self) -> Ready:
+        """Return the collected actions as a `Ready`."""
         return Ready(
-            guard=guard,
             sign=tuple(self._sign),
             send=tuple(self._send),
             build=self._build,

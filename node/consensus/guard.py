@@ -20,9 +20,8 @@ from node.consensus.messages import SignedStatement, Unsigned
 MAGIC = b"PSG1"
 _HEADER_BYTES = 12  # magic or mark (4) ‖ payload length (u32) ‖ CRC-32 of the payload (u32), big-endian
 
-# The kinds of entries in a record. Each step of the engine produces at most one record. `replay` treats damage in the
-# middle of the file as corruption. Damage at the end is a harmless torn write: its sync never finished, so no signature
-# that depends on the damaged record was sent.
+# The kinds of entries in a record. `replay` treats damage in the middle of the file as corruption. Damage in the last
+# record is a harmless torn write: its sync never finished, so no signature that depends on this record was sent.
 _BIND, _SIGNED, _PREPARED, _LOST, _FLOOR, _OVERRIDE = range(6)
 
 # The order in which a validator signs within one round.
@@ -164,17 +163,18 @@ class GuardState:
                 first_round = max(first_round, self.overridden.first_round)
             self._note([_OVERRIDE, height, first_round, digest])
 
-    def flush(self) -> tuple[bytes, ...]:
-        """Return one record with all entries added since the last call, or no record if there are none.
+    def flush(self) -> bytes:
+        """Return one record with all entries added since the last call, or no bytes if there are none.
 
-        The caller must sync the record to disk before it sends any new signature.
+        The caller must sync the record to disk before it sends any new signature, and before it writes the next record:
+        a power loss could keep the second of two unsynced records but not the first, which would look like corruption.
         """
         if not self._pending:
-            return ()
+            return b""
         self.sequence += 1
         record = _frame(self.mark, self.sequence, self._pending)
         self._pending = []
-        return (record,)
+        return record
 
     def snapshot_records(self) -> bytes:
         """Serialise the whole state as the content of a new guard file. Used for compaction."""

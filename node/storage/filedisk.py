@@ -23,12 +23,12 @@ class FileDisk:
         self._syncs = syncs
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="disk")
 
-    async def append_guard(self, records: tuple[bytes, ...]) -> None:
-        """Append records to the sign guard's file, and sync it. Compact the file when it has grown too large."""
+    async def append_guard(self, record: bytes) -> None:
+        """Append a record to the sign guard's file, and sync it. Compact the file when it has grown too large."""
         if self._guard is None:
             raise GuardError("cannot sign: this node has no sign guard")
         began_s = time.perf_counter()
-        await asyncio.get_running_loop().run_in_executor(self._thread, self._append, self._guard, records)
+        await asyncio.get_running_loop().run_in_executor(self._thread, self._append, self._guard, record)
         self._syncs.observe("guard", time.perf_counter() - began_s)
 
     async def commit(self, writes: dict[bytes, bytes]) -> None:
@@ -49,8 +49,8 @@ class FileDisk:
         self._thread.submit(write_or_log)
 
     @staticmethod
-    def _append(guard: GuardFile, records: tuple[bytes, ...]) -> None:
-        guard.append(records)
+    def _append(guard: GuardFile, record: bytes) -> None:
+        guard.append(record)
         if guard.needs_compaction:
             guard.compact()
 

@@ -79,14 +79,13 @@ class GuardFile:
         """Whether the file has grown so large that it should be compacted."""
         return self._bytes_count > COMPACT_BYTES
 
-    def append(self, records: tuple[bytes, ...]) -> None:
+    def append(self, record: bytes) -> None:
         """Append and sync. Raises OSError; the process must end then, since the file's content is unknown."""
-        data = b"".join(records)
         written = 0
-        while written < len(data):
-            written += os.write(self._descriptor, data[written:])
+        while written < len(record):
+            written += os.write(self._descriptor, record[written:])
         os.fsync(self._descriptor)
-        self._bytes_count += len(data)
+        self._bytes_count += len(record)
         self._log_state_change()
 
     def _log_state_change(self) -> None:

@@ -57,7 +57,7 @@ class Disk:
     def __init__(self, database: LevelDB) -> None:
         self._database = database
 
-    async def append_guard(self, records: tuple[bytes, ...]) -> None:
+    async def append_guard(self, record: bytes) -> None:
         raise AssertionError("an observer signs nothing")
 
     async def commit(self, writes: dict[bytes, bytes]) -> None:

@@ -79,14 +79,15 @@ class MachineStorage:
         self.synced_bytes = len(self.guard or b"")
 
     def lose_power(self, random: Random) -> None:
-        """Lose all or part of the unsynced data."""
+        """Lose all of the unsynced data, their end, or an earlier part: a disk writes sectors in any order."""
         if self.guard is not None and len(self.guard) > self.synced_bytes:
-            kept = random.choice((self.synced_bytes, random.randint(self.synced_bytes, len(self.guard))))
-            self.guard = self.guard[:kept]
+            start, end = sorted(random.randint(self.synced_bytes, len(self.guard)) for _ in range(2))
+            start = random.choice((self.synced_bytes, start))
+            self.guard = self.guard[:start] + random.choice((b"", bytes(end - start) + self.guard[end:]))
             self.sync()
 
 
-# (guard records, database writes). An operation has only one of the two; the other is empty.
+# (guard record, database writes). An operation has only one of the two; the other is empty.
 Operation: TypeAlias = tuple[bytes, Mapping[bytes, bytes]]
 
 
@@ -116,8 +117,8 @@ class SimDisk:
         self._guard_state = guard_state
         self._running: Operation | None = None
 
-    async def append_guard(self, records: tuple[bytes, ...]) -> None:
-        await Suspension(lambda resume: self._begin((b"".join(records), {}), resume))
+    async def append_guard(self, record: bytes) -> None:
+        await Suspension(lambda resume: self._begin((record, {}), resume))
 
     async def commit(self, writes: dict[bytes, bytes]) -> None:
         await Suspension(lambda resume: self._begin((b"", writes), resume))

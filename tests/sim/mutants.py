@@ -27,8 +27,8 @@ _ANY_ROUND_CHANGE = Change(
 )
 
 MUTANTS: dict[str, tuple[Change, ...]] = {
-    "the guard is not synced before signing": (
-        Change(f"{RUNTIME}._step", "await self._disk.append_guard(tuple(unsynced))", "pass"),
+    "the guard is not synced before a signature is sent": (
+        Change(f"{RUNTIME}._step", "await self._disk.append_guard(record)", "pass"),
     ),
     "a block is not synced before it is shown": (Change(f"{RUNTIME}._finalise", _COMMIT, "pass"),),
     "a block is written in two batches": (

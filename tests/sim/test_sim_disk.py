@@ -1,15 +1,22 @@
-"""Compares the simulated database with LevelDB: both must answer alike, and keep or lose the last batch as a whole."""
+"""Tests the simulated disk: its database behaves like LevelDB, and the guard survives its power losses."""
 
 import shutil
 import tempfile
+from dataclasses import replace
 from pathlib import Path
+from random import Random
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from node.consensus.guard import replay
 from node.storage.leveldb import LevelDB
-from tests.sim.disk import SimDatabase
+from tests.sim.disk import Operation, Platter, SimDatabase, SimDisk
+from tests.sim.faults import draw_plan
+from tests.sim.tasks import Resume
+from tests.sim.world import World
 
 KEYS = st.binary(min_size=1, max_size=3)
 BATCHES = st.dictionaries(KEYS, st.binary(max_size=40), min_size=1, max_size=6)
@@ -108,3 +115,21 @@ def test_scan_includes_the_lower_bound_in_both_directions(tmp_path: Path) -> Non
             assert list(database.scan(b"d", b"e", reverse=reverse)) == [(b"d", b"1")]
             assert list(database.scan(b"c", b"d", reverse=reverse)) == []
     real.close()
+
+
+def test_the_guard_can_be_read_after_a_power_loss_during_any_sync(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Random faults rarely hit a sync that covers several signatures, so this test tries each sync on a copy."""
+    begin, random = SimDisk._begin, Random(0)
+
+    def lose_power_on_copies(disk: SimDisk, operation: Operation, resume: Resume) -> None:
+        record, state = operation[0], disk._guard_state()
+        assert state is not None
+        for _ in range(10 if record else 0):
+            copy = Platter(disk.platter.database, disk.platter.guard)
+            copy.guard = copy.durable_guard + record
+            copy.lose_power(random)
+            assert replay(copy.durable_guard, state.domain, state.address)[1] >= disk.platter.synced_bytes
+        begin(disk, operation, resume)
+
+    monkeypatch.setattr(SimDisk, "_begin", lose_power_on_copies)
+    World(replace(draw_plan(1, nodes=4), liars={}, faults=[], candidates=0)).run()

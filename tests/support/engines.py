@@ -179,7 +179,8 @@ class Node:
 
     def obey(self, ready: Ready) -> list[Event]:
         network = self.network
-        for record in ready.guard:
+        assert self.engine is not None
+        if self.engine.guard is not None and (record := self.engine.guard.flush()):
             if network.crashes_now():
                 self.disk.guard += record[: network.random.randrange(len(record))]  # a torn write
                 network.crash(self)

@@ -101,8 +101,8 @@ class Node:
         else:
             await self.runtime.handle(event)
 
-    async def append_guard(self, records: tuple[bytes, ...]) -> None:
-        self.guard_file += b"".join(records)
+    async def append_guard(self, record: bytes) -> None:
+        self.guard_file += record
 
     async def commit(self, writes: dict[bytes, bytes]) -> None:
         self.database.write(writes)

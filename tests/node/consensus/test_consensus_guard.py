@@ -65,7 +65,7 @@ def sign_allowed(guard: GuardState, steps: list[Step]) -> tuple[list[Step], byte
             if not guard.has_signed(statement):
                 guard.note_signed([statement], proof)
             passed.append((statement, proof))
-        data += b"".join(guard.flush())
+        data += guard.flush()
     return passed, data
 
 
@@ -111,7 +111,7 @@ def test_a_torn_tail_is_cut_to_the_last_whole_record(steps: list[Step], data: st
     for statement, proof in steps:
         if guard.may_sign(statement, proof) and not guard.has_signed(statement):
             guard.note_signed([statement], proof)
-            image += b"".join(guard.flush())
+            image += guard.flush()
             ends.append(len(image))
     cut = data.draw(st.integers(ends[0], len(image)))
     torn = image[:cut]
@@ -128,7 +128,7 @@ def long_guard() -> tuple[bytes, list[int]]:
         for kind, proof in ((MessageKind.PREPARE, None), (MessageKind.COMMIT, prepared(0, 0))):
             guard.note_signed([Statement(kind, height, 0, HASHES[0])], proof)
             starts.append(len(image))
-            image += b"".join(guard.flush())
+            image += guard.flush()
     return image, starts
 
 
@@ -142,14 +142,14 @@ def torn_with(inside: bytes, mark: bytes) -> tuple[bytes, bytes]:
     data = sign_transaction(SigningKey(b"\x05" * 32), chain_id=1, nonce=0, to=bytes(20), gas_limit=10**6, data=inside)
     block = Block(BLOCKS[0].header, (data,))
     guard.note_signed([Statement(MessageKind.COMMIT, 1, 0, block.hash)], Prepared(0, block, ()))
-    return image, image + b"".join(guard.flush())[:-3]
+    return image, image + guard.flush()[:-3]
 
 
 def test_record_forged_inside_a_transaction_cannot_make_a_torn_tail_look_corrupt() -> None:
     later = fresh_guard()
     later.sequence = 9
     later.note_lost()
-    forged = b"".join(later.flush())  # a valid record with a higher sequence number than any in the file
+    forged = later.flush()  # a valid record with a higher sequence number than any in the file
     image, torn = torn_with(forged, MARK)
     assert forged in torn
     assert replay(torn, SIGNERS.domain, ME)[1] == len(image)
@@ -164,7 +164,7 @@ def test_damage_in_the_middle_is_found_by_the_files_own_mark() -> None:
     records: list[bytes] = []
     for height in (1, 2, 3):
         guard.note_signed([Statement(MessageKind.PREPARE, height, 0, HASHES[0])])
-        records += guard.flush()
+        records.append(guard.flush())
     assert all(record.startswith(MARK) for record in records)
     assert replay(image + b"".join(records), SIGNERS.domain, ME) == (guard, len(image) + sum(map(len, records)))
     again, _ = replay(guard.snapshot_records(), SIGNERS.domain, ME)
@@ -222,7 +222,7 @@ def test_lost_guard_signs_only_above_its_new_floor() -> None:
     guard.note_floor(8)
     assert guard.may_sign(Statement(MessageKind.PREPARE, 9, 0, HASHES[0]))
     assert not guard.may_sign(Statement(MessageKind.PREPARE, 8, 0, HASHES[0]))
-    for image in (create_records(SIGNERS.domain, ME) + b"".join(guard.flush()), guard.snapshot_records()):
+    for image in (create_records(SIGNERS.domain, ME) + guard.flush(), guard.snapshot_records()):
         assert replay(image, SIGNERS.domain, ME)[0] == guard
 
 
@@ -252,12 +252,14 @@ def test_lost_guard_signs_only_above_the_reported_heads_plus_two() -> None:
     guard = replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0]
     engine = engine_of(guard)
     for i, height in ((1, 3), (2, 5)):
-        assert not engine.step(PeerStatus(SIGNERS.validators[i], height), now_ms=1).guard
+        engine.step(PeerStatus(SIGNERS.validators[i], height), now_ms=1)
     chain = list(heads(8))
     engine.step(HeadAdvanced(chain[3]), now_ms=2)
     engine.step(PeerStatus(SIGNERS.validators[3], 4), now_ms=3)
     assert engine.status().guard_lost, "it does not know yet who the validators at height 5 are"
-    assert engine.step(HeadAdvanced(chain[4]), now_ms=4).guard, "the floor is durable"
+    assert not guard.flush()
+    engine.step(HeadAdvanced(chain[4]), now_ms=4)
+    assert guard.flush(), "the floor is durable"
     assert (engine.status().guard_floor, engine.status().guard_lost) == (7, False)
     for head, signs in ((chain[5], False), (chain[6], True)):
         engine.step(HeadAdvanced(head), now_ms=5)
@@ -274,7 +276,9 @@ def test_guard_floor_is_found_again_when_the_validator_set_changes() -> None:
     assert (engine.status().guard_lost, engine.status().guard_floor) == (False, 5)
     newcomers = tuple(sorted((ME, *(bytes([number]) * 20 for number in (0xE0, 0xE1, 0xE2)))))
     renewed = [Head(head.header, newcomers) for head in chain]
-    assert engine.step(HeadAdvanced(renewed[3]), now_ms=3).guard, "the loss of the floor must be written to disk"
+    guard.flush()
+    engine.step(HeadAdvanced(renewed[3]), now_ms=3)
+    assert guard.flush(), "the loss of the floor must be written to disk"
     assert engine.status().guard_lost
     again = engine_of(replay(guard.snapshot_records(), SIGNERS.domain, ME)[0], renewed[3])
     for each in (engine, again):
@@ -345,8 +349,8 @@ def test_own_signature_unknown_to_the_guard_marks_it_as_lost() -> None:
         engine = engine_of(guard)
         engine.step(MessageReceived(SIGNERS.say(0, MessageKind.PREPARE, 0, HASHES[0]), ME), now_ms=1)
         assert not engine.status().guard_lost
-        ready = engine.step(MessageReceived(beyond, ME), now_ms=2)
-        assert ready.guard
+        engine.step(MessageReceived(beyond, ME), now_ms=2)
+        assert guard.flush()
         assert engine.status().guard_lost
         assert not engine.step(WorkChanged(True), now_ms=10**6).sign
 
@@ -428,13 +432,14 @@ def test_a_restart_resumes_its_round_and_makes_the_same_promises() -> None:
     guard.note_signed([Statement(MessageKind.PREPARE, 1, 0, HASHES[0])])
     guard.note_signed([Statement(MessageKind.COMMIT, 1, 0, HASHES[0])], prepared(0, 0))
     guard.note_signed([Statement(MessageKind.ROUND_CHANGE, 1, 3, HASHES[0], 0)])
-    image = create_records(SIGNERS.domain, ME) + b"".join(guard.flush())
-    engine = engine_of(replay(image, SIGNERS.domain, ME)[0])
+    image = create_records(SIGNERS.domain, ME) + guard.flush()
+    guard = replay(image, SIGNERS.domain, ME)[0]
+    engine = engine_of(guard)
     for other in SIGNERS.validators[1:]:
         assert not engine.status().signs
         ready = engine.step(PeerStatus(other, 0), now_ms=1)
     assert engine.status().round == 3
-    assert not ready.guard, "the identical message needs no new record"
+    assert not guard.flush(), "the identical message needs no new record"
     assert [unsigned.statement for unsigned in ready.sign] == [Statement(MessageKind.ROUND_CHANGE, 1, 3, HASHES[0], 0)]
     assert ready.sign[0].attachments.block == BLOCKS[0]
     assert len(ready.sign[0].attachments.prepares) == 3
@@ -449,7 +454,7 @@ def test_guard_record_with_the_largest_block_is_not_read_as_torn() -> None:
     block = Block(BLOCKS[0].header, (filler,) * (BLOCK_BYTES_MAX_RANGE[1] // len(filler.raw)))
     guard, commit = fresh_guard(), Statement(MessageKind.COMMIT, 1, 0, block.hash)
     guard.note_signed([commit], Prepared(0, block, SIGNERS.prepares(0, block) * 100))
-    data = create_records(SIGNERS.domain, ME) + b"".join(guard.flush())
+    data = create_records(SIGNERS.domain, ME) + guard.flush()
     for stored in (data, guard.snapshot_records()):
         restored, whole_bytes = replay(stored, SIGNERS.domain, ME)
         assert whole_bytes == len(stored)

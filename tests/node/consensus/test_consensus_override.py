@@ -78,7 +78,7 @@ def test_an_override_is_noted_once() -> None:
     guard.note_signed([Statement(MessageKind.COMMIT, 1, 3, block.hash)], committed)
     guard.flush()
     guard.note_override(1, OVERRIDE.digest)
-    assert guard.flush() == ()
+    assert guard.flush() == b""
     assert guard.prepared == committed, "a block prepared under the override must stay binding"
     guard.note_override(1, DIGESTS[0])  # a second override names other validators, so these votes are void
     assert [guard.prepared, guard.round] == [None, 4]
@@ -90,7 +90,7 @@ def test_guard_ignores_an_override_below_a_height_that_it_has_signed() -> None:
     guard.flush()
     guard.note_override(1, OVERRIDE.digest)
     assert guard.overridden is None
-    assert guard.flush() == ()
+    assert guard.flush() == b""
 
 
 @given(st.lists(st.sampled_from([*STATEMENTS, *DIGESTS]), max_size=8), st.integers(0, 8))
@@ -102,7 +102,7 @@ def test_a_restart_or_a_compaction_anywhere_changes_nothing(steps: list[Statemen
                 guard.note_override(1 + step[0] % 2, step)
             elif guard.may_sign(step) and not guard.has_signed(step):
                 guard.note_signed([step])
-            data += b"".join(guard.flush())
+            data += guard.flush()
         return data
 
     straight, guard = fresh_guard(), fresh_guard()
@@ -164,6 +164,7 @@ class EngineHarness:
             now_ms=0,
             recover=RECOVER,
         )
+        self.guard = guard
         self.signed: list[Statement] = []
         self.records: list[bytes] = []
 
@@ -171,7 +172,7 @@ class EngineHarness:
         events = [event]
         while events:
             ready = self.engine.step(events.pop(0), now_ms=now_ms)  # type: ignore[arg-type]
-            self.records.extend(ready.guard)
+            self.records.append(self.guard.flush())
             for unsigned in ready.sign:
                 self.signed.append(unsigned.statement)
                 signature = OLD.keys[0].sign(unsigned.digest(OLD.domain))
