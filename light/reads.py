@@ -167,11 +167,9 @@ class ChainReader:
     async def anchors(self, first: int, count: int) -> list[ChainRecord]:
         """Read `count` anchors starting at log index `first`, and verify each against its block. All must exist."""
         call = ANCHORS_ABI.encode_call("anchors", first, count)
-        parameters = ({"to": "0x" + ANCHORS.hex(), "data": "0x" + call.hex()}, "latest")
 
         async def ask(validator: Validator) -> list[ChainRecord]:
-            answer = await self._pool.call(validator, "eth_call", parameters)
-            return await self._check_anchor_list(first, count, hex_bytes(answer))
+            return await self._check_anchor_list(first, count, await self._view_at(validator, ANCHORS, call))
 
         return await self._pool.first_proof("these anchors", ask)
 
@@ -287,13 +285,14 @@ class ChainReader:
     async def trustees(self, ceremony: int, key: bytes) -> str:
         """Fetch the trustees' document for a ceremony, and check that their joint key is `key`. Raises NoValidator."""
         call = TRUSTEES_ABI.encode_call("document", ceremony)
-        try:
-            (text,) = TRUSTEES_ABI.decode_result("document", await self._view(TRUSTEES, call))
+
+        async def ask(validator: Validator) -> str:
+            (text,) = TRUSTEES_ABI.decode_result("document", await self._view_at(validator, TRUSTEES, call))
             if common_key(read_trustees(text)) != key:
                 raise InvalidTrustees("its joint key is not the expected key")
-        except (Reverted, ValueError) as error:
-            raise NoValidator(f"a validator served an invalid trustees' document: {error}") from None
-        return str(text)
+            return str(text)
+
+        return await self._pool.first_proof("the trustees' document", ask)
 
     async def check_count(self, id_: int, known: Secrecy) -> None:
         """Verify a secret election's counts against the trustees' decryption proofs, without trusting the validators.
@@ -319,14 +318,19 @@ class ChainReader:
         The credentials are sorted by their hex encoding.
         """
         count, commitment = await self.read_storage(lambda slots: read_credentials_hash(slots, election))
-        found, hash_ = b"", bytes(32)
-        for chunk in range(-(-count // CREDENTIALS_PER_CHUNK)):
-            call = SECRET_ABI.encode_call("credentials", election, chunk)
-            (part,) = SECRET_ABI.decode_result("credentials", await self._view(SECRET_ELECTIONS, call))
-            found, hash_ = found + part, credentials_hash(hash_, part)
-        if hash_ != commitment:
-            raise NoValidator("a validator's list of credentials differs from the chain's")
-        return [found[at : at + 32][::-1] for at in range(0, len(found), 32)]
+
+        async def ask(validator: Validator) -> list[bytes]:
+            found, hash_ = b"", bytes(32)
+            for chunk in range(-(-count // CREDENTIALS_PER_CHUNK)):
+                call = SECRET_ABI.encode_call("credentials", election, chunk)
+                result = await self._view_at(validator, SECRET_ELECTIONS, call)
+                (part,) = SECRET_ABI.decode_result("credentials", result)
+                found, hash_ = found + part, credentials_hash(hash_, part)
+            if hash_ != commitment:
+                raise NotProven("its list differs from the chain's")
+            return [found[at : at + 32][::-1] for at in range(0, len(found), 32)]
+
+        return await self._pool.first_proof("the list of credentials", ask)
 
     async def revert_data(self, sender: bytes, to: bytes, data: bytes, height: int) -> bytes | None:
         """Repeat a call on a block's state. Returns its revert data, or None if it succeeds. Not proven."""
@@ -352,6 +356,9 @@ class ChainReader:
             return found
 
         return await self._pool.first_proof(f"blocks {first} to {last}", ask)
+
+    async def _view_at(self, validator: Validator, to: bytes, data: bytes) -> bytes:
+        return hex_bytes(await self._pool.call(validator, "eth_call", ({"to": _hex(to), "data": _hex(data)}, "latest")))
 
     async def _view(self, to: bytes, data: bytes, *, sender: bytes = b"", block: str = "latest") -> bytes:
         call = {"to": "0x" + to.hex(), "data": "0x" + data.hex()}
