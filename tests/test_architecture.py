@@ -262,4 +262,11 @@ def test_pages_never_insert_text_as_html_or_load_from_other_hosts(path: Path) ->
 def test_no_message_relies_on_an_exception_being_false() -> None:
     """An exception is truthy even if its message is empty. Write `str(error) or ...`, not `error or ...`."""
     for path in MODULES:
-        assert not re.search(r"\b(\w+) or type\(\1\)", path.read_text()), shown(path)
+        text = path.read_text()
+        assert not re.search(r"\b(\w+) or type\(\1\)", text), shown(path)
+        for handler in (node for node in ast.walk(ast.parse(text)) if isinstance(node, ast.ExceptHandler)):
+            for node in ast.walk(handler):
+                if isinstance(node, ast.BoolOp) and isinstance(node.op, ast.Or):
+                    assert all(ast.unparse(one) != handler.name for one in node.values[:-1]), (
+                        f"{shown(path)}:{node.lineno}"
+                    )

@@ -100,7 +100,7 @@ class Discovery:
         except (aiohttp.ClientError, OSError, ValueError, BadBootnode) as error:  # ValueError: an invalid URL
             if url not in self._failing:
                 self._failing.add(url)
-                _log.warning("bootnode %s failed (keeping the peers already known): %s", url, error or "timeout")
+                _log.warning("bootnode %s failed (keeping the peers already known): %s", url, str(error) or "timeout")
             return
         if url in self._failing:
             self._failing.discard(url)
