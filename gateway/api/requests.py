@@ -226,7 +226,7 @@ class VoteBody(Body):
     @model_validator(mode="after")
     def _one_ballot(self) -> "VoteBody":
         if (self.choice, self.choices, self.encrypted_vote).count(None) != 2:
-            raise ValueError("give either 'choice' (an open ballot) or 'encrypted_vote' (a sealed one)")
+            raise ValueError("give exactly one of 'choice', 'choices' (in a secret election) and 'encrypted_vote'")
         if self.voter_id is None and self.encrypted_vote is None:
             raise ValueError("'voter_id' is missing")
         return self

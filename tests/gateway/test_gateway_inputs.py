@@ -88,6 +88,7 @@ SECRET = "k" * 300  # must not appear in any answer
             ELECTION | {"election_id": 2.0**64},
             "send the digits as a string (given: 1.8446744073709552e+19)",
         ),
+        (VoteBody, {"voter_id": "v", "election_id": 1, "choice": 0, "choices": [0]}, "'choices'"),
         (VoteBody, {"voter_id": [SECRET], "election_id": 1, "choice": 0}, "up to 2^53 - 1 (given: a list of 1)"),
         (
             VoteBody,
