@@ -115,7 +115,11 @@ SECRET = "k" * 300  # must not appear in any answer
             {"voter_id": "v", "election_id": 1, "encrypted_vote": {"c": [12345678901234567890123.0]}},
             "encrypted_vote: numbers in an object must be whole and at most 2^53 - 1; send this ballot as a string",
         ),
-        (BallotBody, {"code": "c", "encrypted_vote": {"c": 1 << 53}}, "send the ballot as a string (given: an object)"),
+        (
+            BallotBody,
+            {"code": "c", "encrypted_vote": {"c": 1 << 53}},
+            "send this ballot as a string (given: an object)",
+        ),
         (VoteBatchBody, {"votes": SECRET}, "votes: Input should be a valid list (given: text of 300 characters)"),
         (ElectionBody, ELECTION | {"closesAt": 1}, "closesAt: unknown; perhaps 'closes_at' is meant."),
         (
