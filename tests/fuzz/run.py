@@ -74,7 +74,7 @@ def _targets() -> "dict[str, Target]":
 def _fuzz_inside(name: str, folder: Path, seconds: int) -> int:
     import atheris
 
-    with atheris.instrument_imports(include=["merkle", "chain", "node", "bootnode", "gateway"]):
+    with atheris.instrument_imports(include=["merkle", "chain", "light", "node", "bootnode", "gateway"]):
         target = _targets()[name]
     corpus = folder / name
     corpus.mkdir(parents=True, exist_ok=True)
