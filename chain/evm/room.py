@@ -53,8 +53,13 @@ class EvmBudget:
         check_contract_transaction(state, transaction)
         gas = transaction.gas_limit - transaction.intrinsic_gas
         computing = min(gas, self.gas_max)
-        if computing > self.gas_left or gas - computing > self.code_gas_left or transaction.gas_limit > gas_left:
-            raise InvalidTransaction("gas limit reached", f"tx gas {gas}, EVM gas left in the block {self.gas_left}")
+        for needed, left, name in (
+            (computing, self.gas_left, "EVM gas left in the block"),
+            (gas - computing, self.code_gas_left, "gas left for storing code"),
+            (transaction.gas_limit, gas_left, "left"),
+        ):
+            if needed > left:
+                raise InvalidTransaction("gas limit reached", f"tx gas {needed}, {name} {left}")
 
     def run(self, state: State, transaction: Transaction) -> ContractOutcome:
         """Run a transaction that has passed `check`. The caller has increased the sender's nonce already."""

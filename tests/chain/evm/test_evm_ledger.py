@@ -1,6 +1,7 @@
 """Tests EVM contracts in the ledger: deployment, calls, gas limits, and which accounts may deploy."""
 
 from dataclasses import replace
+from typing import Any, cast
 
 import pytest
 
@@ -9,6 +10,7 @@ from chain.calls import AccountOverride, CallMessage, CallRefused, call, estimat
 from chain.errors import InvalidBlock, InvalidTransaction
 from chain.evm import terms
 from chain.evm.calls import created_address
+from chain.evm.room import ContractRoom
 from chain.evm.terms import EvmSettings
 from chain.evm.transaction import GAS_LIMIT_MAX
 from chain.execution import apply_block, build_block
@@ -115,6 +117,17 @@ def test_a_block_over_the_evm_gas_budget_is_invalid() -> None:
         apply_block(
             chain.database, chain.head, more, genesis=chain.genesis, domain=chain.domain, validators=chain.validators
         )
+
+
+@pytest.mark.parametrize(
+    ("left", "words"),
+    [((7, GAS, GAS), "EVM gas left in the block 7"), ((GAS, 7, GAS), "storing code 7"), ((GAS, GAS, 7), ", left 7")],
+)
+def test_a_refusal_shows_the_budget_that_is_used_up(left: tuple[int, int, int], words: str) -> None:
+    chain = Chain(WITH_CODE)
+    room = ContractRoom(cast(Any, None), {}, 1_000, *left[:2])
+    with pytest.raises(InvalidTransaction, match=f"gas limit reached: .*{words}"):
+        room.check(chain.state(), chain.sign(RICH, terms.DEPLOYER_PROXY, b"", gas_limit=GAS), left[2])
 
 
 def test_largest_contract_deploys_and_code_over_the_block_budget_waits() -> None:
