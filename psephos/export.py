@@ -47,9 +47,11 @@ def run(options: argparse.Namespace) -> int:
         raise ClusterError(f"--only {options.only}: expected some of {', '.join(KINDS)}, with commas between them")
     with open_stopped_node(options.data_dir, options.name) as node:
         head = node.store.head_height()
+        if not 0 <= options.from_height <= head:
+            raise ClusterError(f"--from-height {options.from_height}: {node.name} has blocks 0 to {head}")
         last = head if options.to_height is None else min(options.to_height, head)
-        if not 0 <= options.from_height <= last:
-            raise ClusterError(f"--from-height {options.from_height}: {node.name} has blocks 0 to {last}")
+        if last < options.from_height:
+            raise ClusterError(f"--to-height {last}: expected at least {options.from_height}, the first block")
         try:
             with nullcontext(sys.stdout.buffer) if options.out is None else open(options.out, "wb") as file:
                 count = _write(node, range(options.from_height, last + 1), kinds, file)

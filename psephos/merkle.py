@@ -51,7 +51,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         metavar="NAME",
         help="CSV: use only this column as the leaf. Give its name, or its number (from 1) if there is no heading",
     )
-    build.add_argument("--delimiter", metavar="C", help="CSV: the field separator, or `tab` (default: a comma)")
+    build.add_argument(
+        "--delimiter", metavar="C", help="CSV: the field separator, or `tab` (default: a comma; a tab in .tsv files)"
+    )
     build.add_argument("--encoding", metavar="NAME", help="the file's encoding, by its name in Python (default: UTF-8)")
     build.add_argument("--tree", type=Path, metavar="OUT", help="the file for the tree (default: FILE.tree)")
     build.add_argument("--proofs", type=Path, metavar="OUT", help="also write every leaf's proof, as a line of JSON")

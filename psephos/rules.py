@@ -96,6 +96,8 @@ def _show(node: NodeClient, network: _Network) -> int:
 
 def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -> int:
     version = options.version or NEWEST
+    if version <= network.version < NEWEST:
+        raise ClusterError(f"--version {version}: expected a later version than {network.version}, which is in force")
     if version <= network.version:
         raise ClusterError(f"version {network.version} of the rules is in force: there is no later one to vote for")
     if network.decided and network.decided.version >= version:

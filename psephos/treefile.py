@@ -69,7 +69,7 @@ class TreeFile:
         try:
             head = json.loads(self._file.readline(4096))
             if head["format"] != FORMAT or head["version"] != 1 or head["algorithm"] != RFC6962:
-                raise TreeFileError(f"{path} is not a tree file of this version")
+                raise ValueError(f"expected the format {FORMAT}, version 1, with the algorithm {RFC6962}")
             self.size = int(head["size"])
         except (ValueError, KeyError, TypeError) as error:
             self._file.close()

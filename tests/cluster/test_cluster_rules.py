@@ -1,10 +1,14 @@
-"""Tests how `psephos rules withdraw` chooses the decision to withdraw."""
+"""Tests how `psephos rules` chooses the decision to withdraw, and refuses an old version."""
+
+from argparse import Namespace
+from typing import Any, cast
 
 import pytest
 
 from chain.contracts.upgrade import Upgrade
+from chain.rules import NEWEST
 from cluster.network import ClusterError
-from psephos.rules import select_decision
+from psephos.rules import _propose, select_decision
 
 PENDING = [Upgrade(2, 300), Upgrade(2, 500), Upgrade(3, 500)]
 
@@ -25,3 +29,9 @@ def test_one_of_several_decisions_needs_a_unique_version_or_height() -> None:
 def test_without_a_decision_there_is_nothing_to_withdraw() -> None:
     with pytest.raises(ClusterError, match="nothing to withdraw"):
         select_decision([], 2, None)
+
+
+@pytest.mark.parametrize(("in_force", "words"), [(1, "--version 1: expected a later"), (NEWEST, "no later one")])
+def test_an_old_version_is_refused_with_the_true_reason(in_force: int, words: str) -> None:
+    with pytest.raises(ClusterError, match=words):
+        _propose(Namespace(version=1), cast(Any, None), cast(Any, Namespace(version=in_force)))

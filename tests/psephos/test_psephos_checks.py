@@ -260,9 +260,14 @@ class TestMerkle:
         assert main(["merkle", "build", str(path), "--expect-root", new]) == 0
         capsys.readouterr()
 
-    def test_duplicates_are_counted_in_one_pass_or_several(
-        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
+    def test_a_tree_of_another_version_is_named_once(self, tmp_path: Path) -> None:
+        path = tmp_path / "a.tree"
+        path.write_text('{"format": "psephos-tree", "version": 2}\n')
+        with pytest.raises(TreeFileError, match="version") as refusal:
+            TreeFile(path)
+        assert str(refusal.value).count("is not a tree file") == 1
+
+    def test_duplicates_are_counted_in_one_pass_or_several(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         hashes = [log.leaf_hash((number % 90).to_bytes()) for number in range(100)]
         write_tree(tmp_path / "a.tree", hashes)
         for at_once in (1_000, 7):

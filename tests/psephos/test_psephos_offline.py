@@ -258,6 +258,8 @@ def test_export_refuses_unknown_kinds_and_heights(chain: Chain, capsysbinary: py
     for options, message in (
         (["--only", "votes"], "--only votes: expected some of blocks, ballots, anchors"),
         (["--from-height", "9"], "--from-height 9: validator-1 has blocks 0 to 5"),
+        (["--from-height", "9", "--to-height", "2"], "--from-height 9: validator-1 has blocks 0 to 5"),
+        (["--from-height", "3", "--to-height", "2"], "--to-height 2: expected at least 3"),
     ):
         assert main(["export", "--data-dir", folder, *options]) == 1
         assert message in capsysbinary.readouterr().err.decode()
