@@ -101,7 +101,8 @@ class HttpConnection(asyncio.Protocol):
         if at >= 0:
             length = int(head[at + 17 :].split(b"\r\n", 1)[0])
             if length > ANSWER_BYTES_MAX:
-                self.close()
+                assert self._transport is not None
+                self._transport.abort()  # unlike `close`, this calls `on_lost`
                 return False
             self._end_at = end + 4 + length
         else:

@@ -18,7 +18,7 @@ from chain.transaction import decode_transaction
 from cluster.bench import anchors, figures, machine, testbed, transactions, votes
 from cluster.bench.follower import FinalityWatcher, log_reader, transactions_reader
 from cluster.bench.generator import Generator, Requests
-from cluster.bench.wire import HttpTarget, RpcCaller, RpcFailed
+from cluster.bench.wire import ANSWER_BYTES_MAX, RpcCaller, HttpTarget, RpcFailed
 from merkle.keccak import keccak256
 from psephos.cli import main
 
@@ -381,3 +381,15 @@ def test_catch_up_benchmark_measures_and_checks_a_wiped_validator(tmp_path: Path
     assert picture.read_bytes().startswith(b"\x89PNG")
     assert median["checked"] is True
     assert median["per_second"] == pytest.approx(1_000 / median["seconds"])
+
+
+async def test_an_oversized_answer_counts_as_a_lost_connection() -> None:
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"}")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % (ANSWER_BYTES_MAX + 1))
+        writer.close()
+
+    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+        caller = Caller(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", timeout_s=5)
+        with pytest.raises(RpcFailed, match="the connection was closed"):
+            await caller.call("m")
