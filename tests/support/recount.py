@@ -1,18 +1,15 @@
 """Audits a running network without our own decoders: checks header hashes, reads ballot logs, and recounts votes."""
 
-import json
 from collections import Counter
-from pathlib import Path
 from typing import Any
 
 import rlp
 from eth_abi.abi import decode, encode
 from eth_utils.crypto import keccak
 
-from tests.support.processes import ROOT, Cluster
+from tests.support.processes import Cluster
 
 ELECTIONS = "0x" + (b"psephos" + bytes(12) + b"\x01").hex()
-ABI_FILES = ROOT / "node" / "chain" / "contracts" / "abi"
 CAST, CAST_BATCH = (
     keccak(text=text)[:4] for text in ("cast(uint256,bytes32,bytes32,uint8,bytes)", "castBatch(uint256,bytes)")
 )
@@ -38,12 +35,6 @@ BALLOT = "(uint256,bytes32,bytes32,uint8,bytes,uint64)"
 
 # nullifier, record id, kind, content
 Record = tuple[bytes, bytes, int, bytes]
-
-
-def abi(name: str) -> list[dict[str, Any]]:
-    """The ABI of a contract, from the file in the package."""
-    document: list[dict[str, Any]] = json.loads((Path(ABI_FILES) / f"{name}.json").read_text())
-    return document
 
 
 def header_hash(block: dict[str, Any]) -> str:
