@@ -258,7 +258,12 @@ def ballot_text(election: BallotForm, ballot: EncryptedBallot) -> str:
 
 def signed_text(election: BallotForm, ballot: EncryptedBallot) -> str:
     """Return the prefix of the text that the voter signs. The prefix contains the hash of the unsigned ballot."""
-    return f"sig|{fingerprint(_unsigned_text(election, ballot))}|"
+    return signed_prefix(_unsigned_text(election, ballot))
+
+
+def signed_prefix(unsigned: str) -> str:
+    """Like `signed_text`, for a caller that has the unsigned ballot's JSON already."""
+    return f"sig|{fingerprint(unsigned)}|"
 
 
 def _unsigned_text(election: BallotForm, ballot: EncryptedBallot) -> str:

@@ -29,10 +29,11 @@ from chain.secret.ballot import (
     check_shape,
     check_signature,
     encrypt_with_commitments,
+    signed_prefix,
     statements,
     unsigned_template,
 )
-from chain.secret.group import ORDER, Draw, Proof, add, fingerprint, hash_to_scalar, multiply, multiply_base
+from chain.secret.group import ORDER, Draw, Proof, add, hash_to_scalar, multiply, multiply_base
 
 
 class Shape(NamedTuple):
@@ -122,7 +123,7 @@ def unpack_scalars(election: BallotForm, packed: bytes) -> list[int]:
         at, used = at + 2 * count, used + 2 * count - 1
     scalars = list(chain(*zip(challenges, responses, strict=True)))
     unsigned = unsigned_template(election) % (*texts[:sum_at], *scalars)
-    return [*scalars, hash_to_scalar(f"sig|{fingerprint(unsigned)}|{texts[-1]}"), stored[-1]]
+    return [*scalars, hash_to_scalar(signed_prefix(unsigned) + texts[-1]), stored[-1]]
 
 
 def split(data: bytes, size: int) -> tuple[bytes, ...]:
