@@ -28,9 +28,7 @@ AGE = Metric(
     "psephos_gateway_journal_age_seconds", "gauge", "How long the oldest pending record has waited; 0 if none waits."
 )
 DURABLE = Metric("psephos_gateway_durable_total", "counter", "Records synced to disk before they were acknowledged.")
-RECORDS = Metric(
-    "psephos_gateway_records_total", "counter", "Records that are final or refused.", ("kind", "outcome")
-)
+RECORDS = Metric("psephos_gateway_records_total", "counter", "Records that are final or refused.", ("kind", "outcome"))
 FINALITY = Metric(
     "psephos_gateway_finality_seconds",
     "histogram",

@@ -61,9 +61,7 @@ def _show_guard(config: NodeConfig, replayed: tuple[GuardState, int], folder: Pa
     if whole_bytes < size:
         print(f"  torn: the last {size - whole_bytes} bytes are an incomplete record; no signature relied on them")
     if state.lost:
-        print(
-            f"  LOST: signs nothing until other validators report a safe height (`psephos guard resume {folder}`)"
-        )
+        print(f"  LOST: signs nothing until other validators report a safe height (`psephos guard resume {folder}`)")
     if state.floor:
         print(f"  signs nothing at or below height {state.floor}")
     if state.overridden is not None:
