@@ -62,7 +62,7 @@ def test_an_election_is_created_with_its_texts_or_not_at_all(chain: Chain) -> No
     assert [chain.view(ELECTIONS, "election", id_)[0] for id_ in (1, 2)] == ["Soup?", "Tea?"]
     assert [texts(chain.state(), id_) for id_ in (1, 2, 3)] == ['{"lang":"de"}', long, ""]
     third = ABIS[ELECTIONS].encode_call("create", 3, "Rice?", ["yes", "no"], 1, 0, 0, 0, [], bytes(32))
-    assert "at most" in chain.refusal(GATEWAY, VOTER_CODES, "create", long + "!", third)[1][0]
+    assert f"the limit is {TEXTS_BYTES_MAX}" in chain.refusal(GATEWAY, VOTER_CODES, "create", long + "!", third)[1][0]
     assert chain.refusal(GATEWAY, VOTER_CODES, "create", "{}", b"\1\2\3")[0] == "UnknownFunction"
     assert not chain.send(GATEWAY, VOTER_CODES, "create", "other", open_one).succeeded, "it exists"
     assert texts(chain.state(), 1) == '{"lang":"de"}'

@@ -96,7 +96,7 @@ async def test_unchecked_plain_choice_is_never_sent_to_a_secret_election() -> No
     """The gateway accepted a plaintext vote before it knew that the election is secret. The vote must not be sent."""
     election: Any = SimpleNamespace(id=1, secret=object(), key_check=bytes(32))
     state: Any = SimpleNamespace(elections={})
-    keys: Any = SimpleNamespace(random=lambda _: None, fitting=lambda *_: SimpleNamespace(check=b""))
+    keys: Any = SimpleNamespace(random=lambda _: None, matching=lambda *_: SimpleNamespace(check=b""))
     nothing: Any = None
     elections = Elections(nothing, state, keys, Book(), nothing, ElectionsConfig(), 1)
     delivery = make_delivery(Book(), refusal_of=elections.refusal_of)

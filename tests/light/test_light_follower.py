@@ -17,7 +17,7 @@ class OneValidator:
     """A pool of one validator, which serves block 1 with an anchor to the follower."""
 
     reachable = True
-    apart = None
+    inactive_reason = None
 
     def __init__(self) -> None:
         self.world = World()

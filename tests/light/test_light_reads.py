@@ -44,10 +44,10 @@ async def test_credentials_come_from_the_next_validator(
 ) -> None:
     listed = bytes(range(32))
 
-    async def proven(*_: object) -> tuple[int, bytes]:
+    async def read_storage(*_: object) -> tuple[int, bytes]:
         return 1, credentials_hash(bytes(32), listed)
 
-    monkeypatch.setattr(ChainReader, "proven", proven)
+    monkeypatch.setattr(ChainReader, "read_storage", read_storage)
     assert await reader(lie, encode(["bytes"], [listed])).credentials(1) == [listed[::-1]]
     with pytest.raises(NoValidator):
         await reader(lie, lie).credentials(1)

@@ -142,7 +142,7 @@ def test_capacity_is_bounded_and_partly_reserved_for_light_senders() -> None:
     mempool = pool(transactions_max=40, reserved_transactions=4, sender_transactions_max=35, **shares)
     for nonce in range(30):
         mempool.add(make(RICH, nonce), state=accounts)
-    full = "txpool is full: 30 transactions of"
+    full = "txpool is full: 30 transactions (3090 bytes) are waiting"
     assert refusal(mempool, make(RICH, 30), accounts).startswith(full)
     mempool.add(make(RICH, 3, tip=1), state=accounts)  # replaces another one, so it needs no room
     for nonce in range(4):
@@ -170,7 +170,9 @@ def test_bytes_and_each_sender_are_bounded() -> None:
         mempool.add(make(RICH, nonce, **large), state=accounts)
     assert refusal(mempool, make(RICH, 2), accounts).startswith("txpool is full: this sender already has 2 waiting")
     mempool.add(make(POOR, 0, **large), state=accounts)
-    assert refusal(mempool, make(STRANGER), accounts).startswith("txpool is full: 3 transactions of")
+    assert refusal(mempool, make(STRANGER), accounts).startswith(
+        "txpool is full: 3 transactions (3321 bytes) are waiting"
+    )
     mempool.remove(next(iter(mempool)).hash)
     for nonce in (0, 1, 2):
         mempool.add(make(STRANGER, nonce), state=accounts)

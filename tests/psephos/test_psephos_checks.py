@@ -267,7 +267,9 @@ class TestMerkle:
             TreeFile(path)
         assert str(refusal.value).count("is not a tree file") == 1
 
-    def test_duplicates_are_counted_in_one_pass_or_several(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_duplicates_are_counted_in_one_pass_or_several(
+        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
         hashes = [log.leaf_hash((number % 90).to_bytes()) for number in range(100)]
         write_tree(tmp_path / "a.tree", hashes)
         for at_once in (1_000, 7):
@@ -400,7 +402,7 @@ class TestMonitor:
         assert watch.look() == 0
         assert watch.look() == 0
         out = capsys.readouterr().out
-        assert [line.split(" after")[0] for line in out.splitlines()] == [
+        assert [line.split(" as of")[0] for line in out.splitlines()] == [
             "✓ first check: 0 entries",
             "✓ grew from 0 to 3 entries",
             "✓ grew from 3 to 8 entries",

@@ -310,5 +310,5 @@ def test_opening_a_running_node_or_a_wrong_folder_is_refused(chain: Chain, tmp_p
         pass
     another = genesis_document(replace(chain.genesis, timestamp=chain.genesis.timestamp + 1))
     (chain.folder.parent / "genesis.json").write_text(json.dumps(another))
-    with pytest.raises(ClusterError, match="begins with block 0x"), open_stopped_node(chain.folder.parent, None):
+    with pytest.raises(ClusterError, match="has the genesis block 0x"), open_stopped_node(chain.folder.parent, None):
         pass

@@ -13,7 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from node.consensus.guard import replay
 from node.storage.leveldb import LevelDB
-from tests.sim.disk import Operation, Platter, SimDatabase, SimDisk
+from tests.sim.disk import MachineStorage, Operation, SimDatabase, SimDisk
 from tests.sim.faults import draw_plan
 from tests.sim.tasks import Resume
 from tests.sim.world import World
@@ -125,10 +125,10 @@ def test_the_guard_can_be_read_after_a_power_loss_during_any_sync(monkeypatch: p
         record, state = operation[0], disk._guard_state()
         assert state is not None
         for _ in range(10 if record else 0):
-            copy = Platter(disk.platter.database, disk.platter.guard)
+            copy = MachineStorage(disk.storage.database, disk.storage.guard)
             copy.guard = copy.durable_guard + record
             copy.lose_power(random)
-            assert replay(copy.durable_guard, state.domain, state.address)[1] >= disk.platter.synced_bytes
+            assert replay(copy.durable_guard, state.domain, state.address)[1] >= disk.storage.synced_bytes
         begin(disk, operation, resume)
 
     monkeypatch.setattr(SimDisk, "_begin", lose_power_on_copies)

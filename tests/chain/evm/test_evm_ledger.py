@@ -10,7 +10,7 @@ from chain.calls import AccountOverride, CallMessage, CallRefused, call, estimat
 from chain.errors import InvalidBlock, InvalidTransaction
 from chain.evm import terms
 from chain.evm.calls import created_address
-from chain.evm.room import ContractRoom
+from chain.evm.room import EvmBudget
 from chain.evm.terms import EvmSettings
 from chain.evm.transaction import GAS_LIMIT_MAX
 from chain.execution import apply_block, build_block
@@ -125,9 +125,9 @@ def test_a_block_over_the_evm_gas_budget_is_invalid() -> None:
 )
 def test_a_refusal_shows_the_budget_that_is_used_up(left: tuple[int, int, int], words: str) -> None:
     chain = Chain(WITH_CODE)
-    room = ContractRoom(cast(Any, None), {}, 1_000, *left[:2])
+    budget = EvmBudget(cast(Any, None), {}, 1_000, *left[:2])
     with pytest.raises(InvalidTransaction, match=f"gas limit reached: .*{words}"):
-        room.check(chain.state(), chain.sign(RICH, terms.DEPLOYER_PROXY, b"", gas_limit=GAS), left[2])
+        budget.check(chain.state(), chain.sign(RICH, terms.DEPLOYER_PROXY, b"", gas_limit=GAS), left[2])
 
 
 def test_largest_contract_deploys_and_code_over_the_block_budget_waits() -> None:

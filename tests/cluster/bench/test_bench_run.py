@@ -18,7 +18,7 @@ from chain.transaction import decode_transaction
 from cluster.bench import anchors, figures, machine, testbed, transactions, votes
 from cluster.bench.follower import FinalityWatcher, log_reader, transactions_reader
 from cluster.bench.generator import Generator, Requests
-from cluster.bench.wire import ANSWER_BYTES_MAX, RpcCaller, HttpTarget, RpcFailed
+from cluster.bench.wire import ANSWER_BYTES_MAX, HttpTarget, RpcCaller, RpcFailed
 from merkle.keccak import keccak256
 from psephos.cli import main
 
@@ -390,6 +390,6 @@ async def test_an_oversized_answer_counts_as_a_lost_connection() -> None:
         writer.close()
 
     async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
-        caller = Caller(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", timeout_s=5)
+        caller = RpcCaller(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", timeout_s=5)
         with pytest.raises(RpcFailed, match="the connection was closed"):
             await caller.call("m")

@@ -103,7 +103,7 @@ def test_prepared_round_must_be_below_the_round_of_the_round_change(signers: Sig
     block = signers.block(0)
     liar = signers.sign(0, Statement(MessageKind.ROUND_CHANGE, 1, 2, block.hash, 2))
     justification = (liar, *changes(signers, 2, {})[1:])
-    refused(signers.proposal(2, block, justification, signers.prepares(2, block)), signers, "block of round 2")
+    refused(signers.proposal(2, block, justification, signers.prepares(2, block)), signers, "prepared in round 2")
 
 
 def test_a_reproposed_block_keeps_the_miner_of_its_first_round(signers: Signers) -> None:

@@ -150,7 +150,7 @@ class TestLimits:
     async def test_oversized_body_gets_413(self, rpc: Caller) -> None:
         response = await rpc.post(json.dumps(call(params=["x" * 3_000])).encode())
         assert response.status_code == 413
-        assert "at most 2000 bytes" in response.json()["error"]["message"]
+        assert "the limit is 2000 bytes" in response.json()["error"]["message"]
 
     async def test_oversized_response_is_replaced_by_an_error(self, rpc: Caller) -> None:
         assert (await error_of(rpc, call("poa_getContracts")))[0] == -32003
