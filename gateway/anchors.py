@@ -5,9 +5,8 @@ import logging
 import statistics
 import time
 from collections import OrderedDict, deque
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from dataclasses import dataclass
-from itertools import islice
 from typing import Any
 
 from gateway.api.requests import show_batch_id
@@ -25,7 +24,7 @@ from light.reads import ChainRecord
 from light.records import UNSPECIFIED, Anchor, Place
 from light.rpc_client import RpcFailure, ValidatorRefusal
 
-AT_ONCE = 250  # the maximum number of batch ids to look up in one RPC call
+LOOKUPS_MAX = 250  # the maximum number of batch ids to look up in one RPC call
 # After an RPC call with n lookups, pause n - 1 times this long, so that more lookups can join the next call.
 # The pause wastes no time, because the gateway takes longer than this to process each anchor.
 LOOKUP_PAUSE_S = 0.000_15
@@ -39,7 +38,7 @@ class AnchorLookups:
 
     def __init__(self, pool: Pool) -> None:
         self._pool = pool
-        self._waiting: dict[bytes, list[asyncio.Future[bool | None]]] = {}  # batch id → a future for each caller
+        self._waiting: dict[asyncio.Future[set[bytes]], Sequence[bytes]] = {}  # each caller's future and batch ids
         self._task: asyncio.Task[None] | None = None
 
     async def stop(self) -> None:
@@ -47,41 +46,38 @@ class AnchorLookups:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
 
-    async def is_reported(self, batch_id: bytes, within_s: float) -> bool | None:
-        """Whether a validator reports an anchor of this batch, without proof; None if no validator answers in time."""
-        loop = asyncio.get_running_loop()
-        future: asyncio.Future[bool | None] = loop.create_future()
-        self._waiting.setdefault(batch_id, []).append(future)
+    async def find_anchored(self, batch_ids: Sequence[bytes], within_s: float) -> set[bytes]:
+        """Return the batch ids for which a validator reports an anchor. The report is not proven.
+
+        Pass at most LOOKUPS_MAX ids. The result is empty if no validator answers within `within_s` seconds.
+        """
+        future: asyncio.Future[set[bytes]] = asyncio.get_running_loop().create_future()
+        self._waiting[future] = batch_ids
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._ask(), name="anchor lookups")
-        timer = loop.call_later(within_s, _answer, future, None)
         try:
-            return await future
+            return (await asyncio.wait_for(future, within_s)).intersection(batch_ids)
+        except TimeoutError:
+            return set()
         finally:
-            timer.cancel()
-            self._forget(batch_id, future)
-
-    def _forget(self, batch_id: bytes, future: "asyncio.Future[bool | None]") -> None:
-        """Drop a lookup whose caller has stopped waiting, so that lookups do not pile up while validators are slow."""
-        waiting = self._waiting.get(batch_id)
-        if waiting is not None and future in waiting:
-            waiting.remove(future)
-            if not waiting:
-                del self._waiting[batch_id]
+            self._waiting.pop(future, None)  # otherwise lookups would pile up while validators are slow
 
     async def _ask(self) -> None:
         while self._waiting:
-            asked = dict(islice(self._waiting.items(), AT_ONCE))
-            for batch_id in asked:
-                del self._waiting[batch_id]
-            reported = await self._query_validators(list(asked))
-            for futures, is_there in zip(asked.values(), reported, strict=True):
-                for future in futures:
-                    _answer(future, is_there)
+            futures, asked = [], set[bytes]()
+            for future, batch_ids in list(self._waiting.items()):
+                if asked and len(asked) + len(batch_ids) > LOOKUPS_MAX:
+                    break
+                futures.append(future)
+                asked.update(self._waiting.pop(future))
+            anchored = await self._query_validators(list(asked))
+            for future in futures:
+                if not future.done():  # the caller may have stopped waiting
+                    future.set_result(anchored)
             await asyncio.sleep(LOOKUP_PAUSE_S * (len(asked) - 1))
 
-    async def _query_validators(self, batch_ids: list[bytes]) -> list[bool | None]:
-        """Whether each batch has an anchor; None if unknown.
+    async def _query_validators(self, batch_ids: list[bytes]) -> set[bytes]:
+        """Return the batch ids that have an anchor. The result is empty if no validator answers.
 
         This queries the anchor log directly. Calling the contract would be twenty times as much work for a validator.
         """
@@ -94,13 +90,8 @@ class AnchorLookups:
             except (RpcFailure, ValidatorRefusal):
                 continue
             if isinstance(indexes, list) and len(indexes) == len(ids):
-                return [index is not None for index in indexes]
-        return [None] * len(batch_ids)
-
-
-def _answer(future: "asyncio.Future[bool | None]", is_there: bool | None) -> None:
-    if not future.done():  # the caller may have stopped waiting
-        future.set_result(is_there)
+                return {batch_id for batch_id, index in zip(batch_ids, indexes, strict=True) if index is not None}
+        return set()
 
 
 log = logging.getLogger(__name__)
@@ -172,7 +163,7 @@ class Anchorage:
         self._completions: deque[float] = deque(maxlen=IDS_KEPT)
         self._completed: int | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._lookups = AnchorLookups(core.pool)
+        self.lookups = AnchorLookups(core.pool)
         core.delivery.on_end = self._on_outcome
 
     async def start(self) -> None:
@@ -192,16 +183,22 @@ class Anchorage:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._lookups.stop()
+        await self.lookups.stop()
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def is_reported(self, batch_id: bytes, within_s: float) -> bool | None:
-        """Whether a validator reports an anchor of this batch, without proof; None if no validator answers in time."""
-        return await self._lookups.is_reported(batch_id, within_s)
+    def accept_new(self, anchor: Anchor) -> Item | None:
+        """Start to store a new anchor, and return its item without waiting for the disk. Raises Problem 503.
+
+        Returns None, and stores nothing, if this gateway already knows the batch.
+        """
+        if self._core.book.anchor(anchor.batch_id) is not None:
+            return None
+        self.remember(anchor.batch_id)
+        return self._core.add(anchor)
 
     async def submit(self, anchor: Anchor, callback_url: str | None) -> tuple[Item, bool]:
         """Store an anchor durably, unless it is known. Returns its item and whether it is new. Raises Problem."""

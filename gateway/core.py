@@ -257,7 +257,7 @@ class Core:
         other = self.book.ballot_by_record_id(ballot.record_id)
         if other is not None and other.reason is None:
             raise Conflict(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
-        return self._take(ballot)
+        return self.add(ballot)
 
     def store_new_ballot(self, ballot: Ballot) -> Item | None:
         """Start to store a new ballot, and return its item without waiting for the disk. Raises Problem 503.
@@ -266,7 +266,7 @@ class Core:
         """
         if self.book.ballot(ballot.nullifier) is None and self.book.ballot_by_record_id(ballot.record_id) is None:
             self.touched.add(ballot.election)
-            return self._take(ballot)
+            return self.add(ballot)
         return None
 
     async def confirm_conflict(self, found: "Conflict") -> Problem:
@@ -301,9 +301,10 @@ class Core:
 
     async def accept(self, record: Record) -> Item:
         """Store a record, and wait until it is durable. Raises Problem 503 if it cannot be stored."""
-        return await self.durable(self._take(record))
+        return await self.durable(self.add(record))
 
-    def _take(self, record: Record) -> Item:
+    def add(self, record: Record) -> Item:
+        """Like `accept`, but return before the record is durable. Await `durable` before answering the client."""
         settings = self._settings
         if self.book.pending_count >= settings.pending_max or self.book.pending_bytes >= settings.pending_bytes_max:
             raise Problem(503, "journal-full", "Too many records are pending; try again later.")

@@ -110,7 +110,7 @@ class Gateway(Core):
         """Create the codecs and the connection that would otherwise delay the first anchor."""
         nothing = Anchor(bytes(32), bytes(32), 0, "")
         anchor_call(nothing)
-        await self.anchorage.is_reported(nothing.batch_id, WARM_UP_S)
+        await self.anchorage.lookups.find_anchored([nothing.batch_id], WARM_UP_S)
 
     async def stop(self) -> None:
         """Sync accepted records and stop. Those that are not final stay in the journal."""

@@ -1,6 +1,7 @@
 """Routes of anchors: submit, show, list, statistics, and retry."""
 
 import time
+from collections.abc import Sequence
 from typing import Any
 
 from aiohttp import web
@@ -56,34 +57,47 @@ async def take(gateway: Gateway, anchor: Anchor, callback_url: str | None = None
     known = gateway.book.anchor(anchor.batch_id)
     # Ask the chain if the batch is unknown here, or if its last anchor was rejected.
     # In both cases, the chain may already have a different anchor for this batch.
-    unknown = known is None or known.reason is not None
-    if unknown:
-        await gateway.check_gateway()
-    if unknown and (standing := await _find_on_chain(gateway, anchor)) is not None:
+    is_reported = (known is None or known.reason is not None) and bool(await look_up(gateway, [anchor.batch_id]))
+    return await store(gateway, anchor, is_reported, callback_url)
+
+
+async def look_up(gateway: Gateway, batch_ids: Sequence[bytes]) -> set[bytes]:
+    """Return the batch ids for which a validator reports an anchor. Raises Problem 403 if this gateway may not anchor.
+
+    If no validator answers in time, the result is empty. This is safe: the chain refuses a batch's second anchor.
+    """
+    await gateway.check_gateway()
+    return await gateway.anchorage.lookups.find_anchored(batch_ids, LOOK_UP_S)
+
+
+async def store(
+    gateway: Gateway, anchor: Anchor, is_reported: bool, callback_url: str | None = None
+) -> tuple[dict[str, Any], int]:
+    """Do the part of `take` that follows the lookup. `is_reported`: whether `look_up` returned this batch's id."""
+    if is_reported and (existing := await _read_from_chain(gateway, anchor)) is not None:
         if callback_url is not None:
-            await gateway.anchorage.notify_completed(standing, callback_url)
-        return _receipt(anchor, gateway.anchorage.status(standing)), 200
+            await gateway.anchorage.notify_completed(existing, callback_url)
+        return acknowledgement(anchor, gateway.anchorage.status(existing)), 200
     item, is_new = await gateway.anchorage.submit(anchor, callback_url)
-    return _receipt(anchor, "pending" if is_new else gateway.anchorage.status(item)), 202 if is_new else 200
+    return acknowledgement(anchor, "pending" if is_new else gateway.anchorage.status(item)), 202 if is_new else 200
 
 
-async def _find_on_chain(gateway: Gateway, anchor: Anchor) -> ChainRecord | None:
-    """Look up this anchor on the chain. Returns None if it is not there, or if no validator answers in time.
+async def _read_from_chain(gateway: Gateway, anchor: Anchor) -> ChainRecord | None:
+    """Fetch and verify the batch's anchor. Returns None if the chain has none, or if no validator answers.
 
     Raises Problem 409 if the chain has a different anchor for the batch.
     """
     try:
-        is_reported = await gateway.anchorage.is_reported(anchor.batch_id, LOOK_UP_S)
-        # If a validator reports the anchor, fetch and verify its record. LOOK_UP_S does not limit this step.
-        standing = await gateway.chain.anchor(anchor.batch_id) if is_reported else None
+        existing = await gateway.chain.anchor(anchor.batch_id)
     except NoValidator:
-        return None  # skipping the lookup is safe: the chain refuses a second anchor for the same batch
-    if standing is not None and anchor_difference(standing.record, anchor) is not None:
-        raise anchor_exists(standing.record, anchor, standing.place)
-    return standing
+        return None
+    if existing is not None and anchor_difference(existing.record, anchor) is not None:
+        raise anchor_exists(existing.record, anchor, existing.place)
+    return existing
 
 
-def _receipt(anchor: Anchor, status: str) -> dict[str, Any]:
+def acknowledgement(anchor: Anchor, status: str) -> dict[str, Any]:
+    """The body of the answer to a submitted anchor."""
     batch_id = anchor.batch_id
     return {
         "anchor_id": anchor_id(batch_id),

@@ -1,9 +1,10 @@
 """The fast lane for votes and anchors. It gives the same answers as `votes.submit` and `anchors.submit`.
 
 These requests fall back to the regular `submit` handlers: requests from web pages, votes whose ballot is refused or
-already known, and anchors with a callback.
+already known, and anchors that are already known or have a callback.
 """
 
+import asyncio
 import logging
 import time
 from abc import abstractmethod
@@ -16,7 +17,8 @@ from aiohttp.http import RawRequestMessage
 from multidict import CIMultiDictProxy, istr
 from pydantic import ValidationError
 
-from gateway.access import Need
+from gateway.access import CALLER, Need
+from gateway.anchors import LOOKUPS_MAX
 from gateway.api import anchors
 from gateway.api.common import CALLS, GATEWAY, GUARD, answer, api_key_of, problems, waiting_s
 from gateway.api.operations import Handler
@@ -48,6 +50,7 @@ class FastRecords:
         self.gateway: Gateway = app[GATEWAY]
         self.guard: ConnectionGuard = app[GUARD]
         self._hosts, self._calls = app[HOSTS], app[CALLS]
+        self.anchor_groups = AnchorGroups(self.gateway)
 
     def admits(self, headers: CIMultiDictProxy[str], need: Need = "vote") -> bool:
         """Whether a request with these headers may use the fast lane."""
@@ -108,15 +111,83 @@ class PendingRecord(PendingRequest):
 class PendingAnchor(PendingRecord):
     """An anchor that is being looked up and made durable."""
 
-    __slots__ = ("refusal",)
-    refusal: Exception
+    __slots__ = ("anchor", "caller", "handler", "is_reported", "refusal")
+
+    def __init__(
+        self, handler: "FastRecordHandler", message: RawRequestMessage, began_s: float, anchor: Anchor
+    ) -> None:
+        super().__init__(handler, message, began_s)
+        self.handler, self.anchor, self.caller = handler, anchor, CALLER.get()
+        self.is_reported = False  # whether a validator reports an anchor of this batch
+        self.refusal: Exception | None = None
+
+    def refuse(self, refusal: Exception) -> None:
+        """Let aiohttp answer with this error."""
+        self.refusal = refusal
+        self.handler.hand_over(self)
 
     async def rest(self, _: web.Request) -> web.StreamResponse:
-        """Raise the exception in `refusal`. The `problems` middleware turns it into an error response."""
+        """Answer for a batch that already has an anchor, or raise `refusal` for the `problems` middleware."""
+        if self.refusal is None:
+            CALLER.set(self.caller)
+            return answer(*await anchors.store(self.handler.records.gateway, self.anchor, self.is_reported))
         try:
             raise self.refusal
         finally:
-            del self.refusal  # breaks a reference cycle: the exception's traceback refers to `self`
+            self.refusal = None  # breaks the reference cycle: its traceback holds this object
+
+
+class AnchorGroups:
+    """Groups the anchors that arrive during one pass of the event loop. A group shares one task and one lookup."""
+
+    def __init__(self, gateway: Gateway) -> None:
+        self._gateway = gateway
+        self._open: list[PendingAnchor] = []  # the group whose task has not started yet
+
+    def add(self, pending: PendingAnchor) -> None:
+        """Add an anchor to the open group, or to a new group if that one is full."""
+        if 0 < len(self._open) < LOOKUPS_MAX:
+            pending.task = self._open[0].task
+            self._open.append(pending)
+        else:
+            self._open = [pending]
+            pending.task = asyncio.create_task(self._serve(self._open))
+
+    async def _serve(self, group: list[PendingAnchor]) -> None:
+        self._open = []
+        REQUEST_ID.set(group[0].request_id)
+        try:
+            for pending, item in await self._accept_new(group):
+                try:
+                    await self._gateway.durable(item)
+                    pending.handler.send(pending, anchors.acknowledgement(pending.anchor, "pending"), 202)
+                except Exception as refusal:
+                    pending.refuse(refusal)
+        except BaseException:  # the task was cancelled, and nothing else would answer the requests
+            for pending in group:
+                pending.handler.force_close()
+            raise
+
+    async def _accept_new(self, group: list[PendingAnchor]) -> list[tuple[PendingAnchor, Item]]:
+        """Add the new anchors to the journal, and return them with their items. aiohttp answers all other anchors."""
+        try:
+            reported = await anchors.look_up(self._gateway, [pending.anchor.batch_id for pending in group])
+        except Exception as refusal:
+            for pending in group:
+                pending.refuse(refusal)
+            return []
+        accepted = []
+        for pending in group:
+            pending.is_reported = pending.anchor.batch_id in reported
+            CALLER.set(pending.caller)
+            try:
+                if pending.is_reported or (item := self._gateway.anchorage.accept_new(pending.anchor)) is None:
+                    pending.handler.hand_over(pending)
+                else:
+                    accepted.append((pending, item))
+            except Exception as refusal:
+                pending.refuse(refusal)
+        return accepted
 
 
 class PendingVote(PendingRecord):
@@ -185,22 +256,14 @@ class FastRecordHandler(RequestHandler, FastHandler):
     def _begin_anchor(self, message: RawRequestMessage, body: bytes, began_s: float) -> PendingAnchor | None:
         if not self.records.admits(message.headers, "anchor") or (anchor := self.records.read_anchor(body)) is None:
             return None
-        pending = PendingAnchor(self, message, began_s)
-        pending.task = self._loop.create_task(self._serve(pending, anchor))
+        if self.records.gateway.book.anchor(anchor.batch_id) is not None:
+            return None  # a repeated anchor usually needs no lookup
+        pending = PendingAnchor(self, message, began_s, anchor)
+        self.records.anchor_groups.add(pending)
         return pending
 
-    async def _serve(self, pending: PendingAnchor, anchor: Anchor) -> None:
-        REQUEST_ID.set(pending.request_id)
-        try:
-            self._answer(pending, *await anchors.take(self.records.gateway, anchor))
-        except Exception as refusal:
-            pending.refusal = refusal
-            self.hand_over(pending)
-        except BaseException:  # the task was cancelled: close the connection, or the client would wait forever
-            self.force_close()
-            raise
-
-    def _answer(self, pending: PendingRecord, document: dict[str, Any], status: int) -> None:
+    def send(self, pending: PendingRecord, document: dict[str, Any], status: int) -> None:
+        """Answer a request with a JSON document."""
         self.answer(pending, status, orjson.dumps(document), f"{REQUEST_ID_HEADER}: {pending.request_id}\r\n")
         self.records.note(pending)
 
@@ -208,7 +271,7 @@ class FastRecordHandler(RequestHandler, FastHandler):
         """Answer a vote, or hand it over to aiohttp if its ballot was refused or is not durable yet."""
         item, body, transaction_id = vote.found
         if item.reason is None and item.durable:
-            self._answer(vote, *vote_answer(self.records.gateway, item, body.election_id, transaction_id))
+            self.send(vote, *vote_answer(self.records.gateway, item, body.election_id, transaction_id))
         else:
             self.hand_over(vote)
 

@@ -66,19 +66,19 @@ async def test_concurrent_lookups_are_batched_and_each_gets_its_answer() -> None
     batches = [number.to_bytes(32, "big") for number in range(600)]
     pool = FakePool(set(batches[::3]))
     lookups = lookups_of(pool)
-    told = await asyncio.gather(*(lookups.is_reported(batch, PATIENCE_S) for batch in [*batches, batches[0]]))
-    assert told == [number % 3 == 0 for number in range(600)] + [True]
-    assert len(pool.asked) <= 3
-    assert sum(pool.asked) == 600, "nothing is asked twice"
+    groups = [batches[:1], *(batches[first : first + 6] for first in range(0, 600, 6))]
+    found = await asyncio.gather(*(lookups.find_anchored(group, PATIENCE_S) for group in groups))
+    assert found == [set(group[::3]) for group in groups]
+    assert pool.asked == [246, 246, 108], "each call is as full as LOOKUPS_MAX allows, and nothing is asked twice"
 
 
-async def test_lookup_tries_the_next_validator_and_returns_none_if_all_fail() -> None:
+async def test_lookup_tries_the_next_validator_and_finds_nothing_if_all_fail() -> None:
     batch = b"\x01" * 32
     faults = RpcFailure("no answer"), ValidatorRefusal(-32601, "the method does not exist"), True
     pool = FakePool({batch}, faults=(*faults, False))
-    assert await lookups_of(pool).is_reported(batch, PATIENCE_S) is True
+    assert await lookups_of(pool).find_anchored([batch], PATIENCE_S) == {batch}
     assert pool.asked == [1, 1, 1, 1]
-    assert await lookups_of(FakePool({batch}, faults)).is_reported(batch, PATIENCE_S) is None
+    assert await lookups_of(FakePool({batch}, faults)).find_anchored([batch], PATIENCE_S) == set()
 
 
 async def test_abandoned_lookup_does_not_affect_other_waiters() -> None:
@@ -86,12 +86,12 @@ async def test_abandoned_lookup_does_not_affect_other_waiters() -> None:
     pool = FakePool({batch})
     pool.hold.clear()
     lookups = lookups_of(pool)
-    cancelled = asyncio.create_task(lookups.is_reported(batch, PATIENCE_S))
-    patient = asyncio.create_task(lookups.is_reported(batch, PATIENCE_S))
-    assert await lookups.is_reported(batch, 0.01) is None, "nobody has said in time"
+    cancelled = asyncio.create_task(lookups.find_anchored([batch], PATIENCE_S))
+    patient = asyncio.create_task(lookups.find_anchored([batch], PATIENCE_S))
+    assert await lookups.find_anchored([batch], 0.01) == set(), "no validator has answered in time"
     cancelled.cancel()
     pool.hold.set()
-    assert await patient is True
+    assert await patient == {batch}
     await lookups.stop()
 
 
@@ -100,15 +100,15 @@ async def test_lookup_abandoned_before_it_is_sent_is_dropped() -> None:
     pool.hold.clear()
     lookups = lookups_of(pool)
     batches = [number.to_bytes(32, "big") for number in range(5)]
-    first = asyncio.create_task(lookups.is_reported(batches[0], PATIENCE_S))
-    await until(lambda: pool.asked == [1], "the first one is being asked", PATIENCE_S)
-    gone = asyncio.create_task(lookups.is_reported(batches[1], PATIENCE_S))
-    assert await asyncio.gather(*(lookups.is_reported(batch, 0.01) for batch in batches[1:])) == [None] * 4
+    first = asyncio.create_task(lookups.find_anchored(batches[:1], PATIENCE_S))
+    await until(lambda: pool.asked == [1], "the first lookup is sent", PATIENCE_S)
+    gone = asyncio.create_task(lookups.find_anchored(batches[1:2], PATIENCE_S))
+    assert await asyncio.gather(*(lookups.find_anchored([batch], 0.01) for batch in batches[1:])) == [set()] * 4
     gone.cancel()
     await asyncio.gather(gone, return_exceptions=True)
     assert not lookups._waiting
     pool.hold.set()
-    assert await first is False
+    assert await first == set()
     assert pool.asked == [1]
     await lookups.stop()
 

@@ -1,19 +1,23 @@
 """Votes and anchors in the usual form bypass the router, but get the same answers as from the router."""
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
+from itertools import zip_longest
 from typing import Any
 
 import httpx
 import orjson
 import pytest
 
+from gateway.api import fast_records
 from gateway.api.common import CALLS
-from gateway.api.fast_records import ANCHOR, SUBMIT, FastRecordHandler
+from gateway.api.fast_records import ANCHOR, SUBMIT, AnchorGroups, FastRecordHandler, PendingAnchor
+from gateway.api.requests import parse_batch_id
 from gateway.config import ApiKeyConfig, LimitsConfig, RatesConfig
 from gateway.elections import registry
 from gateway.server import HttpServer, make_app
-from tests.support.gateway_network import Network, key_for, openapi_checker, until
+from tests.support.gateway_network import Caller, Network, key_for, openapi_checker, until
 from tests.support.raw_requests import JSON, ROUTED, open_connection, post, read_answer, request
 from tests.support.records import FragileDisk
 
@@ -181,22 +185,81 @@ async def test_internal_error_closes_only_its_own_connection(
         assert (await api.vote("w")).status_code == 200
 
 
-async def test_anchors_get_the_same_answer_from_fast_lane_and_router(
-    network: Network, monkeypatch: pytest.MonkeyPatch
+@pytest.fixture
+def anchor_groups(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
+    """The groups of anchors that took the fast lane. Each anchor is shown as the first byte of its root, in hex."""
+    groups: list[list[str]] = []
+    serve = AnchorGroups._serve
+
+    async def noted(self: AnchorGroups, group: list[PendingAnchor]) -> None:
+        groups.append([pending.anchor.merkle_root.hex()[:2] for pending in group])
+        await serve(self, group)
+
+    monkeypatch.setattr(AnchorGroups, "_serve", noted)
+    return groups
+
+
+def fields(root: str, batch: int = 1, **more: Any) -> dict[str, Any]:
+    return {"batch_id": f"00000000-0000-4000-8000-{batch:012}", "merkle_root": root * 32, "product_count": 3} | more
+
+
+async def post_together(api: Caller, bodies: list[dict[str, Any]], keys: Sequence[str] = ()) -> list[tuple[int, str]]:
+    """Post anchors so that they arrive in one pass of the event loop. Returns each HTTP status, and status or code."""
+    connections = [await open_connection(api) for _ in bodies]
+    for reader, writer in connections:  # a first request shows that the gateway has accepted the connection
+        writer.write(post(ANCHOR, b"{}"))
+        await read_answer(reader)
+    for (_, writer), body, key in zip_longest(connections, bodies, keys):
+        writer.write(post(ANCHOR, orjson.dumps(body), f"X-API-Key: {key}\r\n" if key else ""))
+    answers = [await read_answer(reader) for reader, _ in connections]
+    for _, writer in connections:
+        writer.close()
+    return [(int(status.split()[1]), document.get("code") or document["status"]) for status, _, document in answers]
+
+
+async def test_each_anchor_of_a_group_gets_its_own_answer(network: Network, anchor_groups: list[list[str]]) -> None:
+    async with network.gateway("earlier") as (gateway, api):
+        await post_together(api, [fields("aa", 1), fields("aa", 2)])
+        await until(lambda: gateway.book.pending_count == 0, "both anchors are final")
+    async with network.gateway("later") as (gateway, api):
+        on_chain, new = [fields("aa", 1), fields("bb", 2)], [fields("cc", 3), fields("dd", 4), fields("ee", 5)]
+        answers = await post_together(api, [*on_chain, *new, fields("cc", 3), fields("ff", 4)])
+        assert sorted(anchor_groups[-1]) == ["aa", "bb", "cc", "cc", "dd", "ee", "ff"]
+        assert answers[:2] == [(200, "completed"), (409, "anchor-exists")]
+        statuses = [status for status, _ in answers]
+        assert ({statuses[2], statuses[5]}, {statuses[3], statuses[6]}, statuses[4]) == ({200, 202}, {202, 409}, 202)
+        await until(lambda: gateway.book.pending_count == 0, "the new anchors are final")
+        assert await gateway.chain.anchor_count() == 5
+
+
+async def test_group_of_anchors_is_refused_if_it_cannot_be_stored_durably(
+    network: Network, anchor_groups: list[list[str]]
 ) -> None:
-    taken: list[str] = []
-    serve = FastRecordHandler._serve
+    disk = FragileDisk()
+    async with network.gateway(disk=disk) as (gateway, api):
+        disk.refuse = lambda operation, count, path: operation in ("sync", "create")
+        assert await post_together(api, [fields("aa", batch) for batch in range(3)]) == [(503, "not-durable")] * 3
+        assert (anchor_groups, gateway.book.pending_count) == ([["aa"] * 3], 0)
+        disk.refuse = lambda operation, count, path: False
 
-    async def noted(self: FastRecordHandler, pending: Any, anchor: Any) -> None:
-        taken.append(anchor.merkle_root.hex()[:2])
-        await serve(self, pending, anchor)
 
-    monkeypatch.setattr(FastRecordHandler, "_serve", noted)
+async def test_groups_are_limited_and_each_anchor_counts_for_its_own_caller(
+    network: Network, anchor_groups: list[list[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fast_records, "LOOKUPS_MAX", 2)
+    secrets, entries = zip(*(key_for("anchor") for _ in range(3)), strict=True)
+    keys = tuple(ApiKeyConfig(**entry | {"name": f"caller-{number}"}) for number, entry in enumerate(entries))
+    async with network.gateway(api_keys=keys) as (gateway, api):
+        bodies = [fields("aa", batch) for batch in range(3)]
+        assert await post_together(api, bodies, secrets) == [(202, "pending")] * 3
+        assert list(map(len, anchor_groups)) == [2, 1]
+        items = [gateway.book.anchor(parse_batch_id(body["batch_id"])) for body in bodies]
+        assert [item and item.caller for item in items] == ["caller-0", "caller-1", "caller-2"]
 
-    def fields(root: str, batch: int = 1, **more: Any) -> dict[str, Any]:
-        batch_id = f"00000000-0000-4000-8000-{batch:012}"
-        return {"batch_id": batch_id, "merkle_root": root * 32, "product_count": 3} | more
 
+async def test_anchors_get_the_same_answer_from_fast_lane_and_router(
+    network: Network, anchor_groups: list[list[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with network.gateway() as (gateway, api):
         reader, writer = await open_connection(api)
 
@@ -211,8 +274,8 @@ async def test_anchors_get_the_same_answer_from_fast_lane_and_router(
         await until(lambda: gateway.book.pending_count == 0, "it is final")
         for body in (fields("aa"), fields("bb"), fields("cc", product_count=-1), fields("dd", 2, callback_url="x")):
             assert await told(ANCHOR, body) == await told(ANCHOR.replace("a", "%61"), body)
-        assert taken == ["aa", "aa", "bb"]
-        monkeypatch.setattr("gateway.api.anchors._receipt", lambda *_: 1 // 0)
+        assert anchor_groups == [["aa"]], "known, invalid and unusual anchors go through the router"
+        monkeypatch.setattr("gateway.api.anchors.acknowledgement", lambda *_: 1 // 0)
         assert (await told(ANCHOR, fields("ee", 3)))[1]["code"] == "internal-error"
         writer.close()
 

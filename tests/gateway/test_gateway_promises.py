@@ -83,7 +83,7 @@ async def test_root_that_was_not_stored_causes_no_conflict(network: Network, mon
         first = asyncio.create_task(api.post("/v1/anchor", body))
         await until(lambda: gateway.book.pending_count == 1, "the first is on its way to the disk")
         other = asyncio.create_task(api.post("/v1/anchor", body | {"merkle_root": "cd" * 32}))
-        await until(lambda: len(came) == 2, "the other has come")
+        await until(lambda: any(one.merkle_root[0] == 0xCD for one in came), "the other has come")
         disk.released.set()
         answers = await asyncio.gather(first, other)
         assert [(one.status_code, one.json()["code"]) for one in answers] == [(503, "not-durable")] * 2
