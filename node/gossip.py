@@ -1,6 +1,6 @@
 """Plans the gossip of transactions: when to announce them to peers, and which ones to request."""
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Protocol
 
@@ -13,6 +13,9 @@ from node.p2p.kinds import FrameKind
 GOSSIP_AFTER_S = 0.02
 # Delay before a gateway's transactions are announced. By then, most have reached every validator, and many are final.
 ANNOUNCE_AFTER_S = 0.05
+# The most hashes in one such announcement. Only a busy gateway exceeds this. Its oldest transactions are enough to keep
+# a peer's blocks coming, and its newest ones are usually on their way to that peer already.
+ANNOUNCE_MAX = 32
 OFFER_EVERY_MS = 500
 # Maximum number of hashes in one offer. With 20 nodes and full mempools, each node receives 1.3 MB of offers a second.
 OFFER_MAX = 1_024
@@ -44,7 +47,7 @@ class Gossip:
         self._mempool = mempool
         self._is_gateway = is_gateway
         self._to_send: list[Transaction] = []
-        self._to_announce: list[bytes] = []
+        self._to_announce: deque[bytes] = deque()
 
     def put(self, transactions: Iterable[Transaction]) -> tuple[bool, bool]:
         """Queue transactions, and return two flags that tell the caller which timers to start.
@@ -66,9 +69,20 @@ class Gossip:
         return payloads.pack_gossip([each for each in transactions if self._mempool.should_announce(each.hash)])
 
     def announce(self) -> Messages:
-        """The messages that announce gateways' transactions to peers now."""
-        hashes, self._to_announce = self._to_announce, []
-        return announcement([digest for digest in hashes if self._mempool.should_announce(digest)])
+        """The messages that announce the gateways' oldest pending transactions to peers now.
+
+        If `has_unannounced` is true afterwards, call this again after ANNOUNCE_AFTER_S.
+        """
+        hashes: list[bytes] = []
+        while self._to_announce and len(hashes) < ANNOUNCE_MAX:
+            if self._mempool.should_announce(digest := self._to_announce.popleft()):
+                hashes.append(digest)
+        return announcement(hashes)
+
+    @property
+    def has_unannounced(self) -> bool:
+        """Whether any transactions are queued for `announce`."""
+        return bool(self._to_announce)
 
 
 class Offers:

@@ -397,7 +397,12 @@ class Service:
         if is_to_send:
             loop.call_later(GOSSIP_AFTER_S, lambda: self._broadcast(self._gossip.send()))
         if is_to_announce:
-            loop.call_later(ANNOUNCE_AFTER_S, lambda: self._broadcast(self._gossip.announce()))
+            loop.call_later(ANNOUNCE_AFTER_S, self._announce)
+
+    def _announce(self) -> None:
+        self._broadcast(self._gossip.announce())
+        if self._gossip.has_unannounced:
+            asyncio.get_running_loop().call_later(ANNOUNCE_AFTER_S, self._announce)
 
     def _broadcast(self, messages: Messages) -> None:
         for kind, payload in messages:

@@ -5,6 +5,7 @@ import itertools
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from node.gossip import (
+    ANNOUNCE_MAX,
     ASK_AGAIN_MS,
     ASKED_MAX,
     OFFER_EVERY_MS,
@@ -52,6 +53,20 @@ def test_gateway_transactions_are_announced_later_and_only_if_still_pending() ->
     assert list(gossip.announce()) == []
     mempool.early.add(theirs[2].hash)
     assert list(gossip.send()) == []
+
+
+def test_backlog_of_a_gateway_is_announced_in_portions_oldest_first() -> None:
+    mempool = Pool()
+    gossip = Gossip(mempool, is_gateway=GATEWAY.address.__eq__)
+    transactions = [make(GATEWAY, nonce) for nonce in range(2 * ANNOUNCE_MAX + 8)]
+    pending = [transaction.hash for transaction in transactions[5:]]  # the first five are final already
+    mempool.update(pending)
+    assert gossip.put(transactions) == (False, True)
+    portions = []
+    while gossip.has_unannounced:
+        [(_, payload)] = gossip.announce()
+        portions.append(unpack_hashes(payload))
+    assert portions == [pending[:ANNOUNCE_MAX], pending[ANNOUNCE_MAX:-3], pending[-3:]]
 
 
 def test_long_announcement_is_split_into_messages_within_the_limit() -> None:

@@ -437,7 +437,12 @@ class Process:
         if is_to_send:
             self._world.scheduler.after(int(GOSSIP_AFTER_S * 1e6), lambda: self._tell_peers(self._gossip.send()))
         if is_to_announce:
-            self._world.scheduler.after(int(ANNOUNCE_AFTER_S * 1e6), lambda: self._tell_peers(self._gossip.announce()))
+            self._world.scheduler.after(int(ANNOUNCE_AFTER_S * 1e6), self._announce)
+
+    def _announce(self) -> None:
+        self._tell_peers(self._gossip.announce())
+        if self._gossip.has_unannounced:
+            self._world.scheduler.after(int(ANNOUNCE_AFTER_S * 1e6), self._announce)
 
     def _tell_peers(self, messages: Messages) -> None:
         if self.is_running:
