@@ -128,11 +128,11 @@ class BadCursor(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """An anchor in a listing. `standing` is its record on the chain, and `item` is its entry in this gateway."""
+    """An anchor in a listing. `on_chain` is its record on the chain, and `item` is its entry in this gateway."""
 
     anchor: Anchor
     item: Item | None
-    standing: ChainRecord | None
+    on_chain: ChainRecord | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,11 +217,11 @@ class Anchorage:
             self._on_outcome(item)  # the outcome is known already
         return item, is_new
 
-    async def notify_completed(self, standing: ChainRecord, callback_url: str) -> None:
+    async def notify_completed(self, on_chain: ChainRecord, callback_url: str) -> None:
         """Send the callback for an anchor that was already final when the request arrived."""
-        if isinstance(standing.record, Anchor):
-            await self._callbacks.register(standing.record.batch_id, callback_url)
-            await self._notify(standing.record, "completed", standing, None)
+        if isinstance(on_chain.record, Anchor):
+            await self._callbacks.register(on_chain.record.batch_id, callback_url)
+            await self._notify(on_chain.record, "completed", on_chain, None)
 
     def on_published(self) -> None:
         """Send callbacks for newly published anchors. Does nothing unless the setting `completed` is "published"."""
@@ -238,10 +238,10 @@ class Anchorage:
         status = "completed" if isinstance(known, ChainRecord) else status_of(known)
         return "processing" if status == "completed" and self._public_fields(known.place) == _UNPUBLISHED else status
 
-    def view(self, anchor: Anchor, item: Item | None, standing: ChainRecord | None) -> dict[str, Any]:
+    def view(self, anchor: Anchor, item: Item | None, on_chain: ChainRecord | None) -> dict[str, Any]:
         """Format an anchor for the API, including its publication."""
-        shown = view(self._core.domain.chain_id, anchor, item, standing)
-        return shown if standing is None else shown | self._public_fields(standing.place)
+        shown = view(self._core.domain.chain_id, anchor, item, on_chain)
+        return shown if on_chain is None else shown | self._public_fields(on_chain.place)
 
     def _public_fields(self, place: Place | None) -> dict[str, Any]:
         """Return the fields that describe an anchor's publication, or {} if anchors count as completed once final."""
@@ -310,12 +310,12 @@ class Anchorage:
         denials = 0
         while denials < DENIALS_MAX:
             try:
-                standing = await self._core.chain.anchor(batch_id, by_quorum=True)
-                denials += standing is None
+                on_chain = await self._core.chain.anchor(batch_id, by_quorum=True)
+                denials += on_chain is None
             except NoValidator:
-                standing = None
-            if standing is not None and isinstance(standing.record, Anchor):
-                await self._notify(standing.record, "completed", standing, None)
+                on_chain = None
+            if on_chain is not None and isinstance(on_chain.record, Anchor):
+                await self._notify(on_chain.record, "completed", on_chain, None)
                 return
             await asyncio.sleep(ASK_AGAIN_S)
         # Neither the journal nor the chain has the anchor, so it was never acknowledged.
@@ -359,10 +359,10 @@ class Anchorage:
         top = top if index_below is None else min(index_below, top)
         first = max(top - room, 0)
         found = await self._core.chain.anchors(first, top - first) if top > first else []
-        for standing in reversed(found):
-            if isinstance(standing.record, Anchor):
-                item = self._core.book.anchor(standing.record.batch_id)
-                entries.append(Entry(standing.record, item, standing))
+        for on_chain in reversed(found):
+            if isinstance(on_chain.record, Anchor):
+                item = self._core.book.anchor(on_chain.record.batch_id)
+                entries.append(Entry(on_chain.record, item, on_chain))
         return entries, f"c.{first}" if first > 0 else None
 
     async def stats(self) -> Stats:
@@ -407,28 +407,28 @@ def _read_cursor(cursor: str | None) -> tuple[str, tuple[int, bytes] | None, int
     raise BadCursor(f"cursor {cursor[:64]!r} is not the `next_cursor` of any page")
 
 
-def view(chain_id: int, anchor: Anchor, item: Item | None, standing: ChainRecord | None) -> dict[str, Any]:
+def view(chain_id: int, anchor: Anchor, item: Item | None, on_chain: ChainRecord | None) -> dict[str, Any]:
     """Format an anchor for the API.
 
     `item` is None if the anchor is not in this gateway's memory. In that case, `retry_count` is null, and every time
     field shows the block's timestamp.
     """
     batch_id = anchor.batch_id
-    final = format_time(standing.timestamp) if standing is not None else None
+    final = format_time(on_chain.timestamp) if on_chain is not None else None
     # Show the later time: a block's time has only whole seconds, so it can seem earlier than the anchor's arrival.
-    updated_s = max(0 if item is None else item.updated_at_ms / 1000, 0 if standing is None else standing.timestamp)
-    failed = item is not None and standing is None
+    updated_s = max(0 if item is None else item.updated_at_ms / 1000, 0 if on_chain is None else on_chain.timestamp)
+    failed = item is not None and on_chain is None
     return {
         "anchor_id": anchor_id(batch_id),
         "id": anchor_id(batch_id),
         "batch_id": show_batch_id(batch_id),
         "merkle_root": anchor.merkle_root.hex(),
         "product_count": anchor.leaf_count,
-        "status": "completed" if standing is not None or item is None else status_of(item),
-        "transaction_id": "0x" + standing.place.transaction_hash.hex() if standing is not None else None,
-        "block_number": standing.place.block_number if standing is not None else None,
-        "gas_used": standing.gas_used if standing is not None else None,
-        "gas_price_gwei": standing.gas_price / 10**9 if standing is not None else None,
+        "status": "completed" if on_chain is not None or item is None else status_of(item),
+        "transaction_id": "0x" + on_chain.place.transaction_hash.hex() if on_chain is not None else None,
+        "block_number": on_chain.place.block_number if on_chain is not None else None,
+        "gas_used": on_chain.gas_used if on_chain is not None else None,
+        "gas_price_gwei": on_chain.gas_price / 10**9 if on_chain is not None else None,
         "network": f"psephos-{chain_id}",
         "error": (item.reason or item.failed) if failed and item is not None else None,
         "retry_count": None if item is None else item.attempts,

@@ -126,10 +126,10 @@ async def show(request: web.Request) -> web.Response:
     item = gateway.book.anchor(batch_id)
     if item is not None and item.durable and item.place is None and isinstance(item.record, Anchor):
         return answer(gateway.anchorage.view(item.record, item, None))
-    standing = await gateway.chain.anchor(batch_id, by_quorum=True)
-    if standing is None or not isinstance(standing.record, Anchor):
+    on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
+    if on_chain is None or not isinstance(on_chain.record, Anchor):
         raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
-    return answer(gateway.anchorage.view(standing.record, item, standing))
+    return answer(gateway.anchorage.view(on_chain.record, item, on_chain))
 
 
 @operation(
@@ -169,7 +169,7 @@ async def listing(request: web.Request) -> web.Response:
         entries, cursor = await gateway.anchorage.page(status, request.query.get("cursor"), limit)
     except BadCursor as error:
         raise Problem(422, "not-valid", f"{error}.") from None
-    shown = [gateway.anchorage.view(entry.anchor, entry.item, entry.standing) for entry in entries]
+    shown = [gateway.anchorage.view(entry.anchor, entry.item, entry.on_chain) for entry in entries]
     return answer({"anchors": shown, "next_cursor": cursor})
 
 
