@@ -150,7 +150,7 @@ class Stats:
     completed_per_minute: float
 
 
-class Anchorage:
+class AnchorService:
     """Manages anchors: submission, status, statistics and callbacks. `gateway.delivery` sends them to the chain."""
 
     def __init__(self, core: Core, config: AnchorsConfig, callbacks: Callbacks, publications: Publications) -> None:

@@ -10,7 +10,7 @@ from chain.genesis import Genesis, domain_of
 from chain.override import OverrideError
 from chain.signing import SigningKey
 from gateway.access import Gatekeeper
-from gateway.anchors import Anchorage
+from gateway.anchors import AnchorService
 from gateway.callbacks import Callbacks
 from gateway.config import GatewayConfig, load_overrides
 from gateway.core import LEVELS, Core, CoreSettings, conflict
@@ -81,7 +81,7 @@ class Gateway(Core):
         )  # for callbacks; no connection limit, so that one slow server does not delay callbacks to others
         self.callbacks = Callbacks(config.callbacks, self._http)
         self.publications = Publications(config.publications, domain)
-        self.anchorage = Anchorage(self, config.anchors, self.callbacks, self.publications)
+        self.anchors = AnchorService(self, config.anchors, self.callbacks, self.publications)
         self.auditor = Auditor(self.pool, self.follower, self.domain)
         self.gatekeeper = Gatekeeper(config.api_keys, config.rates)
         self.long_work = Budget(LONG_WORK_SHARE)
@@ -102,7 +102,7 @@ class Gateway(Core):
         await self._durability.start()
         await self.begin(waiting)
         await self.callbacks.start()
-        await self.anchorage.start()
+        await self.anchors.start()
         await self._warm_up()
         self._saver = asyncio.create_task(self._maintain_periodically(), name="state")
 
@@ -110,7 +110,7 @@ class Gateway(Core):
         """Create the codecs and the connection that would otherwise delay the first anchor."""
         nothing = Anchor(bytes(32), bytes(32), 0, "")
         anchor_call(nothing)
-        await self.anchorage.lookups.find_anchored([nothing.batch_id], WARM_UP_S)
+        await self.anchors.lookups.find_anchored([nothing.batch_id], WARM_UP_S)
 
     async def stop(self) -> None:
         """Sync accepted records and stop. Those that are not final stay in the journal."""
@@ -118,7 +118,7 @@ class Gateway(Core):
             self._saver.cancel()
             await asyncio.gather(self._saver, return_exceptions=True)
         await self.auditor.stop()
-        await self.anchorage.stop()
+        await self.anchors.stop()
         await self.callbacks.stop()
         await self.end()
         await self._durability.stop()

@@ -67,7 +67,7 @@ async def look_up(gateway: Gateway, batch_ids: Sequence[bytes]) -> set[bytes]:
     If no validator answers in time, the result is empty. This is safe: the chain refuses a batch's second anchor.
     """
     await gateway.check_gateway()
-    return await gateway.anchorage.lookups.find_anchored(batch_ids, LOOK_UP_S)
+    return await gateway.anchors.lookups.find_anchored(batch_ids, LOOK_UP_S)
 
 
 async def store(
@@ -76,10 +76,10 @@ async def store(
     """Do the part of `take` that follows the lookup. `is_reported`: whether `look_up` returned this batch's id."""
     if is_reported and (existing := await _read_from_chain(gateway, anchor)) is not None:
         if callback_url is not None:
-            await gateway.anchorage.notify_completed(existing, callback_url)
-        return acknowledgement(anchor, gateway.anchorage.status(existing)), 200
-    item, is_new = await gateway.anchorage.submit(anchor, callback_url)
-    return acknowledgement(anchor, "pending" if is_new else gateway.anchorage.status(item)), 202 if is_new else 200
+            await gateway.anchors.notify_completed(existing, callback_url)
+        return acknowledgement(anchor, gateway.anchors.status(existing)), 200
+    item, is_new = await gateway.anchors.submit(anchor, callback_url)
+    return acknowledgement(anchor, "pending" if is_new else gateway.anchors.status(item)), 202 if is_new else 200
 
 
 async def _read_from_chain(gateway: Gateway, anchor: Anchor) -> ChainRecord | None:
@@ -122,14 +122,14 @@ def batch_in(request: web.Request, name: str) -> bytes:
 async def show(request: web.Request) -> web.Response:
     """Show an anchor by its batch id. The anchor id also works if this gateway has seen the anchor recently."""
     gateway = request.app[GATEWAY]
-    batch_id = gateway.anchorage.batch_id(batch_in(request, "batch_id"))
+    batch_id = gateway.anchors.batch_id(batch_in(request, "batch_id"))
     item = gateway.book.anchor(batch_id)
     if item is not None and item.durable and item.place is None and isinstance(item.record, Anchor):
-        return answer(gateway.anchorage.view(item.record, item, None))
+        return answer(gateway.anchors.view(item.record, item, None))
     on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
     if on_chain is None or not isinstance(on_chain.record, Anchor):
         raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
-    return answer(gateway.anchorage.view(on_chain.record, item, on_chain))
+    return answer(gateway.anchors.view(on_chain.record, item, on_chain))
 
 
 @operation(
@@ -138,7 +138,7 @@ async def show(request: web.Request) -> web.Response:
 async def retry(request: web.Request) -> web.Response:
     """Retry a failed anchor now; 400 if it has not failed."""
     gateway = request.app[GATEWAY]
-    batch_id = gateway.anchorage.batch_id(batch_in(request, "anchor_id"))
+    batch_id = gateway.anchors.batch_id(batch_in(request, "anchor_id"))
     item = gateway.book.anchor(batch_id)
     if item is None or not item.durable:
         if await gateway.chain.anchor(batch_id, by_quorum=True) is not None:
@@ -166,17 +166,17 @@ async def listing(request: web.Request) -> web.Response:
         raise not_valid("status", status, f"one of {', '.join(STATUSES)}")
     limit = number_of(request, _LIMIT, 20)
     try:
-        entries, cursor = await gateway.anchorage.page(status, request.query.get("cursor"), limit)
+        entries, cursor = await gateway.anchors.page(status, request.query.get("cursor"), limit)
     except BadCursor as error:
         raise Problem(422, "not-valid", f"{error}.") from None
-    shown = [gateway.anchorage.view(entry.anchor, entry.item, entry.on_chain) for entry in entries]
+    shown = [gateway.anchors.view(entry.anchor, entry.item, entry.on_chain) for entry in entries]
     return answer({"anchors": shown, "next_cursor": cursor})
 
 
 @operation("GET /v1/anchors/stats", "read", "anchors", answers.AnchorStats)
 async def stats(request: web.Request) -> web.Response:
     """Get anchor statistics: the count for each status, the time to finality, and the throughput."""
-    found = await request.app[GATEWAY].anchorage.stats()
+    found = await request.app[GATEWAY].anchors.stats()
     waiting = found.pending + found.processing + found.failed
     return answer(
         {

@@ -181,7 +181,7 @@ class AnchorGroups:
             pending.is_reported = pending.anchor.batch_id in reported
             CALLER.set(pending.caller)
             try:
-                if pending.is_reported or (item := self._gateway.anchorage.accept_new(pending.anchor)) is None:
+                if pending.is_reported or (item := self._gateway.anchors.accept_new(pending.anchor)) is None:
                     pending.handler.hand_over(pending)
                 else:
                     accepted.append((pending, item))

@@ -82,7 +82,7 @@ async def submit(request: web.Request) -> web.Response:
     except OSError as error:
         raise Problem(503, "not-durable", f"The publication could not be stored: {error.strerror}.") from None
     if is_new:
-        gateway.anchorage.on_published()
+        gateway.anchors.on_published()
     return answer({"status": "kept" if is_new else "known"}, 201 if is_new else 200)
 
 

@@ -110,7 +110,7 @@ def _audit(audit: Audit) -> dict[str, Any]:
 async def verify_anchor(request: web.Request) -> web.Response:
     """Verify an anchor: its Merkle root on the chain, its block's certificate, and its inclusion proof."""
     gateway = request.app[GATEWAY]
-    batch_id = gateway.anchorage.batch_id(batch_in(request, "batch_id"))
+    batch_id = gateway.anchors.batch_id(batch_in(request, "batch_id"))
     item = gateway.book.anchor(batch_id)
     recorded = item.record if item is not None and isinstance(item.record, Anchor) else None
     wanted = hash_in(request, "merkle_root")
@@ -119,7 +119,7 @@ async def verify_anchor(request: web.Request) -> web.Response:
     on_chain = None if waits else await gateway.chain.anchor(batch_id, by_quorum=True)
     if on_chain is None or not isinstance(on_chain.record, Anchor):
         if item is not None and item.durable and recorded is not None:
-            shown = gateway.anchorage.view(recorded, item, None)
+            shown = gateway.anchors.view(recorded, item, None)
             return answer(shown | _verdict(None, f"The anchor is {shown['status']}: it is in no final block."))
         raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
     logs = Logs(gateway.pool, gateway.follower, gateway.chain, gateway.domain)
@@ -138,7 +138,7 @@ async def verify_anchor(request: web.Request) -> web.Response:
     }
     verdict["valid"] = reason is None
     verdict["checks"] |= {"certificate": True, "proof": True}
-    return answer(gateway.anchorage.view(on_chain.record, item, on_chain) | verdict)
+    return answer(gateway.anchors.view(on_chain.record, item, on_chain) | verdict)
 
 
 def _verdict(root_fits: bool | None, reason: str | None) -> dict[str, Any]:
