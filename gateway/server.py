@@ -31,7 +31,7 @@ from gateway.api import (
 from gateway.api.common import CALLS, GATEWAY, GUARD
 from gateway.api.common import OPERATIONS as BY_HANDLER
 from gateway.api.documentation import DOCUMENT, PAGE
-from gateway.api.fast_records import FastRecordHandler, FastRecords, problems_or_rest
+from gateway.api.fast_records import FastRecordHandler, FastRecords, handle_or_finish
 from gateway.api.logs import LOGS
 from gateway.api.operations import Operation, operations_of
 from gateway.api.pages import HOSTS
@@ -69,7 +69,7 @@ OPERATIONS = operations_of(
 def make_app(gateway: Gateway) -> web.Application:
     """The HTTP application of a gateway. The caller starts and stops the gateway itself."""
     limits = gateway.config.limits
-    app = web.Application(middlewares=[problems_or_rest], client_max_size=limits.body_bytes_max)
+    app = web.Application(middlewares=[handle_or_finish], client_max_size=limits.body_bytes_max)
     app[GATEWAY] = gateway
     app[LOGS] = Logs(gateway.pool, gateway.follower, gateway.chain, gateway.domain)
     app[ARCHIVES] = Archives(gateway.chain, app[LOGS], gateway.domain)

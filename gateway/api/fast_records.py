@@ -104,7 +104,7 @@ class PendingRecord(PendingRequest):
         self.request_id = read_request_id(message.headers.get(_REQUEST_ID)) or new_request_id()
 
     @abstractmethod
-    async def rest(self, request: web.Request) -> web.StreamResponse:
+    async def finish(self, request: web.Request) -> web.StreamResponse:
         """Answer a request that the fast lane has handed over to aiohttp."""
 
 
@@ -126,7 +126,7 @@ class PendingAnchor(PendingRecord):
         self.refusal = refusal
         self.handler.hand_over(self)
 
-    async def rest(self, _: web.Request) -> web.StreamResponse:
+    async def finish(self, _: web.Request) -> web.StreamResponse:
         """Answer for a batch that already has an anchor, or raise `refusal` for the `problems` middleware."""
         if self.refusal is None:
             CALLER.set(self.caller)
@@ -224,7 +224,7 @@ class PendingVote(PendingRecord):
             log.exception("a request failed")
             self.handler.force_close()
 
-    async def rest(self, _: web.Request) -> web.StreamResponse:
+    async def finish(self, _: web.Request) -> web.StreamResponse:
         """Answer the request once the ballot is durable. Raises Problem if the ballot is refused."""
         item, vote, transaction_id = self.found
         return answer(*await answer_for(self.handler.records.gateway, item, vote.election_id, transaction_id))
@@ -277,14 +277,14 @@ class FastRecordHandler(RequestHandler, FastHandler):
 
 
 @web.middleware
-def problems_or_rest(request: web.Request, handler: Handler) -> Awaitable[web.StreamResponse]:
+def handle_or_finish(request: web.Request, handler: Handler) -> Awaitable[web.StreamResponse]:
     """Run the handler inside the `problems` middleware.
 
-    If the fast lane has handed the request over, `PendingRecord.rest` runs instead of the handler.
+    If the fast lane has handed the request over, `PendingRecord.finish` runs instead of the handler.
     """
     connection = request.protocol
     if not isinstance(connection, FastRecordHandler) or not isinstance(record := connection.handed_over, PendingRecord):
         return problems(request, handler)
     connection.handed_over = None
     connection.guard.end_request(record.connection)  # the fast lane had marked the connection as busy to keep it open
-    return problems(request, record.rest, record.began_s, record.request_id)
+    return problems(request, record.finish, record.began_s, record.request_id)
