@@ -85,7 +85,7 @@ class Engine:
         for event in events:
             self._handle(event, now_ms, out)
         self._recover_guard()
-        if self._signer.heard_out != self._head.validators:
+        if self._signer.enabled_for != self._head.validators:
             self._enable_signing(now_ms, out)
         self._agreement.advance(now_ms, out)
         return out.ready()
@@ -99,7 +99,7 @@ class Engine:
         latest = self._peers.latest(sender)
         if latest is None or latest.statement.height < statement.height or not self._is_late(statement, now_ms):
             return False
-        if self._signer.heard_out != self._head.validators:
+        if self._signer.enabled_for != self._head.validators:
             return False
         self._peers.note_alive(sender, now_ms)
         return True
@@ -276,7 +276,7 @@ class Engine:
             return
         self._status_wait_until_ms = None
         if reported_count >= self._agreement.committee.quorum - 1:
-            self._signer.heard_out = self._head.validators
+            self._signer.enabled_for = self._head.validators
             self._agreement.resume(out)
 
     def _recover_guard(self) -> None:

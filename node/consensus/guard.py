@@ -411,7 +411,7 @@ class Signer:
             raise ValueError("a node with an address needs the guard of that address")
         self.address = address
         self.guard = guard if address is not None else None
-        self.heard_out: Sequence[bytes] = ()
+        self.enabled_for: Sequence[bytes] = ()
         """The validator set for which `Engine._enable_signing` has allowed signing. Empty at startup."""
 
     def active(self, height: int, validators: Sequence[bytes]) -> bool:
@@ -424,7 +424,7 @@ class Signer:
         return (
             guard is not None
             and self.address in validators
-            and self.heard_out == validators
+            and self.enabled_for == validators
             and not guard.lost
             and height > guard.floor
             and height >= guard.height

@@ -59,7 +59,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         ),
     ),
     "a node signs before it has heard the others": (
-        Change("node.consensus.guard:Signer.active", "and self.heard_out == validators", ""),
+        Change("node.consensus.guard:Signer.active", "and self.enabled_for == validators", ""),
     ),
     "a torn tail is refused": (
         Change(f"{GUARD}:replay", "if position == 0 or _record_after", "if True or _record_after"),
