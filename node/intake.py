@@ -26,21 +26,21 @@ class Recovery:
 
     def __init__(
         self,
-        do_members_wait: Callable[[], bool] = lambda: False,
-        is_members: Callable[[Transaction], bool] = lambda transaction: False,
+        has_member_transactions: Callable[[], bool] = lambda: False,
+        is_pending_from_member: Callable[[Transaction], bool] = lambda transaction: False,
     ) -> None:
         """The two callbacks give priority to members, that is, to validators and gateways.
 
-        `do_members_wait` says whether any member's transaction is pending. If so, other senders get less CPU time.
+        `has_member_transactions` says whether any member's transaction is pending. If so, other senders get less CPU time.
 
-        `is_members` says whether a transaction was sent by a member and is not final yet. It is called only with
+        `is_pending_from_member` says whether a transaction was sent by a member and is not final yet. It is called only with
         transactions whose sender is known.
         """
-        self._turns = Turns(Budget(SHARE_BESIDE_MEMBERS, 0.0, do_members_wait))
+        self._turns = Turns(Budget(SHARE_BESIDE_MEMBERS, 0.0, has_member_transactions))
         self._member_turns = Turns()
         self._small: FairQueue[tuple[Sequence[Transaction], asyncio.Future[None]]] = FairQueue()
         self._small_s = 0.0  # time spent on small batches in this pass of the event loop
-        self._is_members = is_members
+        self._is_pending_from_member = is_pending_from_member
 
     async def of_block(self, transactions: Sequence[Transaction]) -> None:
         """Recover the senders of a proposed or fetched block. This work does not queue behind other recoveries."""
@@ -68,7 +68,7 @@ class Recovery:
 
     def _is_from_member(self, transaction: Transaction) -> bool:
         _learn_sender(transaction)
-        return transaction.is_sender_known and self._is_members(transaction)
+        return transaction.is_sender_known and self._is_pending_from_member(transaction)
 
     async def _schedule_small(self, transactions: Sequence[Transaction]) -> None:
         """Recover the senders of a small batch. Defer the work if this pass of the event loop has no time left."""
