@@ -156,7 +156,7 @@ def _simulate(
         gas_limit=gas,
         intrinsic_gas=message.intrinsic_gas,
         in_transaction=in_transaction,
-        room=budget,
+        evm_budget=budget,
     )
 
 

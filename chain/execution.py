@@ -164,8 +164,8 @@ def build_block(
     run = _start(state, parent, max(timestamp, parent.timestamp), miner, domain, override, due)
     if override is not None or due is not None:
         transactions = ()
-    if run.room is not None:
-        run.room.on_tick = on_tick
+    if run.evm_budget is not None:
+        run.evm_budget.on_tick = on_tick
     taken: list[Transaction] = []
     dropped: list[tuple[Transaction, InvalidTransaction]] = []
     bytes_left = genesis.block_bytes_max - HEADER_BYTES_MAX
@@ -208,13 +208,13 @@ def replay(
     """
     header = block.header
     run = _start(State(reader, parent.state_root), parent, header.timestamp, header.miner, domain, None)
-    if run.room is not None:
-        run.room.on_tick = on_tick
+    if run.evm_budget is not None:
+        run.evm_budget.on_tick = on_tick
     for transaction in block.transactions[:position]:
         run_transaction(run, transaction)
         on_tick()
-    if run.room is not None:
-        run.room.tracer = tracer
+    if run.evm_budget is not None:
+        run.evm_budget.tracer = tracer
     run_transaction(run, block.transactions[position])
     return run.receipts[-1]
 

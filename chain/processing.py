@@ -52,7 +52,7 @@ class BlockRun:
     gas_max: int  # gas that the block may use
     asked_gas_max: int  # `gas_used` plus the next transaction's gas limit must not exceed this
     is_closed: bool  # whether only known accounts may send transactions; fixed by genesis
-    room: EvmBudget | None = None  # the gas budget for EVM code; None if the network has no EVM
+    evm_budget: EvmBudget | None = None  # the gas budget for EVM code; None if the network has no EVM
     gas_used: int = 0
     bloom_bits: int = 0
     receipts: list[TransactionReceipt] = field(default_factory=list)
@@ -109,7 +109,7 @@ def run_transaction(run: BlockRun, transaction: Transaction) -> None:
     state = context.state
     gas_limit = transaction.gas_limit
     gas = check_static(
-        transaction, chain_id=context.domain.chain_id, gas_max=run.asked_gas_max, may_create=run.room is not None
+        transaction, chain_id=context.domain.chain_id, gas_max=run.asked_gas_max, may_create=run.evm_budget is not None
     )
     if gas_limit > run.asked_gas_max - run.gas_used:
         raise InvalidTransaction("gas limit reached", f"tx gas {gas_limit}, left {run.asked_gas_max - run.gas_used}")
@@ -135,15 +135,15 @@ def run_transaction(run: BlockRun, transaction: Transaction) -> None:
         check_secret_ballots(context, transaction)
     succeeded, event_logs = True, _NO_LOGS
     contract = run.contracts.get(to)
-    room = run.room if run.room is not None and runs_evm_code(state, to) else None
-    if room is not None:
-        room.check(state, transaction, gas_left)
+    evm_budget = run.evm_budget if run.evm_budget is not None and runs_evm_code(state, to) else None
+    if evm_budget is not None:
+        evm_budget.check(state, transaction, gas_left)
     before = state.snapshot()
-    paid = 0 if contract is not None or room is not None or to == sender else value
+    paid = 0 if contract is not None or evm_budget is not None or to == sender else value
     state.set_account(sender, Account(nonce + 1, account.balance - paid, account.storage_root, account.code_hash))
-    if room is not None:
+    if evm_budget is not None:
         try:
-            outcome = room.run(state, transaction)
+            outcome = evm_budget.run(state, transaction)
         except InvalidTransaction:  # raised by `on_tick` if the code exceeds the proposer's time limit
             state.revert(before)
             raise
@@ -193,21 +193,21 @@ def run_message(
     gas_limit: int,
     intrinsic_gas: int,
     in_transaction: bool,
-    room: EvmBudget | None = None,
+    evm_budget: EvmBudget | None = None,
 ) -> CallResult:
     """Transfer `value` and call `to`. The sender must own `value`, and `gas_limit` must cover `intrinsic_gas`.
 
-    Pass `room`, the block's gas budget for EVM code, if the call runs in the EVM. Otherwise, pass None.
+    Pass `evm_budget`, the block's gas budget for EVM code, if the call runs in the EVM. Otherwise, pass None.
     """
     contract = registry.contracts_of(context.rules.version).get(to)
     if contract is not None:
         call = Call(context, sender, value, data, gas_limit, in_transaction, intrinsic_gas)
         return CallResult(*_call_native(contract, call)[:3])
     state = context.state
-    if room is not None:
+    if evm_budget is not None:
         nonce = state.nonce(sender)
         state.set_nonce(sender, nonce + 1)
-        found = room.execute(state, ContractMessage(sender, nonce, to, value, data, gas_limit, intrinsic_gas))
+        found = evm_budget.execute(state, ContractMessage(sender, nonce, to, value, data, gas_limit, intrinsic_gas))
         return CallResult(found.succeeded, found.output, found.gas_used, found.gas_needed, found.reason, ran_code=True)
     if value:
         _transfer(state, sender, to, value)
