@@ -31,10 +31,11 @@ class Recovery:
     ) -> None:
         """The two callbacks give priority to members, that is, to validators and gateways.
 
-        `has_member_transactions` says whether any member's transaction is pending. If so, other senders get less CPU time.
+        `has_member_transactions` says whether any member's transaction is pending. If so, other senders get less
+        CPU time.
 
-        `is_pending_from_member` says whether a transaction was sent by a member and is not final yet. It is called only with
-        transactions whose sender is known.
+        `is_pending_from_member` says whether a transaction was sent by a member and is not final yet. It is called
+        only with transactions whose sender is known.
         """
         self._turns = Turns(Budget(SHARE_BESIDE_MEMBERS, 0.0, has_member_transactions))
         self._member_turns = Turns()
