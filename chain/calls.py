@@ -7,8 +7,8 @@ from chain.block import Header
 from chain.contracts.context import BlockContext
 from chain.domain import Domain
 from chain.errors import InvalidTransaction, PeerError
+from chain.evm.budget import create_evm_budget, runs_evm_code
 from chain.evm.frame import Tracer
-from chain.evm.room import create_evm_budget, runs_evm_code
 from chain.evm.transaction import GAS_LIMIT_MAX
 from chain.outcome import CallResult
 from chain.processing import CREATION_REFUSED, NO_EVM, run_message

@@ -10,9 +10,9 @@ from chain.contracts.members import is_closed
 from chain.contracts.upgrade import Upgrade
 from chain.domain import Domain
 from chain.errors import InvalidBlock, InvalidTransaction
-from chain.evm import terms
+from chain.evm import settings
+from chain.evm.budget import create_evm_budget
 from chain.evm.frame import Tracer
-from chain.evm.room import create_evm_budget
 from chain.genesis import Genesis, validators_hash
 from chain.outcome import BuiltBlock, Executed
 from chain.processing import BlockRun, run_transaction
@@ -239,7 +239,7 @@ def _start(
     registry.begin_block(context, override, upgraded)
     budget = create_evm_budget(context, miner, parent.gas_limit)
     if budget is not None:
-        terms.store_parent_hash(state, context.number, parent.hash)
+        settings.store_parent_hash(state, context.number, parent.hash)
     return BlockRun(
         context,
         registry.contracts_of(rules.version),

@@ -18,8 +18,8 @@ from chain.contracts.members import GATEWAYS_MAX as GATEWAYS_MAX
 from chain.contracts.members import VALIDATORS_MAX as VALIDATORS_MAX
 from chain.contracts.secret_elections import BALLOTS_MIN
 from chain.domain import Domain
-from chain.evm import terms
-from chain.evm.terms import EvmSettings
+from chain.evm import settings
+from chain.evm.settings import EvmSettings
 from chain.outcome import Executed
 from chain.receipt import EMPTY_BLOOM
 from chain.rules import NEWEST, set_version
@@ -185,7 +185,7 @@ def build_genesis(genesis: Genesis) -> Executed:
     if genesis.trustees:
         trustees.begin(state, genesis.trustees, genesis.trustees_threshold)
     if genesis.evm is not None:
-        terms.initialise(state, genesis.evm)
+        settings.initialise(state, genesis.evm)
     state_root, writes = state.commit()
     header = Header(
         parent_hash=bytes(32),
@@ -274,10 +274,10 @@ def _evm(value: object, rules: int) -> EvmSettings:
         )
     if rules < 2:
         raise GenesisError("genesis field 'evm' needs 'rules' 2 or later: change 'rules' or omit this field")
-    gas = _number(value.get("gas", terms.CONTRACT_GAS), "evm.gas", *terms.CONTRACT_GAS_RANGE)
+    gas = _number(value.get("gas", settings.CONTRACT_GAS), "evm.gas", *settings.CONTRACT_GAS_RANGE)
     if "deployers" not in value:
         return EvmSettings(gas)
-    return EvmSettings(gas, _addresses(value, "deployers", terms.DEPLOYERS_MAX, rules))
+    return EvmSettings(gas, _addresses(value, "deployers", settings.DEPLOYERS_MAX, rules))
 
 
 def _addresses(document: Mapping[str, object], name: str, count_max: int, rules: int) -> tuple[bytes, ...]:

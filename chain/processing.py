@@ -13,7 +13,7 @@ from chain.contracts.layout import StorageReader
 from chain.contracts.members import may_send
 from chain.contracts.trustees import is_trustee
 from chain.errors import InvalidTransaction
-from chain.evm.room import EvmBudget, runs_evm_code
+from chain.evm.budget import EvmBudget, runs_evm_code
 from chain.evm.transaction import ContractMessage
 from chain.outcome import CallResult
 from chain.receipt import BLOOM_BYTES, EMPTY_BLOOM, EventLog, TransactionReceipt, logs_bits

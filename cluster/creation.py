@@ -10,7 +10,7 @@ from typing import Any
 
 import orjson
 
-from chain.evm.terms import EvmSettings
+from chain.evm.settings import EvmSettings
 from chain.genesis import Genesis, GenesisError, domain_of, genesis_document, parse_genesis
 from chain.rules import NEWEST
 from cluster.configs import render, render_client, secrets_folder

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 
 from chain.errors import InvalidTransaction
-from chain.evm.room import runs_evm_code
+from chain.evm.budget import runs_evm_code
 from chain.state import State
 from chain.transaction import Transaction
 

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Protocol
 
 from chain.errors import InvalidTransaction
-from chain.evm.room import check_contract_transaction, runs_evm_code
+from chain.evm.budget import check_contract_transaction, runs_evm_code
 from chain.processing import check_sender, check_static, cost_max
 from chain.transaction import Transaction
 from node.parking import Parking

@@ -15,8 +15,8 @@ from cluster.chaos import report as chaosreport
 from cluster.chaos.attacks.admission import admitted
 from cluster.chaos.attacks.attacker import Attackers
 from cluster.chaos.attacks.catalogue import OBSERVER, TOGETHER, parse_attacks
-from cluster.chaos.attacks.ground import attack_target_of
-from cluster.chaos.attacks.siege import AttackRunner
+from cluster.chaos.attacks.runner import AttackRunner
+from cluster.chaos.attacks.target import attack_target_of
 from cluster.chaos.chaos import Chaos
 from cluster.chaos.faults import draw_plan, parse_kinds
 from cluster.chaos.injector import Injector

@@ -4,7 +4,7 @@ import argparse
 from pathlib import Path
 
 from chain.address import parse_address
-from chain.evm.terms import EvmSettings
+from chain.evm.settings import EvmSettings
 from chain.genesis import CHAIN_ID_MAX
 from cluster.network import VALIDATORS_MAX, ClusterError, Network, Ports, local_network
 

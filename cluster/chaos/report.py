@@ -11,7 +11,7 @@ from typing import Any
 from rich.console import Console
 
 from cluster.chaos.attacks import verdict
-from cluster.chaos.attacks.siege import AttackPhase
+from cluster.chaos.attacks.runner import AttackPhase
 from cluster.chaos.faults import KINDS
 from cluster.chaos.history import BallotRequest, DiskContents, Violation
 from cluster.chaos.injector import InjectedFault

@@ -13,8 +13,8 @@ from chain.calls import AccountOverride, CallMessage, CallRefused, call, estimat
 from chain.contracts.contract import Abi
 from chain.contracts.registry import contracts_of
 from chain.errors import InvalidTransaction
+from chain.evm.budget import runs_evm_code
 from chain.evm.reasons import solidity_reason
-from chain.evm.room import runs_evm_code
 from chain.hexes import data, quantity
 from chain.rules import NEWEST
 from chain.state import State, prove_account

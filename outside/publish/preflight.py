@@ -9,8 +9,8 @@ from outside.publish.config import PublishConfig
 from outside.publish.endpoints import Endpoints, NoMajority, host_of
 from outside.publish.evidence import BadEvidence
 from outside.publish.fees import GWEI
-from outside.publish.memory import FinalTransaction
 from outside.publish.publisher import read_publication
+from outside.publish.state import FinalTransaction
 
 YEAR_S = 365 * 86_400
 

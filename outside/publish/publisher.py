@@ -20,7 +20,7 @@ from outside.publish.config import PublishConfig
 from outside.publish.endpoints import Endpoints, NoMajority
 from outside.publish.evidence import BadEvidence, encode_transaction, kind_of, make_publication
 from outside.publish.fees import GWEI, Market, Offer, choose_offer
-from outside.publish.memory import FinalTransaction, SignedPublication, load_state
+from outside.publish.state import FinalTransaction, SignedPublication, load_state
 from serving.files import make_folder, sync_folder, write_atomically
 
 log = logging.getLogger(__name__)

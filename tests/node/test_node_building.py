@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from chain.evm.terms import EvmSettings
+from chain.evm.settings import EvmSettings
 from chain.rules import NEWEST
 from node.building import PAUSE_FACTOR, UNTHROTTLE_AFTER_MS, CodeThrottle
 from tests.support.assembler import creation_of

@@ -7,7 +7,7 @@ from chain.block import Block
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import ABI
 from chain.domain import Domain
-from chain.evm.terms import EvmSettings
+from chain.evm.settings import EvmSettings
 from chain.finality import Certificate, proposer, seal_digest
 from chain.genesis import Genesis
 from chain.rules import NEWEST

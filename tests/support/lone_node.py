@@ -14,7 +14,7 @@ import jwt
 
 from chain.contracts.registry import contracts_of
 from chain.errors import InvalidTransaction
-from chain.evm.terms import EvmSettings
+from chain.evm.settings import EvmSettings
 from chain.finality import Certificate, proposer, quorum, seal_digest
 from chain.genesis import Genesis
 from chain.outcome import Executed

@@ -16,7 +16,7 @@ from web3._utils.contract_sources.contract_data.storage_contract import STORAGE_
 
 from chain.errors import InvalidTransaction
 from chain.evm.calls import created_address
-from chain.evm.terms import EvmSettings
+from chain.evm.settings import EvmSettings
 from node.rpc.server import RpcServer
 from tests.support.lone_node import ALICE, LoneNode
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 from multiprocessing.connection import Connection
 
 from cluster.chaos.attacks.catalogue import ATTACKS
-from cluster.chaos.attacks.ground import AttackTarget
+from cluster.chaos.attacks.target import AttackTarget
 from cluster.network import ClusterError
 from serving.connections import raise_file_limit
 

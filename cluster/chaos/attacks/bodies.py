@@ -5,7 +5,7 @@ from itertools import count
 
 import orjson
 
-from cluster.chaos.attacks.ground import AttackTarget
+from cluster.chaos.attacks.target import AttackTarget
 
 LANES = 16
 MEBIBYTE = 1 << 20

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from cluster.chaos.attacks import bodies, connections, contracts, followers, peers, questions, transactions
-from cluster.chaos.attacks.ground import AttackTarget
+from cluster.chaos.attacks.target import AttackTarget
 from cluster.network import ClusterError
 
 ALL = "all"  # run each attack alone, then all together

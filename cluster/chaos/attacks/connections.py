@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from cluster.chaos.attacks.ground import RETRY_S, AttackTarget, ListenAddress
+from cluster.chaos.attacks.target import RETRY_S, AttackTarget, ListenAddress
 
 SLOW = 300  # number of unfinished HTTP requests to keep open per port
 IDLE = 1_500  # idle connections to each port

@@ -11,7 +11,7 @@ import orjson
 from chain.evm.transaction import GAS_LIMIT_MAX
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
-from cluster.chaos.attacks.ground import AttackTarget
+from cluster.chaos.attacks.target import AttackTarget
 from cluster.chaos.attacks.transactions import send_transactions
 
 LANES = 8

@@ -6,7 +6,7 @@ import os
 import aiohttp
 import orjson
 
-from cluster.chaos.attacks.ground import RETRY_S, AttackTarget
+from cluster.chaos.attacks.target import RETRY_S, AttackTarget
 from cluster.chaos.attacks.transactions import send_from_new_accounts
 
 SOCKETS = 40  # WebSockets to each validator

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from chain.signing import SigningKey
 from chain.transaction import TRANSACTION_GAS, sign_transaction
-from cluster.chaos.attacks.ground import REQUESTS_MAX, RETRY_S, AttackTarget, ListenAddress
+from cluster.chaos.attacks.target import REQUESTS_MAX, RETRY_S, AttackTarget, ListenAddress
 from node.p2p.framing import encode_frame
 from node.p2p.kinds import FrameKind
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, encode_hello

@@ -7,7 +7,7 @@ import orjson
 
 from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.ballots import pack_record
-from cluster.chaos.attacks.ground import AttackTarget
+from cluster.chaos.attacks.target import AttackTarget
 from light.records import cast_batch
 
 LANES = 16

@@ -11,7 +11,7 @@ import orjson
 from chain.contracts.addresses import ELECTIONS
 from chain.signing import SigningKey
 from chain.transaction import TRANSACTION_BYTES_MAX, TRANSACTION_GAS, intrinsic_gas_of, sign_transaction
-from cluster.chaos.attacks.ground import AttackTarget
+from cluster.chaos.attacks.target import AttackTarget
 from light.records import cast_batch
 
 BATCH = 250  # transactions per request

@@ -7,7 +7,7 @@ from typing import Any
 from rich.console import Console
 
 from cluster.chaos.attacks.attacker import START_S_MAX
-from cluster.chaos.attacks.siege import CONTROL_PHASE, RECOVERY_S_MAX, WAIT_S_MAX, AttackPhase, ballot_latencies
+from cluster.chaos.attacks.runner import CONTROL_PHASE, RECOVERY_S_MAX, WAIT_S_MAX, AttackPhase, ballot_latencies
 from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, Violation, count_lost
 from cluster.chaos.sampler import Usage
 

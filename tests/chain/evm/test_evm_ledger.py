@@ -8,10 +8,10 @@ import pytest
 from chain.block import Block
 from chain.calls import AccountOverride, CallMessage, CallRefused, call, estimate_gas
 from chain.errors import InvalidBlock, InvalidTransaction
-from chain.evm import terms
+from chain.evm import settings
+from chain.evm.budget import EvmBudget
 from chain.evm.calls import created_address
-from chain.evm.room import EvmBudget
-from chain.evm.terms import EvmSettings
+from chain.evm.settings import EvmSettings
 from chain.evm.transaction import GAS_LIMIT_MAX
 from chain.execution import apply_block, build_block
 from chain.genesis import GenesisError, build_genesis, genesis_document, parse_genesis
@@ -80,7 +80,7 @@ def test_a_contract_is_created_called_and_keeps_what_it_stores() -> None:
 
 def test_genesis_without_the_evm_field_has_no_evm() -> None:
     plain = Chain(replace(GENESIS, rules=NEWEST))
-    assert not plain.state().has_code(terms.HISTORY)
+    assert not plain.state().has_code(settings.HISTORY)
     assert "psephos up --evm" in refusal_of(plain, plain.sign(RICH, b"", creation_of(COUNTER)))
 
 
@@ -90,7 +90,7 @@ def test_an_endless_loop_stops_at_the_evm_gas_budget() -> None:
     spinner = create(chain, SPINNER)
     receipt = run(chain, spinner, gas=GAS_LIMIT_MAX)
     assert not receipt.succeeded
-    assert receipt.cumulative_gas_used == 21_000 + terms.CONTRACT_GAS
+    assert receipt.cumulative_gas_used == 21_000 + settings.CONTRACT_GAS
 
 
 def test_the_transactions_of_a_block_share_one_evm_gas_budget() -> None:
@@ -108,7 +108,7 @@ def test_the_transactions_of_a_block_share_one_evm_gas_budget() -> None:
 def test_a_block_over_the_evm_gas_budget_is_invalid() -> None:
     """The block is valid except that its contract calls exceed the block's EVM gas budget."""
     chain, greedy = Chain(WITH_CODE), Chain(WITH_CODE)
-    sent = [chain.sign(key, terms.DEPLOYER_PROXY, creation_of(SPINNER), gas_limit=2_000_000) for key in (RICH, POOR)]
+    sent = [chain.sign(key, settings.DEPLOYER_PROXY, creation_of(SPINNER), gas_limit=2_000_000) for key in (RICH, POOR)]
     greedy.take(sent)
     first = greedy.blocks[-1]
     more = Block(first.header, (*first.transactions, *sent[len(first.transactions) :]))
@@ -127,7 +127,7 @@ def test_a_refusal_shows_the_budget_that_is_used_up(left: tuple[int, int, int], 
     chain = Chain(WITH_CODE)
     budget = EvmBudget(cast(Any, None), {}, 1_000, *left[:2])
     with pytest.raises(InvalidTransaction, match=f"gas limit reached: .*{words}"):
-        budget.check(chain.state(), chain.sign(RICH, terms.DEPLOYER_PROXY, b"", gas_limit=GAS), left[2])
+        budget.check(chain.state(), chain.sign(RICH, settings.DEPLOYER_PROXY, b"", gas_limit=GAS), left[2])
 
 
 def test_largest_contract_deploys_and_code_over_the_block_budget_waits() -> None:
@@ -145,8 +145,8 @@ def test_only_listed_deployers_create_contracts_directly_or_through_a_proxy() ->
     assert create(chain, COUNTER)
     assert "authorized to create" in refusal_of(chain, chain.sign(POOR, b"", creation_of(COUNTER), gas_limit=GAS))
     salted = word(0) + creation_of(COUNTER)
-    assert run(chain, terms.DEPLOYER_PROXY, salted, key=RICH, gas=10**6).succeeded
-    assert not run(chain, terms.DEPLOYER_PROXY, word(1) + salted[32:], key=POOR, gas=10**6).succeeded
+    assert run(chain, settings.DEPLOYER_PROXY, salted, key=RICH, gas=10**6).succeeded
+    assert not run(chain, settings.DEPLOYER_PROXY, word(1) + salted[32:], key=POOR, gas=10**6).succeeded
 
 
 def test_evm_transaction_errors_name_the_violated_limit() -> None:
@@ -164,7 +164,7 @@ def test_contracts_can_read_earlier_block_hashes() -> None:
     for height in (0, 1, 2):
         found = call(chain.database, chain.head, ask(chain, asker, word(height)), chain.domain).output
         assert found == (chain.blocks[height].hash if height < chain.head.number else word(0))
-    old = call(chain.database, chain.head, ask(chain, terms.HISTORY, word(1)), chain.domain)
+    old = call(chain.database, chain.head, ask(chain, settings.HISTORY, word(1)), chain.domain)
     assert old.output == chain.blocks[1].hash
 
 

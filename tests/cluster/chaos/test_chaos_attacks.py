@@ -7,8 +7,8 @@ import pytest
 
 from chain.genesis import Genesis
 from cluster.chaos.attacks.catalogue import ATTACKS, parse_attacks
-from cluster.chaos.attacks.ground import AttackTarget, attack_target_of
-from cluster.chaos.attacks.siege import AttackPhase, ballot_latencies
+from cluster.chaos.attacks.runner import AttackPhase, ballot_latencies
+from cluster.chaos.attacks.target import AttackTarget, attack_target_of
 from cluster.chaos.attacks.verdict import MEMORY_MAX, judge, violations
 from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, LoggedAnchor, LoggedBallot, Outcome
 from cluster.chaos.sampler import Usage

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from eth_abi.abi import encode
 
-from chain.evm.terms import EvmSettings
+from chain.evm.settings import EvmSettings
 from node.rpc.limits import Limits
 from tests.support.assembler import assemble, creation_of
 from tests.support.lone_node import ALICE, BOB, Caller, LoneNode, RpcFailure

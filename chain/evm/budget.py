@@ -9,7 +9,7 @@ from chain.contracts import registry
 from chain.contracts.context import BlockContext
 from chain.contracts.layout import StorageReader
 from chain.errors import InvalidTransaction
-from chain.evm import terms
+from chain.evm import settings
 from chain.evm.calls import INITCODE_BYTES_MAX
 from chain.evm.frame import BlockValues, Builtin, Tracer
 from chain.evm.natives import natives_of
@@ -72,7 +72,7 @@ class EvmBudget:
 
     def execute(self, state: State, message: ContractMessage) -> ContractOutcome:
         """Run a message in this block, without checking how much gas the block has left."""
-        may_deploy = terms.may_deploy(state, message.sender)
+        may_deploy = settings.may_deploy(state, message.sender)
         return execute(
             state,
             self.block,
@@ -90,7 +90,7 @@ def create_evm_budget(
 ) -> EvmBudget | None:
     """Create a block's gas budget for EVM code. Returns None if the network has no EVM."""
     state = context.state
-    gas = terms.contract_gas(state)
+    gas = settings.contract_gas(state)
     if not gas:
         return None
     block = BlockValues(
@@ -99,7 +99,7 @@ def create_evm_budget(
         miner=int.from_bytes(miner, "big"),
         gas_limit=gas_limit,
         chain_id=context.domain.chain_id,
-        block_hash=partial(terms.block_hash_at, state),
+        block_hash=partial(settings.block_hash_at, state),
     )
     builtins = PRECOMPILES | natives_of(context, registry.contracts_of(context.rules.version))
     return EvmBudget(block, builtins, gas, gas, on_tick=on_tick)
@@ -143,7 +143,7 @@ def check_contract_transaction(state: StorageReader, transaction: Transaction) -
         raise InvalidTransaction(
             "max initcode size exceeded", f"code size {len(transaction.data)}, limit {INITCODE_BYTES_MAX}"
         )
-    if not terms.may_deploy(state, transaction.sender):
+    if not settings.may_deploy(state, transaction.sender):
         raise InvalidTransaction(
             "sender account not authorized to create contracts",
             f"0x{transaction.sender.hex()} is not in the genesis field 'evm.deployers'",
