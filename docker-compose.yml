@@ -5,9 +5,9 @@
 #   docker compose --profile mirror up                also copies the chain into SQL tables: docs/SQL.md
 #   docker compose --profile publish up               also writes blocks' hashes into a public chain: docs/PUBLISH.md
 #   docker compose --profile observability up         also runs Prometheus (port 9090) and Grafana (port 3000)
-#   docker compose down                               stops all, and keeps the chain; `down -v` deletes the chain, too
+#   docker compose down                               stops all services and keeps the chain; `down -v` deletes it
 #
-# Each process's folder is a volume of its own, so that no container sees another's key. Ports are published on this
+# Each process's folder is a separate volume, so that each container sees only its own key. Ports are published on this
 # machine only. This is a development network (funded accounts, elections created on demand). docs/OPERATIONS.md
 # describes how to create a production network.
 
@@ -25,7 +25,7 @@ x-service: &service
   <<: *hardened
   image: psephos
   build: .
-  # A process ends when its disk fails. Restarting is safe, because it then rereads and syncs its data.
+  # A process exits when its disk fails. A restart is safe, because the process rereads and syncs its data at startup.
   restart: unless-stopped
   stop_grace_period: 30s
 
@@ -137,8 +137,8 @@ services:
       validator-3: {condition: service_healthy}
     # The journal's volume is writable. The key and the master secret are in a separate, read-only volume.
     volumes: ["gateway:/network/gateway", "gateway-secrets:/network/gateway-secrets:ro"]
-    # Let the gateway listen on all of the container's interfaces without API keys. The host publishes its port only
-    # on 127.0.0.1.
+    # Let the gateway listen on all of the container's interfaces without API keys. Docker publishes the gateway's port
+    # only on the host's 127.0.0.1.
     environment:
       PSEPHOS_GATEWAY_ALLOW_ANONYMOUS: "true"
     # Other containers reach the gateway at http://blockchain-service:8003. From the host, use port 8000.

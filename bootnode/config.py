@@ -19,7 +19,7 @@ class TableLimitsConfig(Table):
     """Limits of the record table."""
 
     open_seats: int = Field(
-        default=256, ge=0, le=768, description="maximum records for nodes not listed in genesis or in `allow`"
+        default=256, ge=0, le=768, description="maximum number of records of nodes not in genesis or in `allow`"
     )
     record_life_s_max: int = Field(default=7 * 24 * 3600, ge=60, description="maximum record lifetime, in seconds")
 

@@ -39,8 +39,8 @@ class RecordTable:
     """The peer records of one network. Records of `reserved` addresses are never evicted.
 
     All other nodes share space for `open_seats` records. When that space is full, the table evicts the oldest record of
-    the host that has the most records there, including the new one. So a host cannot crowd out other hosts by
-    generating more keys.
+    the host that has the most records there. The new record already counts towards its host's total. So a host cannot
+    crowd out other hosts by generating more keys.
 
     Expired records are kept, since a peer's last endpoint is still worth trying.
     """

@@ -41,7 +41,7 @@ _FIELDS = (
 
 @dataclass(frozen=True, kw_only=True)
 class Header:
-    """A block header (yellow paper 4.4.3, with EIP-1559's base fee). Byte fields are bytes; `timestamp` is in seconds.
+    """A block header (yellow paper 4.4.3, with EIP-1559's base fee). `timestamp` is in seconds.
 
     `extra_data` commits to the validators of the next height: the keccak-256 of their addresses, sorted and joined.
     """

@@ -25,7 +25,7 @@ _ESTIMATE_PRECISION = 64  # an estimate may be up to 1/64 too high
 class CallRefused(PeerError):
     """The call fails, so its gas cannot be estimated.
 
-    `output` is the revert data, empty if gas ran out. If there is no revert data, `reason` says why the code stopped.
+    `output` is the revert data. If there is none (for example, when gas ran out), `reason` says why the code stopped.
     """
 
     def __init__(self, output: bytes, reason: str = "") -> None:
@@ -74,7 +74,9 @@ def call(
     on_tick: Callable[[], None] = lambda: None,
     tracer: Tracer | None = None,
 ) -> CallResult:
-    """Run a message on the state after `header`'s block, as if inside that block, and discard its changes.
+    """Run a message on the state at the end of `header`'s block, and discard its changes.
+
+    The message sees that block's number and timestamp.
 
     Every fraction of a millisecond, the EVM calls `on_tick`. This callback can yield to urgent work, or raise to abort
     the call.
@@ -92,7 +94,8 @@ def estimate_gas(
 
     If EVM code runs, the estimate may be slightly too high. It never exceeds `message.gas` or a block's usable gas.
 
-    Raises CallRefused, or InvalidTransaction as `call` does.
+    Raises CallRefused if the transaction fails even with the most gas allowed. Raises InvalidTransaction in the same
+    cases as `call`.
     """
 
     def tried(gas: int) -> CallResult:

@@ -1,4 +1,4 @@
-"""Identifies a network. Signatures and log leaves include the domain, so they are invalid on other networks."""
+"""A `Domain` identifies a network. Signatures and log leaves include it, so they are invalid on other networks."""
 
 from dataclasses import dataclass
 

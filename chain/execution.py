@@ -95,7 +95,8 @@ def apply_block(
     `override` is set if the validators come from an operator override. The block must then be empty.
     `known` caches values of the parent's state.
 
-    Once an upgrade is due, any empty block may activate the new rules. Only the state root shows whether it did.
+    Once an upgrade is due, any empty block may activate the new rules. Only the block's state root reveals an
+    activation, so this function tries the block with the upgrade first, and then without it.
 
     Raises InvalidBlock or its subclass NeedsNewerRules, but never InvalidTransaction.
     """
@@ -148,8 +149,9 @@ def build_block(
     upgrade_ready: Callable[[int], bool] = lambda _: True,
     on_tick: Callable[[], None] = lambda: None,
 ) -> BuiltBlock:
-    """Build a block on `parent`, which must be `reader`'s head. Includes, in order, the valid `transactions` that fit.
+    """Build a block on `parent`, which must be the head of `reader`'s database.
 
+    The block takes the `transactions` in the given order, and leaves out those that are invalid or do not fit.
     `timestamp` is in seconds, and is raised to the parent's timestamp if necessary.
     `override` and `known` are as in `apply_block`. With an override, the block is empty and `transactions` is ignored.
     `upgrade_ready` says whether a quorum supports a rules version. If an upgrade is due and supported, the result is an
@@ -257,7 +259,7 @@ _Consequences = tuple[
 
 
 def _finish(run: BlockRun, parent: Header, transactions_root: bytes, timestamp: int) -> tuple[Header, _Consequences]:
-    """Finish executing a block. Returns the header and the execution results, which `_executed` takes."""
+    """Finish executing a block. Returns the header, and the execution results to pass to `_executed`."""
     context = run.context
     registry.end_block(context)
     next_validators = validators_contract.next_validators(context.state)
@@ -280,7 +282,10 @@ def _finish(run: BlockRun, parent: Header, transactions_root: bytes, timestamp: 
 
 
 def _executed(block: Block, consequences: _Consequences) -> Executed:
-    """Assemble the result. The block itself is added to `writes`, since ballot contents are stored nowhere else."""
+    """Assemble the result of executing `block`.
+
+    The block itself is added to `writes`, because its transactions hold the only copy of the ballots' contents.
+    """
     receipts, encoded_receipts, writes, next_validators, changed = consequences
     writes[block_key(block.number)] = pack_stored(block.header.encoded, block.transactions)
     return Executed(block, receipts, encoded_receipts, writes, next_validators, changed)

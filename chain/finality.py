@@ -15,13 +15,14 @@ from merkle.keccak import keccak256
 def quorum(count: int) -> int:
     """The quorum size for n validators: ceil(2n/3). At this size, any two quorums share an honest validator.
 
-    3 validators tolerate 1 crash, but no Byzantine validator. 4 tolerate 1 Byzantine validator. 6 tolerate 2 crashes.
+    For example, three validators tolerate one crash, but no Byzantine validator. It takes four validators to tolerate
+    one Byzantine validator, and six to tolerate two crashes.
     """
     return -(-2 * count // 3)
 
 
 def tolerance(count: int) -> int:
-    """f, the number of Byzantine validators that n validators tolerate: floor((n - 1) / 3)."""
+    """The number of Byzantine validators that n validators tolerate: f = floor((n - 1) / 3)."""
     return max(0, (count - 1) // 3)
 
 
@@ -36,7 +37,7 @@ def proposer(validators: Sequence[bytes], height: int, round_: int) -> bytes:
 
 
 def proposed_by_round(validators: Sequence[bytes], miner: bytes, height: int, round_: int) -> bool:
-    """Whether `miner` was the proposer of some round r' ≤ `round_` of this height.
+    """Whether `miner` was the proposer at this height in round `round_` or in an earlier round.
 
     A block that was prepared in one round is proposed again unchanged in a later one. So its miner is the proposer of
     the round in which it was first proposed, not of the round in which it becomes final.
@@ -51,11 +52,14 @@ PREFIX = b"\x19psephos"
 HEIGHT_MAX = 2**63 - 1
 ROUND_MAX = 2**32 - 1
 Recover = Callable[[bytes, bytes], bytes]
-"""(digest, signature) → address, raising InvalidSignature. It is a parameter, so that callers can cache results."""
+"""A function that takes a digest and a signature, and returns the signer's address. Raises InvalidSignature.
+
+The checks take this function as a parameter, so that callers can pass a version that caches its results.
+"""
 
 
 class MessageKind(IntEnum):
-    """The kinds of QBFT messages; the number is part of what is signed."""
+    """The kinds of QBFT messages. A message's signature also covers the number of its kind."""
 
     PROPOSAL = 1
     PREPARE = 2
@@ -140,7 +144,7 @@ def verify_certificate(
     if (certificate.height, certificate.block_hash) != (header.number, header.hash):
         raise InvalidCertificate(
             f"the certificate is for height {certificate.height} and block 0x{certificate.block_hash.hex()}, "
-            f"but the header is that of height {header.number}, 0x{header.hash.hex()}"
+            f"but the header is for height {header.number} and block 0x{header.hash.hex()}"
         )
     count = len(certificate.seals)
     needed = quorum(len(validators))
@@ -148,12 +152,13 @@ def verify_certificate(
         raise InvalidCertificate(f"{count} seals at height {header.number}, expected {needed} to {len(validators)}")
     if not proposed_by_round(validators, header.miner, header.number, certificate.round):
         raise InvalidCertificate(
-            f"miner 0x{header.miner.hex()} was not a proposer of height {header.number} up to round {certificate.round}"
+            f"miner 0x{header.miner.hex()} was not a proposer at height {header.number} "
+            f"in round {certificate.round} or earlier"
         )
     try:
         signers = sealers(certificate, domain, recover)
     except InvalidSignature as error:
-        raise InvalidCertificate(f"a seal at height {header.number}: {error}") from None
+        raise InvalidCertificate(f"a seal at height {header.number} is invalid: {error}") from None
     if len(set(signers)) != count:
         raise InvalidCertificate(f"a validator sealed height {header.number} twice in one certificate")
     for signer in signers:

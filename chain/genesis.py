@@ -68,10 +68,10 @@ class _NoDatabase:
 
 @dataclass(frozen=True, kw_only=True)
 class Genesis:
-    """The constants of a network. Addresses have 20 bytes; tuples of them are ascending and without repeats.
+    """The constants of a network. Addresses have 20 bytes. Tuples of addresses are sorted and have no duplicates.
 
     `timestamp` is in seconds, and `alloc` is in wei.
-    A block may use half of `gas_limit`. Its size, including the header, is limited to `block_bytes_max`.
+    A block may use at most half of `gas_limit`. `block_bytes_max` limits the size of a block, including its header.
     `accounts` lists who may send transactions besides validators, gateways and trustees. None allows everybody.
     `names` are display names, and are not part of block 0.
     `rules` is the rules version for block 1.
@@ -205,7 +205,7 @@ def build_genesis(genesis: Genesis) -> Executed:
 
 
 def domain_of(genesis: Genesis) -> Domain:
-    """The domain of the network with this genesis. Keep the result, since this function builds block 0 each time."""
+    """Return the network's chain id and genesis hash. Keep the result, because every call builds block 0 again."""
     return Domain(genesis.chain_id, build_genesis(genesis).block.hash)
 
 
@@ -252,7 +252,7 @@ def _parse_secrecy(document: Mapping[str, object], rules: int) -> dict[str, Any]
     """Parse the genesis fields for secret elections. These fields require rules version 2 or later."""
     for name in ("trustees", "ballotsMin"):
         if name in document and rules < 2:
-            raise GenesisError(f"genesis field '{name}' needs 'rules' 2 or later: change 'rules' or omit this field")
+            raise GenesisError(f"genesis field '{name}' needs rules version 2 or later: raise 'rules' or omit '{name}'")
     ballots_min = _number(document.get("ballotsMin", BALLOTS_MIN), "ballotsMin", 1, (1 << 32) - 1)
     chosen = document.get("trustees")
     if chosen is None:
@@ -273,7 +273,7 @@ def _evm(value: object, rules: int) -> EvmSettings:
             f"genesis field 'evm' is {value!r:.100}; expected an object with optional 'gas' and 'deployers'"
         )
     if rules < 2:
-        raise GenesisError("genesis field 'evm' needs 'rules' 2 or later: change 'rules' or omit this field")
+        raise GenesisError("genesis field 'evm' needs rules version 2 or later: raise 'rules' or omit 'evm'")
     gas = _number(value.get("gas", settings.CONTRACT_GAS), "evm.gas", *settings.CONTRACT_GAS_RANGE)
     if "deployers" not in value:
         return EvmSettings(gas)

@@ -16,7 +16,7 @@ RECEIPTS = b"r"  # ‖ height → receipts
 TRANSACTION = b"t"  # ‖ first 20 bytes of a transaction hash → height, index
 VALIDATORS = b"v"  # ‖ height → the validator set of that height
 EVIDENCE = b"e"  # ‖ height, round (u32), kind, validator → equivocation
-META = b"m"  # ‖ name → format version, head and the like
+META = b"m"  # ‖ name → metadata, such as the database's format version or the chain's head
 
 ID_RUN = b"x"  # ‖ run number (u32) ‖ page's first id → one page of the id index (see `node.storage.recordindex`)
 BLOCK = b"y"  # ‖ height (u64 big-endian) → block, in the format of `chain.stored`

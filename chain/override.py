@@ -45,7 +45,7 @@ class Override:
 
     @property
     def digest(self) -> bytes:
-        """The 32 bytes that each validator of the override signs."""
+        """The 32-byte hash that each of the new validators signs."""
         fields = (
             rlp.encode(rlp.encode_int(self.domain.chain_id)),
             rlp.encode(self.domain.genesis_hash),
@@ -76,7 +76,7 @@ class Override:
         try:
             return tuple(recover(self.digest, signature) for signature in self.signatures)
         except InvalidSignature as error:
-            raise OverrideError(f"a signature of the override of height {self.height}: {error}") from None
+            raise OverrideError(f"the override of height {self.height} has an invalid signature: {error}") from None
 
 
 def verify_override(override: Override, recover: Recover = signing.recover) -> None:
@@ -86,8 +86,8 @@ def verify_override(override: Override, recover: Recover = signing.recover) -> N
     strangers = [address for address in signers if address not in override.validators]
     if missing:
         raise OverrideError(
-            f"the override of height {override.height} lacks the signature of 0x{missing[0].hex()}: each validator "
-            "that it names must sign it"
+            f"the override of height {override.height} lacks the signature of 0x{missing[0].hex()}: "
+            "every validator listed in the override must sign"
         )
     if strangers or len(set(signers)) != len(signers):
         raise OverrideError(f"the override of height {override.height} has repeated or extra signatures")
@@ -113,7 +113,9 @@ def override_document(override: Override) -> dict[str, object]:
 def parse_override(document: object) -> Override:
     """Parse the JSON object of an override. Checks its form, but no signatures. Raises OverrideError."""
     if not isinstance(document, Mapping) or set(document) != _FIELDS:
-        raise OverrideError(f"expected an override, an object of {', '.join(sorted(_FIELDS))}, not {document!r:.100}")
+        raise OverrideError(
+            f"the override is {document!r:.100}; expected an object with the fields {', '.join(sorted(_FIELDS))}"
+        )
     validators = _data_list(document, "validators", 20)
     if not validators or list(validators) != sorted(set(validators)):
         raise OverrideError("override field 'validators': expected addresses in ascending order, without repeats")
@@ -127,7 +129,7 @@ def parse_override(document: object) -> Override:
 
 
 def parse_overrides(text: bytes) -> tuple[Override, ...]:
-    """Parse an override file: one object, or a list of them if a chain needed several. Signatures are not checked.
+    """Parse an override file, which holds one override or a list of overrides. Signatures are not checked.
 
     Raises OverrideError.
     """
@@ -168,5 +170,7 @@ def _data(value: object, name: str, length: int) -> bytes:
 def _data_list(document: Mapping[object, object], name: str, length: int) -> tuple[bytes, ...]:
     values = document[name]
     if not isinstance(values, list) or len(values) > VALIDATORS_MAX:
-        raise OverrideError(f"override field '{name}' is {values!r:.100}; expected a list of up to {VALIDATORS_MAX}")
+        raise OverrideError(
+            f"override field '{name}' is {values!r:.100}; expected a list of up to {VALIDATORS_MAX} entries"
+        )
     return tuple(_data(value, name, length) for value in values)

@@ -44,7 +44,7 @@ class MessageOutcome(NamedTuple):
 
 @dataclass(slots=True)
 class BlockRun:
-    """The running totals of a block that is being executed: gas used, receipts (also encoded) and bloom filter."""
+    """The running totals of a block that is being executed: gas used, receipts, encoded receipts, bloom filter."""
 
     context: BlockContext
     contracts: Mapping[bytes, NativeContract]
@@ -62,7 +62,7 @@ class BlockRun:
 def check_static(transaction: Transaction, *, chain_id: int, gas_max: int, may_create: bool = False) -> int:
     """Check everything that does not depend on the state, except the signature. Returns the intrinsic gas.
 
-    `gas_max` is the highest gas limit allowed. `may_create` is true if the network has an EVM, so allows new contracts.
+    `gas_max` is the highest gas limit allowed. `may_create` allows contract creation; set it if the network has an EVM.
     Raises InvalidTransaction with the same error texts as geth.
     """
     if transaction.chain_id != chain_id:
@@ -86,7 +86,7 @@ def check_static(transaction: Transaction, *, chain_id: int, gas_max: int, may_c
 
 
 def check_sender(state: StorageReader, sender: bytes) -> None:
-    """Raise InvalidTransaction if the network restricts senders and excludes this one. Worded as in Besu."""
+    """Raise InvalidTransaction if `sender` may not send transactions on this network. The error imitates Besu's."""
     if not (may_send(state, sender) or is_trustee(state, sender)):
         raise InvalidTransaction(
             "sender account not authorized to send transactions",
@@ -102,8 +102,8 @@ def cost_max(transaction: Transaction) -> int:
 def run_transaction(run: BlockRun, transaction: Transaction) -> None:
     """Execute the next transaction of the block.
 
-    Raises InvalidTransaction if the transaction cannot come next; nothing is changed then. The reasons "nonce too high"
-    and "gas limit reached" mean that it may still fit later in this block, or in a later block.
+    Raises InvalidTransaction, and changes nothing, if the transaction is not valid at this position in the block.
+    If the reason is "nonce too high" or "gas limit reached", the transaction may still be included later.
     """
     context = run.context
     state = context.state
@@ -241,7 +241,8 @@ def encode_receipt(receipt: TransactionReceipt) -> bytes:
     if event_logs:
         logs = rlp.encode_list([_encode_log(log) for log in event_logs])
         encoded = rlp.encode_list((status, number, _BLOOM_PREFIX, bloom, logs))
-    else:  # the list's payload has 0x105 + len(number) bytes; 0xf9 is followed by this length in two bytes
+    else:
+        # The RLP list starts with 0xf9 and then the payload's length in two bytes. That length is 0x105 + len(number).
         encoded = b"\xf9\x01" + _BYTES[len(number) + 5] + status + number + _EMPTY_TAIL
     return _BYTES[type_] + encoded if type_ else encoded
 

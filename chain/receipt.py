@@ -32,7 +32,7 @@ class TransactionReceipt(NamedTuple):
     bloom: bytes = EMPTY_BLOOM
 
     def encoded(self) -> bytes:
-        """The consensus encoding: RLP, after the type byte if the type is not 0."""
+        """The consensus encoding: the type byte (omitted for type 0), followed by the receipt in RLP."""
         logs: list[rlp.Item] = [[log.address, list(log.topics), log.data] for log in self.event_logs]
         status = rlp.encode_int(int(self.succeeded))
         body = rlp.encode([status, rlp.encode_int(self.cumulative_gas_used), self.bloom, logs])
@@ -50,7 +50,8 @@ def make_receipt(
 def decode_receipt(data: bytes, *, is_certified: bool = False) -> TransactionReceipt:
     """Decode a receipt's consensus encoding. Raises InvalidBlock if the receipt is malformed or its bloom is wrong.
 
-    `is_certified`: the encoding was checked against the root in a certified header, so the bloom needs no check.
+    Set `is_certified` if `data` has already been checked against the receipts root of a certified header.
+    The bloom is then not checked.
     """
     try:
         kind = data[0] if data and data[0] < 0x80 else 0
@@ -79,7 +80,7 @@ def event_log_of(item: rlp.Decoded) -> EventLog:
         raise rlp.RlpError("an event log: expected [address, topics, data]")
     address, topics, data = item
     if not isinstance(address, bytes) or not isinstance(data, bytes) or not isinstance(topics, list):
-        raise rlp.RlpError("an event log: expected [address bytes, topics list, data bytes]")
+        raise rlp.RlpError("an event log's address and data must be byte strings, and its topics must be a list")
     if len(address) != 20 or not all(isinstance(topic, bytes) and len(topic) == 32 for topic in topics):
         raise rlp.RlpError("an event log must have a 20-byte address and 32-byte topics")
     return EventLog(address, tuple(topic for topic in topics if isinstance(topic, bytes)), data)

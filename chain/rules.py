@@ -42,7 +42,7 @@ class Rules:
     If False, a transaction may ask for up to the block's gas limit. Only the gas that it actually uses must fit.
     """
     secret_ballot_gas: int = 20_000_000
-    """Gas for each secret ballot. At this price a block holds 50 ballots, which take about 0.3 s to check singly."""
+    """Gas per secret ballot. At this price a block holds 50 ballots, which take about 0.3 s to check one by one."""
     secret_byte_gas: int = 0
     """Gas per byte of a secret ballot's record. In version 3, a block holds 226 ballots with five options each."""
 
@@ -51,7 +51,7 @@ class Rules:
         return count * self.secret_ballot_gas + bytes_count * self.secret_byte_gas
 
     def transaction_gas_max(self, gas_limit: int) -> int:
-        """The highest gas limit that a transaction may have in a block of this `gas_limit`."""
+        """The highest gas limit that a transaction may have. `gas_limit` is the block's gas limit."""
         return usable_gas(gas_limit) if self.counts_gas_asked else gas_limit
 
 

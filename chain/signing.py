@@ -23,14 +23,14 @@ class SigningKey:
     __slots__ = ("_key", "address")
 
     def __init__(self, secret: bytes) -> None:
-        """`secret`: 32 bytes. Raises ValueError when it is not a valid private key."""
+        """Raises ValueError if `secret` is not a valid 32-byte private key."""
         if len(secret) != 32:
             raise ValueError(f"a private key must have 32 bytes, not {len(secret)}")
         self._key = PrivateKey(secret)
         self.address = _address(self._key.public_key)
 
     def sign(self, digest: bytes) -> bytes:
-        """Sign a 32-byte digest. The signature, 65 bytes (r ‖ s ‖ y parity, low s), depends only on key and digest."""
+        """Sign a 32-byte digest deterministically. Returns 65 bytes: r ‖ s ‖ y parity, with a low s."""
         return self._key.sign_recoverable(digest, hasher=None)
 
     @property

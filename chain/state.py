@@ -1,4 +1,4 @@
-"""The ledger's state: Ethereum's account and storage tries, flat records outside the tries, and an undo journal."""
+"""The ledger's state: Ethereum's account and storage tries, plain key-value records, and an undo journal."""
 
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
@@ -20,7 +20,7 @@ class Reader(Protocol):
     """A view of the database that does not change while it is used."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of a key of `chain.keyspace`, or None."""
+        """Return the value stored under `key`, or None. `chain.keyspace` defines the keys."""
 
 
 class Account(NamedTuple):
@@ -32,7 +32,7 @@ class Account(NamedTuple):
     code_hash: bytes
 
     def encoded(self) -> bytes:
-        """The RLP that is the account's value in the state trie."""
+        """The account's RLP encoding, as stored in the state trie."""
         numbers = (rlp.encode_int(self.nonce), rlp.encode_int(self.balance))
         return rlp.encode([*numbers, self.storage_root, self.code_hash])
 
@@ -41,13 +41,13 @@ EMPTY_ACCOUNT = Account(0, 0, patricia.EMPTY_ROOT, EMPTY_CODE_HASH)
 
 
 class StateValues(NamedTuple):
-    """The values of accounts, and of storage slots by address and slot number, after one block."""
+    """The values of accounts and storage slots after a block. The keys of `slots` are (address, slot number)."""
 
     accounts: dict[bytes, Account]
     slots: dict[tuple[bytes, int], int]
 
     def with_changes(self, changed: "StateValues") -> "StateValues":
-        """Return a copy of these values with `changed`, the changes of the next block, applied."""
+        """Return a copy of these values, updated with the next block's changes (`changed`)."""
         return StateValues(self.accounts | changed.accounts, self.slots | changed.slots)
 
 
@@ -103,7 +103,7 @@ class State:
         return self._account_read(address) if changed is None else changed
 
     def exists(self, address: bytes) -> bool:
-        """Whether the account has a nonce, a balance or code. An account without these is empty (EIP-161)."""
+        """Whether the account has a nonce, a balance or code. Otherwise it counts as empty (EIP-161)."""
         return not _is_empty(self.account(address))
 
     def nonce(self, address: bytes) -> int:
@@ -136,18 +136,18 @@ class State:
         self.change(self._accounts, address, Account(nonce, old.balance, old.storage_root, old.code_hash))
 
     def set_account(self, address: bytes, account: Account) -> None:
-        """Replace an account, to set several fields at once. The balance must fit 256 bits and not be negative."""
+        """Replace an account, to set several fields at once. The balance must fit in 256 bits and not be negative."""
         self.change(self._accounts, address, account)
 
     def set_balance(self, address: bytes, wei: int) -> None:
-        """Set the balance. Raises LedgerError if it does not fit 256 bits; valid transactions cannot cause that."""
+        """Set the balance. Raises LedgerError if it does not fit in 256 bits. No valid transaction causes that."""
         if not 0 <= wei <= _WORD_MAX:
             raise LedgerError(f"a balance of {wei} wei was set for 0x{address.hex()}; expected 0 to 2^256 - 1")
         old = self.account(address)
         self.change(self._accounts, address, Account(old.nonce, wei, old.storage_root, old.code_hash))
 
     def add_balance(self, address: bytes, wei: int) -> None:
-        """Add to the balance. Raises LedgerError if the new balance is negative or does not fit 256 bits."""
+        """Add to the balance. Raises LedgerError if the new balance is negative or does not fit in 256 bits."""
         old = self.account(address)
         balance = old.balance + wei
         if not 0 <= balance <= _WORD_MAX:
@@ -171,7 +171,7 @@ class State:
         return self._slot_read(key) if value is None else value
 
     def set_storage(self, address: bytes, slot: int, value: int) -> None:
-        """Store `value` in a slot; 0 deletes the slot. Raises LedgerError if the value does not fit 256 bits."""
+        """Store `value` in a slot; 0 deletes the slot. Raises LedgerError if the value does not fit in 256 bits."""
         if not 0 <= value <= _WORD_MAX:
             raise LedgerError(f"slot {slot} of 0x{address.hex()} was set to {value}; expected 0 to 2^256 - 1")
         self.change(self._storage, (address, slot), value)
@@ -196,16 +196,16 @@ class State:
     # Flat records: key-value pairs stored outside the tries. Their keys begin with `keyspace.RECORD`.
 
     def record(self, key: bytes) -> bytes | None:
-        """The flat record at `key`, or None."""
+        """The value of the record at `key`, or None. Records are stored outside the tries."""
         value = self._records.get(key)
         return self._reader.get(key) if value is None else value
 
     def set_record(self, key: bytes, value: bytes) -> None:
-        """Write a flat record. Records are written or replaced, never deleted."""
+        """Write a key-value record outside the tries. A record can be replaced, but never deleted."""
         self.change(self._records, key, value)
 
     def add_records(self, records: dict[bytes, bytes]) -> None:
-        """Write flat records at new keys. A single entry in the journal covers all of them."""
+        """Write several key-value records whose keys are new. A single journal entry covers all of them."""
         self._records |= records
         self._journal.append((self._records, records, _ADDED))
 
@@ -239,7 +239,7 @@ class State:
         changes[key] = value
 
     def snapshot(self) -> int:
-        """A mark of the present state, to which `revert` can return."""
+        """Return a marker for the current state. Pass it to `revert` to undo all later changes."""
         return len(self._journal)
 
     def revert(self, snapshot: int) -> None:
@@ -260,7 +260,7 @@ class State:
     def commit(self) -> tuple[bytes, dict[bytes, bytes]]:
         """Return the new state root and all database writes (trie nodes, code, records). This State keeps its changes.
 
-        Empty accounts are deleted (EIP-161). Raises LedgerError when one of them has storage.
+        Empty accounts are deleted (EIP-161). Raises LedgerError if an empty account still has storage.
         """
         writes = {keyspace.CODE + code_hash: code for code_hash, code in self._codes.items()}
         writes |= self._records

@@ -1,6 +1,6 @@
 """The database's format for blocks (header, raw transactions and their senders) and for their receipts.
 
-A receipt's bloom of 256 bytes follows from its event logs. So it is not stored, but computed when the receipt is read.
+A receipt's 256-byte bloom is not stored. It is recomputed from the event logs when the receipt is read.
 That halves the stored size of a transfer.
 """
 
@@ -43,7 +43,7 @@ def unpack_stored(data: bytes) -> tuple[bytes, list[bytes], bytes]:
 
 
 def pack_receipts(encoded: Sequence[bytes]) -> bytes:
-    """The stored value of a block's receipts, from their consensus encodings."""
+    """Encode a block's receipts for storage, without their blooms. `encoded` holds their consensus encodings."""
     cut = []
     for receipt in encoded:
         bloom = _bloom_at(receipt)

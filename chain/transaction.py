@@ -35,14 +35,14 @@ def intrinsic_gas_of(data: bytes, access_list: AccessList = (), *, is_creation: 
 
 
 def usable_gas(gas_limit: int) -> int:
-    """The most gas that a block may use: half its gas limit. Above this, EIP-1559 would raise the base fee from 0."""
+    """The gas that a block may use: half its gas limit. Using more would raise the base fee above 0 (EIP-1559)."""
     return gas_limit // 2
 
 
 TRANSACTION_BYTES_MAX = 1 << 20
 _FIELDS_MAX = 12
 _PARITIES = (b"\0", b"\1")
-# An access list has at least this many bytes per RLP item. Its smallest entry has 3 items in 23 bytes.
+# An access list averages at least this many bytes per RLP item, since its smallest entry has 3 items in 23 bytes.
 _ACCESS_BYTES_MIN = 7
 
 
@@ -72,11 +72,11 @@ class Transaction:
     _sender: bytes | None = field(default=None, repr=False)
     _intrinsic_gas: int = field(default=0, repr=False)
     checked_for: str = ""
-    """The election's fingerprint if this transaction's secret ballots were checked and are valid, otherwise empty."""
+    """Empty until this transaction's secret ballots pass their check. Then it holds the election's fingerprint."""
 
     @property
     def sender(self) -> bytes:
-        """The signer's address, recovered at the first use and kept. Raises InvalidTransaction("invalid sender")."""
+        """The signer's address, recovered on first use and cached. Raises InvalidTransaction("invalid sender")."""
         if self._sender is None:
             try:
                 self._sender = recover(self.signing_hash, self.signature)
@@ -95,13 +95,13 @@ class Transaction:
 
     @property
     def intrinsic_gas(self) -> int:
-        """The intrinsic gas, computed at the first use and kept."""
+        """The intrinsic gas, computed on first use and cached."""
         if not self._intrinsic_gas:
             self._intrinsic_gas = intrinsic_gas_of(self.data, self.access_list, is_creation=not self.to)
         return self._intrinsic_gas
 
     def effective_tip(self, base_fee: int) -> int:
-        """Wei per gas that go to the proposer at this base fee (EIP-1559)."""
+        """The tip that the proposer receives at this base fee, in wei per gas (EIP-1559)."""
         return min(self.max_priority_fee_per_gas, self.max_fee_per_gas - base_fee)
 
     def __eq__(self, other: object) -> bool:
@@ -144,7 +144,7 @@ def _bytes(item: rlp.Decoded, name: str, lengths: tuple[int, ...] = ()) -> bytes
 
 
 def _integer(item: rlp.Decoded, bytes_max: int = 8) -> int:
-    """Decode an integer of at most `bytes_max` bytes. For invalid input, `rlp.decode_int` raises the error."""
+    """Decode an integer of at most `bytes_max` bytes. Invalid input goes to `rlp.decode_int`, which raises."""
     if len(item) <= bytes_max and isinstance(item, bytes) and item[:1] != b"\0":
         return int.from_bytes(item, "big")
     return rlp.decode_int(item, bits_max=bytes_max * 8)
@@ -287,7 +287,7 @@ def sign_transaction(
 
 @lru_cache(256)
 def _around_nonce(chain_id: int, tip: int, fee: int, gas_limit: int, to: bytes, value: int) -> tuple[bytes, bytes]:
-    """The encoded fields before and after the nonce, up to the data. Cached, since senders often repeat these."""
+    """Encode the field before the nonce, and the fields between nonce and data. Cached, since they often repeat."""
     numbers = (chain_id, tip, fee, gas_limit)
     before, *fees = (rlp.encode(rlp.encode_int(number)) for number in numbers)
     return before, b"".join((*fees, rlp.encode(to), rlp.encode(rlp.encode_int(value))))

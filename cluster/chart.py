@@ -28,7 +28,7 @@ class Panel:
 
 @dataclass(frozen=True, slots=True)
 class Band:
-    """A disturbance of one process, with its start and end times."""
+    """A fault injected into one process, with its start and end times."""
 
     lane: str
     begins_s: float
@@ -54,7 +54,7 @@ def draw(
 ) -> bytes:
     """The picture as PNG; the time axis runs from 0 to `ends_s` seconds. `legend` names the bands' colours.
 
-    Raises ClusterError without matplotlib, an optional dependency (`psephos[plot]`).
+    Raises ClusterError if the optional dependency matplotlib (`psephos[plot]`) is not installed.
     """
     require_library()
     from matplotlib.figure import Figure

@@ -9,12 +9,13 @@ from serving.hosts import is_address
 METRICS_PORT = 9700  # the port of the first process on a host; the next process uses the next port
 
 _COMMON = """\
-# Written by psephos. Paths are relative to this folder. An environment variable can override any setting. Its name
-# is {prefix}_ plus the setting in capitals, with two underscores after a table's name ({example}).
+# Written by psephos. Paths are relative to this folder. An environment variable can override any setting.
+# The variable's name is {prefix}_ plus the setting's name in capitals. For a setting in a table, put the
+# table's name and two underscores before the setting's name, as in {example}.
 """
 
 _NODE = """
-name = {name}            # this node's name in logs and for peers
+name = {name}            # this node's name, shown in logs and to its peers
 genesis = "genesis.json"      # the network's rules; must be the same file everywhere
 key = "node.key"              # the node's private key, 0x-hex or a keystore V3, mode 0600
 # key_password_file = "…"     # a keystore's password, on the first line of a file of mode 0600
@@ -26,7 +27,7 @@ sign = {sign}                 # false: follow the chain and sign nothing
 [p2p]
 bind = {p2p_bind}             # the address on which to listen for peers
 advertise = {p2p_advertise}   # the address that peers should dial; host names are allowed
-bootnodes = {bootnodes}       # the bootnodes that know the first peers
+bootnodes = {bootnodes}       # the bootnodes from which the node learns its first peers
 peers_file = "peers.json"     # remembers peers, in case the bootnode fails
 {observers}         # accounts of nodes that may follow the chain without being validators
 
@@ -45,7 +46,7 @@ block_interval_min_ms = {interval}    # minimum pause after a full block; smalle
 block_interval_empty_s = 5    # time between blocks when no transactions wait
 round_timeout_ms = 1000       # how long round 0 may take; doubles with each round, up to 8 times this value
 
-[trustee]                     # decrypts the sums of secret elections; off without `secrets`
+[trustee]                     # if `secrets` is set, the node helps to decrypt the tallies of secret elections
 {trustee}
 
 [chain]
@@ -80,7 +81,7 @@ key = {key}           # the gateway's private key, 0x-hex or a keystore V3, mode
 # key_password_file = "…"     # a keystore's password, on the first line of a file of mode 0600
 master_secret = {secret}   # turns voter ids into nullifiers; all gateways of a network share it. If it is
                               # lost, voters can vote twice. If it leaks, voters can be identified
-journal = "journal"           # accepted records that are not final yet; synced before any is acknowledged
+journal = "journal"           # holds accepted records until they are final; each is synced before it is acknowledged
 spool = "spool"               # takes over if the journal's disk fails; put it on another disk
 state = "verified.json"       # caches the last verified head and tallies, for use while no validator is reachable
 bind = {bind}                 # the HTTP API
@@ -115,7 +116,7 @@ p2p_url = {p2p_url}
 
 # Development networks do not get this setting: they have no load balancer, so their processes stop at once.
 _DRAIN = """\
-drain_s = 3                   # after SIGTERM, serve this long while /ready answers 503, so that load balancers notice
+drain_s = 3                   # seconds to keep serving after SIGTERM; meanwhile /ready answers 503 for load balancers
 """
 
 
@@ -173,7 +174,7 @@ def _bootnode(network: Network, process: Process) -> str:
 def secrets_folder(network: Network, process: Process) -> str:
     """The folder of the gateway's key and secret, relative to the gateway's own folder; empty outside containers.
 
-    A container's data volume is writable and copied for backups, so the secrets are in a separate, read-only volume.
+    In containers, the secrets have their own read-only volume, because the data volume is writable and gets backed up.
     """
     return f"../{process.name}-secrets/" if network.containers else ""
 

@@ -23,7 +23,8 @@ from serving.settings import ConfigError, load_genesis
 
 KEY_FILES = {"validator": "node.key", "observer": "node.key", "gateway": "gateway.key"}
 SECRET_FILE = "master.secret"  # nosec B105 # the name of a file
-# Development networks only: the key for programs that use the client library. Its account has a gateway's rights.
+# Only development networks have this key file, which is for programs that use the client library.
+# The key's account has the same rights as a gateway.
 CLIENT_KEY_FILE = "client.key"
 GUARD_FILE = "guard"
 
@@ -78,7 +79,10 @@ def _client_key(data_dir: Path, network: Network) -> str:
 
 
 def _trustees(network: Network) -> dict[str, Any]:
-    """Return development settings: all validators are trustees, and a majority can decrypt even a one-ballot tally."""
+    """Return the trustee settings for the genesis of a development network.
+
+    All validators are trustees. A majority of them can decrypt a tally, even if it has only one ballot.
+    """
     members = tuple(sorted(bytes.fromhex(validator.address[2:]) for validator in network.of_kind("validator")))
     return {"trustees": members, "trustees_threshold": len(members) // 2 + 1, "ballots_min": 1}
 

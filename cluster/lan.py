@@ -1,4 +1,4 @@
-"""Opens a local network's gateway to the LAN: public pages can be read, anything else needs an API key."""
+"""Lets other machines on the LAN reach the gateway. Anyone can read the public pages; all else needs an API key."""
 
 import io
 import json
@@ -12,10 +12,12 @@ from gateway.access import hash_api_key, new_api_key
 from gateway.config import load_config
 from serving.files import write_atomically
 
-ENVIRONMENT_FILE = "lan.json"  # a file in the gateway's folder: environment variables that open it to the LAN
+# This file in the gateway's folder holds the environment variables that make the gateway reachable from the LAN.
+ENVIRONMENT_FILE = "lan.json"
 KEY_FILE = "admin.key"
 KEY_NAME = "lan"
-_ELSEWHERE = ("192.0.2.1", 9)  # used to find the route out of this machine; nothing is sent there (RFC 5737)
+# A reserved address (RFC 5737). `_own_host` looks up the route to this address, but sends nothing to it.
+_ELSEWHERE = ("192.0.2.1", 9)
 
 
 def environment(folder: Path) -> dict[str, str]:
@@ -30,7 +32,8 @@ def environment(folder: Path) -> dict[str, str]:
 def open_gateway(folder: Path, gateway: Process) -> tuple[str, bool]:
     """Let the gateway accept connections from other machines after its next start.
 
-    Returns an API key of scope `admin`, and whether the settings changed. Raises ConfigError.
+    Returns an API key with the scope `admin`, and a flag that is True if the settings changed.
+    Raises ConfigError if the gateway's configuration is invalid.
     """
     path = folder / KEY_FILE
     if not path.exists():
@@ -50,7 +53,7 @@ def open_gateway(folder: Path, gateway: Process) -> tuple[str, bool]:
 
 
 def close_gateway(folder: Path) -> bool:
-    """Restrict the gateway to local connections, from its next start on. Returns whether the settings changed."""
+    """Let the gateway accept only local connections after its next start. Return True if the settings changed."""
     was_open = (folder / ENVIRONMENT_FILE).exists()
     (folder / ENVIRONMENT_FILE).unlink(missing_ok=True)
     return was_open
@@ -62,7 +65,7 @@ def address(gateway: Process) -> str:
 
 
 def _own_host() -> str:
-    """The address at which other machines reach this one; the host name if this machine has no network."""
+    """Return this machine's IP address on the LAN, or its host name if it is not connected to a network."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             probe.connect(_ELSEWHERE)

@@ -56,7 +56,7 @@ class Ports:
         for option, first, count in wanted:
             for port in range(first, first + count):
                 if not 1 <= port <= 65535:
-                    raise ClusterError(f"{option} {first}: port {port} is outside 1 to 65535; choose a lower one")
+                    raise ClusterError(f"{option} {first}: port {port} is outside 1 to 65535; choose another port")
                 if hosts_apart and self.rpc != self.p2p:
                     continue
                 if port in owners:
@@ -121,7 +121,7 @@ class Network:
         return next(iter(self.of_kind("gateway")), None)
 
     def named(self, name: str) -> Process:
-        """The process called `name`. Raises ClusterError, which lists the valid names, if there is none."""
+        """Return the process called `name`. For an unknown name, raise a ClusterError that lists the valid names."""
         for process in self.processes:
             if process.name == name:
                 return process
@@ -213,7 +213,7 @@ def parse(text: str, source: Path) -> Network:
 
 
 def load(data_dir: Path) -> Network | None:
-    """The network in `data_dir`; None if it holds no network yet.
+    """Return the network in `data_dir`, or None if that folder holds no network yet.
 
     Raises ClusterError if the folder holds other files, since a network must not be written among them.
     """

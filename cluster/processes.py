@@ -1,7 +1,7 @@
 """Starts, finds, signals and stops a network's processes, from any terminal, even after their parent has crashed.
 
-Every started process has a file run/<name>.json with its pid and start time, so that a later process with the same pid
-is never mistaken for it. Each process has its own session, so that Ctrl-C in a terminal does not reach it.
+The file run/<name>.json records the pid and the start time of each started process. The start time reveals whether the
+pid has since been reused. Each process has its own session, so that Ctrl-C in a terminal does not reach it.
 """
 
 import contextlib
@@ -103,7 +103,7 @@ class ProcessTable:
     def __init__(self, data_dir: Path) -> None:
         self.data_dir = data_dir.resolve()
         self.environment: dict[str, str] = {}
-        """Environment variables for processes that are started from now on, in addition to our own."""
+        """Extra environment variables for processes started from now on. They also inherit the current environment."""
         self._children: dict[int, subprocess.Popen[bytes]] = {}
 
     def folder(self, process: Process) -> Path:
@@ -151,8 +151,9 @@ class ProcessTable:
             if not port_is_free(process.bind, port):
                 option = "--p2p-port" if port == process.p2p_port else options.get(process.kind, "--rpc-port")
                 raise ClusterError(
-                    f"port {port}, which {process.name} needs, is used by another program: stop that program (another "
-                    f"cluster: `psephos down --data-dir …`), or move this process with `psephos up {option} …`"
+                    f"port {port}, which {process.name} needs, is used by another program: stop that program, or "
+                    f"choose another port with `psephos up {option} …`. If the program is another Psephos network, "
+                    "`psephos down --data-dir …` stops it"
                 )
 
     def command(self, process: Process, config: Path) -> list[str]:

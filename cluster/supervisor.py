@@ -21,7 +21,8 @@ from cluster.processes import STOP_GRACE_S, ProcessTable, State, identify
 
 NAME = "supervisor"
 DEMO_ELECTION = 1
-# A vote for an unknown id creates an open election. Users mostly try small ids, so a large id avoids a clash.
+# The secret demo election has a large id. Users tend to try small ids, and a vote with an unknown election id creates
+# an open election with that id, which would clash with the demo.
 SECRET_ELECTION = 1_000
 SECRET_OPEN_S = 365 * 86_400
 TICK_S = 1.0
@@ -43,7 +44,7 @@ class Interrupts:
 
     @contextlib.contextmanager
     def installed(self) -> Iterator["Interrupts"]:
-        """Handle the signals here during the `with` block."""
+        """Install this object's handler for SIGINT, SIGTERM and SIGHUP during the `with` block."""
         numbers = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
         before = {number: signal.signal(number, self._handle) for number in numbers}
         try:
@@ -63,7 +64,7 @@ class Interrupts:
         return self.count > 1
 
     def wait(self, seconds: float) -> bool:
-        """Sleep for `seconds`, or until a signal comes. Returns whether one has come."""
+        """Sleep for `seconds`, or until a signal arrives. Return True if a signal has arrived."""
         return self._event.wait(seconds)
 
 
@@ -78,7 +79,7 @@ def sole_supervisor(table: ProcessTable) -> Iterator[None]:
         except BlockingIOError:
             owner = table.alive(NAME)
             raise ClusterError(
-                f"another `psephos up`{f' (pid {owner.pid})' if owner else ''} looks after {table.data_dir} already: "
+                f"another `psephos up`{f' (pid {owner.pid})' if owner else ''} already manages {table.data_dir}: "
                 f"stop it with Ctrl-C or `psephos down --data-dir {table.data_dir}`, or use another --data-dir"
             ) from None
         identity = identify(os.getpid())
@@ -105,7 +106,7 @@ class Supervisor:
     def __init__(
         self, network: Network, table: ProcessTable, console: Console, *, ready_timeout_s: float, admin_key: str = ""
     ) -> None:
-        """`admin_key` is the API key to show if other machines can reach the gateway; otherwise it is empty."""
+        """`admin_key` is an API key to show to the user. It is empty if other machines cannot reach the gateway."""
         self.network = network
         self.table = table
         self.console = console
@@ -115,7 +116,10 @@ class Supervisor:
         self._states: dict[str, State] = {}
 
     def run(self, *, detach: bool) -> int:
-        """Start, report, watch and stop. Returns the exit code; with `detach`, returns once all processes are ready."""
+        """Start the network, watch it until a signal arrives, and then stop it. Returns the exit code.
+
+        If `detach` is True, the method returns after startup and leaves the processes running.
+        """
         interrupts = Interrupts()
         with interrupts.installed(), sole_supervisor(self.table), contextlib.closing(self.prober):
             keep = False
@@ -151,7 +155,10 @@ class Supervisor:
             self.table.start(process)
 
     def _await_ready(self, interrupts: Interrupts) -> int:
-        """Wait until all running processes are ready or time is up. Return exit code 1 if no validator runs, else 0."""
+        """Wait up to `ready_timeout_s` for all running processes to become ready.
+
+        Returns the exit code: 1 if no validator is running, otherwise 0.
+        """
         began = time.monotonic()
         answered: set[str] = set()
         with self.console.status("starting …") as status:
@@ -185,7 +192,10 @@ class Supervisor:
         return 1
 
     def _is_started(self, process: Process, health: dict[str, Health]) -> bool:
-        """Whether a process has started: it must be ready, or just healthy if too few validators run for a quorum."""
+        """Whether a process has finished starting.
+
+        Normally the process must be ready. If fewer than a quorum of validators are running, it need only be healthy.
+        """
         answer = health[process.name]
         if not answer.healthy or not self._is_quorum_running():
             return answer.healthy

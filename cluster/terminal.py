@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 @contextlib.contextmanager
 def own_foreground() -> Iterator[None]:
-    """Make this process the terminal's foreground group during the `with` block, so that only it gets Ctrl-C.
+    """Make this process the terminal's foreground group during the `with` block, so that no other process gets Ctrl-C.
 
     Otherwise Ctrl-C would also reach a parent `make`, which would report a failure (exit code 2 or 130) even after a
     clean shutdown. With its own process group, this process alone decides the exit code. The function does nothing if

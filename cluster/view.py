@@ -1,4 +1,4 @@
-"""Output for people: the table of endpoints, a command that casts a vote, the live status line, the status table."""
+"""Formats terminal output: the endpoint table, an example vote command, the live status line and the status table."""
 
 import hashlib
 import os
@@ -21,7 +21,7 @@ PURPOSE = {"bootnode": "peer records", "validator": "JSON-RPC", "observer": "JSO
 
 
 def make_console() -> Console:
-    """A console for tables: as wide as the terminal, or FILE_WIDTH columns if there is none."""
+    """Return a console for tables. It is as wide as the terminal, or FILE_WIDTH columns if output is redirected."""
     console = Console(highlight=False)
     if not console.is_terminal and "COLUMNS" not in os.environ:
         console.width = FILE_WIDTH

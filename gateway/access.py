@@ -97,11 +97,11 @@ class Gatekeeper:
                 raise Problem(403, "scope-missing", f"This API key lacks the scope '{need}'.")
             client = key.name
         CALLER.set(client)
-        _refuse(self._clients.take(client), "This client sends too many requests.")
+        _refuse(self._clients.take(client), "This client has sent too many requests.")
 
     def admit_voter(self, nullifier: bytes) -> None:
         """Apply the rate limit to a voter, who is identified only by a nullifier. Raises Problem 429."""
-        _refuse(self._voters.take(nullifier), "This voter sends too many votes.")
+        _refuse(self._voters.take(nullifier), "This voter has sent too many votes.")
 
     def _find(self, presented: str | None) -> ApiKeyConfig | None:
         if presented is None:

@@ -25,8 +25,8 @@ from light.records import UNSPECIFIED, Anchor, Place
 from light.rpc_client import RpcFailure, ValidatorRefusal
 
 LOOKUPS_MAX = 250  # the maximum number of batch ids to look up in one RPC call
-# After an RPC call with n lookups, pause n - 1 times this long, so that more lookups can join the next call.
-# The pause wastes no time, because the gateway takes longer than this to process each anchor.
+# After an RPC call with n batch ids, pause for (n - 1) * LOOKUP_PAUSE_S, so that more lookups can join the next call.
+# The pause wastes no time, because the gateway needs more than LOOKUP_PAUSE_S to process each anchor.
 LOOKUP_PAUSE_S = 0.000_15
 
 
@@ -103,7 +103,8 @@ ASK_AGAIN_S = 5.0
 # Drop an anchor's callback after this many lookups in which a quorum of validators did not know the anchor.
 DENIALS_MAX = 60
 STATUSES = ("pending", "processing", "completed", "failed")
-_UNPUBLISHED: dict[str, Any] = {  # for an anchor that is final here but not published yet
+# The API fields of an anchor that is final on this chain, but is not yet published on a public chain.
+_UNPUBLISHED: dict[str, Any] = {
     "status": "processing",
     "transaction_id": None,
     "block_number": None,
@@ -137,7 +138,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Stats:
-    """Counts and times. `completed` is the number of anchors on the chain, None until it has been read."""
+    """Statistics on anchors. `completed` is the number of anchors on the chain, or None if that is not known yet."""
 
     pending: int
     processing: int
@@ -239,12 +240,15 @@ class AnchorService:
         return "processing" if status == "completed" and self._public_fields(known.place) == _UNPUBLISHED else status
 
     def view(self, anchor: Anchor, item: Item | None, on_chain: ChainRecord | None) -> dict[str, Any]:
-        """Format an anchor for the API, including its publication."""
+        """Format an anchor for the API, and add the fields from `_public_fields` if the anchor is final."""
         shown = view(self._core.domain.chain_id, anchor, item, on_chain)
         return shown if on_chain is None else shown | self._public_fields(on_chain.place)
 
     def _public_fields(self, place: Place | None) -> dict[str, Any]:
-        """Return the fields that describe an anchor's publication, or {} if anchors count as completed once final."""
+        """Return the API fields that describe an anchor's publication on a public chain.
+
+        Returns {} if the setting `completed` is "final", or if the anchor is not in a block yet.
+        """
         if self._config.completed == "final" or place is None:
             return {}
         published = self._publications.covering(place.block_number)
@@ -262,13 +266,13 @@ class AnchorService:
         }
 
     def remember(self, batch_id: bytes) -> None:
-        """Cache the mapping from anchor id to batch id, for the method `batch_id`."""
+        """Cache this batch's anchor id, so that `self.batch_id()` can translate it back into the batch id."""
         self._batches[anchor_id(batch_id)] = batch_id
         if len(self._batches) > IDS_KEPT:
             self._batches.popitem(last=False)
 
     def batch_id(self, given: bytes) -> bytes:
-        """Translate a cached anchor id into its batch id. Any other id is returned unchanged."""
+        """Return the batch id if `given` is an anchor id in the cache. Otherwise return `given` unchanged."""
         return self._batches.get(show_batch_id(given), given)
 
     def _on_outcome(self, item: Item) -> None:
@@ -415,7 +419,8 @@ def view(chain_id: int, anchor: Anchor, item: Item | None, on_chain: ChainRecord
     """
     batch_id = anchor.batch_id
     final = format_time(on_chain.timestamp) if on_chain is not None else None
-    # Show the later time: a block's time has only whole seconds, so it can seem earlier than the anchor's arrival.
+    # Use the item's last update or the block's timestamp, whichever is later. A block's timestamp has only whole
+    # seconds, so it can seem earlier than the anchor's arrival.
     updated_s = max(0 if item is None else item.updated_at_ms / 1000, 0 if on_chain is None else on_chain.timestamp)
     failed = item is not None and on_chain is None
     return {

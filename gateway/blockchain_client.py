@@ -163,7 +163,7 @@ class BlockchainClient:
         validators: the validators to ask; by default, those of the configuration.
         config: key, secret and genesis; by default, what `load_client_config` finds.
         submit_wait_s: how long `submit_vote` waits for finality before it answers `pending`.
-        deadline_s: the time limit of every other call.
+        deadline_s: the time limit for a query, such as `get_election_results`.
 
     Raises ConfigError or SecretError.
     """
@@ -321,13 +321,16 @@ class BlockchainClient:
 
     @_in_its_thread
     async def get_transaction_receipt(self, transaction_id: str, election_id: int | str) -> ConfirmationStatus | None:
-        """A ballot's proven location on the chain; None unless the ballot is confirmed. Raises NoValidator."""
+        """Return a ballot's proven location on the chain, or None if it is not confirmed. Raises NoValidator."""
         status = await self.get_vote_confirmation_status(transaction_id, election_id)
         return status if status["status"] == "confirmed" else None
 
     @_in_its_thread
     async def get_vote_confirmation_status(self, transaction_id: str, election_id: int | str) -> ConfirmationStatus:
-        """The status of a vote: `unknown` if a quorum of validators does not know it. Raises NoValidator, Problem."""
+        """Return the status of a vote. The status is `unknown` if a quorum of validators has no record of the vote.
+
+        Raises NoValidator or Problem.
+        """
         async with self._core_with_deadline() as core:
             election = _election_id(election_id)
             shown = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
@@ -358,9 +361,9 @@ class BlockchainClient:
 
     @_in_its_thread
     async def get_election_results(self, election_id: int | str) -> ElectionResults:
-        """The proven tally. If no validator answers, it is the last proven one, and `stale` is set.
+        """Return the proven tally. If no validator answers, return the last proven tally with `stale` set.
 
-        Raises ClientError if there is no such election, NoValidator if no tally is known.
+        Raises ClientError if there is no such election, or NoValidator if no tally is known.
         """
         async with self._core_with_deadline() as core:
             election = _election_id(election_id)
@@ -440,7 +443,7 @@ def _state_of(item: Item) -> str:
 
 
 _client: BlockchainClient | None = None
-_choosing = threading.Lock()  # guards `_client`: several threads may ask for the first client at once
+_choosing = threading.Lock()  # guards `_client`: several threads may try to create the client at once
 
 
 async def init_blockchain_client(
@@ -467,7 +470,7 @@ async def get_blockchain_client() -> BlockchainClient:
 
 
 def get_blockchain_client_sync() -> BlockchainClient:
-    """The process's client, for synchronous code. Raises ClientError before `init_blockchain_client`."""
+    """Return the process's client to synchronous code. Raises ClientError if no client has been created yet."""
     if _client is None:
         raise ClientError("there is no client yet: await init_blockchain_client() when the program starts")
     return _client

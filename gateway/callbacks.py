@@ -21,8 +21,8 @@ from serving.keyfiles import read_or_make_secret
 log = logging.getLogger(__name__)
 
 WAITING_MAX = 10_000
-# Per-host quota: a host may use up to SHARE times as many slots as are still free, which is about 90% of the queue.
-# This keeps an unreachable host from filling the whole queue.
+# Per-host quota: a host may occupy at most SHARE times the number of free slots in the queue. One host can therefore
+# fill about 90% of the queue, and an unreachable host always leaves some slots for other hosts.
 SHARE = 9
 URL_BYTES_MAX = 2_048
 BACKOFF_S_MAX = 3_600.0
@@ -142,7 +142,7 @@ class Callbacks:
                 await asyncio.to_thread(self._path(entry).unlink, missing_ok=True)
 
     async def notify(self, batch_id: bytes, body: dict[str, Any], *, ended: bool) -> None:
-        """Start to send a message about a batch. `ended`: whether this is the last message."""
+        """Start to send a message about a batch. Set `ended` if this is the batch's last message."""
         entry = self._entries.get(batch_id)
         if entry is None or entry.ended:
             return

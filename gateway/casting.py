@@ -1,4 +1,4 @@
-"""Turns votes into ballots, and refusals of ballots into problem documents."""
+"""Turns votes into ballots, and builds the problem documents for refused ballots."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -20,7 +20,8 @@ from light.pool import NoValidator
 from light.reads import ChainRecord
 from light.records import Ballot, same_ballot
 
-# With `auto_create`, a ballot waits this long for its election to be created. After that, it is accepted unchecked.
+# If `auto_create` is set, a ballot waits this long for its election to be created. If the wait times out, the
+# ballot is accepted without being checked against the election's definition.
 CREATE_S = 1.0
 
 
@@ -116,7 +117,7 @@ class Casting:
 async def cast_votes(
     core: Core, votes: Sequence[VoteRequest], admit: Callable[[bytes], None], wait_s: float
 ) -> list[Casting]:
-    """Make the ballots of many votes durable together, and wait up to `wait_s` for their outcomes."""
+    """Cast a batch of votes: store their ballots durably, and wait up to `wait_s` for the outcomes."""
     ids = list({vote.election_id: None for vote in votes})
     found = await asyncio.gather(*(_election_or_problem(core, id_) for id_ in ids))
     # Do not `await` anything while creating the builders: an election's key could change during the wait.
@@ -146,7 +147,7 @@ async def cast_votes(
 async def _store_ballots(
     core: Core, votes: Sequence[tuple["_BallotBuilder | Problem", VoteRequest]], admit: Callable[[bytes], None]
 ) -> list[Casting]:
-    """Store the ballots in request order, so that if a voter has several, the first one is counted.
+    """Store the ballots in request order. If a voter has several ballots in the request, the first one is counted.
 
     Secret ballots are encrypted or checked in parallel.
     """
@@ -213,12 +214,15 @@ async def _election_or_problem(core: Core, id_: int) -> ElectionDefinition | Pro
 
 
 class _BallotBuilder:
-    """Builds a request's ballots for one election. Checks the election once per kind of ballot, not for each vote."""
+    """Builds the ballots that one request casts in one election.
+
+    The check that the election accepts a kind of ballot is not repeated once it has passed for that kind.
+    """
 
     __slots__ = ("_core", "_id", "_key", "_open_to", "election", "is_secret")
 
     def __init__(self, core: Core, id_: int, election: ElectionDefinition | None) -> None:
-        """`election` is None if no validator can describe it now. In that case, only the chain checks its ballots."""
+        """`election` is None if its definition is unavailable now. The ballots are then checked only by the chain."""
         self._core, self._id, self.election = core, id_, election
         self._key = core.elections.key(id_)
         self._open_to: set[int] = set()  # kinds of ballots that the election takes
@@ -249,7 +253,10 @@ class _BallotBuilder:
         return ballot, transaction_id
 
     def _nullifier(self, vote: VoteRequest) -> bytes:
-        """Derive the nullifier from the vote's code, or from its voter id if it has none. Raises InvalidId, Problem."""
+        """Derive the nullifier from the vote's code or, if there is no code, from its voter id.
+
+        Raises InvalidId or Problem.
+        """
         if vote.code is not None:
             if (nullifier := self._key.holder_nullifier(vote.code)) is None:
                 raise unknown_code()
@@ -270,7 +277,7 @@ def _too_large(size: int, rules: Rules) -> Problem:
     """Build the error for a ballot that is too large under the current rules, but would fit under newer rules."""
     detail = (
         f"'encrypted_vote' has {size:,} bytes in UTF-8, and at most {rules.sealed_bytes_max:,} are allowed until the "
-        f"network's rules change: version {rules.version} is in force. Validators can vote for a newer version."
+        f"network's rules change. The rules are at version {rules.version}; validators can vote for a newer version."
     )
     return Problem(422, "not-valid", detail)
 
@@ -309,7 +316,7 @@ def _choice(election: ElectionDefinition | None, choice: int | str | None) -> in
     number = None if choice is None else option_number(options, choice)
     if number is None:
         last = len(options) - 1
-        raise Problem(422, "choice-outside", f"'choice' is an option's number from 0 to {last}, or an option's name.")
+        raise Problem(422, "choice-outside", f"'choice' must be an option's name or its number (0 to {last}).")
     return number
 
 
@@ -334,7 +341,7 @@ def _check_election(core: Core, election: ElectionDefinition, kind: int) -> str 
 
 
 async def refused(core: Core, item: Item, shown: dict[str, Any]) -> Problem:
-    """Build the Problem for a rejected ballot. If the voter has already voted, it points to the earlier ballot."""
+    """Build the Problem for a rejected ballot. If the voter has already voted, include the earlier ballot's place."""
     reason = item.reason or ""
     if reason.startswith("NULLIFIER_USED") and isinstance(item.record, Ballot):
         on_chain: ChainRecord | None = None

@@ -65,10 +65,10 @@ class LimitsConfig(Table):
     connections_max: Annotated[int, Field(ge=8, le=60_000, description="maximum open client connections")] = 4096
     sender_s: Annotated[
         float,
-        Field(gt=0, le=60, description="seconds that a request may take to arrive; then its connection is closed"),
+        Field(gt=0, le=60, description="a connection is closed if a request takes more seconds than this to arrive"),
     ] = 8.0
-    idle_s: Annotated[float, Field(gt=0, le=600, description="how long a connection may stay without a request")] = 75.0
-    pending_max: Annotated[int, Field(ge=1, description="maximum accepted records that await finality")] = 200_000
+    idle_s: Annotated[float, Field(gt=0, le=600, description="how long an idle connection is kept open")] = 75.0
+    pending_max: Annotated[int, Field(ge=1, description="maximum number of pending records")] = 200_000
     pending_bytes_max: Annotated[int, Field(ge=1 << 20, description="maximum bytes of pending records in memory")] = (
         256 << 20
     )
@@ -80,7 +80,7 @@ class ValidatorCallsConfig(Table):
     timeout_ms: Annotated[int, Field(ge=50, le=60_000, description="deadline of one call")] = 2_000
     probe_interval_ms: Annotated[int, Field(ge=50, le=60_000, description="how often each validator is probed")] = 500
     poll_ms: Annotated[
-        int, Field(ge=50, le=30_000, description="how long a call may wait at a validator for a new block")
+        int, Field(ge=50, le=30_000, description="timeout of the long poll that asks a validator for a new block")
     ] = 2_000
     resend_ms: Annotated[int, Field(ge=100, le=60_000, description="time until a pending transaction is resent")] = (
         1_000
@@ -88,17 +88,17 @@ class ValidatorCallsConfig(Table):
 
 
 class AnchorsConfig(Table):
-    """When anchors count as completed, and how refused ones are retried."""
+    """Settings for anchors: when the gateway reports an anchor as completed, and how it retries refused anchors."""
 
-    attempts_max: Annotated[int, Field(ge=1, le=20, description="an anchor fails after this many refusals")] = 5
+    attempts_max: Annotated[int, Field(ge=1, le=20, description="number of refusals until an anchor fails")] = 5
     backoff_ms: Annotated[
-        int, Field(ge=1, le=60_000, description="pause after the first refusal; doubles with each one after it")
+        int, Field(ge=1, le=60_000, description="pause after the first refusal; doubles with each further refusal")
     ] = 500
     retry_failed_s: Annotated[float, Field(gt=0, description="how often failed anchors are tried again")] = 900.0
     stats_refresh_s: Annotated[float, Field(gt=0, description="how often the statistics are logged")] = 600.0
     completed: Annotated[
         Literal["final", "published"],
-        Field(description="whether an anchor counts as completed once final, or only after `psephos publish`"),
+        Field(description="when to report an anchor as completed: once it is final, or only after `psephos publish`"),
     ] = "final"
 
 
@@ -111,12 +111,12 @@ def _callback_host(text: str) -> str:
 
 
 class CallbacksConfig(Table):
-    """The hosts that callbacks about anchors may go to."""
+    """Settings for anchor callbacks: the allowed hosts, the signing key and the retries."""
 
     hosts: Annotated[
         tuple[Annotated[str, AfterValidator(_callback_host)], ...],
         Field(
-            max_length=100, description="hosts that a callback_url may name, with their port where it is not 80 or 443"
+            max_length=100, description="hosts allowed in a callback_url; write host:port if the port is not 80 or 443"
         ),
     ] = ()
     secret: Annotated[
@@ -206,17 +206,18 @@ class GatewayConfig(Settings):
     name: Annotated[Name, Field(description="the gateway's name in logs")] = "gateway"
     genesis: Annotated[Path, Field(description="the network's genesis document")] = Path("genesis.json")
     key: Annotated[
-        Path, Field(description="private key of the gateway's account, one line of 0x-hex or a keystore V3, mode 0600")
+        Path,
+        Field(description="file (mode 0600) with the gateway's private key, as one line of 0x-hex or as a V3 keystore"),
     ] = Path("gateway.key")
     key_password_file: Annotated[
-        Path | None, Field(description="the file whose first line is the keystore's password, mode 0600")
+        Path | None, Field(description="file (mode 0600) whose first line is the keystore's password")
     ] = None
     master_secret: Annotated[
-        Path, Field(description="the secret that voters' nullifiers derive from, 32 bytes of hex, mode 0600")
+        Path, Field(description="file (mode 0600) with the secret for deriving voters' nullifiers: 32 bytes in hex")
     ] = Path("master.secret")
-    election_keys: Annotated[Path, Field(description="folder of the random keys of elections")] = Path("election-keys")
+    election_keys: Annotated[Path, Field(description="folder of random per-election keys")] = Path("election-keys")
     journal: Annotated[Path, Field(description="folder of accepted records that are not final yet")] = Path("journal")
-    spool: Annotated[Path, Field(description="folder that takes over when the journal's disk fails")] = Path("spool")
+    spool: Annotated[Path, Field(description="folder for records if the journal's disk fails")] = Path("spool")
     state: Annotated[Path, Field(description="file with the last verified head and tallies")] = Path("verified.json")
     publications: Annotated[Path, Field(description="folder of publications that `psephos publish` has delivered")] = (
         Path("publications")

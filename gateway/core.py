@@ -47,7 +47,7 @@ LEVELS = {
 
 
 class RecordStore(Protocol):
-    """Stores accepted records until they are final. The gateway stores them in its journal, a client in memory."""
+    """Stores accepted records until they are final. The gateway uses its journal; the client library uses memory."""
 
     async def start(self) -> None: ...
 
@@ -83,7 +83,7 @@ class CoreSettings:
 
 
 class Core:
-    """Connects the parts: the pool of validators, the follower of the chain, elections, sender and delivery."""
+    """Wires together the validator pool, the chain follower, the elections, the sender and the delivery."""
 
     levels: Mapping[int, str] = LEVELS  # a description of each degradation level
 
@@ -127,7 +127,8 @@ class Core:
         self.delivery = self._make_delivery()
         self._sender = self._make_sender()
         self.touched: set[int] = set()  # elections with new ballots since their tallies were last read
-        # Without this limit, many late ballots would take all connections, and validators would seem unreachable.
+        # Ballots that arrive after their election has ended are looked up on the chain. Without this limit, these
+        # lookups could use up all connections, and validators would seem unreachable.
         self.late_lookup_slots = asyncio.Semaphore(LATE_LOOKUPS_MAX)
         self._watcher: asyncio.Task[None] | None = None
         self._logged_level = 0
@@ -162,7 +163,7 @@ class Core:
         )
 
     async def begin(self, waiting: Iterable[Item] = ()) -> None:
-        """Probe the validators and start to deliver records, even if none answers."""
+        """Probe the validators, then start to deliver records. Delivery starts even if no validator answers."""
         # Probe first: otherwise the first callers would be told that there is no quorum.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(FIRST_PROBE_S):
@@ -198,11 +199,12 @@ class Core:
 
     def level(self) -> int:
         """The level of degradation, from 1 to 3: see LEVELS."""
-        # Validators that cannot reach each other still answer this gateway, but nothing becomes final.
+        # A stalled sender also means level 3. Validators that cannot reach each other still answer this gateway's
+        # probes, although they cannot finalise blocks.
         return 3 if self._sender.stalled else self.pool.level()
 
     def warning(self) -> str | None:
-        """The warning for callers at the current degradation level (see LEVELS); None at levels 1 and 2."""
+        """Return the warning for the current degradation level (see LEVELS), or None at levels 1 and 2."""
         level = self.level()
         return self.levels[level] if level >= 3 else None
 
@@ -236,7 +238,10 @@ class Core:
         return is_listed
 
     async def cast(self, ballot: Ballot) -> Item:
-        """Store a ballot durably, unless it is known. Raises Problem 409 if the voter has cast another ballot."""
+        """Store a ballot durably, unless it is already stored.
+
+        Raises Problem 409 if the voter has cast a different ballot.
+        """
         try:
             return await self.durable(self.store_ballot(ballot))
         except Conflict as found:
@@ -272,8 +277,8 @@ class Core:
     async def confirm_conflict(self, found: "Conflict") -> Problem:
         """Wait until the earlier, conflicting ballot is durable, and return the Problem to report.
 
-        Without this wait, a crash could lose a ballot that its voter has already been told about. Raises Problem 503 if
-        the earlier ballot could not be stored.
+        Without this wait, the voter could be told that the earlier ballot counts, and a crash could then lose it.
+        Raises Problem 503 if the earlier ballot could not be stored.
         """
         await self.durable(found.item)
         # Build the error again, since the earlier ballot may have become final during the wait.
@@ -359,12 +364,12 @@ class Core:
 
 
 def warning_at(level: int) -> str | None:
-    """The warning for callers at a degradation level (see LEVELS); None at levels 1 and 2."""
+    """Return the warning that callers get at this degradation level (see LEVELS), or None at levels 1 and 2."""
     return LEVELS[level] if level >= 3 else None
 
 
 class Conflict(Problem):
-    """Problem 409 because of an earlier item, which may not be durable yet."""
+    """Problem 409: a new record conflicts with the earlier record `item`, which may not be durable yet."""
 
     def __init__(self, item: Item, code: str, detail: str, **extra: object) -> None:
         super().__init__(409, code, detail, **extra)
@@ -372,7 +377,10 @@ class Conflict(Problem):
 
 
 def conflict(existing: Item) -> Conflict:
-    """Build the error for a voter's second, different ballot. It locates the first ballot, but omits its choice."""
+    """Build the error for a voter who casts a second, different ballot.
+
+    The error gives the first ballot's status and position on the chain, but not its choice.
+    """
     record = existing.record
     shown: dict[str, object] = {"status": "pending" if existing.place is None else "confirmed"}
     if isinstance(record, Ballot):

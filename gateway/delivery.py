@@ -56,9 +56,9 @@ class OutcomeListener(Protocol):
 class Delivery:
     """Delivers every durable record that is not settled, in the order of arrival.
 
-    `make_election` returns whether an election exists. With `auto_create`, it first creates a missing election.
+    `make_election` returns whether an election exists. If `auto_create` is set, it first creates a missing election.
     `refusal_of` returns a reason to reject a ballot, "" if there is no reason, or None if the election is unknown.
-    `secret_gas`: see `chain.rules`.
+    `secret_gas` returns the gas for a batch of secret ballots (see `chain.rules`).
     """
 
     def __init__(
@@ -87,7 +87,7 @@ class Delivery:
         self._missing: set[int] = set()  # elections that were not found: the chain will refuse their ballots
         self._ballots: dict[int, deque[Item]] = {}  # by election
         self._gathering = Gathering(batch.gather_ms / 1000)
-        self._since_s: dict[int, float] = {}  # by election: loop time at which its batching delay began
+        self._since_s: dict[int, float] = {}  # the loop time at which each election's batching delay began
         self._again: deque[Parcel] = deque()
         self._secret_pace = SecretPace()
         self._wake = asyncio.Event()
@@ -95,7 +95,7 @@ class Delivery:
         self._query_slots = asyncio.Semaphore(QUERIES_MAX)
         self._ended: deque[Item] = deque()  # items with an outcome, whose callers are still to be notified
         self._has_ended_items = asyncio.Event()
-        self.ends: Counter[tuple[str, str]] = Counter()  # how many records ended, by (kind, outcome)
+        self.ends: Counter[tuple[str, str]] = Counter()  # counts final and refused records by (kind, outcome)
         self.finality = Distribution()  # seconds from acceptance to verified finality
 
     async def start(self, sender: Sender) -> None:
@@ -157,7 +157,7 @@ class Delivery:
     def _next_parcel(self, in_flight: int = 0) -> tuple[Parcel | None, float | None]:
         """Return (parcel, None) if a parcel is ready to send, else (None, seconds to wait).
 
-        The seconds are None if nothing is due before a new record comes.
+        The result is (None, None) if there is nothing to send until a new record arrives.
         `in_flight`: how many transactions are sent and not final.
         """
         if self._again:
@@ -219,7 +219,7 @@ class Delivery:
             except (NoValidator, Problem) as fault:
                 log.debug("asking again: %s", fault)
             except Exception:
-                log.exception("a query to the validators failed; records stay pending while it is retried")
+                log.exception("a query to the validators failed and will be retried; records stay pending meanwhile")
             await asyncio.sleep(ASK_AGAIN_S)
 
     def _batch(self, election: int, queue: deque[Item]) -> Parcel:
@@ -384,9 +384,10 @@ class Delivery:
             self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
 
     async def _wait_for_opening(self, parcel: Parcel, election: int, now_s: int, reason: str) -> None:
-        """Retry ballots that came too early if their election opens within OPENING_S of `now_s`; else reject them.
+        """Handle ballots that were refused as too early: retry them if their election opens soon, else reject them.
 
-        `now_s` is the validators' time. The local clock may have been adjusted after the ballots arrived.
+        "Soon" means within OPENING_S of `now_s`, which is the validators' time. The local clock is not used, because it
+        may have been adjusted after the ballots arrived.
         """
         found = await self._retry_query(lambda: self._chain.election(election))
         left_s = 0 if found is None else found.opens_at - now_s
@@ -495,5 +496,5 @@ def _ballot_in(item: Item) -> Ballot:
     return item.record
 
 
-# One sealed ballot of the largest size always fits a transaction.
+# One sealed ballot of the largest size always fits into a transaction.
 assert rules(NEWEST).sealed_bytes_max + 4096 < TRANSACTION_BYTES_MAX

@@ -26,7 +26,9 @@ class Gathering:
         self._last_had_several = ballots_count > 1
 
     def due_s(self, since_s: float, waiting_count: int, in_flight: int) -> float:
-        """When to send ballots that have waited since `since_s`. `in_flight` counts the transactions in flight.
+        """Return the time at which to send the waiting ballots.
+
+        `since_s` is the time at which they began to wait. `in_flight` is the number of transactions in flight.
 
         While a transaction is in flight, sending the next one early gains little, so the delay is longer. With none in
         flight, there is a delay only if the last batch had several ballots.

@@ -1,4 +1,4 @@
-"""A gateway's metrics for Prometheus, read when they are requested. They name no voter, nullifier or record."""
+"""A gateway's Prometheus metrics. The values are collected on request, and identify no voter, nullifier or record."""
 
 import time
 

@@ -70,13 +70,13 @@ class Problem(Exception):
 
 
 def refusal(reason: str, **extra: Any) -> Problem:
-    """The answer if the chain refuses a record. `reason` is an error's name and the chain's explanation."""
+    """Build the error for a record that the chain refuses. `reason` has the form "ErrorName: explanation"."""
     name, _, words = reason.partition(": ")
     return Problem(REASON_STATUS.get(name, 422), _code(name), f"The chain refuses this record: {words}.", **extra)
 
 
 def key_mismatch() -> Problem:
-    """The answer to a request that needs an election's key, if this gateway lacks that key."""
+    """Build the error for a request that needs an election key which this gateway does not have."""
     detail = (
         "This gateway lacks the key that the election was created with. So it cannot tell who has voted, or find a "
         "ballot by its transaction_id. It can find one by record_id, or by the hash of its chain transaction."
@@ -85,13 +85,16 @@ def key_mismatch() -> Problem:
 
 
 def election_exists(id_: int, existing: dict[str, Any] | None = None) -> Problem:
-    """The answer if a new election's id is taken. `existing` describes the election that has the id, if known."""
+    """Build the error for an election id that is already in use. `existing` describes that election, if known."""
     shown = {} if existing is None else {"standing": existing}
     return Problem(409, "election-exists", f"There is another election with the id {id_}.", **shown)
 
 
 def anchor_exists(existing: Record, anchor: Anchor, place: Place | None) -> Problem:
-    """Build the error for a batch that already has a different anchor. It shows that anchor and how it differs."""
+    """Build the error for a batch that already has a different anchor.
+
+    The error shows the existing anchor, and says how it differs from the new one.
+    """
     shown: dict[str, object] = {"status": "pending" if place is None else "completed"}
     if isinstance(existing, Anchor):
         shown |= anchor_fields(existing)
@@ -140,7 +143,7 @@ def _plain(name: str) -> str:
 
 
 def invalid_body(error: ValidationError, document: object, what: str = "body") -> Problem:
-    """Build the error for an invalid body, with a list of the wrong fields. The message calls the body `what`."""
+    """Build the error for an invalid body, listing the invalid fields. `what` names the body in the message."""
     messages: dict[str, list[str]] = {}
     given: dict[str, str] = {}
     is_first = True  # whether this is the first unknown field
@@ -175,7 +178,10 @@ def _words(what: str, field: str, message: str, given: str | None = None) -> str
 
 
 def _path(location: Iterable[int | str], document: Any, *, is_missing: bool) -> list[int | str]:
-    """Convert pydantic's error location to a path in the document. Drops the type names that it adds for unions."""
+    """Convert pydantic's error location to a path in the document.
+
+    For a union, pydantic adds type names to the location. The path omits them.
+    """
     found: list[int | str] = []
     parts = list(location)
     for position, part in enumerate(parts):

@@ -33,7 +33,10 @@ class Anchored:
 
 
 def read_cast(transaction: Transaction, receipt: TransactionReceipt) -> BallotBatch | None:
-    """The ballots that a transaction has cast; None if it cast none. Raises LedgerError if its event does not match."""
+    """Return the ballots of a transaction, or None if the transaction failed or has no ballots.
+
+    Raises LedgerError if the BallotsCast event is missing or does not match the ballots.
+    """
     if not receipt.succeeded:
         return None
     ballots, event = tuple(ballots_of(transaction.to, transaction.data)), read_cast_event(receipt)

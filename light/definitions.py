@@ -24,8 +24,8 @@ class Secrecy:
 
     `text` is the election in Belenios' JSON format, or empty until there is a key. Every ballot's proofs commit to it.
 
-    With `has_codes`, only voters with listed credentials may vote. `credential_count` is the current length of the
-    list, and `is_listed` says whether the list is complete. `credentials_hash` is the list's on-chain hash, in hex.
+    If `has_codes` is true, a voter needs a credential from the election's list. `credential_count` is the list's
+    current length, `is_listed` says whether it is complete, and `credentials_hash` is its on-chain hash, in hex.
 
     `counts` has one number per option, or is None until the sum is decrypted. If blank ballots are allowed, their count
     comes first.
@@ -162,7 +162,10 @@ async def read_election(id_: int, timestamp: int, domain: Domain, prove: Prove) 
 
 
 async def _read_codes(slots: ProvenSlots, id_: int, kinds: int, prove: Prove) -> int:
-    """The number of issued voter codes; 0 under older rules, which lack the contract that counts them."""
+    """Return the number of issued voter codes.
+
+    The result is 0 if the chain uses an older rules version, which has no voter codes contract.
+    """
     if kinds == 1 << elections.KIND_SECRET:
         return 0
     return await slots.read(prove, lambda proven: voter_codes.issued(proven, id_))

@@ -185,7 +185,8 @@ class Follower:
             await self._advance(block, validator)
             if wanted:
                 self._on_block(block)
-            # A record became pending during `_advance`. It may be in this undecoded block, so report a skipped block.
+            # A record became pending during `_advance`, and may be in this block, whose contents were not decoded.
+            # Report the block as skipped, so that the caller looks up its pending records.
             elif self._wants_blocks():
                 self._on_jump()
             await asyncio.sleep(0)
@@ -301,7 +302,7 @@ class Follower:
 def _block(item: Any, *, contents: bool = True) -> FinalBlock:
     """Parse a block from `poa_getBlocks`. Raises NotProven, RpcFailure or InvalidBlock if it is malformed.
 
-    Without `contents`, the block has no transactions and no receipts.
+    If `contents` is false, the transactions and receipts are left out of the result.
     """
     try:
         return FinalBlock(

@@ -84,9 +84,9 @@ def show_election_id(id_: int) -> int | str:
 
 
 def parse_uuid(text: str) -> bytes:
-    """The 16 bytes of a UUID: in lower or upper case, with or without hyphens, braces and `urn:uuid:`.
+    """Parse a UUID, and return its 16 bytes. Raises ValueError.
 
-    Raises ValueError.
+    The text may be in lower or upper case. Hyphens, braces and the prefix `urn:uuid:` are optional.
     """
     digits = text.replace("-", "")
     if len(text) != 36 or len(digits) != 32 or not text[8] == text[13] == text[18] == text[23] == "-":  # unusual form

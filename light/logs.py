@@ -109,7 +109,8 @@ class Logs:
         """
         trusted = None if checkpoint is None else await self.block_by_hash(checkpoint)
         at = on_chain.place.block_number
-        # If the checkpoint is at or after the record's block, its log contains the record. Base the receipt on it.
+        # If the checkpoint is the record's block or a later block, the log at the checkpoint contains the record.
+        # In that case, base the receipt on the checkpoint.
         if trusted is not None and trusted.header.number >= at:
             block, trusted = trusted, None
         else:
@@ -308,7 +309,10 @@ class Logs:
         return state
 
     async def block_by_hash(self, block_hash: bytes) -> FinalBlock:
-        """Find and verify the block with this hash. Raises UnknownBlock if asking a quorum does not locate it."""
+        """Find and verify the block with this hash.
+
+        At least a quorum of validators is asked. Raises UnknownBlock if none of their answers leads to the block.
+        """
         for number in await self._heights("eth_getBlockByHash", ("0x" + block_hash.hex(), False), "number"):
             block = await self._chain.block(number)
             if block.header.hash == block_hash:

@@ -183,7 +183,10 @@ class Pool:
     async def call(
         self, validator: Validator, method: str, parameters: Sequence[object], timeout_s: float | None = None
     ) -> Any:
-        """Ask one validator. Raises ValidatorRefusal, or RpcFailure after marking the validator as unreachable."""
+        """Ask one validator. Raises ValidatorRefusal or RpcFailure.
+
+        An RpcFailure also marks the validator as unreachable.
+        """
         validator.busy += 1
         try:
             url = validator.node.rpc_url
@@ -234,9 +237,9 @@ class Pool:
         raise NoValidator("no validator answers: " + "; ".join(faults))
 
     async def first_proof(self, what: str, ask: Callable[[Validator], Awaitable[T]]) -> T:
-        """Call `ask` for one validator after the other, and return the first result. `ask` raises if a proof fails.
+        """Call `ask` with each validator in turn, and return the first result. `ask` raises if a proof is invalid.
 
-        Raises NoValidator, which names `what`, if no validator has a proof.
+        Raises NoValidator if no validator gives a valid proof. `what` describes the requested item in that error.
         """
         faults = []
         for validator in self.ordered():

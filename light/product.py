@@ -119,7 +119,7 @@ def check_any(
 
 
 def check_proof(proof: TreeProof) -> Step:
-    """Check that the leaf is in the batch with this root. Raises InvalidReceipt."""
+    """Check that the Merkle proof leads from the leaf to the batch's root. Raises InvalidReceipt."""
     how = _algorithm(proof.algorithm)
     try:
         if proof.leaf is not None and how.leaf_hash(leaf_of(proof.leaf)) != proof.leaf_hash:
@@ -135,7 +135,7 @@ def check_proof(proof: TreeProof) -> Step:
 
 
 def check_match(proof: TreeProof, anchor: Receipt) -> Step:
-    """Check that the anchor has the root of this batch. Raises InvalidReceipt."""
+    """Check that the anchor matches the proof's root, batch size and algorithm. Raises InvalidReceipt."""
     reason = explain_mismatch(anchor.record, proof.root, proof.size, proof.algorithm)
     if reason is not None:
         raise InvalidReceipt("the batch and its anchor", reason)

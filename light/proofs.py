@@ -40,7 +40,7 @@ class VerifiedHead:
 
 
 def check_final(block: FinalBlock, validators: Sequence[bytes], domain: Domain) -> None:
-    """Raise PeerError unless `validators` have certified the block and its contents match its header."""
+    """Check that `validators` certified the block, and that its contents match its header. Raises PeerError."""
     verify_certificate(block.certificate, block.header, validators, domain)
     _check_contents(block)
 
@@ -57,7 +57,7 @@ def _check_contents(block: FinalBlock) -> None:
 def check_next(head: VerifiedHead, block: FinalBlock, domain: Domain, *, contents: bool = True) -> None:
     """Raise PeerError unless the block is final and directly follows `head`.
 
-    The certificate covers only the header. With `contents`, the transactions and receipts are checked too.
+    The certificate covers only the header. If `contents` is true, the transactions and receipts are checked too.
     """
     if block.header.number != head.header.number + 1 or block.header.parent_hash != head.header.hash:
         raise NotProven(f"block {block.header.number} does not follow block {head.header.number}")
@@ -67,9 +67,9 @@ def check_next(head: VerifiedHead, block: FinalBlock, domain: Domain, *, content
 
 
 def check_validators(header: Header, validators: Sequence[bytes]) -> None:
-    """Raise NotProven unless `validators` are those that `header` names for the next height."""
+    """Check `validators` against the hash of the next validator set in `header`. Raises NotProven."""
     if validators_hash(tuple(validators)) != header.extra_data:
-        raise NotProven(f"the validators given for height {header.number + 1} are not those named by its parent")
+        raise NotProven(f"the validators for height {header.number + 1} are not those specified by the previous block")
 
 
 def receipt_at(block: FinalBlock, index: int) -> tuple[TransactionReceipt, int]:

@@ -57,7 +57,7 @@ class BlockName(NamedTuple):
 def decode_block_name(calldata: bytes) -> BlockName:
     """Decode a BlockName from a transaction's calldata. Raises ValueError."""
     if len(calldata) != _STATEMENT_BYTES or not calldata.startswith(_MAGIC):
-        raise ValueError("the public transaction names no block of a Psephos network")
+        raise ValueError("the public transaction does not refer to a block of a Psephos network")
     chain_id, height = int.from_bytes(calldata[8:16], "big"), int.from_bytes(calldata[48:56], "big")
     return BlockName(chain_id, calldata[16:48], height, calldata[56:])
 
@@ -69,10 +69,11 @@ def network_name(chain_id: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Publication:
-    """Evidence of a transaction in a public block. `network` is the chain's id, `header` the block header's RLP.
+    """Evidence of a transaction in a public block.
 
-    `proof` has the trie nodes from the header's transactions root to the transaction at `index`. `gas_used` is what the
-    chain's nodes report; it is not proven.
+    `network` is the public chain's id, and `header` is the RLP-encoded block header.
+    `proof` holds the trie nodes on the path from the header's transactions root to the transaction at `index`.
+    `gas_used` is reported by the public chain's nodes, and is not proven.
     """
 
     network: int
@@ -144,8 +145,8 @@ class Published:
             hours = f"{abs(late_s) // 3600} hours {'after' if late_s > 0 else 'before'}"
             raise InvalidReceipt("the publication", f"it is dated {hours} the Psephos block; the limit is 48 hours")
         yield Step(
-            f"Account {data(self.sender)} wrote this block's hash into block {self.block_number} of {name}, "
-            f"{max(late_s, 0) // 60} minutes after this block was created.",
+            f"Account {data(self.sender)} wrote the Psephos block's hash into block {self.block_number} of {name}, "
+            f"{max(late_s, 0) // 60} minutes after the Psephos block was created.",
             (("our block", data(self.named.block_hash)), ("public transaction", data(self.transaction_hash))),
         )
         where = f"{explorer}{self.block_number}" if explorer else f"ask any node of {name}"
@@ -154,11 +155,14 @@ class Published:
 
 
 def check_publication(publication: Publication, trusted: Domain) -> Published:
-    """Check a publication about the network `trusted`, and return its content. Raises InvalidReceipt."""
+    """Verify a publication, and return the facts that it proves. Raises InvalidReceipt.
+
+    The published block must belong to the Psephos network that `trusted` identifies.
+    """
     try:
         header = rlp.decode(publication.header)
         if not isinstance(header, list) or len(header) < _FIELDS_MIN:
-            raise ValueError("its header is not a block header")
+            raise ValueError("the public block's header is malformed")
         number, timestamp = rlp.decode_int(header[_NUMBER]), rlp.decode_int(header[_TIMESTAMP])
         base_fee = rlp.decode_int(header[_BASE_FEE]) if len(header) > _BASE_FEE else 0
         transaction = _transaction(publication, header[_TRANSACTIONS_ROOT])
@@ -184,7 +188,7 @@ def check_publication(publication: Publication, trusted: Domain) -> Published:
 def _transaction(publication: Publication, root: rlp.Decoded) -> Transaction:
     """The transaction that the proof leads to. Raises ValueError or InvalidTransaction."""
     if not isinstance(root, bytes) or len(root) != 32:
-        raise ValueError("its header is not a block header")
+        raise ValueError("the public block's header is malformed")
     raw = patricia.verify(root, rlp.encode(rlp.encode_int(publication.index)), publication.proof)
     if raw is None:
         raise ValueError("the public block has no such transaction")

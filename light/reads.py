@@ -103,7 +103,7 @@ class ChainReader:
         """The proven definition of an election at the verified head; None if it is proven not to exist.
 
         If `known` holds a previously proven definition, only the mutable fields are read.
-        Raises NoValidator if a validator reports the election, but it is in no verified block within HEAD_WAIT_S.
+        Raises NoValidator if a validator reports the election, but its block does not arrive within HEAD_WAIT_S.
         """
         loop = asyncio.get_running_loop()
         end_s = loop.time() + HEAD_WAIT_S
@@ -123,7 +123,7 @@ class ChainReader:
                 raise NoValidator(f"election {id_} is reported by a validator, but its block has not arrived yet")
 
     async def _is_election_reported(self, id_: int) -> bool:
-        """Whether a validator says that the election exists. Not proven."""
+        """Ask a validator whether the election exists. The answer is not proven."""
         try:
             result = await self._view(ELECTIONS, ELECTIONS_ABI.encode_call("election", id_))
         except Reverted:
@@ -135,12 +135,12 @@ class ChainReader:
     ) -> ChainRecord | None:
         """Look up a ballot by nullifier or record id, and verify it. Returns None if no responding validator has it.
 
-        With `by_quorum`, None means that a quorum reports the ballot as missing. Fewer reports raise NoValidator.
+        If `by_quorum` is set, a quorum must confirm that the ballot is missing; otherwise NoValidator is raised.
         """
         name, key = ("ballotByNullifier", nullifier) if nullifier else (_BY_RECORD, record_id)
 
         def find(block: FinalBlock, stored: Any) -> ChainRecord:
-            # Use the caller's nullifier if there is one: the validator's answer may have a wrong one.
+            # Prefer the caller's nullifier, because the nullifier in the validator's answer may be wrong.
             return self._find_ballot(block, election, nullifier or bytes(stored[1]), record_id)
 
         return await self._look_up(ELECTIONS, name, ELECTIONS_ABI.encode_call(name, election, key), find, by_quorum)
@@ -148,7 +148,7 @@ class ChainReader:
     async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> ChainRecord | None:
         """Look up a batch's anchor, and verify it. Returns None if no responding validator has it.
 
-        With `by_quorum`, None means that a quorum reports the anchor as missing. Fewer reports raise NoValidator.
+        If `by_quorum` is set, a quorum must confirm that the anchor is missing; otherwise NoValidator is raised.
         """
 
         def find(block: FinalBlock, stored: Any) -> ChainRecord:
@@ -283,13 +283,13 @@ class ChainReader:
         return await ProvenSlots().read(partial(self._slots, header), reading)
 
     async def trustees(self, ceremony: int, key: bytes) -> str:
-        """Fetch the trustees' document for a ceremony, and check that their joint key is `key`. Raises NoValidator."""
+        """Fetch a ceremony's document, and check that the trustees' joint key is `key`. Raises NoValidator."""
         call = TRUSTEES_ABI.encode_call("document", ceremony)
 
         async def ask(validator: Validator) -> str:
             (text,) = TRUSTEES_ABI.decode_result("document", await self._view_at(validator, TRUSTEES, call))
             if common_key(read_trustees(text)) != key:
-                raise InvalidTrustees("its joint key is not the expected key")
+                raise InvalidTrustees("the joint key in the served document is not the expected key")
             return str(text)
 
         return await self._pool.first_proof("the trustees' document", ask)
@@ -327,13 +327,13 @@ class ChainReader:
                 (part,) = SECRET_ABI.decode_result("credentials", result)
                 found, hash_ = found + part, credentials_hash(hash_, part)
             if hash_ != commitment:
-                raise NotProven("its list differs from the chain's")
+                raise NotProven("the served list of credentials does not match the hash on the chain")
             return [found[at : at + 32][::-1] for at in range(0, len(found), 32)]
 
         return await self._pool.first_proof("the list of credentials", ask)
 
     async def revert_data(self, sender: bytes, to: bytes, data: bytes, height: int) -> bytes | None:
-        """Repeat a call on a block's state. Returns its revert data, or None if it succeeds. Not proven."""
+        """Repeat a call on a block's state. Returns the unproven revert data, or None if the call succeeds."""
         try:
             await self._view(to, data, sender=sender, block=hex(height))
         except Reverted as reverted:

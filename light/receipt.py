@@ -1,4 +1,4 @@
-"""The receipt document, version 1: its contents, and strict parsing and writing as plain JSON values.
+"""Defines version 1 of the receipt document. Parses receipts strictly, and writes them as plain JSON values.
 
 A receipt proves that a record is in a final block. The verifier has to trust only the hash of block 0. A receipt holds:
 

@@ -26,7 +26,7 @@ from merkle.keccak import keccak256
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A successful step of the check: what it means, in words for voters, and the hashes that it compared."""
+    """A successful step of the check. `words` explains the step to a voter, and `details` lists the hashes involved."""
 
     words: str
     details: tuple[tuple[str, str], ...] = ()
@@ -88,7 +88,7 @@ def check_head(
     if (head.chain_id, head.genesis_hash) != (trusted.chain_id, trusted.genesis_hash):
         raise InvalidReceipt(
             "the network",
-            f"it belongs to chain {head.chain_id} with genesis {_hex(head.genesis_hash)}, "
+            f"the document belongs to chain {head.chain_id} with genesis {_hex(head.genesis_hash)}, "
             f"not to chain {trusted.chain_id} with genesis {_hex(trusted.genesis_hash)}",
         )
     yield Step(

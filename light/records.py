@@ -52,7 +52,7 @@ class Ballot(NamedTuple):
 class Anchor:
     """A Merkle root to anchor. `leaf_count` is the API's `product_count`.
 
-    `batch_id` is a UUID's 16 bytes and 16 zero bytes. An empty `algorithm` means UNSPECIFIED.
+    `batch_id` is a 16-byte UUID followed by 16 zero bytes. An empty `algorithm` means UNSPECIFIED.
     """
 
     batch_id: bytes
@@ -63,7 +63,7 @@ class Anchor:
 
 @dataclass(frozen=True, slots=True)
 class CallRecord:
-    """A transaction to send that is neither a ballot nor an anchor: calldata for the 20-byte address `to`."""
+    """An outgoing call other than a ballot or an anchor. `to` is a 20-byte address, and `data` is the calldata."""
 
     to: bytes
     data: bytes
@@ -187,10 +187,10 @@ def read_cast_event(receipt: TransactionReceipt) -> CastOutcome | None:
 
 
 def anchored_index(receipt: bytes, batch_id: bytes) -> int | None:
-    """Read an anchor's log index from its encoded transaction receipt. Returns None if the transaction failed.
+    """Read an anchor's index in the anchor log from its encoded receipt. Returns None if the transaction failed.
 
     This searches the raw bytes, because decoding would take fourteen times as long. The search is safe: the receipt is
-    certified, and the pattern occurs only at the start of the receipt's single event log.
+    certified, and the pattern occurs only at the start of the receipt's only event.
     """
     at = receipt.find(_ANCHORED_PREFIX + batch_id + _WORD)
     if at < 0:
@@ -200,7 +200,10 @@ def anchored_index(receipt: bytes, batch_id: bytes) -> int | None:
 
 
 def ballots_of(to: bytes, calldata: bytes) -> list[Ballot]:
-    """Decode the ballots of a `cast` or `castBatch` call, in order. Returns [] for any other or malformed calldata."""
+    """Decode the ballots of a `cast` or `castBatch` call, in order.
+
+    Returns [] if the call is to another function, or if its calldata is malformed.
+    """
     election = int.from_bytes(calldata[4:36], "big")
     try:
         if to == ELECTIONS and calldata[:4] == _CAST_BATCH:
@@ -216,7 +219,7 @@ def ballots_of(to: bytes, calldata: bytes) -> list[Ballot]:
 
 
 def accepted_index(cast: CastOutcome, position: int) -> int:
-    """The index in the log of the accepted record at `position` of a batch."""
+    """Return the log index of a ballot, given its `position` in the batch. The ballot must have been accepted."""
     return cast.first_index + cast.outcomes[:position].count(0)
 
 

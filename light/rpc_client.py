@@ -58,7 +58,7 @@ class RpcClient:
         self._headers = {} if user_agent is None else {"User-Agent": user_agent}
         self._answer_bytes_max = answer_bytes_max
         self._connections_max, self._per_host_max = connections_max, max(connections_max // hosts, 2)
-        self._session: aiohttp.ClientSession | None = None  # made later, since it needs a running event loop
+        self._session: aiohttp.ClientSession | None = None  # created on first use: it needs a running event loop
         self._name = uuid.uuid4().hex[:8]
         self._numbers = itertools.count(1)
 
@@ -171,14 +171,14 @@ def _outcome(answer: dict[str, Any]) -> Any:
 
 
 def hex_int(value: object) -> int:
-    """The integer of a JSON-RPC quantity of at most 256 bits. Raises RpcFailure."""
+    """Parse a JSON-RPC quantity (a hex number of up to 256 bits) as an integer. Raises RpcFailure."""
     if isinstance(value, str) and _QUANTITY.fullmatch(value):
         return int(value, 16)
     raise RpcFailure(f"{str(value)[:80]!r} is not a quantity")
 
 
 def hex_bytes(value: object) -> bytes:
-    """The bytes of JSON-RPC data. Raises RpcFailure."""
+    """Parse JSON-RPC data ("0x" and hex digits) as bytes. Raises RpcFailure."""
     if isinstance(value, str) and value.startswith("0x"):
         try:
             return bytes.fromhex(value[2:])

@@ -110,7 +110,7 @@ def genesis_state(
 
 
 def load_state(path: Path, domain: Domain, genesis: Genesis, overrides: tuple[Override, ...] = ()) -> VerifiedState:
-    """The state in the file. If there is no usable file, the state at the start of the chain."""
+    """Load the state from the file at `path`. If the file is missing or unusable, return the state at block 0."""
     state = genesis_state(path, domain, genesis, overrides)
     with contextlib.suppress(FileNotFoundError):
         try:
@@ -120,7 +120,7 @@ def load_state(path: Path, domain: Domain, genesis: Genesis, overrides: tuple[Ov
             entries = [(height, tuple(map(bytes.fromhex, one))) for height, one in document["sets"]]
             sets = ValidatorSets(entries, overrides)
             head = VerifiedHead(decode_header(bytes.fromhex(document["header"])), sets.latest)
-            # After an operator override, the validators need not match the header.
+            # Skip this check if an override follows the head: the override replaces the header's validator set.
             if override_after(head.header, overrides) is None:
                 check_validators(head.header, head.validators)
             elections = {item["id"]: _election(item) for item in document["definitions"]}

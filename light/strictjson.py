@@ -23,7 +23,7 @@ def data(value: bytes) -> str:
 
 
 def quantity(value: int) -> str:
-    """`value` in its shortest hex form."""
+    """Format `value` as "0x" and hex digits, without leading zeros."""
     return hex(value)
 
 
@@ -78,7 +78,7 @@ def _constant(name: str) -> Any:
 
 
 def _double(text: str) -> float:
-    """Parse a number with a point or an exponent. Raises Malformed if it does not fit a double."""
+    """Parse a number with a decimal point or an exponent. Raises Malformed if it does not fit a double."""
     value = float(text)
     digits = text.lower().partition("e")[0].replace(".", "").strip("-0")
     if value - value != 0 or len(digits) > _DIGITS_MAX or (value == 0 and digits):
@@ -111,11 +111,11 @@ class Fields:
         return value
 
     def optional_text(self, name: str) -> str | None:
-        """A string, or None for null. The field itself must be there."""
+        """Read a string field. Returns None if its value is null. A missing field is an error."""
         return None if self._rest.get(name, "") is None and self._take(name) is None else self.text(name)
 
     def integer(self, name: str, low: int, high: int) -> int:
-        """A whole JSON number from `low` to `high`."""
+        """Read an integer field. Its value must be between `low` and `high`, inclusive."""
         value = self._take(name)
         if type(value) is not int or not low <= value <= high:
             raise self._wrong(name, f"a whole number from {low} to {high}")
@@ -129,7 +129,7 @@ class Fields:
         return int(text)
 
     def quantity(self, name: str) -> int:
-        """A number in its shortest hex form."""
+        """Read an integer that is written as "0x" and lower-case hex digits, without leading zeros."""
         text = self.text(name)
         if not _QUANTITY.fullmatch(text):
             raise self._wrong(name, "a number in its shortest lower-case hex form")
@@ -144,7 +144,7 @@ class Fields:
         return [self._data(f"{name}[{at}]", item, length) for at, item in enumerate(self._list(name, low, high))]
 
     def plain_hex(self, name: str, length: int) -> bytes:
-        """Like `data`, but without 0x: the format of hashes in product proofs."""
+        """Read a field of hex digits without the 0x prefix. A product's Merkle proof writes its hashes this way."""
         return self._data(name, self._take(name), length, "")
 
     def plain_hexes(self, name: str, low: int, high: int, length: int) -> list[bytes]:
@@ -156,7 +156,7 @@ class Fields:
         return Fields(self._take(name), self._prefix + name)
 
     def optional_object(self, name: str) -> "Fields | None":
-        """A nested object, or None for null. The field itself must be there."""
+        """Read a nested object. Returns None if the field's value is null. A missing field is an error."""
         value = self._take(name)
         return None if value is None else Fields(value, self._prefix + name)
 

@@ -1,6 +1,6 @@
 """The sets of validators since block 0.
 
-Each set comes from a proven header, or from an override by this verifier's own operator (see `chain.override`).
+Each set comes from a proven header, or from an override that the local operator supplied (see `chain.override`).
 """
 
 from bisect import bisect_right
@@ -14,7 +14,10 @@ from light.proofs import NotProven, check_validators
 
 
 def check_overrides(overrides: Iterable[Override], genesis_hash: bytes) -> None:
-    """Raise OverrideError unless each override belongs to this network and is signed by all its validators."""
+    """Check that each override belongs to this network, and that every validator listed in the override has signed it.
+
+    Raises OverrideError.
+    """
     for override in overrides:
         if override.domain.genesis_hash != genesis_hash:
             raise OverrideError(f"the override of height {override.height} belongs to another network")
@@ -42,7 +45,7 @@ class ValidatorSets:
         self.overrides = overrides
         heights = [height for height, _ in entries]
         if not heights or heights[0] != 1 or heights != sorted(set(heights)) or not all(one for _, one in entries):
-            raise ValueError("validator sets must begin with height 1 and ascend")
+            raise ValueError("validator sets must begin with height 1, have increasing heights, and not be empty")
         self._heights = heights
         self._sets = [validators for _, validators in entries]
 
@@ -73,7 +76,8 @@ class ValidatorSets:
     def check_overrides_fit(self, head: Header) -> None:
         """Raise OverrideError if an override contradicts the verified blocks up to `head`.
 
-        An override is meant for a lost quorum. A contradiction proves that the old validators still had a quorum.
+        An override is only for a network that has lost its quorum. If the chain continued without the override, the old
+        validators still had a quorum.
         """
         for override in self.overrides:
             at_it = head.number == override.height and head.hash != override.parent_hash

@@ -27,7 +27,7 @@ class Walk:
         self._turn = 0
 
     async def next(self, target: int) -> list[FinalBlock]:
-        """The next checked blocks, at least one and none above the height `target`.
+        """Fetch, check and return the next blocks. Returns at least one block, and does not go beyond height `target`.
 
         Raises NoValidator when the chosen validator does not serve the blocks. The next call tries the next validator.
         Raises NotProven when the blocks of every validator fail a check.

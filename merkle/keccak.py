@@ -7,10 +7,10 @@ may silently fall back to one that is seven times slower.
 import sha3
 
 _keccak_256 = sha3.keccak_256
-# The module `sha3` may come from an unrelated package, or be a slow implementation in pure Python.
+# Check that `sha3` is the right module: it could come from an unrelated package, or be slow pure-Python code.
 if getattr(_keccak_256, "__module__", "") != "_pysha3":
     raise ImportError(
-        "keccak-256 needs the C module of safe-pysha3, but the module 'sha3' that was found is not that one; "
+        "keccak-256 needs the C module of safe-pysha3, but a different module named 'sha3' was imported; "
         "reinstall the locked requirements"
     )
 

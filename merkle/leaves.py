@@ -1,14 +1,14 @@
 """Encodes the leaves of a batch's Merkle tree. Each JSON value has exactly one encoding: canonical JSON (RFC 8785).
 
-The gateway, the command line and everything that checks a product use `leaf_of`, so that a product always has the same
-leaf.
+Each leaf stands for one product in the batch. The gateway, the command line and the proof checks all encode leaves with
+`leaf_of`, so the same product always gives the same leaf.
 """
 
 import json
 from json.encoder import encode_basestring
 from typing import Any
 
-SAFE_INTEGER_MAX = (1 << 53) - 1  # up to here, all JSON parsers read the same number (RFC 7493, 2.2)
+SAFE_INTEGER_MAX = (1 << 53) - 1  # all JSON parsers read integers up to this limit exactly (RFC 7493, 2.2)
 DEPTH_MAX = 256
 _DOUBLE_DIGITS = 15  # a decimal number of up to this many digits survives storage in a double
 
@@ -76,7 +76,7 @@ def number_text(value: float) -> str:
 def _check_depth(value: object, depth: int = 0) -> None:
     """Refuse values nested deeper than DEPTH_MAX. Python's recursion limit is unreliable: libraries can increase it."""
     if depth > DEPTH_MAX:
-        raise ValueError("a leaf must be text or a JSON value: this one is nested too deep")
+        raise ValueError(f"a leaf is nested too deeply: over {DEPTH_MAX} levels")
     if isinstance(value, (list, tuple, dict)):
         for item in value.values() if isinstance(value, dict) else value:
             _check_depth(item, depth + 1)

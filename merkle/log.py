@@ -84,7 +84,10 @@ class Frontier:
         return completed
 
     def extend(self, leaf_hashes: Iterable[bytes]) -> list[StoredRow]:
-        """Add many leaves, faster than by `append`. Returns the completed interior nodes, a row for each level."""
+        """Add many leaves at once, which is faster than calling `append` for each leaf.
+
+        Returns the interior nodes that the leaves complete, grouped into one row per level.
+        """
         hashes = list(leaf_hashes)
         completed: list[StoredRow] = []
         peaks = self.peaks
@@ -173,7 +176,7 @@ def consistency_proof(old_size: int, new_size: int, get_node: GetNode) -> list[b
 
 
 def verify_inclusion(*, index: int, size: int, leaf_hash: bytes, proof: Sequence[bytes], root: bytes) -> None:
-    """Check that the leaf is number `index` of the log with this size and root. Raises InvalidProof."""
+    """Check that the leaf is at position `index` in the log with the given size and root. Raises InvalidProof."""
     if root_from_inclusion_proof(index=index, size=size, leaf_hash=leaf_hash, proof=proof) != root:
         raise InvalidProof(f"the proof of leaf {index} does not lead to the root 0x{root.hex()}")
 

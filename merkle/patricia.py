@@ -198,7 +198,8 @@ def _walk(fetch: Callable[[bytes], bytes], root: bytes, key: bytes) -> bytes | N
     ref = EMPTY if root == EMPTY_ROOT else HASH_REF + root
     while ref != EMPTY:
         data = fetch(ref[1:]) if ref[0] == 0xA0 else ref
-        if data[3::33] == FULL_BRANCH and at < len(path):  # take only the child, without decoding the node
+        # Fast path: in a full branch, each child hash is at a fixed offset, so the node does not have to be decoded.
+        if data[3::33] == FULL_BRANCH and at < len(path):
             begin = 3 + 33 * NIBBLES[path[at]]
             ref = data[begin : begin + 33]
             at += 1

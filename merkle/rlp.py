@@ -16,7 +16,7 @@ class RlpError(ValueError):
 
 
 def encode(item: Item) -> bytes:
-    """Encode bytes, or a sequence of such items nested to any depth."""
+    """Encode a byte string or a sequence of items. Sequences may be nested to any depth."""
     if isinstance(item, (bytes, bytearray)):
         length = len(item)
         if length == 1 and item[0] < 0x80:
@@ -89,7 +89,7 @@ def _decode_at(data: bytes, start: int, end: int, depth: int, room: list[int]) -
     left = room[0]
     while begin < stop:
         if left <= 0:
-            raise RlpError("the lists have more items than are allowed")
+            raise RlpError("the data contains more items than are allowed")
         left -= 1
         first = data[begin]
         if first < 0x80:

@@ -33,14 +33,14 @@ class ProofStep(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Algorithm:
-    """An algorithm for trees. `weakness` says why it is unsafe; None if it is safe."""
+    """A Merkle tree algorithm. `weakness` explains why the algorithm is unsafe, and is None for a safe algorithm."""
 
     name: str
     leaf_hash: Callable[[bytes], bytes]
     node_hash: Callable[[bytes, bytes], bytes]
     weakness: str | None
     lone: Literal["promoted", "repeated"]  # what happens to a level's last node if it has no sibling
-    sided: bool = True  # whether hashes depend on the side of a sibling
+    sided: bool = True  # whether swapping the left and right child changes the parent's hash
 
     @property
     def safe(self) -> bool:
@@ -124,13 +124,13 @@ def prove(how: Algorithm, leaf_hashes: Sequence[bytes], index: int) -> list[Proo
 
 
 def prove_all(how: Algorithm, leaf_hashes: Sequence[bytes]) -> list[list[ProofStep]]:
-    """The proofs of all leaves, in their order; the tree is hashed once, not once for each leaf."""
+    """Return the proof of every leaf, in leaf order. The tree is hashed only once for all the proofs."""
     levels = _levels(how, leaf_hashes)
     return [_steps(how, levels, index) for index in range(len(leaf_hashes))]
 
 
 def _levels(how: Algorithm, leaf_hashes: Sequence[bytes]) -> list[list[bytes]]:
-    """The tree's levels from the leaves up to the last one below the root."""
+    """Return the hashes of each level of the tree, starting with the leaves. The root's level is left out."""
     levels, level = [], list(leaf_hashes)
     while len(level) > 1:
         levels.append(level)
@@ -164,12 +164,12 @@ def steps_of(index: int, size: int, hashes: Sequence[bytes]) -> list[ProofStep]:
         if index & 1 or index < last:
             sibling = next(rest, None)
             if sibling is None:
-                raise InvalidProof(f"a proof of this leaf in a tree of {size} must have more than {len(hashes)} hashes")
+                raise InvalidProof(f"in a tree of {size} leaves, this proof must have more than {len(hashes)} hashes")
             steps.append(ProofStep(sibling, "left" if index & 1 else "right"))
         index >>= 1
         last >>= 1
     if next(rest, None) is not None:
-        raise InvalidProof(f"a proof of this leaf in a tree of {size} must have {len(steps)} hashes, not {len(hashes)}")
+        raise InvalidProof(f"in a tree of {size} leaves, this proof must have {len(steps)} hashes, not {len(hashes)}")
     return steps
 
 
@@ -181,7 +181,7 @@ def leaf_index(how: Algorithm, steps: Sequence[ProofStep], size: int) -> int | N
     node, whose index is out of range.
     """
     if size < 1:
-        raise InvalidProof(f"a tree of {size} leaves has no leaf")
+        raise InvalidProof(f"a tree must have at least one leaf, not {size}")
     if not how.sided:
         if len(steps) not in _path_lengths(size):
             raise InvalidProof(f"in a tree of {size} leaves, no leaf has a proof of {len(steps)} hashes")

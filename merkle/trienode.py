@@ -42,12 +42,12 @@ def encode(node: Node) -> bytes:
         return rlp.encode_list(node)
     path, is_leaf, payload = node
     length = len(path)
-    # Hex-prefix encoding: the first nibble says leaf (2) or extension (0), plus 1 when the path's length is odd.
+    # Hex-prefix encoding: the first nibble is 2 for a leaf or 0 for an extension, plus 1 if the path's length is odd.
     if length & 1:
         packed = bytes.fromhex(("3" if is_leaf else "1") + path)
     else:
         packed = bytes.fromhex(("20" if is_leaf else "00") + path)
-    if length > 1:  # shorter paths pack into one byte below 0x80, which needs no RLP prefix
+    if length > 1:  # a path of 0 or 1 nibbles packs into one byte below 0x80, which needs no RLP prefix
         packed = rlp.encode(packed)
     return rlp.encode_list((packed, payload))
 
@@ -60,7 +60,7 @@ def decode(data: bytes) -> Node:
     if len(items) == 17:
         return items
     if len(items) != 2:
-        raise rlp.RlpError(f"a trie node: expected 2 or 17 items, not {len(items)}")
+        raise rlp.RlpError(f"a trie node must have 2 or 17 items, not {len(items)}")
     path = string(items[0]).hex()
     if not path or path[0] not in "0123" or (path[0] in "02" and path[1] != "0"):
         raise rlp.RlpError("a trie node's path has no valid hex prefix")

@@ -27,7 +27,8 @@ class BallotChecks:
     async def check(self, transactions: Sequence[Transaction], state: State) -> dict[bytes, InvalidTransaction]:
         """Check all unchecked ballots against the elections in `state`. Returns the refusals by transaction hash.
 
-        Each transaction's sender must have been recovered before, unless its signature is invalid.
+        Recover the senders before calling this method. A transaction whose sender is unknown, for example because its
+        signature is invalid, is skipped.
         """
         waiting = []
         for transaction in transactions:
@@ -54,7 +55,7 @@ class BallotChecks:
     def _on_check_done(self, hash_: bytes, task: asyncio.Task[None]) -> None:
         del self._running[hash_]
         if not task.cancelled():
-            task.exception()  # marks the error as seen, even if nobody waits for it any more
+            task.exception()  # stops asyncio from logging the error if no caller awaits the task any more
 
 
 async def _check(transaction: Transaction, found: SecretBallots) -> None:

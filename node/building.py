@@ -11,7 +11,7 @@ from chain.transaction import Transaction
 DEFERRED_MAX = 2_000
 # After contract code has run for a time t, no contract code runs for PAUSE_FACTOR × t.
 PAUSE_FACTOR = 16
-# If only contract calls have arrived for this long, contract code runs without pauses.
+# Contract code runs without pauses once the proposer has seen nothing but contract calls for this long.
 UNTHROTTLE_AFTER_MS = 1_000
 
 
@@ -25,14 +25,15 @@ class CodeThrottle:
         self._now_ms = now_ms
         self._began_ms: int | None = None  # when the current run of contract code began
         self._next_ms = now_ms()  # when contract code may run again
-        self._unthrottle_ms = now_ms()  # pauses are skipped from then on; any non-contract transaction postpones it
+        # The time after which pauses are skipped. Each transaction that runs no contract code postpones this time.
+        self._unthrottle_ms = now_ms()
 
     def put_code_last(self, transactions: Iterable[Transaction], state: State, round_: int) -> Iterator[Transaction]:
         """Yield the transactions with the contract calls last. Each sender's nonce order is preserved.
 
         The proposer executes them in this order until its build time is up. `state` is the parent block's state.
         Contract calls are omitted in rounds above 0, and during the pause that follows earlier calls. Neither
-        restriction applies if only contract calls have arrived for UNTHROTTLE_AFTER_MS.
+        restriction applies once this method has seen nothing but contract calls for UNTHROTTLE_AFTER_MS.
         """
         deferred: list[Transaction] = []
         senders: set[bytes] = set()
@@ -57,8 +58,8 @@ class CodeThrottle:
     def end(self, proposers: int = 1) -> None:
         """Stop timing a block that was built or executed, and set when contract code may run again.
 
-        `proposers` is the number of validators that might run similar code before they see this block. The pause is
-        multiplied by this number.
+        The pause is multiplied by `proposers`. After building a block, pass the number of validators, because each of
+        them might run similar code for a block of its own before it sees this one.
         """
         if self._began_ms is not None:
             now_ms = self._now_ms()
@@ -67,7 +68,7 @@ class CodeThrottle:
 
 
 class BuildTimeLimit:
-    """Limits the time to build one block, since every validator needs about as long to check it.
+    """Limits the time to build one block, because every validator needs about as long to check it.
 
     After an outage, the backlog could fill a block up to its gas limit. Each validator would take two seconds to
     execute such a block. Rounds would then fail until the round timeout has grown long enough.

@@ -1,4 +1,7 @@
-"""Concerns that a node's operator should know of: logged when they begin and end, and shown by GET /ready."""
+"""Tracks problems that a node's operator should know about. Each is logged when it begins and when it ends.
+
+GET /ready shows the current problems.
+"""
 
 import logging
 from collections.abc import Sequence

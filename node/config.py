@@ -1,4 +1,4 @@
-"""A node's configuration: TOML, checked by pydantic, every key overridable by an environment variable.
+"""A node's configuration: a TOML file that pydantic checks. An environment variable can override any key.
 
 `PSEPHOS_NODE_RPC__BIND=0.0.0.0:8545` stands for `bind` in the table `[rpc]`. Paths are relative to the file's folder.
 """
@@ -80,7 +80,7 @@ class OperatorsConfig(Table):
 
     bind: Bind | None = Field(
         default=None,
-        description="Where to listen; use a loopback address. Port 0 picks a free port, which `url_file` shows.",
+        description="Where to listen; use a loopback address. Port 0 picks a free port; see `url_file` for the URL.",
     )
     url_file: Path = Field(default=Path("operators.url"), description="This listener writes its URL to this file.")
     jwt_secret: Path = Field(
@@ -109,14 +109,14 @@ class RpcConfig(Table):
 
 
 class ConsensusConfig(Table):
-    """`[consensus]`: the timing of this node. No block's validity depends on it."""
+    """`[consensus]`: this node's block intervals and timeouts. No block's validity depends on these settings."""
 
     block_interval_min_ms: int = Field(
         default=100,
         ge=1,
         description="Pause after a full block while transactions are pending. Smaller blocks get a shorter pause.",
     )
-    block_interval_empty_s: float = Field(default=5, gt=0, description="Time between blocks if no transactions wait.")
+    block_interval_empty_s: float = Field(default=5, gt=0, description="Time between blocks if the mempool is empty.")
     round_timeout_ms: int = Field(default=1000, ge=50, description="Round 0's timeout; doubles each round, up to 8x.")
     clock_drift_max_s: int = Field(
         default=5, ge=1, description="How many seconds a new block's timestamp may be ahead of this node's clock."
@@ -146,7 +146,7 @@ class ChainConfig(Table):
     def _are_enough(cls, value: int) -> int:
         if 0 < value < KEEP_MIN:
             raise ValueError(
-                f"expected 0 (keep all), or at least {KEEP_MIN}: clients that follow the chain read the newest states"
+                f"expected 0 (keep all) or at least {KEEP_MIN}, because clients need the states of recent blocks"
             )
         return value
 
@@ -178,10 +178,10 @@ class NodeConfig(Settings):
         env_prefix="PSEPHOS_NODE_", env_nested_delimiter="__", extra="forbid", frozen=True
     )
 
-    name: Name = Field(description="The node's name in logs and for its peers.")
+    name: Name = Field(description="The node's name, as shown in logs and to its peers.")
     genesis: Path = Field(default=Path("genesis.json"), description="The network's genesis file.")
     key: Path = Field(
-        default=Path("node.key"), description="The node's private key, 0x-hex or a keystore V3; mode 0600."
+        default=Path("node.key"), description="The node's private key, as 0x-hex or in a V3 keystore; mode 0600."
     )
     key_password_file: Path | None = Field(
         default=None, description="The file whose first line is the keystore's password; mode 0600."

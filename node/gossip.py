@@ -13,15 +13,16 @@ from node.p2p.kinds import FrameKind
 GOSSIP_AFTER_S = 0.02
 # Delay before a gateway's transactions are announced. By then, most have reached every validator, and many are final.
 ANNOUNCE_AFTER_S = 0.05
-# The most hashes in one such announcement. Only a busy gateway exceeds this. Its oldest transactions are enough to keep
-# a peer's blocks coming, and its newest ones are usually on their way to that peer already.
+# Maximum number of hashes in one announcement of gateway transactions. Only a busy gateway has more to announce.
+# Announcing its oldest transactions is enough for a peer to keep making blocks. Its newest transactions are usually on
+# their way to that peer already.
 ANNOUNCE_MAX = 32
 OFFER_EVERY_MS = 500
 # Maximum number of hashes in one offer. With 20 nodes and full mempools, each node receives 1.3 MB of offers a second.
 OFFER_MAX = 1_024
 _LEVELS = 8  # backoff steps: the interval between a transaction's offers doubles from 0.5 s up to 64 s
-ASK_AGAIN_MS = 1_000  # wait before requesting a transaction again; doubles each time, up to 64 s
-ASKED_MAX = 65_536  # requested hashes that are remembered
+ASK_AGAIN_MS = 1_000  # the delay before a transaction is requested again; it doubles each time, up to 64 s
+ASKED_MAX = 65_536  # how many requested hashes the node remembers
 Messages = Iterator[tuple[FrameKind, bytes]]
 
 
@@ -69,7 +70,7 @@ class Gossip:
         return payloads.pack_gossip([each for each in transactions if self._mempool.should_announce(each.hash)])
 
     def announce(self) -> Messages:
-        """The messages that announce the gateways' oldest pending transactions to peers now.
+        """Return the announcements to send now. They list the oldest pending transactions from gateways.
 
         If `has_unannounced` is true afterwards, call this again after ANNOUNCE_AFTER_S.
         """

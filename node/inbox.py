@@ -26,7 +26,7 @@ class InboxFull(RuntimeError):
 
 
 class _Lane:
-    """A queue for each peer, served in turn: a peer that floods delays only its own messages."""
+    """One queue per peer. The queues are served in turn, so a flood from one peer delays only that peer's messages."""
 
     def __init__(self) -> None:
         self._queues: dict[bytes, deque[Connected | Disconnected | FrameReceived]] = {}  # the first peer is served next
@@ -60,7 +60,7 @@ class _Lane:
         return event
 
     def take_next(self, kind: FrameKind) -> FrameReceived | None:
-        """Pop a message of this kind, looking only at the front of each peer's queue. None if there is none."""
+        """Pop a message of this kind from the front of a peer's queue. Returns None if no queue begins with one."""
         for peer, queue in self._queues.items():
             event = queue[0]
             if isinstance(event, FrameReceived) and event.kind is kind:
@@ -81,7 +81,7 @@ class Inbox:
         self._yielded_at_s = 0.0
 
     def put(self, event: Connected | Disconnected | FrameReceived) -> None:
-        """Queue an event. Raises InboxFull; Connected and Disconnected always fit."""
+        """Queue an event. Raises InboxFull if the peer's queue is full, but never for Connected or Disconnected."""
         if isinstance(event, FrameReceived) and event.kind not in URGENT_KINDS:
             self._bulk.put(event, BULK_MAX)
         else:
@@ -89,7 +89,7 @@ class Inbox:
         self._filled.set()
 
     def wake(self) -> None:
-        """Make the runtime look at the mempool and its deadlines. Several calls count as one."""
+        """Wake the runtime to check the mempool and the deadlines. Several calls in a row wake it only once."""
         self._is_woken = True
         self._filled.set()
 
@@ -118,7 +118,7 @@ class Inbox:
         return self.take() or WOKEN
 
     def take_statement(self) -> FrameReceived | None:
-        """Pop a consensus message, looking only at the front of each peer's queue. None if there is none."""
+        """Pop a consensus message from the front of a peer's queue. Returns None if no queue begins with one."""
         return self._urgent.take_next(FrameKind.CONSENSUS)
 
     def take(self, *, is_late: bool = False) -> InboxEvent | None:
@@ -141,8 +141,8 @@ class GossipInbox(Inbox):
     def accepts(self, event: InboxEvent) -> bool:
         """Whether an event belongs in this queue.
 
-        An announcement of hashes must not overtake the same peer's transactions. Otherwise, a busy node would request
-        transactions that are already in this queue.
+        Transactions always do. An announcement of hashes does if the same peer already has messages in this queue.
+        If the announcement overtook them, a busy node would request transactions that it has already received.
         """
         return isinstance(event, FrameReceived) and (
             event.kind is FrameKind.TRANSACTIONS

@@ -17,7 +17,7 @@ from serving.shares import Budget, FairQueue
 
 SMALL_SLICE_S = 0.0001  # time budget for small batches per event loop pass; kept low so consensus is not delayed
 # While transactions from members (validators and gateways) are pending, checking other senders' signatures may use only
-# this fraction of a core. Executing and storing the checked transactions takes about twice as much time in addition.
+# this fraction of a core. Executing and storing those transactions then takes about twice as long as checking them.
 SHARE_BESIDE_MEMBERS = 0.05
 
 
@@ -56,7 +56,7 @@ class Recovery:
             await self._schedule_small(unknown)
             return
         rest = iter(unknown)
-        if self._is_from_member(next(rest)):  # a gateway's transactions must not wait behind strangers'
+        if self._is_from_member(next(rest)):  # a gateway's transactions must not wait behind those of non-members
             async with self._member_turns.take() as turn:
                 for transaction in rest:
                     if not self._is_from_member(transaction):
@@ -90,7 +90,7 @@ class Recovery:
         self._small_s += time.monotonic() - began_s
 
     def _recover_queued(self) -> None:
-        """Recover the senders of queued batches for SMALL_SLICE_S. The rest wait for the event loop's next pass."""
+        """Spend about SMALL_SLICE_S on queued batches. Any remaining batches wait for the event loop's next pass."""
         self._small_s = 0.0
         while self._small and self._small_s < SMALL_SLICE_S:
             transactions, done = self._small.take()
@@ -115,8 +115,8 @@ def _learn_sender(transaction: Transaction) -> None:
         return  # the next read of `sender` raises the error again
 
 
-COUNT_MAX = 65_536  # more than the mempool holds by default
-BYTES_MAX = 12 << 20  # raw bytes; the decoded transactions take as much memory again
+COUNT_MAX = 65_536  # maximum number of cached transactions; more than the mempool holds by default
+BYTES_MAX = 12 << 20  # maximum raw size of the cached transactions; their decoded form doubles the memory use
 
 
 class KnownTransactions:
@@ -127,7 +127,7 @@ class KnownTransactions:
     """
 
     def __init__(self, *, count_max: int = COUNT_MAX, bytes_max: int = BYTES_MAX) -> None:
-        """Keep at most `count_max` transactions and `bytes_max` bytes of them, but always the newest one."""
+        """Keep at most `count_max` transactions and `bytes_max` raw bytes. The newest transaction is never evicted."""
         self._count_max = count_max
         self._bytes_max = bytes_max
         self._by_raw: OrderedDict[bytes, Transaction] = OrderedDict()
@@ -165,18 +165,20 @@ CheckBallots = Callable[[Sequence[Transaction], State], Awaitable[Mapping[bytes,
 
 
 async def check_no_ballots(_transactions: Sequence[Transaction], _state: State) -> Mapping[bytes, InvalidTransaction]:
-    """Check nothing: secret ballots are then checked when their transactions are executed."""
+    """A `CheckBallots` that refuses nothing. Secret ballots are still checked when their transactions are executed."""
     return {}
 
 
 class Intake:
     """Decodes, checks and adds transactions.
 
-    `known` is shared with all other sources of transactions, so that each is decoded and recovered only once.
+    `known` is shared with all other sources of transactions, so that each transaction is decoded only once and its
+    sender is recovered only once.
 
     Args:
         recover_senders: recovers the senders of all transactions with a valid signature, and raises nothing.
-        on_added: called with each batch that entered the mempool, in order, and whether a client (not a peer) sent it.
+        on_added: called with each batch that entered the mempool, in order. Its second argument is True if a client
+            sent the batch, and False if a peer did.
         check_ballots: checks secret ballots before execution, and returns the refusals by transaction hash.
     """
 
@@ -199,7 +201,10 @@ class Intake:
         self._state_uses = 0
 
     def state(self) -> State:
-        """The state after the head. It caches reads, so it is renewed at each head and after STATE_USES_MAX uses."""
+        """Return the head block's state.
+
+        The state object caches what it reads, so it is replaced when the head changes and after STATE_USES_MAX uses.
+        """
         if self._state_header is not self._ledger.head or self._state_uses > STATE_USES_MAX:
             self._state_header = self._ledger.head
             self._state = self._ledger.state()

@@ -1,4 +1,4 @@
-"""Decides who may connect to this node, and what a change of the validators means for the node itself."""
+"""Decides who may connect to this node, and logs changes to the validator set."""
 
 import logging
 from collections.abc import Callable, Iterable
@@ -31,7 +31,7 @@ class AdmittedPeers:
         self._validators = frozenset(validators)
         self._observers = frozenset(observers)
         self._now_s = now_s
-        self._leaving: dict[bytes, float] = {}  # removed validators, and until when they may connect
+        self._leaving: dict[bytes, float] = {}  # maps each removed validator to the time until which it may connect
 
     def __contains__(self, address: bytes) -> bool:
         """Whether this address may connect now."""
@@ -57,7 +57,7 @@ class AdmittedPeers:
         self._leaving.update(dict.fromkeys(removed, now_s + LEAVING_S))
         self._validators = chosen
         log.warning(
-            "%d validators from height %d on; added: %s; removed: %s",
+            "the validator set has size %d from height %d on; added: %s; removed: %s",
             len(chosen), height, _names(added), _names(removed),
         )  # fmt: skip
         if self._address in added:

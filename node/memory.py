@@ -1,10 +1,10 @@
-"""Memory settings of the process: how often the garbage collector runs, and when freed memory is returned."""
+"""Sets how often the garbage collector runs, and when the process returns freed memory to the operating system."""
 
 import contextlib
 import ctypes
 import gc
 
-_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # of <malloc.h>
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # mallopt's parameter numbers, from <malloc.h>
 
 
 def tune() -> None:
@@ -28,9 +28,9 @@ def _tune_garbage_collector() -> None:
 def _tune_malloc() -> None:
     """Make glibc return large buffers to the system as soon as they are freed. Does nothing without mallopt(3).
 
-    By default, once glibc has freed a large buffer, it takes later ones of that size (up to 32 MiB) from its heap, and
-    blocks full of ballots fragment that heap. With this setting, a validator spends 5 % more time on a ballot, and
-    needs 60 to 80 MB less memory.
+    By default, once glibc has freed a large buffer, it allocates later buffers of that size (up to 32 MiB) on its heap.
+    Processing blocks with many ballots then fragments the heap. With this setting, a validator spends 5 % more time on
+    a ballot, and needs 60 to 80 MB less memory.
     """
     with contextlib.suppress(AttributeError, OSError):  # a C library without mallopt
         mallopt = ctypes.CDLL(None).mallopt

@@ -1,8 +1,8 @@
-"""The mempool decides which transactions may wait for a block, which are replaced, and which go next.
+"""The mempool admits and replaces pending transactions, and selects the transactions for the next block.
 
-This is each node's own policy, and never part of a block's validity.
+Its rules are each node's own policy. They never affect whether a block is valid.
 
-Transactions and accounts are free here, so a sender must not gain priority by paying more or by using many accounts.
+Transactions and accounts cost nothing, so a sender must not gain priority by paying more or by using many accounts.
 Senders have one of three ranks: members (validators and gateways), accounts known to the chain, and new accounts. Each
 rank has its own capacity and its own queue, in which senders take turns. Transactions that wait for an earlier nonce
 are "parked": they have a small capacity of their own, and expire after a time.
@@ -21,7 +21,7 @@ from chain.transaction import Transaction
 from node.parking import Parking
 
 REPLACEMENTS_MAX = 8  # how many times a transaction may be replaced without offering a tip
-# A block takes at most this many senders from each rank except MEMBER. Each additional sender means another account to
+# The maximum number of senders per block, for each rank except MEMBER. Each additional sender means another account to
 # update, which costs as much as ten transfers.
 SENDERS_MAX = 250
 LARGE_BYTES = 16 << 10  # a transaction above this size is "large": it takes milliseconds to check, even if refused
@@ -41,7 +41,7 @@ _GAS_SHARES = (8, 1, 1)  # if a block cannot hold all transactions, the ranks sh
 
 
 class AccountView(Protocol):
-    """The part of the state after the head that the mempool reads."""
+    """The methods with which the mempool reads the current state of accounts."""
 
     def nonce(self, address: bytes) -> int:
         """The nonce that the account's next transaction must have."""
@@ -81,7 +81,8 @@ class _Entry:
     transaction: Transaction
     tip: int  # wei per gas
     cost: int  # wei
-    replaced: tuple[bytes, ...]  # hashes of the transactions that this one replaced for free; they may not return
+    # Hashes of the transactions that this one replaced without a tip. None of them may replace this one in turn.
+    replaced: tuple[bytes, ...]
 
 
 class _Sender:
@@ -164,7 +165,7 @@ class Mempool:
         return transaction.nonce < sender.ready_end or sender.rank is Rank.MEMBER
 
     def set_members_and_gas_max(self, *, members: Set[bytes], gas_max: int) -> None:
-        """Set the members (the addresses of validators and gateways) and the highest gas limit, as of the head."""
+        """Update the members (the addresses of validators and gateways) and the highest allowed gas limit."""
         self._gas_max = gas_max
         changed = members ^ self.members
         self.members = members
@@ -180,10 +181,10 @@ class Mempool:
                 self.remove(transaction_hash)
 
     def add(self, transaction: Transaction, *, state: AccountView) -> None:
-        """Add a transaction. It replaces one of the same sender and nonce that has a lower tip.
+        """Add a transaction. It replaces a waiting transaction with the same sender and nonce if its tip is higher.
 
         A sender who cannot afford a tip (one wei per gas) may replace a transaction for free, up to REPLACEMENTS_MAX
-        times. `state` is the state after the head. If the transaction is refused, this raises InvalidTransaction with
+        times. `state` is the head block's state. If the transaction is refused, this raises InvalidTransaction with
         geth's wording and leaves the mempool unchanged.
         """
         if transaction.hash in self._by_hash:
@@ -266,7 +267,7 @@ class Mempool:
     ) -> tuple[Transaction, Rank] | None:
         """Find a transaction with a gas limit so high that it fits only at the start of a block.
 
-        Only the first sender of each rank is considered.
+        Only the sender at the front of each rank's queue is considered.
         """
         for rank, rank_queue in zip(Rank, self._rank_queues, strict=True):
             for address, sender in rank_queue.items():
@@ -384,7 +385,10 @@ class Mempool:
         self._reindex_sender(address, sender)
 
     def _reindex_sender(self, address: bytes, sender: _Sender) -> None:
-        """Advance `ready_end` over consecutive nonces. Keep the sender queued only if a transaction can run."""
+        """Move `ready_end` to the sender's first missing nonce, and update the queue of the sender's rank.
+
+        The sender belongs in that queue only while it has a transaction that can be executed.
+        """
         end, queue, parking = sender.ready_end, sender.queue, self._parkings[sender.rank]
         while (entry := queue.get(end)) is not None:
             parking.pop(entry.transaction.hash)
@@ -438,7 +442,7 @@ class _BlockBudget:
         self.large_left = large_left
 
     def allows_size(self, transaction: Transaction, rank: Rank) -> bool:
-        """Whether the budget for large transactions allows this one from a sender of this rank."""
+        """Whether the byte budget for large transactions permits `transaction`. Members are exempt from the budget."""
         return self.large_left > 0 or len(transaction.raw) <= LARGE_BYTES or rank is Rank.MEMBER
 
     def reserve(self, transaction: Transaction, rank: Rank) -> bool:

@@ -1,4 +1,4 @@
-"""A node's metrics for Prometheus: counted as blocks become final, or read when Prometheus asks."""
+"""A node's Prometheus metrics. Some are updated as the node works, and the others are read at each scrape."""
 
 import asyncio
 import time
@@ -32,11 +32,13 @@ ROUNDS = Metric("psephos_block_rounds", "histogram", "Rounds that a final block 
 STEPS = Metric(
     "psephos_consensus_step_seconds",
     "histogram",
-    "Time spent in each step: waiting (for a proposal, idle time included), proposed (until a quorum prepares it), "
-    "prepared (until a quorum seals it), decided (until it is on disk).",
+    "Time spent in each step: waiting (for a proposal, idle time included), "
+    "proposed (until a quorum prepares the block), prepared (until a quorum seals it), decided (until it is on disk).",
     ("step",),
 )
-FINALITY = Metric("psephos_finality_seconds", "histogram", "Time from a height's first proposal to its durable block.")
+FINALITY = Metric(
+    "psephos_finality_seconds", "histogram", "Time from a height's first proposal until its block is on disk."
+)
 TRANSACTIONS = Metric("psephos_transactions_total", "counter", "Transactions in final blocks.", ("result",))
 BALLOTS = Metric("psephos_ballots_total", "counter", "Ballots in final blocks since this node started.", ("outcome",))
 STORED_BALLOTS = Metric("psephos_stored_ballots", "gauge", "Ballots in all elections.")
@@ -96,7 +98,7 @@ METRICS = (
 
 
 def count_ballots(receipts: Sequence[TransactionReceipt]) -> tuple[Counter[str], int]:
-    """Count one block's ballots by outcome, and its anchors."""
+    """Return the number of ballots with each outcome and the number of anchors, given one block's receipts."""
     outcomes: Counter[str] = Counter()
     anchored = 0
     for receipt in receipts:
@@ -138,7 +140,7 @@ class NodeMetrics:
         self._height = -1
         self._step = ""
         self._step_at_s = 0.0
-        self._proposed_at_s: float | None = None  # when this height was first seen to have a proposal
+        self._proposed_at_s: float | None = None  # when this node saw the first proposal for this height
         self._stored: RecordCounts | None = None
 
     def record_progress(self, height: int, step: str) -> None:

@@ -9,12 +9,15 @@ PARKED_MS_MAX = 600_000  # after this time, a transaction is dropped
 
 
 class Parking:
-    """Hashes of the transactions that cannot run yet, in the order in which they arrived. Times are monotonic."""
+    """Holds the hashes of the transactions that cannot run yet, in order of arrival.
+
+    All `now_ms` arguments come from a monotonic clock.
+    """
 
     def __init__(self, *, count_max: int, bytes_max: int) -> None:
         self._count_max = count_max
         self._bytes_max = bytes_max
-        self._parked: OrderedDict[bytes, tuple[int, int]] = OrderedDict()  # by hash: arrival time, size in bytes
+        self._parked: OrderedDict[bytes, tuple[int, int]] = OrderedDict()  # hash -> (arrival time, size in bytes)
         self._bytes_count = 0
 
     def put(self, transaction_hash: bytes, size: int, *, now_ms: int) -> None:
@@ -53,6 +56,6 @@ class Parking:
         if count > self._count_max or bytes_count > self._bytes_max:
             raise InvalidTransaction(
                 "txpool is full",
-                f"{len(self._parked)} transactions of {self._bytes_count} bytes already wait for an earlier nonce",
+                f"{len(self._parked)} transactions ({self._bytes_count} bytes in total) are waiting for earlier nonces",
             )
         return leaving

@@ -20,7 +20,8 @@ BLOCKS_MAX = 64
 GOSSIP_RAW_BYTES_MAX = 1_024  # transactions up to this size are gossiped in full, larger ones only by hash
 GOSSIP_BATCH = 1_024  # maximum number of small transactions per message, so at most 1 MiB in total
 BATCH_BYTES_MAX = 1 << 20  # size limit of a batch of transactions; a single transaction always fits
-BLOCKS_BYTES_MAX = 4 << 20  # maximum bytes of blocks per answer; the network's block size limit also applies
+# The size limit of an answer to GET_BLOCKS. If the network's block size limit is lower, that limit applies instead.
+BLOCKS_BYTES_MAX = 4 << 20
 
 
 class BadPayload(PeerError):
@@ -37,7 +38,7 @@ def _unpack(payload: bytes, length: int | None = None) -> list[Any]:
     except (ValueError, msgpack.UnpackException) as error:
         raise BadPayload(f"not msgpack: {error}") from None
     if not isinstance(value, list) or (length is not None and len(value) != length):
-        raise BadPayload(f"expected a list{'' if length is None else f' of {length}'}")
+        raise BadPayload(f"expected a list{'' if length is None else f' of {length} items'}")
     return value
 
 
@@ -79,8 +80,8 @@ def unpack_hashes(payload: bytes) -> list[bytes]:
 def pack_gossip(transactions: Iterable[Transaction]) -> Iterator[tuple[FrameKind, bytes]]:
     """The messages that announce new transactions to peers: small ones in full, large ones by hash.
 
-    For a small transaction, sending a duplicate is cheaper than an extra request. Large transactions are batches of
-    ballots, which validators usually receive directly from the gateway.
+    A peer may already have the transaction. Sending a small one anyway is cheaper than making the peer request it.
+    Large transactions are batches of ballots, which validators usually receive directly from the gateway.
     """
     small, hashes = [], []
     for transaction in transactions:

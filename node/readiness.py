@@ -58,6 +58,6 @@ def describe_upgrade(upgrade: Upgrade) -> str:
     if upgrade.version <= NEWEST:
         return f"{decided}, and this program supports it"
     return (
-        f"{decided}, but this program knows only versions up to {NEWEST}: it will stop when the rules change; "
-        f"run a newer psephos that knows version {upgrade.version} before then"
+        f"{decided}, but this program knows only versions up to {NEWEST} and will stop at that height; "
+        f"before then, run a newer psephos that knows version {upgrade.version}"
     )

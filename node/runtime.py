@@ -1,6 +1,7 @@
 """Handles a node's events one by one. A signed message is sent only after its guard record is on disk.
 
-All I/O goes through ports, so the simulator can supply the clock, disk and network. `handle` pauses only at a port.
+All I/O goes through interfaces, so the simulator can supply the clock, disk and network. `handle` pauses only when
+it awaits one of these interfaces.
 """
 
 import logging
@@ -43,20 +44,20 @@ log = logging.getLogger(__name__)
 
 STATUS_AFTER_MS = 100  # delay before reporting a new head to validators, so that one STATUS covers several blocks
 QUEUED_MAX = 16  # maximum number of queued statements that are added to one step of the engine
-BUILD_SHARE = 0.25  # building a block may take this fraction of round 0's timeout; checking it takes as long again
+BUILD_SHARE = 0.25  # fraction of round 0's timeout allowed for building a block; checking it takes equally long
 
 
 class Runtime:
-    """The logic of one node, which reaches disk and peers through ports. `handle` takes one event at a time.
+    """The logic of one node, which uses the disk and peers through interfaces. `handle` takes one event at a time.
 
     Args:
         key: signs the consensus statements that the engine asks for.
         guard: the record of what this validator has signed. None for an observer, which signs nothing.
         now_ms: monotonic milliseconds.
         wall_clock_s: Unix time in whole seconds.
-        clock_drift_max_s: how far in the future a fresh proposal's timestamp may lie.
+        clock_drift_max_s: how far in the future a fresh proposal's timestamp may be.
         recover_senders: recovers the senders of all transactions with a valid signature; raises nothing.
-        recover_submitted: like `recover_senders` (the default), for submitted transactions, which are less urgent.
+        recover_submitted: does the same for submitted transactions, which are less urgent. Default: `recover_senders`.
         next_statement: takes the next consensus message out of the queue; returns None if there is none.
         check_ballots: checks the secret ballots of transactions in advance; by default, only execution checks them.
         on_final: called with every block once it is durable, in order.
@@ -148,7 +149,7 @@ class Runtime:
 
     @property
     def has_work(self) -> bool:
-        """Whether the engine already knows that transactions are waiting. If so, further ones need no wake-up."""
+        """Whether the engine already knows that transactions are waiting. If so, new ones need not wake it."""
         return self._has_work
 
     async def handle(self, event: InboxEvent) -> None:
@@ -159,7 +160,7 @@ class Runtime:
             case Connected(peer=peer, info=info):
                 self.readiness.connected(peer, info.newest_rules)
                 await self._step(consensus.PeerConnected(peer))
-                self._greeted[peer] = None  # STATUS must come after `_step` has echoed the peer's newest statement
+                self._greeted[peer] = None  # send STATUS only after `_step` has sent the peer its own newest statement
                 self._peers.send(peer, FrameKind.STATUS, self._status())
                 self._announce_mempool(peer)
             case Disconnected(peer=peer):
@@ -201,7 +202,7 @@ class Runtime:
                 raise payloads.BadPayload(f"unexpected message of kind {event.kind.name}")
 
     def _statements_of(self, event: FrameReceived) -> Iterator[consensus.MessageReceived]:
-        """Decode and authenticate a message. Yields nothing if it is too late to matter. Raises PeerError."""
+        """Decode and authenticate a message. Yields nothing if the message is outdated. Raises PeerError."""
         message = decode_message(event.payload, self.intake.known.decode)
         if self.engine.can_skip_verification(message.statement, event.peer, now_ms=self._now_ms()):
             return
@@ -239,7 +240,7 @@ class Runtime:
     # -- consensus -----------------------------------------------------------------------------------------------
 
     async def _step(self, *events: consensus.Event) -> None:
-        """Step the engine and perform the actions that it returns, in the order that `Ready` requires, until idle.
+        """Step the engine until it is idle. Perform the actions that it returns, in the order that `Ready` requires.
 
         A signed message is sent only after its guard record is synced. To save syncs, the engine first processes that
         message and any queued statements, so that one sync can cover several signatures. A PROPOSAL is the exception:
@@ -282,7 +283,7 @@ class Runtime:
                 self._step_syncer(consensus.PeerStatus(ready.behind.peer, ready.behind.height - 1))
 
     def sealers(self, certificate: Certificate) -> tuple[bytes, ...]:
-        """The addresses whose seals a certificate holds. Seals already received as COMMITs are not recovered again."""
+        """The signers of a certificate's seals. Signers that are already known from COMMITs are not recovered again."""
         return sealers(certificate, self._ledger.domain, self._recoverer)
 
     def _send(self, send: consensus.Send) -> None:
@@ -333,7 +334,7 @@ class Runtime:
             # Timestamps must never decrease, so the head's timestamp is allowed even if it is in the future.
             latest = max(self._ledger.head.timestamp, self._time_s() + self._clock_drift_max_s)
             if request.fresh and block.header.timestamp > latest:
-                raise InvalidBlock(f"timestamp {block.header.timestamp} lies too far in the future")
+                raise InvalidBlock(f"timestamp {block.header.timestamp} is too far in the future")
             await self._execute(block)
         except PeerError as error:
             log.warning("proposed block %d 0x%s is not valid: %s", block.number, block.hash.hex(), error)
@@ -346,7 +347,7 @@ class Runtime:
         return self._clocks.error_s(self._ledger.next_validators, self._wall_clock_s(), now_ms=self._now_ms())
 
     def _time_s(self) -> int:
-        """Unix time, corrected to match most validators' clocks, so that clock skew does not get blocks refused."""
+        """Unix time, corrected to match most validators' clocks, so that no block is refused because of clock skew."""
         return self._wall_clock_s() - self.clock_error_s
 
     async def _execute(self, block: Block) -> Executed:
@@ -360,7 +361,7 @@ class Runtime:
         return executed
 
     async def _finalise(self, block: Block, certificate: Certificate, pending: deque[consensus.Event]) -> None:
-        """Make the block durable, then make it the head, and only then tell others.
+        """Make the block durable, then make it the head, and only then announce it.
 
         Raises UnknownRules, which ends the process, if a quorum follows rules that this program does not know.
         """
@@ -387,7 +388,7 @@ class Runtime:
             self._status_due_ms = self._now_ms() + STATUS_AFTER_MS
 
     def _unknown_seals(self, certificate: Certificate) -> list[consensus.MessageReceived]:
-        """Return any seal of ours in the certificate that the guard has not recorded. It proves the guard is stale."""
+        """Return our seal in the certificate if the sign guard has no record of it, which means the guard is stale."""
         guard, own = self.engine.guard, self._key.address
         commit = Statement(Step.COMMIT, certificate.height, certificate.round, certificate.block_hash)
         if guard is None or guard.covers(commit):
@@ -475,7 +476,7 @@ class Runtime:
             )
 
     def _announce_mempool(self, peer: bytes) -> None:
-        """Announce all executable transactions to a new peer. Repeat this later, as the peer's queue may be full."""
+        """Announce all executable transactions to a new peer, and schedule a repeat in case its queue is full."""
         hashes = [transaction.hash for transaction in self.mempool if self.mempool.should_announce(transaction.hash)]
         for kind, payload in announcement(hashes):
             self._peers.send(peer, kind, payload)

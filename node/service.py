@@ -64,7 +64,7 @@ FILES_SPARE = 1_536  # file descriptors that JSON-RPC must leave free; LevelDB a
 def run(config_path: Path, log_format: Format | None = None) -> int:
     """Run the node until SIGTERM or SIGINT. Returns 0 after a clean stop, or 1 after printing what is wrong.
 
-    `log_format` overrides the configuration's.
+    `log_format` overrides the log format in the configuration.
     """
     try:
         config = load_config(config_path)
@@ -169,7 +169,7 @@ class Service:
     # -- the process ---------------------------------------------------------------------------------------------
 
     async def run(self) -> int:
-        """Serve until a signal comes, or a failure makes it unsafe to go on. Returns the exit code."""
+        """Serve until a stop signal arrives or a failure makes it unsafe to continue. Returns the exit code."""
         self._stop = StopSignal(self._config.drain_s)
         server = self._rpc_server()
         metrics: MetricsServer | None = None
@@ -241,7 +241,7 @@ class Service:
                 await stop.wait()
                 for worker in workers:
                     worker.cancel()
-        except* Exception as failures:  # a failed disk, or a bug of ours: going on could harm final data
+        except* Exception as failures:  # after a disk failure or a bug, continuing could damage final data
             exit_code = 1
             for failure in failures.exceptions:
                 log.critical("cannot go on: %s", str(failure) or type(failure).__name__, exc_info=failure)
@@ -345,7 +345,7 @@ class Service:
             return
         proposer = self.chain.proposer(height, before[1])
         log.info(
-            "height %d goes to round %d: %s", height, round_, describe_failed_round(before[2], before[1], proposer),
+            "height %d moves to round %d: %s", height, round_, describe_failed_round(before[2], before[1], proposer),
             extra=fields(event="round", height=height, round=round_, step=before[2], proposer="0x" + proposer.hex()),
         )  # fmt: skip
 
@@ -411,7 +411,7 @@ class Service:
     def _is_pending_from_member(self, transaction: Transaction) -> bool:
         """Whether a validator or gateway signed this transaction, and its nonce is still unused.
 
-        The nonce matters because anybody can replay a member's final transactions.
+        The nonce matters because anybody can replay their transactions that are already final.
         """
         sender = transaction.sender
         return sender in self.mempool.members and transaction.nonce >= self._runtime.intake.state().nonce(sender)
@@ -422,7 +422,7 @@ class Service:
     # -- the node as JSON-RPC sees it ----------------------------------------------------------------------------
 
     async def submit(self, transactions: Sequence[bytes]) -> list[bytes | InvalidTransaction]:
-        """Submit a client's raw transactions. Returns the hash or the refusal of each."""
+        """Submit a client's raw transactions. For each, returns its hash or the error that refused it."""
         return await self._runtime.intake.submit(transactions, from_client=True)
 
     def peers(self) -> list[PeerInfo]:
@@ -440,7 +440,7 @@ class Service:
         return self._runtime.engine.status()
 
     def watch(self, watcher: Watcher) -> None:
-        """Tell `watcher` of new heads and waiting transactions from now on."""
+        """From now on, notify `watcher` of each new head and of transactions that enter the mempool."""
         self._watchers.add(watcher)
 
     def unwatch(self, watcher: Watcher) -> None:
@@ -448,7 +448,7 @@ class Service:
         self._watchers.discard(watcher)
 
     async def wait_for_height(self, height: int, timeout_s: float) -> bool:
-        """Wait until `height` is final here."""
+        """Wait until this node has the final block at `height`."""
         try:
             async with asyncio.timeout(timeout_s):
                 while self.chain.head.number < height:
@@ -458,7 +458,10 @@ class Service:
         return True
 
     def ready(self) -> tuple[bool, str]:
-        """Whether this node is ready, and why. It must be in sync, reach a quorum and, as a validator, be signing."""
+        """Whether this node is ready, and a sentence that says why or why not.
+
+        A ready node is in sync and is connected to a quorum of validators. A validator must also be able to sign.
+        """
         if self._stop is not None and self._stop.requested:
             return False, "stopping"
         if (syncing := self.syncing()) is not None:
@@ -475,10 +478,10 @@ class Service:
                 else f"not signing yet: the other validators must report their status, and block {status.guard_floor} "
                 "must be final"
             )
-        return True, f"at height {self.chain.head.number} with {count} of {total} validators within reach"
+        return True, f"at height {self.chain.head.number} with {count} of {total} validators reachable"
 
     def _count_reachable(self) -> int:
-        """How many of the validators that decide the next height are connected, this node included."""
+        """Count the next height's validators that are connected. This node counts as connected."""
         within_reach = {peer.address for peer in self.peers()} | {self.address}
         return len(within_reach.intersection(self.chain.next_validators))
 

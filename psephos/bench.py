@@ -1,4 +1,4 @@
-"""`psephos bench`: runs a benchmark on fresh networks, as often as asked, and shows the medians."""
+"""`psephos bench`: runs a benchmark one or more times, each time on a new network, and shows the medians."""
 
 import argparse
 import tempfile
@@ -27,8 +27,9 @@ CHAIN_BENCHMARKS: dict[str, tuple[Callable[[Console, dict[str, Any]], None], Cal
     "catch-up": (catchup.show, report.plot_catch_up),
 }
 DESCRIPTION = """\
-Starts a new network of real processes in a temporary folder. All records are signed before timing begins, and a record
-counts only once it is final on all validators. Checks the results at the end, and exits with 1 if a check fails.
+Starts a new network of real processes in a temporary folder. All records are signed before timing begins. A record is
+counted when it is final on all validators. At the end, the command checks the results; it exits with 1 if a check
+fails.
 """
 
 
@@ -85,7 +86,8 @@ def _add_load_options(parser: argparse.ArgumentParser, *, modes: bool = True, ga
         "--rate",
         type=float,
         metavar="R",
-        help="records a second, sent on schedule (an open loop); latency counts from the scheduled time",
+        help="send R records per second on a fixed schedule (an open loop). Latency is measured from the time at which "
+        "a record was due to be sent",
     )
     parser.add_argument("--in-flight", type=int, default=10_000, metavar="N", help="limit on pending records")
     if gateway:
@@ -144,9 +146,9 @@ def check(options: argparse.Namespace) -> None:
     if getattr(options, "hang", False) and options.kill_at is None:
         raise ClusterError("--hang needs --kill-at, which says when to suspend the validator")
     if is_given and getattr(options, "kill_at", None):
-        raise ClusterError("--kill-at needs a network of its own: omit --gateway and --rpc")
+        raise ClusterError("--kill-at works only on a network that the benchmark starts: omit --gateway and --rpc")
     if is_given and not (options.rpc and (options.kind == "transactions" or options.gateway)):
-        raise ClusterError("to measure a running network, give its --gateway, and --rpc for each validator")
+        raise ClusterError("to measure a running network, pass --gateway and one --rpc for each validator")
 
 
 async def workload_of(bed: Testbed, options: argparse.Namespace, clients: int, count: int) -> Workload:
@@ -183,7 +185,8 @@ async def run_loads(options: argparse.Namespace, console: Console) -> list[Run]:
     pace = SendingPace(
         clients,
         options.rate,
-        None if options.kind == "votes" else options.in_flight,  # voters wait for finality, so they need no limit
+        # Voting clients wait until their ballots are final, so they need no limit on pending records.
+        None if options.kind == "votes" else options.in_flight,
         getattr(options, "kill_at", None),
         getattr(options, "hang", False),
     )
@@ -203,7 +206,7 @@ async def run_loads(options: argparse.Namespace, console: Console) -> list[Run]:
 
 
 async def run_chain_benchmark(options: argparse.Namespace, console: Console) -> list[tuple[dict[str, Any], list[str]]]:
-    """All runs of the catch-up or growth benchmark, which use no gateway."""
+    """Run the catch-up or growth benchmark, and return the result of each run. Neither benchmark uses a gateway."""
     reserve_files(0)
     runs = []
     for number in range(options.runs):

@@ -38,8 +38,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Injects random faults while votes arrive, then kills all processes and checks every node's data. Each "
         "acknowledged ballot must be stored exactly once, refused ballots must be absent, and tallies must never have "
-        "decreased. Then restarts the processes, and writes a history, a report and a chart to D/chaos. Exits with 1 "
-        "if a check fails. With --attack, no process is killed; instead, attackers on this machine flood the network."
+        "decreased. After the checks, the command restarts the processes and writes a history, a report and a chart "
+        "to D/chaos. It exits with 1 if a check fails. With --attack, no process is killed; instead, attackers on this "
+        "machine flood the network."
     )
     add_data_dir(parser)
     parser.add_argument("--duration", type=float, default=120.0, metavar="S", help="seconds of load (default: 120)")
@@ -52,7 +53,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--attack",
         metavar="LIST",
         help="run attacks instead of faults: `all`, or a comma-separated list of names from docs/OPERATIONS.md. "
-        "Within --duration, each attack runs alone, and then all run together",
+        "The attacks run one by one, and then all at once. --duration is the total time",
     )
 
 

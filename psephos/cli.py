@@ -1,7 +1,7 @@
 """The command line `psephos` and the list of its commands. Each command is a module of the same name.
 
-The module defines `add_options(parser)` and `run(options)`, which returns the exit code. Only the selected command's
-module is imported, so that a node does not load the libraries for drawing tables.
+Each such module defines `add_options(parser)` and `run(options)`; `run` returns the exit code. Only the selected
+command's module is imported, so that a node does not load the libraries for drawing tables.
 """
 
 import argparse
@@ -16,7 +16,7 @@ Psephos: a proof-of-authority validator network for ballots and Merkle anchors, 
 
   psephos up                      three validators, a bootnode and a gateway in ./data; Ctrl-C stops them
   psephos status                  the state, address and height of each process
-  psephos kill validator-2        SIGKILL one process; `start` brings it back, `pause` and `resume` suspend it
+  psephos kill validator-2        SIGKILL one process; `start` restarts it (see also `pause` and `resume`)
 """
 
 COMMANDS = {
@@ -36,7 +36,7 @@ COMMANDS = {
     "trustee": "run a trustee: create its folder, show its state, back it up, test the backup",
     "gateways": "list the gateways; propose changes and vote on them",
     "rules": "show the version of the rules and which validators can upgrade; vote for an upgrade",
-    "guard": "show a stopped validator's sign guard; if it was lost, let the validator sign again",
+    "guard": "show a stopped validator's sign guard, or let a validator that lost its guard sign again",
     "override": "replace the validators after a quorum of them is permanently lost",
     "init": "write one self-contained folder per process, and start nothing",
     "genesis": "create a network from its members' addresses; their private keys stay on their hosts",
@@ -81,7 +81,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(f"psephos: {error}", file=sys.stderr)
         return 1
     except PermissionError as error:
-        print(f"psephos: no permission for {error.filename}: run as its owner, or use another folder", file=sys.stderr)
+        advice = "Run the command as the owner of that path, or use another folder"
+        print(f"psephos: no permission to access {error.filename}. {advice}", file=sys.stderr)
         return 1
     except OSError as error:
         print(f"psephos: {error}", file=sys.stderr)

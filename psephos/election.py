@@ -71,7 +71,7 @@ def _verify(options: argparse.Namespace) -> int:
     """Check the archive. Returns exit code 1 if a check fails."""
     try:
         if options.file.stat().st_size > ARCHIVE_BYTES_MAX:
-            raise ClusterError(f"{options.file} has more than {ARCHIVE_BYTES_MAX >> 30} GiB: too large for an archive")
+            raise ClusterError(f"{options.file} is too large for an archive (limit: {ARCHIVE_BYTES_MAX >> 30} GiB)")
         data = options.file.read_bytes()
     except OSError as error:
         raise ClusterError(f"{options.file} cannot be read: {error.strerror or error}") from None

@@ -20,7 +20,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
         "Takes the archive that a gateway serves while voting is open (GET /api/elections/ID/archive), asks for the "
-        "voter's code, and prints the ballot, which is sent as `encrypted_vote`."
+        "voter's code, and prints the ballot. Send it to the gateway in the field `encrypted_vote`."
     )
     parser.add_argument("file", type=Path, metavar="FILE", help="the election's archive")
     parser.add_argument(

@@ -44,7 +44,7 @@ def run(options: argparse.Namespace) -> int:
     """Write the lines to a file, or to standard output."""
     kinds = {kind.strip() for kind in options.only.split(",")}
     if not kinds <= set(KINDS):
-        raise ClusterError(f"--only {options.only}: expected some of {', '.join(KINDS)}, with commas between them")
+        raise ClusterError(f"--only {options.only}: expected one or more of {', '.join(KINDS)} (comma-separated)")
     with open_stopped_node(options.data_dir, options.name) as node:
         head = node.store.head_height()
         if not 0 <= options.from_height <= head:
@@ -81,7 +81,7 @@ def lines(node: StoppedNode, height: int, kinds: Collection[str] = KINDS) -> Ite
     """The JSON objects of one block: the block itself, then its ballots and anchors in the order of transactions."""
     block, receipts = node.store.block(height), node.store.receipts(height)
     if block is None or receipts is None:
-        raise LedgerError(f"block {height} is missing below the head")
+        raise LedgerError(f"block {height} is missing, although the chain should include it")
     if "blocks" in kinds:
         yield {"type": "block", **block_line(node, block, domain_of(node.genesis))}
     place = {"height": height, "timestamp": block.header.timestamp}

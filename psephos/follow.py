@@ -1,4 +1,4 @@
-"""Options of the commands that follow a network from outside: the network's genesis, and the nodes to query."""
+"""Options shared by the commands that read a network as a light client: its genesis, and the nodes to query."""
 
 import argparse
 from pathlib import Path

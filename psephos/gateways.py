@@ -25,13 +25,13 @@ def _propose(options: argparse.Namespace, node: NodeClient) -> None:
     sets = node.ask("poa_getValidators")
     keys = voting_keys(options, sets["next"])
     if not change.apply(sets["gateways"]):
-        print("warning: this removes the last gateway: the network accepts no votes or anchors until one is added")
+        print("warning: this removes the last gateway. No votes or anchors are accepted until a gateway is added")
     vote(node, keys, change, known_names(options.data_dir))
 
 
 def _show_gateways(options: argparse.Namespace, node: NodeClient) -> None:
     sets, names = node.ask("poa_getValidators"), known_names(options.data_dir)
-    # Nodes of version 0.1.0 also list decisions about new rules here, as if they were gateways' addresses.
+    # Nodes of version 0.1.0 also return rule upgrade markers, which look like gateway addresses. Filter them out.
     gateways = [each for each in sets["gateways"] if not read_marker(bytes.fromhex(each[2:]))]
     print(f"{len(gateways)} gateways after height {int(sets['height'], 16)}")
     for address in gateways:

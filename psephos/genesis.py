@@ -20,9 +20,9 @@ from psephos.options import (
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
-        "Writes one folder per process, without keys. Copy each folder to its host, beside the key made there by "
-        "`psephos keys new`. Copy a validator's sign guard only once: a later copy would overwrite the record of "
-        "what the validator has signed since."
+        "Writes one folder per process, without keys. Copy the contents of each folder to the process's host, into "
+        "the folder where `psephos keys new` made its key. Copy a validator's sign guard only once: a second copy "
+        "would erase the record of what the validator has signed in the meantime."
     )
     add_data_dir(parser)
     add_network_options(parser)
@@ -59,7 +59,7 @@ def run(options: argparse.Namespace) -> int:
     )
     print(f"{options.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}")
     for process in network:
-        print(f"  copy {options.data_dir / process.name} to {process.host}, beside the key made there, if any")
+        print(f"  copy {options.data_dir / process.name} to {process.host} (into the key's folder, if it has a key)")
     return 0
 
 

@@ -29,7 +29,7 @@ PAGE = 100
 
 
 class Change(NamedTuple):
-    """A change to the set of validators or gateways, to be proposed; `replacement` is NOBODY if nobody is replaced."""
+    """A proposed change to the set of validators or gateways. `replacement` is NOBODY except in a `replace` change."""
 
     kind: ProposalKind
     account: bytes
@@ -49,8 +49,9 @@ def add_member_options(parser: argparse.ArgumentParser, member: str) -> argparse
     propose = actions.add_parser(
         "propose",
         help="propose a change, or vote for a proposed change",
-        description="A proposal needs a majority of the validators. To vote for one, propose the same change. "
-        "Without --key, the validators' keys below --data-dir vote one after the other, until the change is decided.",
+        description="A proposal needs a majority of the validators. To vote for an existing proposal, propose "
+        "the same change. Without --key, the command votes with each validator key in --data-dir in turn, until the "
+        "change is decided.",
     )
     propose.add_argument("change", choices=("add", "remove", "replace"))
     propose.add_argument("address", metavar="ADDRESS")
@@ -67,9 +68,9 @@ def read_change(options: argparse.Namespace) -> Change:
     """Build the change from the arguments of `propose`. Raises ClusterError."""
     kind = KINDS[options.command, options.change]
     if kind.replaces and options.new is None:
-        raise ClusterError("replace takes two addresses: the old member's and the new member's")
+        raise ClusterError("`replace` takes two addresses: the old member's and the new member's")
     if not kind.replaces and options.new is not None:
-        raise ClusterError(f"{options.change} takes only one address")
+        raise ClusterError(f"`{options.change}` takes only one address")
     try:
         return Change(kind, parse_address(options.address), parse_address(options.new) if kind.replaces else NOBODY)
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""`psephos guard`: shows a stopped validator's sign guard; if it was lost, lets the validator sign again."""
+"""`psephos guard`: shows a stopped validator's sign guard, or lets a validator that lost its guard sign again."""
 
 import argparse
 from pathlib import Path
@@ -19,7 +19,7 @@ one height, and the ballots and anchors of one of these blocks are lost.
 
 If the other validators form a quorum, do not use this command. Start the node, and it will resume signing by itself.
 
-Otherwise (in a network of 1 or 2 validators, or after several lost guards), the chain is stalled until this validator
+Otherwise (in a network of 1 or 2 validators, or if several guards are lost), the chain is stalled until this validator
 signs. Set HEIGHT to the highest head of any validator (see `psephos status`). This validator will sign only above
 HEIGHT, so first make sure that its key has signed nothing above HEIGHT. Check that no copy of the key is in use, and
 that this node was not signing the next block when its guard was lost.
@@ -30,7 +30,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the actions and their options."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     add_stopped_node(actions.add_parser("show", help="show what the validator has signed, and what it refuses to sign"))
-    resume = actions.add_parser("resume", help="let a validator with a lost guard sign again; explains the risk")
+    resume = actions.add_parser("resume", help="explain the risk, and let a validator with a lost guard sign again")
     add_stopped_node(resume)
     resume.add_argument("--above", type=int, metavar="HEIGHT", help="the validator will sign only above this height")
     resume.add_argument("--yes", action="store_true", help="confirm that you understand the risk")
@@ -50,7 +50,7 @@ def _guard_bytes(config: NodeConfig) -> bytes:
         return config.guard.read_bytes()
     except FileNotFoundError:
         raise ClusterError(
-            f"there is no guard {config.guard}: a node that starts without a guard treats it as lost"
+            f"the sign guard {config.guard} does not exist. A node that starts without its guard treats it as lost"
         ) from None
 
 
@@ -61,7 +61,10 @@ def _show_guard(config: NodeConfig, replayed: tuple[GuardState, int], folder: Pa
     if whole_bytes < size:
         print(f"  torn: the last {size - whole_bytes} bytes are an incomplete record; no signature relied on them")
     if state.lost:
-        print(f"  LOST: signs nothing until other validators report a safe height (`psephos guard resume {folder}`)")
+        print(
+            f"  LOST: signs nothing until other validators report a safe height. "
+            f"If they cannot, see `psephos guard resume {folder}`"
+        )
     if state.floor:
         print(f"  signs nothing at or below height {state.floor}")
     if state.overridden is not None:

@@ -1,7 +1,7 @@
-"""Health check for containers: `python -m psephos.healthcheck [CONFIG]` asks the configured process for /health.
+"""Health check for containers: `python -m psephos.healthcheck [CONFIG]` sends GET /health to a process.
 
-Without CONFIG, it uses the configuration file in the current folder. This module imports only the standard library,
-since it runs every few seconds beside each process.
+CONFIG is that process's configuration file; the default is the one in the current folder. This module imports only the
+standard library, because it runs every few seconds beside each process.
 """
 
 import contextlib
@@ -64,7 +64,7 @@ def _reachable(host: str) -> str:
 
 
 def check(host: str, port: int) -> None:
-    """Ask GET /health. Raises Unhealthy."""
+    """Send the request GET /health. Raises Unhealthy if the process does not report that it is healthy."""
     connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
     try:
         connection.request("GET", "/health")

@@ -49,12 +49,12 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _show_addresses(options: argparse.Namespace) -> int:
-    """Print the URLs to open after `docker compose up`, which passes the published ports in environment variables."""
+    """Print the URLs to open after `docker compose up`. Compose passes the published ports in environment variables."""
     gateway, rpc = os.environ.get("PSEPHOS_PUBLISHED_GATEWAY"), os.environ.get("PSEPHOS_PUBLISHED_RPC", "").split()
     if options.containers and gateway:
         print(
             f"\nOnce `docker compose ps` says healthy:\n  votes and anchors   http://127.0.0.1:{gateway}  (page: /docs)"
         )
         print(f"  JSON-RPC            {'  '.join(f'http://127.0.0.1:{port}' for port in rpc)}")
-        print("  what happens        docker compose logs --follow gateway validator-1\n")
+        print("  logs                docker compose logs --follow gateway validator-1\n")
     return 0

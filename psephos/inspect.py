@@ -41,13 +41,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--verify",
         action="store_true",
-        help="check the whole chain: links, certificates and tallies, and all roots by executing the blocks again",
+        help="check the whole chain's hash links, certificates and tallies; re-execute all blocks to check their roots",
     )
     parser.add_argument(
         "--scratch",
         type=Path,
         metavar="DIR",
-        help="a folder for --verify, with as much free space as the chain takes (default: /tmp)",
+        help="where --verify builds a temporary database, which is as large as the chain (default: /tmp)",
     )
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
 
@@ -72,7 +72,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def summary(node: StoppedNode, bar: Progress | None = None) -> Document:
-    """Head, validators, sizes by kind of entry, elections and anchors."""
+    """Summarise the node: its head, validators, elections and anchors, and the size of each kind of database entry."""
     store = node.store
     head = store.header(store.head_height())
     if head is None:
@@ -136,7 +136,7 @@ def election_document(node: StoppedNode, id_: int, state: State | None = None) -
 
 
 def _height(node: StoppedNode, text: str) -> int:
-    """The height of a block given by its height or by its hash."""
+    """Return the height of the block that `text` names. `text` is a height or a block hash."""
     head = node.store.head_height()
     if text.isdecimal() and len(text) < 20:  # a hash may be all decimal digits, but it is longer than any height
         if int(text) > head:
@@ -212,7 +212,7 @@ def _verdict_document(verdict: Verdict) -> Document:
 
 
 def _show(document: Document, console: Console) -> None:
-    """Print the document for people: plain values first, then a table for each list of objects."""
+    """Print the document as readable text: plain values first, then a table for each list of objects."""
     integrity = document.pop("integrity", None)
     tables = {}
     for name, value in document.items():

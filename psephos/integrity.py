@@ -1,4 +1,4 @@
-"""Checks a stopped node's database from its blocks alone: executes all blocks again, and compares the results."""
+"""Checks a stopped node's database by executing all its blocks again and comparing the results with the stored data."""
 
 import tempfile
 from collections import Counter
@@ -33,8 +33,8 @@ PRUNING_KEYS = (keyspace.META + b"oldest state", keyspace.META + b"sweeping")  #
 class Verdict:
     """The result of a check: how much was checked, and the first FAULTS_MAX faults.
 
-    On a pruned node, the states below height `oldest_state` cannot be compared. `forgotten` counts their deleted trie
-    nodes. The state root of each block is still checked by executing the block.
+    On a pruned node, the states below height `oldest_state` cannot be compared. `forgotten` is the number of trie nodes
+    that pruning deleted. The state root of each block is still checked by executing the block.
     """
 
     blocks: int = 0
@@ -95,7 +95,7 @@ def _verify_block(
     """Check one block against its parent, and make it the head of the new database. Returns False if it is invalid."""
     encoded, certificate = node.store.encoded_block(height), node.store.certificate(height)
     if encoded is None or certificate is None:
-        verdict.add_fault(f"block {height} {'has no certificate' if encoded else 'is missing below the head'}")
+        verdict.add_fault(f"block {height} {'has no certificate' if encoded else 'is missing from the database'}")
         return False
     header, raws = encoded
     try:
@@ -188,7 +188,7 @@ def _compare(stored: LevelDB, anew: LevelDB, verdict: Verdict, advance: Advance)
                     verdict.add_fault(f"{name}: {_describe_key(other[0])} is missing")
                 other = next(right, None)
             else:
-                verdict.add_fault(f"{name}: {_describe_key(one[0])} differs from what the blocks create")
+                verdict.add_fault(f"{name}: {_describe_key(one[0])} differs from the result of replaying the blocks")
                 one, other = next(left, None), next(right, None)
             if len(verdict.faults) >= FAULTS_MAX:
                 return

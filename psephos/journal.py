@@ -19,7 +19,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         description="Checks every journal entry, and the hashes that link the entries. "
         "If anything is damaged, reports it and exits with 1.",
     )
-    verify.add_argument("folder", type=Path, metavar="FOLDER", help="the gateway's folder, or its journal's")
+    verify.add_argument("folder", type=Path, metavar="FOLDER", help="a gateway's folder or a journal folder")
     verify.add_argument("--genesis", type=Path, metavar="FILE", help="the genesis of the journal's network")
 
 

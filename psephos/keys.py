@@ -20,21 +20,25 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     new = actions.add_parser("new", help="make a key (mode 0600) and print its address")
     new.add_argument(
-        "--genesis", type=Path, metavar="F", help="genesis of the network to join; a validator also gets a sign guard"
+        "--genesis",
+        type=Path,
+        metavar="F",
+        help="copy F, the genesis file of the network to join, into the folder. For a validator, also create a sign "
+        "guard",
     )
-    new.add_argument("--password-file", type=Path, metavar="F", help="make a keystore V3 with the password in F")
-    listing = actions.add_parser("list", help="list the addresses of the keys below a folder; needs no password")
+    new.add_argument("--password-file", type=Path, metavar="F", help="encrypt the key with the password in file F")
+    listing = actions.add_parser("list", help="list the addresses of all keys in a folder tree; needs no password")
     listing.add_argument("folder", type=Path, nargs="?", default=Path(), metavar="FOLDER", help="default: here")
     take = actions.add_parser(
         "import",
-        help="import a key: a line of hex, or a keystore V3 of geth or eth-account",
+        help="import a key: a line of hex, or a V3 keystore file written by geth or eth-account",
         description="Writes no sign guard, since the key may have signed blocks elsewhere. The node starts signing "
         "only after it has learned a safe height from the other validators. Never use a key in two places.",
     )
     take.add_argument("file", type=Path, metavar="FILE")
     give = actions.add_parser(
         "export",
-        help="write a key as a line of hex, or as a keystore V3 that geth and eth-account read",
+        help="write a key as a line of hex, or as a V3 keystore file that geth and eth-account can read",
         description="Writes a new file of mode 0600. Never run a validator's key in two places.",
     )
     give.add_argument("file", type=Path, metavar="FILE", help="a key file, such as node.key")
@@ -44,7 +48,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     for action in (take, give):
         action.add_argument("--password-file", type=Path, metavar="F", help="the file with the password of a keystore")
         action.add_argument(
-            "--new-password-file", type=Path, metavar="F", help="write a keystore with the password in F"
+            "--new-password-file", type=Path, metavar="F", help="write a keystore encrypted with the password in file F"
         )
     for action in (new, take):
         action.add_argument("--folder", type=Path, default=Path(), help="the process's folder (default: here)")

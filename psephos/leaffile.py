@@ -1,7 +1,7 @@
-"""Reads the products of a batch from a file of lines, JSON or CSV: in order, in one pass, with bounded memory.
+"""Reads the products of a batch from a plain text, JSON or CSV file.
 
-It never skips a product silently, and never mistakes a heading for a product. If a file is ambiguous, the user must
-pass an option or answer a prompt.
+The reader yields the products in order, in one pass and with bounded memory. It never skips a product silently, and
+never mistakes a heading for a product. If a file is ambiguous, the user must pass an option or answer a prompt.
 """
 
 import csv
@@ -126,7 +126,9 @@ class LeafFile:
         elif self.column is None:
             return lambda row: row[0] if len(row) == 1 else row
         elif not self.column.isdecimal() or not 1 <= int(self.column) <= len(first):
-            raise ClusterError(f"without a heading, --column is a number from 1 to {len(first)}, not {self.column!r}")
+            raise ClusterError(
+                f"the file has no heading, so --column must be a number from 1 to {len(first)}, not {self.column!r}"
+            )
         else:
             place = int(self.column) - 1
         return lambda row: row[place]

@@ -54,7 +54,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     build.add_argument(
         "--delimiter", metavar="C", help="CSV: the field separator, or `tab` (default: a comma; a tab in .tsv files)"
     )
-    build.add_argument("--encoding", metavar="NAME", help="the file's encoding, by its name in Python (default: UTF-8)")
+    build.add_argument("--encoding", metavar="NAME", help="the file's encoding, such as latin-1 (default: UTF-8)")
     build.add_argument("--tree", type=Path, metavar="OUT", help="the file for the tree (default: FILE.tree)")
     build.add_argument("--proofs", type=Path, metavar="OUT", help="also write every leaf's proof, as a line of JSON")
     build.add_argument(
@@ -207,7 +207,7 @@ def prove(options: argparse.Namespace) -> int:
 
 
 def verify(options: argparse.Namespace) -> int:
-    """Check a proof without the network. `psephos verify` also checks whether its root is anchored."""
+    """Check a proof offline. Unlike `psephos verify`, this does not check that the proof's root is anchored."""
     root = None if options.root is None else parse_hash(options.root, "--root")
     try:
         proof = parse_proof(options.proof)
@@ -217,7 +217,7 @@ def verify(options: argparse.Namespace) -> int:
         how = trees.algorithm(proof.algorithm)
         texts = () if options.leaf is None else _texts(options.leaf)
         if texts and proof.leaf_hash not in [how.leaf_hash(text.encode()) for text in texts]:
-            raise InvalidReceipt("the leaf", "the proof belongs to another text")
+            raise InvalidReceipt("the leaf", "the proof is for a leaf with a different text")
     except InvalidReceipt as error:
         print(f"✗ {error}", file=sys.stderr)
         return 1

@@ -47,7 +47,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "Verifies the log's head, and checks that the log only grew since the last run (see --state). "
         "Exit code 0: both checks pass; 1: a check fails; 2: the log could not be read."
     )
-    parser.add_argument("url", metavar="URL", help="a log (http://HOST/log/1); a gateway's URL means its anchor log")
+    parser.add_argument(
+        "url", metavar="URL", help="the log's URL (http://HOST/log/1); to monitor the anchor log, give a gateway's URL"
+    )
     add_trust_options(parser)
     parser.add_argument(
         "--state", type=Path, metavar="FILE", help="where to save the last verified head (default: ./monitor-LOG.json)"
@@ -97,11 +99,11 @@ def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Na
 
 
 def _check_extends(client: httpx.Client, url: str, last: SeenHead, seen: SeenHead, state: Path) -> None:
-    """Check that the log seen now extends the log seen before. Raises InvalidProof."""
+    """Check that the current log (`seen`) is an extension of the earlier one (`last`). Raises InvalidProof."""
     if (last.genesis_hash, last.log) != (seen.genesis_hash, seen.log):
         raise ClusterError(f"{state} belongs to another log: use another --state")
     if seen.block_number < last.block_number:
-        raise Unavailable(f"the log is at block {seen.block_number}, but was already at block {last.block_number}")
+        raise Unavailable(f"the log is at block {seen.block_number}, but an earlier run saw block {last.block_number}")
     if seen.block_number == last.block_number and seen.block_hash != last.block_hash:
         raise InvalidProof(f"there are two final blocks at height {seen.block_number}")
     proof: list[bytes] = []

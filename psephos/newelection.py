@@ -17,7 +17,7 @@ _SECONDS = {"m": 60, "h": 3_600, "d": 86_400}
 _DURATION = re.compile(r"(\d{1,6})([mhd])", re.ASCII)
 TEXTS_FILE_BYTES_MAX = 1 << 20
 FEW_BALLOTS = 5
-"""With fewer ballots, the counts reveal much about how individual voters chose."""
+"""A tally of fewer ballots than this reveals much about how individual voters chose."""
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -41,7 +41,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     secret.add_argument("--min", type=int, metavar="N", help="a voter must choose at least N options (default: 1)")
     secret.add_argument("--max", type=int, metavar="N", help="a voter may choose at most N options (default: 1)")
     secret.add_argument("--blank", action="store_true", help="allow blank ballots, which choose no option")
-    secret.add_argument("--ballots-min", type=int, metavar="N", help="decrypt the tally only with N or more ballots")
+    secret.add_argument("--ballots-min", type=int, metavar="N", help="the fewest ballots needed to decrypt a tally")
     add_gateway_options(parser)
     add_data_dir(parser)
 
@@ -77,7 +77,8 @@ def _print_next_steps(made: dict[str, Any], codes: bool) -> None:
         id_ = made["election_id"]
         print(f"  It opens once its voters have codes: psephos election codes {id_} --count 100 --out codes.csv")
     if made["ballots_min"] < FEW_BALLOTS:
-        print(f"  A tally of only {made['ballots_min']} ballots is allowed, and may reveal votes: see --ballots-min")
+        print(f"  The tally can be decrypted with as few as {made['ballots_min']} ballots.")
+        print("  Such a small tally may reveal individual votes: see --ballots-min")
 
 
 def _texts(path: Path) -> Any:
@@ -96,4 +97,6 @@ def _parse_time(text: str, now: float) -> int:
     try:
         return int(datetime.fromisoformat(text).timestamp())
     except (ValueError, OverflowError):
-        raise ClusterError(f"{text!r} is not a time: expected one like 2027-03-01T18:00, or 90m, 12h, 7d") from None
+        raise ClusterError(
+            f"{text!r} is not a time: expected a local time like 2027-03-01T18:00, or a delay like 90m, 12h or 7d"
+        ) from None

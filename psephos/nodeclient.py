@@ -57,7 +57,7 @@ class NodeClient:
     def send(
         self, key: SigningKey, name: str, *arguments: object, contract: NativeContract = validators.CONTRACT
     ) -> list[tuple[str, tuple[Any, ...]]]:
-        """Call a function of a contract in a transaction, wait until it is final, and return its events.
+        """Send a transaction that calls a contract function. Wait until it is final, and return its events.
 
         Raises ContractRefusal, without sending anything, if the contract refuses the call.
         """
@@ -126,7 +126,7 @@ class NodeClient:
 
 
 def find_node(data_dir: Path, url: str | None) -> NodeClient:
-    """The node that --rpc names, or the first validator of the data directory that answers."""
+    """Return a client for the node at `url` (--rpc). Without a URL, use the first validator that answers."""
     if url:
         return NodeClient(url)
     for process in require(data_dir).of_kind("validator"):
@@ -141,6 +141,9 @@ def find_node(data_dir: Path, url: str | None) -> NodeClient:
 
 
 def known_names(data_dir: Path) -> dict[str, str]:
-    """The names of the data directory's processes by address (0x-hex, lower case); empty without a data directory."""
+    """Return a dict that maps each process's address (0x-hex, lower case) to its name.
+
+    The dict is empty if the data directory does not exist.
+    """
     network = load(data_dir) if data_dir.exists() else None
     return {process.address: process.name for process in network or () if process.address}

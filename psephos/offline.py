@@ -57,9 +57,11 @@ def open_stopped_node(data_dir: Path, name: str | None) -> Iterator[StoppedNode]
     config = node_config(data_dir, name)
     if not (config.data / "CURRENT").is_file():  # checked first, since opening a missing database would create it
         raise ClusterError(f"there is no database {config.data}: has {config.name} ever run?")
-    # Opening the database creates files. If another user created them, the node could not open them later.
+    # Opening the database creates files in its folder. The node cannot open files that belong to another user.
     if (owner := config.data.stat().st_uid) != os.geteuid():
-        raise ClusterError(f"{config.data} belongs to user {owner}: run this as that user, as it creates files there")
+        raise ClusterError(
+            f"{config.data} belongs to user {owner}, and this command creates files there: run this as that user"
+        )
     try:
         genesis = load_genesis(config.genesis)
         overrides = read_overrides(config.override) if config.override else ()

@@ -100,10 +100,16 @@ def add_local_options(parser: argparse.ArgumentParser) -> None:
 def add_closed_options(parser: argparse.ArgumentParser) -> None:
     """Add --closed, --account and --deployer."""
     parser.add_argument(
-        "--closed", action="store_true", help="only validators, gateways and each --account may send transactions"
+        "--closed",
+        action="store_true",
+        help="accept transactions only from validators, gateways and the accounts given with --account",
     )
     parser.add_argument(
-        "--account", action="append", metavar="ADDRESS", default=[], help="with --closed: another account that may send"
+        "--account",
+        action="append",
+        metavar="ADDRESS",
+        default=[],
+        help="with --closed: also allow this account to send transactions",
     )
     parser.add_argument(
         "--deployer",
@@ -145,7 +151,7 @@ def read_chain_id(options: argparse.Namespace) -> int:
 
 
 def read_accounts(options: argparse.Namespace) -> tuple[bytes, ...] | None:
-    """The accounts that may send transactions besides validators and gateways; None on an open network.
+    """Return the extra accounts that may send transactions on a closed network, or None if the network is open.
 
     Raises ClusterError.
     """
@@ -172,7 +178,7 @@ def read_evm_settings(options: argparse.Namespace) -> EvmSettings | None:
 def read_new_network(
     options: argparse.Namespace, *, dev: bool, containers: bool = False, observer: bool = False
 ) -> Network:
-    """The network on this machine that the options describe. Raises ClusterError."""
+    """Build the `Network` for a new local network from the options. Raises ClusterError."""
     return local_network(
         DEFAULT_VALIDATORS if options.validators is None else options.validators,
         read_ports(options, Ports()),

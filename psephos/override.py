@@ -17,7 +17,8 @@ from serving.settings import load_genesis
 _FORK = """\
 Use an override only if the quorum is PERMANENTLY lost. If the replaced validators are merely offline, they may finalise
 other blocks above this height, or may already have done so. The result is TWO CHAINS, and records confirmed on one are
-void on the other. Use the highest head that any node or gateway knows, and make sure that the old keys are destroyed.
+void on the other. Base the override on the highest block that any node or gateway has seen, and make sure that the old
+keys are destroyed.
 """
 
 

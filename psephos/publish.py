@@ -34,7 +34,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Publish until a signal comes. With --check, only test the endpoints; returns exit code 1 if a test fails."""
+    """Publish until a signal stops the process. With --check, only test the endpoints, and return 1 if a test fails."""
     if not options.config.is_file():
         raise ClusterError(f"there is no configuration file {options.config}: docs/PUBLISH.md has one to copy")
     try:

@@ -11,7 +11,7 @@ from psephos.nodeclient import NodeClient
 SYNCED_S = 3.0  # a validator counts as active if it reaches the queried node's height within this time
 REMEDY = (
     "To bring the chain back, start the missing validators. If they are permanently lost, see `psephos override` "
-    "and 'A quorum lost for good' in docs/OPERATIONS.md"
+    "and 'A permanently lost quorum' in docs/OPERATIONS.md"
 )
 
 
@@ -26,7 +26,10 @@ def find_absent(node: NodeClient, validators: Collection[str]) -> dict[str, str]
 
 
 def absent_of(status: Mapping[str, Any], validators: Collection[str], height: int) -> dict[str, str]:
-    """Like `find_absent`, but uses one `poa_status` response. A peer counts as inactive until it reaches `height`."""
+    """Map each inactive validator's address to the reason why it is inactive, based on one `poa_status` response.
+
+    A peer counts as inactive until it reaches `height`.
+    """
     heights = {peer["address"]: peer["height"] for peer in status["peers"]}
     absent = {}
     for address in validators:

@@ -1,4 +1,4 @@
-"""`psephos rules`: shows the version of the rules and which validators can upgrade, and votes on upgrades."""
+"""`psephos rules`: shows the rules version and each validator's readiness to upgrade. It can also vote on upgrades."""
 
 import argparse
 from contextlib import closing
@@ -13,8 +13,8 @@ from psephos.governance import Change, name_address, print_proposal, read_propos
 from psephos.nodeclient import NodeClient, find_node, known_names
 from psephos.options import add_key_options, add_node_options
 
-# By default, new rules take effect this many blocks after the proposal. These blocks take seconds under load, and
-# minutes on an idle network.
+# By default, new rules take effect this many blocks after the proposal. That delay is a matter of seconds under load,
+# and of minutes on an idle network.
 AHEAD_BLOCKS = 100
 _LEGACY_RULES = {"version": "0x1", "newest": "0x1", "decided": None}  # assumed for 0.1.0 nodes, which report no rules
 
@@ -30,7 +30,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         nargs="?",
         choices=("show", "propose", "withdraw"),
         default="show",
-        help="propose: propose the next version, or vote for it; withdraw: cancel a decision that is not in force yet",
+        help="`propose` votes for the next version; `withdraw` votes to cancel an upgrade that is not in force yet",
     )
     parser.add_argument("--version", type=int, metavar="N", help="the rules version (default: the newest supported)")
     parser.add_argument("--height", type=int, metavar="H", help="the activation height (default: 100 blocks ahead)")
@@ -51,7 +51,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 class _Network:
-    """The rules in force as a node reports them, and the newest version that each validator knows."""
+    """One node's view of the network: the current rules, and the newest version that each validator supports."""
 
     def __init__(self, node: NodeClient, names: dict[str, str]) -> None:
         status = node.ask("poa_status")
@@ -111,7 +111,8 @@ def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -
             f"not every validator is ready for version {version}:\n"
             + "".join(f"  {network.describe(address, version)}\n" for address in unready)
             + "Update these validators first, or pass --yes to vote anyway. With --yes, the rules change only when "
-            f"{quorum(len(network.validators))} validators (a quorum) are ready. The others then stop until updated."
+            f"{quorum(len(network.validators))} validators (a quorum) are ready. "
+            "After the change, a validator that is not ready stops until you update it."
         )
     proposed = [found for _, found in _open_proposals(node) if found.version == version]
     height = options.height or (proposed[-1].height if proposed else network.height + AHEAD_BLOCKS)

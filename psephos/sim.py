@@ -16,8 +16,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
         "Simulates one network for each seed, on all cores. The nodes run the real code, but their clocks, network "
-        "and disks are simulated, with injected faults. A failed run prints its seed and the fewest faults that "
-        "reproduce the failure. Exit code 0: every invariant held; "
+        "and disks are simulated, with injected faults. A failed run prints its seed and a minimal list of faults "
+        "that reproduces the failure. Exit code 0: every invariant held; "
         "1: an invariant failed, or the repository's simulator or test dependencies are missing."
     )
     parser.add_argument("--seeds", type=int, default=100, metavar="N", help="the number of seeds (default: 100)")
@@ -29,7 +29,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Replace this process by the simulator, and pass the options on."""
+    """Replace this process with the simulator (`execv`), which gets the same options."""
     if not (CHECKOUT / SIMULATOR).is_file():
         print(
             f"✗ psephos sim: there is no {SIMULATOR} in {CHECKOUT}. The simulator is not installed with the package; "

@@ -30,7 +30,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Show the processes of a network in the form that the options choose."""
+    """Show the processes of a network as a live table, as a table printed once, or as JSON."""
     network = require(options.data_dir)
     table = ProcessTable(options.data_dir)
     console = view.make_console()

@@ -19,7 +19,7 @@ from merkle.trees import RFC6962
 
 FORMAT = "psephos-tree"
 CHUNK = 8_192
-LEAVES_PER_PASS = 1_000_000  # how many leaves one pass of the search for duplicates keeps in memory
+LEAVES_PER_PASS = 1_000_000  # the duplicate search keeps about this many leaves in memory at a time
 _COPY_BYTES = 1 << 20
 
 

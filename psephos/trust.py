@@ -50,7 +50,7 @@ def read_document(path: Path) -> bytes:
 
 
 def trusted_domain(options: argparse.Namespace, chain_id: int | None) -> Domain | None:
-    """The network that the options name; None if they name none.
+    """Return the network given by --genesis or --genesis-hash, or None if neither option is set.
 
     --genesis-hash gives no chain id, so the `chain_id` claimed by the document is used. Verifying the validators' seals
     later confirms that id.
@@ -63,7 +63,7 @@ def trusted_domain(options: argparse.Namespace, chain_id: int | None) -> Domain 
 
 
 def trusted_overrides(options: argparse.Namespace, trusted: Domain | None) -> tuple[Override, ...]:
-    """The overrides that the options name, after a check of their signatures. Raises ClusterError."""
+    """Load the overrides given with --override, and verify their signatures. Raises ClusterError."""
     found: list[Override] = []
     if trusted is None:
         return ()
@@ -78,7 +78,7 @@ def trusted_overrides(options: argparse.Namespace, trusted: Domain | None) -> tu
 
 
 def parse_proof(path: Path) -> TreeProof:
-    """The tree proof in a file. Raises InvalidReceipt."""
+    """Read a tree proof from a file. Raises InvalidReceipt."""
     found = parse_any(read_document(path))
     if isinstance(found, ProductReceipt):
         return found.proof

@@ -42,14 +42,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     status = actions.add_parser("status", help="show what this trustee has done, and the next steps")
     backup = actions.add_parser("backup", help="copy the files needed to restore this trustee on another computer")
     backup.add_argument("--out", type=Path, required=True, metavar="FOLDER", help="a new folder on a memory stick")
-    rehearse = actions.add_parser("rehearse", help="check that a trustee's folder, or its copy, can decrypt elections")
+    rehearse = actions.add_parser("rehearse", help="check the key shares in a trustee's folder or in a backup")
     rehearse.add_argument("--rpc", metavar="URL", help="any node of the network (default: this trustee's own)")
     for action in (begin, status, backup, rehearse):
         action.add_argument("--folder", type=Path, default=FOLDER, metavar="D", help="the trustee's folder (./trustee)")
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the action that the options name."""
+    """Run the chosen action: init, status, backup or rehearse."""
     actions = {"init": _init, "status": _status, "backup": _backup, "rehearse": _rehearse}
     return actions[options.action](options)
 
@@ -118,7 +118,8 @@ def _print_shares(kept: TrusteeSecrets, in_force: CeremonyStatus | None, folder:
         print(f"✓ This trustee has its share of key {number}, for {use}.")
     if kept.shares:
         print(f"  Back up after each new key: psephos trustee backup --folder {folder} --out /media/stick/trustee")
-        print("  Destroy backups that hold only shares of older keys: enough old shares could decrypt old ballots.")
+        print("  Destroy backups that hold only shares of older keys.")
+        print("  A thief who collects enough of those shares can decrypt the ballots of past elections.")
 
 
 # --- copies ------------------------------------------------------------------------------------------------------
@@ -142,7 +143,8 @@ def _backup(options: argparse.Namespace) -> int:
         raise ClusterError(f"{out} cannot be written: {error.strerror}") from None
     print(f"✓ {out} holds this trustee's share of key {', '.join(map(str, kept.shares))}. Keep the backup locked away")
     print(f"  Test the backup: psephos trustee rehearse --folder {out} --rpc http://…")
-    print("  If this computer is lost, copy the backup to another one and start the node there. Never run both nodes")
+    print("  If this computer is lost, copy the backup to a new computer and start the node there.")
+    print("  Never run the old node and the new node at the same time.")
     return 0
 
 
@@ -150,7 +152,7 @@ def _rehearse(options: argparse.Namespace) -> int:
     """Check that this trustee could decrypt, by comparing each key share with its public key on the chain."""
     config, address, kept = _open(options.folder)
     if not kept.shares:
-        raise ClusterError(f"{options.folder} holds no share of any key: it could not decrypt any election")
+        raise ClusterError(f"{options.folder} holds no key share, so it cannot help to decrypt any election")
     faults = 0
     with closing(NodeClient(options.rpc or f"http://{config.rpc.bind}")) as node:
         for number, share in kept.shares.items():

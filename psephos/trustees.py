@@ -1,4 +1,4 @@
-"""`psephos trustees`: shows the trustees of secret elections; lets validators vote for new trustees or a new key."""
+"""`psephos trustees`: shows the trustees of secret elections, and lets validators vote to replace them or their key."""
 
 import argparse
 from collections.abc import Iterable

@@ -27,7 +27,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_data_dir(parser)
     add_network_options(parser)
     add_local_options(parser)
-    parser.add_argument("--lan", action="store_true", help="also let other devices on the local network open the pages")
+    parser.add_argument("--lan", action="store_true", help="let other devices on the LAN open the gateway's web pages")
     parser.add_argument("--detach", action="store_true", help="return once the network runs; `psephos down` stops it")
     parser.add_argument(
         "--ready-timeout-s", type=float, default=60.0, metavar="S", help="how long to wait for readiness (default: 60)"
@@ -63,11 +63,11 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _set_lan_access(network: Network, table: ProcessTable, *, wanted: bool) -> str:
-    """Allow or deny other machines access to the gateway. Returns the API key if access is allowed, else ""."""
+    """Set whether other machines can reach the gateway. Returns the API key if they can, else an empty string."""
     gateway = network.gateway
     if gateway is None:
         if wanted:
-            raise ClusterError("--lan opens the gateway, but this network has none")
+            raise ClusterError("--lan needs a gateway, but this network has none")
         return ""
     folder = table.folder(gateway)
     key, changed = open_gateway(folder, gateway) if wanted else ("", close_gateway(folder))

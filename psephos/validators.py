@@ -13,7 +13,7 @@ from psephos.reach import check_quorum, find_absent
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the actions and their options."""
     add_member_options(parser, "validator").add_argument(
-        "--yes", action="store_true", help="vote even if the chain would halt until more validators take part"
+        "--yes", action="store_true", help="vote even if the change would halt the chain (too few active validators)"
     )
 
 

@@ -33,7 +33,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--checkpoint",
         metavar="HASH|FILE",
-        help="a trusted block hash, or a file with proof of the hash's publication on a public chain",
+        help="a trusted block hash, or a file that proves that a block hash was published on a public chain",
     )
     parser.add_argument("--proof", type=Path, metavar="PROOF", help="a product's proof; FILE is its anchor's receipt")
     parser.add_argument("--explain", action="store_true", help="show every hash")
@@ -89,14 +89,17 @@ def _read_checkpoint(text: str | None, trusted: Domain | None) -> tuple[bytes | 
 
 
 def _public_steps(found: Checkable, published: Published) -> Iterator[Step]:
-    """Yield the verification steps that show that the receipt's block was published in the public chain.
+    """Yield the steps of the proof that the receipt's block hash was published on the public chain.
 
     Raises InvalidReceipt if the receipt does not refer to the published block.
     """
     head = found.anchor.head if isinstance(found, ProductReceipt) else getattr(found, "head", found)
     if not isinstance(head, LogHead) or head.header.hash != published.named.block_hash:
         height = published.named.height
-        reason = f"it is for block {height}, but the receipt is not. Request the receipt with checkpoint=published"
+        reason = (
+            f"block {height} was published, but the receipt does not refer to that block. "
+            "Request the receipt with checkpoint=published"
+        )
         raise InvalidReceipt("the publication", reason)
     yield from published.steps(head.header.timestamp)
 

@@ -1,4 +1,4 @@
-"""`psephos election codes`: writes new voters' codes to a file, and registers only their public keys on the chain.
+"""`psephos election codes`: writes a code for each voter to a file, and registers only the public keys on the chain.
 
 The codes are on disk before anything derived from them leaves this machine. The file keeps a temporary name until the
 chain lists exactly these voters for every election. After an interruption, repeat the same command.
@@ -36,7 +36,8 @@ UNCHECKED = ".unchecked"  # the file of codes has this suffix until the lists on
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options."""
     parser.description = (
-        "One code can serve for several elections: name them all, or repeat the command with the same --out."
+        "To use the same codes in several elections, give all the election IDs, or repeat the command for each "
+        "election with the same --out."
     )
     parser.add_argument("elections", nargs="+", metavar="ID", help="an election that was created with codes")
     parser.add_argument("--count", type=int, metavar="N", help="how many codes to make, including spares for lost ones")
@@ -113,7 +114,7 @@ def _read(path: Path) -> list[str]:
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise ClusterError(f"{path} is not a file of codes written by `psephos election codes`: {error}") from None
     if not codes or len(set(codes)) != len(codes):
-        raise ClusterError(f"{path} holds no codes, or the same code twice")
+        raise ClusterError(f"{path} either holds no codes or holds a duplicate code")
     return codes
 
 
@@ -139,7 +140,7 @@ def _register_voters(gateway: GatewayClient, id_: int, listed: list[str]) -> Non
 
 
 async def _wait_for_list(chain: ChainReader, id_: int) -> None:
-    """Wait until the verified chain has the complete list of voters. The nodes that we query may lag the gateway."""
+    """Wait until the verified chain has the complete list of voters. The queried nodes may be behind the gateway."""
     for _ in range(POLLS_MAX):
         found = await chain.election(id_)
         if found is not None and found.secret is not None and found.secret.is_listed:

@@ -1,6 +1,6 @@
 """Tests the Compose network on a Docker engine: `compose_check.py COMPOSE…`, where COMPOSE is the compose command.
 
-The network must be up and healthy. All requests use the published ports, like a backend on the host.
+The network must be up and healthy. All requests use the published ports, as a backend on the host would.
 """
 
 import json
@@ -27,7 +27,7 @@ def say(text: str) -> None:
 
 
 def until(condition: Callable[[], bool], what: str) -> None:
-    """Wait for a condition. An error counts as false. Raises AssertionError with `what` at the deadline."""
+    """Wait until `condition` returns true, retrying after errors. On timeout, raise an AssertionError naming `what`."""
     deadline = time.monotonic() + WITHIN_S
     while True:
         error: Exception | None = None

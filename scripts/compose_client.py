@@ -1,4 +1,7 @@
-"""A test backend for the Compose network: sends ballots and an anchor. `compose_client.py URL ELECTION BALLOTS`."""
+"""A test backend that sends ballots and an anchor to the Compose network.
+
+Usage: `compose_client.py URL ELECTION BALLOTS`
+"""
 
 import sys
 import time

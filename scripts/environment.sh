@@ -4,8 +4,8 @@
 # runtime  what `psephos` itself needs (requirements.lock)
 # dev      the same, and the tools of `make check` and `make test` (requirements-dev.lock, a superset)
 #
-# Nothing is done when .venv already matches. Variables: PYTHON names the interpreter to use;
-# PSEPHOS_ALLOW_BUILD=1 lets pip compile packages without a wheel for this platform (docs/adr/0002).
+# The script does nothing if .venv already matches the lock file. The variable PYTHON selects the interpreter.
+# PSEPHOS_ALLOW_BUILD=1 lets pip compile packages that have no wheel for this platform (docs/adr/0002).
 set -eu
 
 kind=${1:-runtime}
@@ -23,7 +23,8 @@ case $kind in
     *) fail "environment.sh takes 'runtime' or 'dev', not '$kind'" ;;
 esac
 
-# Identifies what .venv was made from. The lock file's path counts, too: a virtual environment cannot be moved.
+# Prints a fingerprint of the lock file and this script. It includes the lock file's path, because a virtual
+# environment stops working when it is moved.
 fingerprint() {
     printf '%s %s %s\n' "$1" "$(cksum < "$1")" "$(cksum < "$0")"
 }

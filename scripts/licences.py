@@ -101,7 +101,7 @@ def document() -> str:
 
 
 def main(arguments: list[str]) -> int:
-    """Write the document, or with --check compare it with the file. Returns the exit code."""
+    """Write docs/LICENCES.md. If --check is given, only check that the file is up to date. Returns the exit code."""
     try:
         text = document()
     except LicenceError as error:

@@ -41,7 +41,7 @@ def open_page(browser: Browser, url: str, size: tuple[int, int], *, dark: bool =
 
 
 def save_screenshot(page: Page, name: str) -> None:
-    """Save a picture of the window. Raises SystemExit if the file is too large for a document."""
+    """Save a picture of the window. Raises SystemExit if the picture is larger than BYTES_MAX."""
     tools = page.context.new_cdp_session(page)
     shown = tools.send("Page.captureScreenshot", {"format": "webp", "quality": QUALITY})
     picture = base64.b64decode(shown["data"])

@@ -83,7 +83,7 @@ def unpack(raw: bytes, codings: str, bytes_max: int) -> bytes:
 
 
 def _broken(coding: str) -> BodyRefused:
-    return BodyRefused(400, "unreadable-body", f"The body cannot be decompressed: it is incomplete, or not {coding}.")
+    return BodyRefused(400, "unreadable-body", f"The body cannot be decompressed: incomplete or invalid {coding} data.")
 
 
 def _too_large(bytes_max: int) -> BodyRefused:

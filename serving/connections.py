@@ -1,4 +1,4 @@
-"""Guards a listening socket: limits connections, and ends those that send too slowly, read nothing or stay idle.
+"""Limits a server's connections, and disconnects clients that send too slowly, stop reading or stay idle.
 
 aiohttp's own timeouts start only once a request's headers have arrived. Without this guard, a client could stay
 connected for ever by sending incomplete headers, or by never reading the response.
@@ -100,7 +100,7 @@ class GuardedConnection(asyncio.Protocol):
         """Whether the connection has exceeded a time limit, and must end."""
         if self.frames is not None:
             if self.transport is not None and not self.transport.is_reading():
-                self.since = now  # restart the timeout: the server has paused reading to answer calls
+                self.since = now  # restart the timeout: the server is not reading while it answers earlier calls
             return self.started and now - self.since > sender_s
         if self.paused_at is not None and now - self.paused_at > sender_s:
             return True  # the client does not read its answer

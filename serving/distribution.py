@@ -54,7 +54,7 @@ class Distributions:
 
 
 class Calls:
-    """How long calls took and how many failed, by the call's name."""
+    """Records the duration of calls and the number of failures, separately for each call name."""
 
     def __init__(self) -> None:
         self.seconds = Distributions()

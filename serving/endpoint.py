@@ -36,7 +36,7 @@ def parse_endpoint(text: str, *, port_min: int = 1) -> Endpoint:
         except ValueError:
             raise ValueError(f"expected an IPv6 address in the brackets, not {text[:300]!r}") from None
     if len(host) > HOST_CHARACTERS_MAX or not _NAME.fullmatch(host):
-        raise ValueError(f"expected a host name, an IPv4 address or a bracketed IPv6 one, not {text[:300]!r}")
+        raise ValueError(f"expected a host name, an IPv4 address or an IPv6 address in brackets, not {text[:300]!r}")
     return Endpoint(host, port)
 
 

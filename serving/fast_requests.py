@@ -45,7 +45,7 @@ class FastHandler(web.RequestHandler):
         super().__init__(*arguments, **settings)
         self.guard, self._paths = guard, paths
         self._pending: PendingRequest | None = None
-        self.handed_over: PendingRequest | None = None  # a request that `begin` accepted, and that aiohttp is to finish
+        self.handed_over: PendingRequest | None = None  # a request that `begin` accepted but aiohttp must finish
 
     @abstractmethod
     def begin(self, message: RawRequestMessage, body: bytes) -> PendingRequest | None:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 
 def sync_folder(folder: Path) -> None:
-    """Make creations, renamings and deletions in a folder durable. Raises OSError."""
+    """Fsync a folder, so that a power loss cannot undo creating, renaming or deleting its files. Raises OSError."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -14,7 +14,7 @@ def sync_folder(folder: Path) -> None:
 
 
 def make_folder(folder: Path) -> None:
-    """Make a private folder with its parents, durably; does nothing if it exists. Raises OSError."""
+    """Create a private folder and its parents, and sync them. Does nothing if the folder exists. Raises OSError."""
     if folder.is_dir():
         return
     make_folder(folder.parent)

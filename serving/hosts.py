@@ -16,7 +16,7 @@ _PLAIN = re.compile(r"[a-z0-9_-]{1,63}", re.ASCII)
 
 
 def parse_host(text: str) -> str:
-    """Check a host in a setting: a name without a port, or "*" for any. Raises ValueError."""
+    """Validate a configured host. It must be a name without a port, or "*" for any host. Raises ValueError."""
     if text != ANY and not _NAME.fullmatch(text):
         raise ValueError(f"expected a host name without a port, or \"*\", not '{text}'")
     return text.rstrip(".")

@@ -60,7 +60,7 @@ def read_private(path: Path, what: str, hint: str = "; `psephos init` makes it")
 
 
 def _is_own_group(group: int) -> bool:
-    """Whether this is our own group, and no other user is in it.
+    """Whether `group` is this process's group, and no other user belongs to it.
 
     In that case, mode 0660 is safe. Kubernetes sets that mode on all files of a volume.
     """
@@ -74,7 +74,7 @@ def _is_own_group(group: int) -> bool:
 
 
 def read_secret(path: Path, what: str) -> bytes:
-    """The 32 bytes of a file with one line of hex, with or without 0x. Raises SecretError."""
+    """Read a 32-byte secret from a file that holds one line of hex. The 0x prefix is optional. Raises SecretError."""
     return _parse_secret(read_private(path, what), path, what)
 
 
@@ -138,14 +138,17 @@ def create_key(path: Path, password: bytes | None = None) -> SigningKey:
 
 
 def store_key(path: Path, key: SigningKey, password: bytes | None = None) -> None:
-    """Write `key` with mode 0600, as a line of hex or, with a password, as a keystore V3. Raises FileExistsError."""
+    """Write `key` to a new file with mode 0600. Raises FileExistsError.
+
+    The file is a V3 keystore if a password is given, and a line of hex otherwise.
+    """
     if path.exists():  # checked first, since scrypt takes a second
         raise FileExistsError(path)
     write_private(path, key_text(key, password))
 
 
 def key_text(key: SigningKey, password: bytes | None = None) -> str:
-    """The text of a key file: a line of hex or, with a password, a keystore V3 with scrypt, like geth's."""
+    """Return the text of a key file: a V3 keystore (scrypt, as in geth) if a password is given, else a line of hex."""
     if password is None:
         return f"0x{key.secret.hex()}\n"
     from eth_keyfile.keyfile import create_keyfile_json  # imported here, since the import takes half a second

@@ -70,13 +70,13 @@ def open_keystore(content: bytes, password: bytes) -> SigningKey:
         raise KeystoreError("the file is damaged: it does not contain a valid private key") from None
     named = str(document.get("address") or key.address.hex()).lower().removeprefix("0x")
     if named != key.address.hex():
-        raise KeystoreError(f"the file names address 0x{named[:40]} but holds the key of 0x{key.address.hex()}")
+        raise KeystoreError(f"the file's address is 0x{named[:40]}, but its key belongs to 0x{key.address.hex()}")
     return key
 
 
 def parse_password(content: bytes) -> bytes:
-    """The password in a file: its first line, as geth reads it. Raises KeystoreError when it is empty or too long."""
+    """Return the first line of a password file, as geth does. Raises KeystoreError if the line is empty or too long."""
     password = content.split(b"\n", 1)[0].rstrip(b"\r")
     if not 0 < len(password) <= PASSWORD_BYTES_MAX:
-        raise KeystoreError(f"expected a password of 1 to {PASSWORD_BYTES_MAX} bytes on its first line")
+        raise KeystoreError(f"expected a password of 1 to {PASSWORD_BYTES_MAX} bytes on the first line")
     return password

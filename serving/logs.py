@@ -25,7 +25,7 @@ _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069
 
 
 def read_request_id(given: str | None) -> str:
-    """The request id that a caller gave; empty if it gave none, or one that is unsafe in a log."""
+    """Return the caller's request id, or an empty string if the id is missing or unsafe to log."""
     return given if given is not None and _REQUEST_ID_FORM.fullmatch(given) else ""
 
 
@@ -41,7 +41,7 @@ _FRESH = _request_ids()
 
 
 def new_request_id() -> str:
-    """An id for a request whose caller gave none."""
+    """Generate an id for a request that arrived without one."""
     return next(_FRESH)
 
 

@@ -127,7 +127,7 @@ def load_genesis(path: Path) -> Genesis:
 
 
 def make_folders(part: BaseModel) -> None:
-    """Make the missing folders of all files named in these settings. Raises ConfigError."""
+    """Create the parent folder of each path in these settings, if it is missing. Raises ConfigError."""
     for name in type(part).model_fields:
         value = getattr(part, name)
         if isinstance(value, BaseModel):
@@ -136,7 +136,7 @@ def make_folders(part: BaseModel) -> None:
             try:
                 value.parent.mkdir(parents=True, exist_ok=True)
             except OSError as error:
-                raise ConfigError(f"{name}: the folder {value.parent} cannot be made: {error.strerror}") from None
+                raise ConfigError(f"{name}: cannot create the folder {value.parent}: {error.strerror}") from None
 
 
 def _describe_errors(error: ValidationError) -> Iterator[str]:

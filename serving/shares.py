@@ -26,7 +26,8 @@ class FairSlots:
     """A pool of `places` slots that clients share.
 
     A client that holds less than an equal share gets a slot even if the pool is full, so no client can lock out
-    another. The limit is therefore soft: 4 clients can hold about 2 * `places` slots, and 256 about 6 * `places`.
+    another. The limit is therefore soft. In total, 4 clients can hold about 2 * `places` slots, and 256 clients can
+    hold about 6 * `places` slots.
     """
 
     def __init__(self, places: int) -> None:
@@ -130,7 +131,7 @@ class Budget(FairLock):
     """
 
     def __init__(self, share: float, burst_s: float = 1.0, is_contended: Callable[[], bool] = lambda: True) -> None:
-        """`is_contended` returns whether urgent work is waiting. The budget is charged only while that is so."""
+        """`is_contended` returns whether urgent work is waiting. The budget is charged only if it returns True."""
         super().__init__()
         self._share, self._burst_s, self._is_contended = share, burst_s, is_contended
         self._full_at_s = 0.0  # the monotonic time at which the budget will be fully replenished

@@ -30,7 +30,7 @@ class StopSignal:
         if self.requested or not self._drain_s:
             self.over.set()
         else:
-            log.info("stopping in %g s; until then requests are served, and /ready answers 503", self._drain_s)
+            log.info("stopping in %g s; meanwhile, requests are still served, and /ready answers 503", self._drain_s)
             self._loop.call_later(self._drain_s, self.over.set)
         self.requested = True
 

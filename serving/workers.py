@@ -15,6 +15,6 @@ _WORKERS = ThreadPoolExecutor(os.cpu_count(), thread_name_prefix="worker")  # st
 async def compute(function: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
     """Run a function in a worker thread, and return its result. The work should take milliseconds, mostly in C.
 
-    libsodium's functions are of this kind: PyNaCl releases the interpreter lock while it calls them.
+    For example, libsodium's functions are suitable, because PyNaCl releases the interpreter lock while they run.
     """
     return await asyncio.get_running_loop().run_in_executor(_WORKERS, lambda: function(*arguments, **named))

@@ -167,7 +167,7 @@ def test_code_has_no_markers_of_unfinished_work() -> None:
     "room", ["merkle", "serving", "chain", "light", "node.consensus", "node.p2p", "node.rpc", "gateway", "bootnode"]
 )
 def test_other_packages_never_import_the_nodes_shell(room: str) -> None:
-    """These packages must not import a module of the node's shell, even indirectly. New shell modules count, too."""
+    """These packages must not import any present or future module of the node's shell, even indirectly."""
     assert len(shells()) > 3
     reached = graph().find_upstream_modules(room, as_package=True) & shells()
     chains = {
@@ -197,7 +197,10 @@ def test_public_type_names_are_unique() -> None:
 
 
 def test_documents_name_code_that_exists() -> None:
-    """Documents name code as `package/file.py` or `package/file.py:function`, relative to the project's root."""
+    """Code that a document cites as `package/file.py` or `package/file.py:function` must exist.
+
+    The paths are relative to the project's root.
+    """
     for document in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")):
         for name, function in re.findall(r"`([\w/]+/\w+\.py)(?::(\w+))?`", document.read_text()):
             assert (ROOT / name).is_file(), f"{shown(document)} names {name}"
@@ -241,7 +244,10 @@ REFUSED = re.compile(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|\b
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=shown)
 def test_scripts_and_their_functions_stay_small(path: Path) -> None:
-    """Scripts have the same limits as Python files. A function ends at the first brace with its own indentation."""
+    """Scripts have the same size limits as Python files.
+
+    A function is taken to end at the first closing brace that is indented like the function's first line.
+    """
     lines = path.read_text().splitlines()
     assert len(lines) <= FILE_LINES_MAX, f"{shown(path)} has {len(lines)} lines; at most {FILE_LINES_MAX}"
     for first, line in enumerate(lines):

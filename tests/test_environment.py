@@ -13,7 +13,7 @@ from cluster.processes import ROOT
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
-    """A checkout for the script; the folder's name has a space and a quote."""
+    """A minimal checkout for environment.sh to run in. The folder's name contains a space and a quote."""
     folder = tmp_path / "it's a clone"
     (folder / "scripts").mkdir(parents=True)
     shutil.copy(ROOT / "scripts" / "environment.sh", folder / "scripts")

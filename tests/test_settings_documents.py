@@ -98,7 +98,7 @@ def test_links_between_documents_are_not_broken() -> None:
 
 
 def test_a_node_loads_nothing_that_only_other_commands_need() -> None:
-    """Each of these modules would cost a node tens of megabytes, or much of its starting time."""
+    """Loading any of these modules would cost a node tens of megabytes, or make its startup much slower."""
     script = "import sys; from psephos.cli import build_parser; build_parser(['node']); print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, check=True)
     assert {"rich", "httpx", "matplotlib", "gateway"}.isdisjoint(loaded.stdout.split())

@@ -5,8 +5,9 @@ Storage, in Solidity's layout (the root is written once per block):
     slot 0  uint256 size of the log
     slot 1  bytes32 root of the log
 
-Each anchor is an entry of the log (see `flatlog`), whose id is the batch id. The entry's body is: block number (6) ‖
-Merkle root (32) ‖ leaf count (8) ‖ length of the algorithm (1) ‖ algorithm, padded with zeros to 64 bytes.
+Each anchor is an entry of the log (see `flatlog`), whose id is the batch id. The entry's body has these fields
+(sizes in bytes): block number (6) ‖ Merkle root (32) ‖ leaf count (8) ‖ length of the algorithm's name (1) ‖ the name,
+padded with zeros (64).
 """
 
 from hashlib import sha256

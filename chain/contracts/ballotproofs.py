@@ -1,4 +1,4 @@
-"""Checks the proofs of secret ballots. Every validator does this before it executes the ballots' transaction."""
+"""Checks the proofs of secret ballots. Every validator checks a transaction's ballots before executing it."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -72,7 +72,7 @@ def check_ballots(election: BallotForm, ballots: Sequence[bytes]) -> None:
 def check_secret_ballots(block: BlockContext, transaction: Transaction) -> None:
     """Check the secret ballots of a transaction, unless they have been checked already. Raises InvalidTransaction.
 
-    The transaction remembers a successful check, so that every ballot is checked once.
+    A successful check is recorded on the transaction object, so that no ballot is checked twice.
     """
     found = unchecked_ballots(block.state, block.domain, transaction)
     if found is not None:

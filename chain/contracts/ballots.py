@@ -1,4 +1,4 @@
-"""Ballots of the Elections contract: casting one ballot or a packed batch, the tally, and the views of ballots.
+"""The ballot functions of the Elections contract: casting (singly or in packed batches), tallying and reading.
 
 A packed record is nullifier (32) ‖ record id (32) ‖ kind (1) ‖ length of the content (u32 big-endian) ‖ content. The
 ballot's leaf in the election's log ends with the same bytes.
@@ -73,7 +73,7 @@ class Outcome(IntEnum):
     """The outcome of one record of a batch. The event's `outcomes` contains one byte for each record."""
 
     ACCEPTED = 0
-    REPEATED = 1  # the log has a ballot with this nullifier, kind and content already
+    REPEATED = 1  # the log already has a ballot with this nullifier, kind and content
     NULLIFIER_USED = 2  # the log has a different ballot with this nullifier
     RECORD_ID_TAKEN = 3  # the log has a ballot with this record id and another nullifier
     CHOICE_OUTSIDE = 4
@@ -159,7 +159,7 @@ def _cast_record(data: bytes) -> bytes:
     begin, end = ABI.tail_bytes(data, _CAST_ARGUMENTS)
     kind = int.from_bytes(data[100:132], "big")
     if kind > 255:
-        raise ABI.revert("InvalidCalldata", "kind does not fit 8 bits")
+        raise ABI.revert("InvalidCalldata", "kind does not fit in 8 bits")
     return pack_record(data[36:68], data[68:100], kind, data[begin:end])
 
 
@@ -216,7 +216,8 @@ class _BallotBox:
 
         `offset` is the position of `data` in the calldata. It is None for `cast`, whose calldata has no packed record.
 
-        The code is one loop over local variables, since function calls and attribute lookups would double its run time.
+        This is deliberately one long loop that uses local variables. Function calls and attribute lookups would
+        double its run time.
         """
         record, by_nullifier, by_record_id = self._state.record, self._by_nullifier, self._by_record_id
         new: dict[bytes, bytes] = {}  # maps the lookup keys of this call's ballots to their log indexes
@@ -250,7 +251,8 @@ class _BallotBox:
             record_key = by_record_id + data[middle : begin + 64]
             stored = new.get(key) or record(key)
             if stored is not None and is_before(stored, index):
-                # Is it the same ballot again? Its record id may differ, so compute its leaf hash with the stored id.
+                # The nullifier is in use. Compare leaf hashes to see whether this ballot repeats the stored one.
+                # A repeat may have a different record id, so hash this ballot with the stored record id.
                 existing, leaf_hash = self._read_existing_entry()
                 again = leaf_prefix + existing[:64] + data[begin + 64 : end]
                 outcomes.append(1 if sha256(again).digest() == leaf_hash else 2)
@@ -287,7 +289,7 @@ class _BallotBox:
     def _is_before(self, stored: bytes, index: int) -> bool:
         """Decode `stored` into `existing_index`, and return whether it is below `index`, the log's current size.
 
-        This check matters for calls on a past state, because the lookup by id also finds ballots that were cast later.
+        This matters when a call runs at a past height: the lookup by id also finds ballots cast after that height.
         """
         self.existing_index = int.from_bytes(stored, "big")
         return self.existing_index < index
@@ -307,7 +309,10 @@ class _BallotBox:
         )
 
     def flush(self, outcomes: bytes) -> None:
-        """Count the accepted ballots, add them to the block and emit the event. The call must not fail after this."""
+        """Add the accepted ballots to the tally and to the block, and emit the event.
+
+        The contract call must not fail after this, because additions to the block cannot be rolled back.
+        """
         state, base, count = self._state, self._election.base, len(self._entries)
         if count:
             state.set_storage(ELECTIONS, base + LOG_SIZE, self._first + count)

@@ -1,4 +1,4 @@
-"""Native contracts and their ABIs: encoding and decoding by the JSON ABI, and dispatch by selector."""
+"""Encodes and decodes data according to a native contract's JSON ABI, and dispatches calls by function selector."""
 
 import json
 from collections.abc import Callable, Mapping, Sequence
@@ -70,7 +70,7 @@ class Abi:
             return None
 
     def encode_event(self, contract: bytes, name: str, *arguments: object) -> EventLog:
-        """Encode an event as an event log; `arguments` are in the ABI's order. Indexed arguments must fit one word."""
+        """Encode an event as an event log. `arguments` are in ABI order. Indexed arguments must fit in one word."""
         event = self.events[name]
         topics, types, values = [event.id], [], []
         for kind, indexed, value in zip(event.inputs, event.indexed, arguments, strict=True):
@@ -82,7 +82,7 @@ class Abi:
         return EventLog(contract, tuple(topics), encode(types, values))
 
     def decode_event(self, log: EventLog) -> tuple[str, tuple[Any, ...]] | None:
-        """The name and arguments (in the ABI's order) of this contract's event log; None if the event is unknown."""
+        """Decode an event log into its name and arguments (in ABI order). Returns None if the event is unknown."""
         event = self._events_by_id.get(log.topics[0]) if log.topics else None
         if event is None or len(log.topics) != 1 + sum(event.indexed):
             return None
@@ -113,7 +113,8 @@ class Abi:
 
         `check` validates the raw calldata before it is decoded.
 
-        Transactions cannot call views: nobody would see the result, and large reads are slow but cost little gas.
+        The handler reverts if a transaction calls a view function. Nobody would see the result of such a call, and a
+        large read would take much time while costing little gas.
         """
         signature = self.functions[name]
 
@@ -136,7 +137,7 @@ class Abi:
         """Locate the last argument, a bytes or string value, in calldata. Returns its start and end offsets.
 
         `words` is the number of arguments. The calldata is decoded by hand, since a library is too slow for frequent
-        calls. Reverts unless the value directly follows the arguments, where every encoder puts it.
+        calls. Reverts unless the value starts right after the `words` head words, as it does with every encoder.
         """
         begin = 4 + 32 * words + 32
         if len(data) < begin or int.from_bytes(data[begin - 64 : begin - 32], "big") != 32 * words:
@@ -177,7 +178,7 @@ class NativeContract:
         self._handlers = {abi.functions[name].id: handler for name, handler in handlers.items()}
 
     def call(self, call: Call) -> bytes:
-        """Answer a call with its ABI-encoded output. Raises Revert or OutOfGas; the caller then reverts the state."""
+        """Run a call and return ABI-encoded output. Raises Revert or OutOfGas; the caller then reverts the state."""
         if call.value:
             raise Revert(b"")  # as a non-payable Solidity function does
         handler = self._handlers.get(call.data[:4])

@@ -1,13 +1,13 @@
 """The Elections contract: the definitions and states of elections, and who may create, close and cancel them.
 
-Ballots are in `ballots`. Storage, in Solidity's layout:
+The module `ballots` handles the ballots. Storage, in Solidity's layout:
 
     slot 0  uint256[] ids                           in the order of creation
     slot 1  mapping(uint256 => Election) elections
 
     struct Election {
         uint256 logSize;                            // +0
-        bytes32 logRoot;                            // +1, written once a block
+        bytes32 logRoot;                            // +1, written at most once per block
         uint64 opensAt; uint64 closesAt;            // +2, from the lowest byte on; seconds
         uint32 deliveryGrace;                       //     seconds
         uint8 kinds; bool cancelled;
@@ -63,7 +63,7 @@ CHANGE_GAS = 30_000
 _OPTIONS_ARGUMENT, _REGISTRARS_ARGUMENT = 2, 7  # positions among the arguments of `create`
 _OPTIONS_FAULT = "an election must have {} to {} options, not {{}}".format(*OPTIONS_RANGE)
 _OPTION_FAULT = f"an option must have 1 to {OPTION_BYTES_MAX} bytes"
-_REGISTRARS_FAULT = f"registrars must be at most {REGISTRARS_MAX} different addresses"
+_REGISTRARS_FAULT = f"an election can have at most {REGISTRARS_MAX} registrars, without duplicates"
 
 ABI = load_abi("Elections")
 
@@ -112,7 +112,7 @@ class Election:
 
 @dataclass(frozen=True, slots=True)
 class Definition:
-    """The definition of an election. Only its `election` field can change, when it is closed or cancelled."""
+    """The definition of an election. It never changes, except that closing or cancelling updates `election`."""
 
     election: Election
     title: str
@@ -142,7 +142,7 @@ def read_election(state: Slots, id_: int) -> Election | None:
 
 
 def require_election(state: State, id_: int) -> Election:
-    """The election with this id. Reverts with UnknownElection."""
+    """The election with this id. Reverts with UnknownElection if it does not exist."""
     election = read_election(state, id_)
     if election is None:
         raise ABI.revert("UnknownElection", id_)
@@ -155,7 +155,7 @@ def options_count(state: State, election: Election) -> int:
 
 
 def may_cast(state: State, election: Election, sender: bytes) -> bool:
-    """Whether `sender` may cast ballots. Only the election's registrars may; if it has none, the gateways may."""
+    """Whether `sender` may cast ballots. The sender must be a registrar, or a gateway if there are no registrars."""
     if state.storage(ELECTIONS, election.base + _REGISTRARS) == 0:
         return validators.is_gateway(state, sender)
     slot = mapping_slot(int.from_bytes(sender, "big"), election.base + _REGISTRAR)
@@ -196,7 +196,9 @@ def tally_slots(id_: int, options: int) -> tuple[list[int], int]:
 def make_list_check(options_argument: int, registrars_argument: int) -> Callable[[bytes], None]:
     """Build a check that rejects oversized lists and options in the calldata of `create`, before ABI decoding.
 
-    Many offsets may point to the same long text. Decoding it repeatedly would take more time than the gas pays for.
+    In ABI encoding, many list items can point to the same long string. Decoding that string once per item would take
+    more time than the gas pays for.
+
     `options_argument` and `registrars_argument` are the positions of the two lists among the arguments of `create`.
     """
 
@@ -234,7 +236,7 @@ def create(
     *,
     is_secret: bool = False,
 ) -> tuple[object, ...]:
-    """Create an election with the caller's choice of id. Only the SecretElections contract makes secret elections."""
+    """Create an election with the id `id_`. Only the SecretElections contract may pass `is_secret`."""
     state, sender, now = call.block.state, call.sender, call.block.timestamp
     call.charge(CREATE_WORD_GAS * (len(call.data) // 32))
     if not _may_create(state, sender):

@@ -5,8 +5,8 @@ key consists of `keyspace.RECORD`, the log number (u32) and one of these suffixe
 
     "n" ‖ id (32)                     → index (6)
     "r" ‖ record id (32)              → index (6); elections only
-    "w" ‖ row (8)                     → up to 64 entries, from index row × 64 on
-    "t" ‖ level (1) ‖ tile (8)        → hashes of up to 64 complete subtrees, from position tile × 64 on; each
+    "w" ‖ row (8)                     → up to 64 entries, starting at index (row × 64)
+    "t" ‖ level (1) ‖ tile (8)        → hashes of up to 64 complete subtrees, starting at position (tile × 64); each
                                         subtree has 64^level leaves (level 1 and up)
     "f"                               → the log's frontier at the newest block
     "codes" ‖ chunk (4)               → public credentials that may vote; secret elections only
@@ -16,7 +16,7 @@ are never changed or removed. So the log at a past height is its first N entries
 contract recorded at that height.
 
 The "n" and "r" keys are not written to the database, because random ids would cause constant compaction. Instead,
-`node.storage.recordindex` looks up ids with the help of the rows.
+`node.storage.recordindex` finds ids with its own index, which it builds from the rows.
 
 Rows and tiles work as in tiled Certificate Transparency. They let 64 ballots share one database record. Storing each
 node and position separately would take five records per ballot. Row keys sort after a log's other keys, so that LevelDB
@@ -103,7 +103,7 @@ def node_reader(state: State, log: int) -> Callable[[int, int], bytes]:
 
 
 def grown_logs(writes: Mapping[bytes, bytes]) -> Iterator[tuple[int, int]]:
-    """Yield (log number, new size) for each log that grows through a block's `writes`."""
+    """Yield (log number, new size) for each log to which a block's `writes` add entries."""
     for key, value in writes.items():
         if len(key) == 6 and key[0] == keyspace.RECORD[0] and key[5] == _FRONTIER[0]:
             yield int.from_bytes(key[1:5], "big"), Frontier.decode(value).size
@@ -116,9 +116,9 @@ def stored_size(get: Get, log: int) -> int:
 
 
 def stored_ids(get: Get, log: int, first: int, end: int) -> Iterator[dict[bytes, bytes]]:
-    """Yield a dict that maps lookup keys to log indexes for each stored row.
+    """For each stored row, yield a dict that maps the lookup keys of its entries to their log indexes.
 
-    Only entries with first ≤ index < end are included. Raises LedgerError.
+    Only entries with first ≤ index < end are included. Raises LedgerError if one of them is missing.
     """
     kinds = (_ID,) if log == ANCHORS_LOG else (_ID, _RECORD_ID)
     prefixes = [_key(log, kind) for kind in kinds]
@@ -135,7 +135,7 @@ def stored_ids(get: Get, log: int, first: int, end: int) -> Iterator[dict[bytes,
 
 
 def is_stored_at(get: Get, key: bytes, index: int) -> bool:
-    """Whether the id in the lookup key `key` matches the log entry at `index`. Raises LedgerError."""
+    """Whether the log entry at `index` has the id in the lookup key `key`. Raises LedgerError for a missing entry."""
     log = int.from_bytes(key[1:5], "big")
     entry = _entry(get(_row_key(log, index // ROW_ENTRIES)), log, index)
     begin = HASH_BYTES if key[5:6] == _RECORD_ID else 0

@@ -15,7 +15,9 @@ Storage of the Validators contract, in Solidity's layout (the rest is in `propos
     slot 12 bool closed               only members and `accounts` may send transactions
     slot 13 mapping(address => bool) accounts
 
-    struct Membership { bool member; uint64 changed; }           `changed`: the number of the last change, 0 at genesis
+    struct Membership { bool member; uint64 changed; }
+
+`changed` is the serial number of the last change that added or removed the address. It is 0 at genesis.
 """
 
 from collections.abc import Sequence
@@ -96,12 +98,12 @@ def gateways(state: Slots) -> tuple[bytes, ...]:
 
 
 def members(state: Slots, role: Role) -> tuple[bytes, ...]:
-    """The validators or the gateways, in ascending order. All changes decided so far are applied."""
+    """The validators or the gateways, in ascending order. The result reflects all changes decided so far."""
     return read_addresses(state, VALIDATORS, _SET[role])
 
 
 def membership(state: Slots, role: Role, address: bytes) -> Membership:
-    """Read the Membership of `address` in this role. All changes decided so far are applied."""
+    """Read the Membership of `address` in this role. The result reflects all changes decided so far."""
     value = state.storage(VALIDATORS, membership_slot(role, address))
     return Membership(value & 1 == 1, value >> 8)
 
@@ -115,7 +117,7 @@ def is_gateway(state: Slots, address: bytes) -> bool:
 
 
 def is_validator(state: Slots, address: bytes) -> bool:
-    """Whether `address` is a validator of the next height, after every change decided so far."""
+    """Whether `address` is a validator of the next height. The result reflects all changes decided so far."""
     return _is_set(state, _VALIDATOR_MEMBERSHIP, address)
 
 
@@ -125,7 +127,7 @@ def anyone_creates_elections(state: Slots) -> bool:
 
 
 def is_closed(state: StorageReader) -> bool:
-    """Whether the network is closed: genesis lists the accounts that may send transactions. This never changes."""
+    """Whether the network is closed, meaning that genesis restricts who may send transactions. This never changes."""
     return state.storage(VALIDATORS, _CLOSED) != 0
 
 
@@ -166,7 +168,7 @@ def override_validators(state: Slots, validators: Sequence[bytes]) -> None:
 
 
 def change_members(state: Slots, role: Role, removed: Sequence[bytes], added: Sequence[bytes]) -> None:
-    """Remove `removed` from a set and add `added`, as one change. The caller has checked that the change is allowed."""
+    """Remove and add members of `role` as a single change. The caller has checked that the change is allowed."""
     gone = set(removed)
     chosen = tuple(sorted([each for each in members(state, role) if each not in gone] + list(added)))
     _replace(state, role, gone, set(added), chosen)

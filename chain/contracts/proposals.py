@@ -1,12 +1,13 @@
 """Stores membership proposals and their votes in the Validators contract.
 
     slot 10  Proposal[] proposals
-    slot 11  mapping(bytes32 => uint256) latest   keccak256(kind ‖ account ‖ replacement) => index + 1 of the newest
+    slot 11  mapping(bytes32 => uint256) latest   key: keccak256(kind ‖ account ‖ replacement)
+                                                  value: 1 + the index of the newest proposal with this key
 
     struct Proposal {
-        uint8 kind; address account; uint64 changes;        // how many changes there had been before the proposal
+        uint8 kind; address account; uint64 changes;        // changes: number of earlier membership changes
         address replacement; uint64 openedAt;               // seconds
-        address proposer; uint64 decidedAt;                 // the height, 0 while it is not decided
+        address proposer; uint64 decidedAt;                 // height of the decision; 0 while undecided
         Vote[] votes;
     }
     struct Vote { address voter; uint64 changes; }
@@ -191,7 +192,7 @@ def add_vote(state: Slots, index: int, voter: bytes) -> None:
 
 
 def mark_decided(state: Slots, proposal: Proposal, height: int) -> None:
-    """Store that the proposal was decided at `height`."""
+    """Mark the proposal as decided at `height`."""
     value = int.from_bytes(proposal.proposer, "big") | height << 160
     state.set_storage(VALIDATORS, _slot(proposal.index) + 2, value)
 

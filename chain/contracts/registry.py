@@ -34,7 +34,7 @@ _CONTRACTS = _contracts()
 
 
 def place_contracts(state: State, before: int, version: int) -> None:
-    """Install the native contracts that were added or replaced between the rules versions `before` and `version`.
+    """Install the native contracts that are new or different in rules version `version`, compared with `before`.
 
     `before` is 0 at genesis. Existing balances at the contracts' addresses are kept.
     """

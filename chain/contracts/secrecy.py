@@ -10,7 +10,7 @@ Storage of the SecretElections contract, in Solidity's layout:
         uint8 min; uint8 max; uint8 flags;          // +0, from the lowest byte on; flags: see `Flag`
         uint32 ballotsMin; uint64 ceremony;         //     ceremony 0 means: use the network's first key
         uint64 credentialCount;                     //     how many credentials are listed, if the election has codes
-        bytes32[] sums;                             // +1, alpha and beta of each ciphertext, added up
+        bytes32[] sums;                             // +1, the encrypted totals, as (alpha, beta) pairs
         uint256 decrypted;                          // +2, a bit for each trustee who has decrypted
         string[] decryptions;                       // +3, indexed by the trustee's position
         uint256[] counts;                           // +4, once they are known
@@ -116,7 +116,7 @@ def ids_from(state: Slots, first: int) -> list[int]:
 
 
 def uuid_of(domain: Domain, id_: int) -> str:
-    """The election's `uuid` for Belenios: SHA-256 of genesis hash and id, in Base58. It differs between networks."""
+    """The election's `uuid` for Belenios: SHA-256(genesis hash ‖ id) in Base58. It differs between networks."""
     number, text = int.from_bytes(sha256(domain.genesis_hash + id_.to_bytes(32, "big")).digest(), "big"), ""
     while number:
         number, digit = divmod(number, 58)
@@ -247,7 +247,7 @@ def write_words(state: Slots, slot: int, words: Sequence[int]) -> None:
 
 
 def is_open(secret: SecretElectionInfo) -> bool:
-    """Whether a secret election can accept ballots, ignoring its opening and closing times.
+    """Whether a secret election is ready to accept ballots. Its opening and closing times are not checked.
 
     The trustees' key must exist. If the election uses codes, its credential list must be complete. The election stops
     accepting ballots once all registrars have declared that they will deliver no more.

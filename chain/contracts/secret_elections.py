@@ -128,7 +128,8 @@ def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> tupl
     if len(points) % 32 or not (count == CREDENTIALS_PER_CHUNK or (is_last and 0 < count < CREDENTIALS_PER_CHUNK)):
         raise ABI.revert(
             "InvalidCredentials",
-            f"{len(points)} bytes, expected {CREDENTIALS_PER_CHUNK} credentials of 32 bytes (fewer if last chunk)",
+            f"{len(points)} bytes, expected {CREDENTIALS_PER_CHUNK} credentials of 32 bytes each; "
+            "only the last chunk may have fewer credentials",
         )
     if secret.credential_count + count > CREDENTIALS_MAX:
         raise ABI.revert("InvalidCredentials", f"an election can have at most {CREDENTIALS_MAX} credentials")
@@ -190,7 +191,7 @@ def _require_decryptable(call: Call, id_: int) -> tuple[SecretElectionInfo, Cere
 def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> tuple[object, ...]:
     """Check and store a trustee's partial decryption.
 
-    `decryption` already contains Belenios' proofs, but a trustee could forge those. So an extra `proof` is required.
+    The extra `proof` is required because a trustee could forge the Belenios proofs that `decryption` contains.
     """
     state = call.block.state
     secret, key, found = _require_decryptable(call, id_)

@@ -6,9 +6,10 @@ new key is confirmed. Storage, in Solidity's layout:
 
     slot 0  uint256 ceremonyCount
     slot 1  uint256 keyInForce              number of the newest ceremony whose key is confirmed, 0 for none
-    slot 2  uint256 firstKey                number of the first such ceremony: elections created before it use its key
-    slot 3  mapping(bytes32 => address[]) votes        by the hash of the proposed set
-    slot 4  mapping(uint256 => Ceremony) ceremonies    from 1
+    slot 2  uint256 firstKey                number of the first ceremony whose key was confirmed;
+                                            elections that were created when no key existed use this key
+    slot 3  mapping(bytes32 => address[]) votes        keyed by the hash of the proposed set
+    slot 4  mapping(uint256 => Ceremony) ceremonies    keyed by ceremony number, starting at 1
 
     struct Ceremony {
         uint8 phase; uint8 threshold; uint240 sent;    // +0; one bit per trustee, set by its message in this round
@@ -17,7 +18,8 @@ new key is confirmed. Storage, in Solidity's layout:
         bytes[] certificates; bytes32[] commitments;   // +3, +4, indexed by the member's position
         bytes[] points; bytes[] shares;                // +5, +6
         bytes[] confirmations; bytes32[] shareKeys;    // +7, +8
-        uint256 complaints;                            // +9, 4 bits per member: complaints made, then those received
+        uint256 complaints;                            // +9, two 4-bit counters per member: complaints made (in the
+                                                       //     low 128 bits) and complaints received (in the high bits)
     }
 """
 
@@ -126,7 +128,7 @@ def read_ceremony(state: StorageReader, number: int) -> Ceremony | None:
 
 
 def certificates(state: Slots, found: Ceremony) -> list[str]:
-    """The trustees' certificates of the first round, in the members' order."""
+    """The certificates that the trustees sent in the first round, in the order of `found.members`."""
     return [part.decode() for part in _parts(state, found, _CERTIFICATES)]
 
 
@@ -136,14 +138,14 @@ def commitment(state: Slots, found: Ceremony, place: int) -> bytes:
 
 
 def dealings(state: Slots, found: Ceremony) -> list[Dealing]:
-    """The trustees' dealings of the second round, in the members' order."""
+    """The dealings that the trustees sent in the second round, in the order of `found.members`."""
     texts, shares = _parts(state, found, _POINTS), _parts(state, found, _SHARES)
     cut = [tuple(row[at : at + SHARE_BYTES] for at in range(0, len(row), SHARE_BYTES)) for row in shares]
     return [Dealing(text.decode(), row) for text, row in zip(texts, cut, strict=True)]
 
 
 def share_keys(state: Slots, found: Ceremony) -> tuple[bytes, ...]:
-    """The public key of each trustee's share, once the key is confirmed."""
+    """The public key of each trustee's share. Call this only for a confirmed ceremony."""
     first = data_slot(_base(found.number) + _SHARE_KEYS)
     return tuple(state.storage(TRUSTEES, first + place).to_bytes(32, "big") for place in range(len(found.members)))
 
@@ -163,7 +165,10 @@ def is_trustee(state: StorageReader, address: bytes) -> bool:
 
 
 def complaints(state: Slots, found: Ceremony) -> tuple[list[int], list[int]]:
-    """Return two lists: how many complaints each member has made, and has received, since the set was elected."""
+    """Return two lists: the number of complaints made by each member, and the number received by each member.
+
+    The counts are reset when the validators elect trustees.
+    """
     counters = state.storage(TRUSTEES, _base(found.number) + _COMPLAINTS)
     made, received = (
         [counters >> 4 * (first + place) & 15 for place in range(len(found.members))] for first in (0, MEMBERS_MAX)
@@ -290,7 +295,7 @@ def _deal(call: Call, number: int, points: bytes, shares: bytes) -> tuple[object
 
 
 def _confirm(call: Call, number: int, confirmation: bytes) -> tuple[object, ...]:
-    """Store a trustee's confirmation. The last one activates the new key."""
+    """Store a trustee's confirmation. Once all trustees have confirmed, activate the new key."""
     state = call.block.state
     found, place = _require_awaited_sender(call, number, Phase.CONFIRM)
     points = [part.decode() for part in _parts(state, found, _POINTS)]
@@ -314,8 +319,8 @@ def _complain(call: Call, number: int, dealer: int) -> tuple[object, ...]:
     A trustee complains if it has lost its secrets, or if its share does not match the dealer's points.
 
     The emitted event names both the sender and the dealer, because nobody else can tell which of them is lying.
-    A trustee may complain COMPLAINTS_MAX times. Further complaints are refused, so the ceremony stalls until this
-    trustee sends its message or the validators elect trustees again.
+    A trustee may complain COMPLAINTS_MAX times. Further complaints are refused. The ceremony then stalls until this
+    trustee sends its message for the current round, or until the validators elect trustees again.
     """
     found = read_ceremony(call.block.state, number)
     if found is None or not found.awaited:

@@ -1,11 +1,11 @@
 """Reads the validators' decisions to upgrade the rules.
 
 A decision ("version V from height H") is encoded as a special address, called a marker. The validators vote to add the
-marker to the gateway list, which is possible under every rules version. Nobody has a marker's private key, so the entry
+marker to the gateway list. Every rules version supports such a vote. Nobody has a marker's private key, so the entry
 is harmless to older programs. Newer programs read the decision from the marker.
 
 The rules change in an empty block at or above height H, as soon as a proposer sees that a quorum supports the new
-version. docs/adr/0008 explains why.
+version. See docs/adr/0008 for the reasons behind this design.
 """
 
 from typing import NamedTuple
@@ -16,7 +16,7 @@ from chain.contracts.members import Role
 from chain.contracts.proposals import NOBODY, ProposalKind
 
 NOTICE_BLOCKS = 20
-"""New rules take effect at least this many blocks after the decision, even if it names an earlier height."""
+"""New rules take effect at least this many blocks after the decision, even if the marker names an earlier height."""
 HEIGHT_MAX = (1 << 40) - 1
 _PREFIX = b"psephos rules"
 

@@ -1,4 +1,4 @@
-"""The Validators contract: the validators and the gateways, and the validators' votes to change them.
+"""The Validators contract. It lists the validators and the gateways, and lets validators vote to change both lists.
 
 A proposal passes once more than half of the validators vote for it. A new validator set takes over at the next height.
 Each block header holds the hash of the next height's set. A new gateway may act from the next transaction on.
@@ -86,8 +86,8 @@ def _vote(call: Call, index: int) -> tuple[object, ...]:
 def _cast(call: Call, proposal: Proposal) -> None:
     """Count the sender's vote, and decide the proposal if there are enough votes.
 
-    Removing a validator can lower the majority, so that the existing votes become sufficient. In that case, any of the
-    voters can trigger the decision by voting again.
+    Removing a validator can reduce the number of votes needed, so that the existing votes become sufficient. In that
+    case, any of the voters can trigger the decision by voting again.
     """
     state = call.block.state
     voters = proposals.counted_voters(state, proposal.index)
@@ -107,7 +107,7 @@ def _decide(call: Call, proposal: Proposal) -> None:
     role = proposal.kind.role
     _check_size(state, role, len(proposal.added) - len(proposal.removed))
     for added in proposal.added:
-        # Check again, because rules version 3 reserves more addresses, and the proposal may have been opened earlier.
+        # Check the address again: the proposal may predate rules version 3, which reserves more addresses.
         if _is_contract(state, added):
             raise ABI.revert("InvalidAccount", added, _NOBODY_SIGNS)
     proposals.mark_decided(state, proposal, height)
@@ -137,7 +137,7 @@ def _check_new(state: State, kind: ProposalKind, account: bytes, replacement: by
 
 
 def _is_contract(state: State, account: bytes) -> bool:
-    """Whether an address is reserved for native contracts. Before version 3 of the rules, only three are reserved."""
+    """Whether an address is reserved for native contracts. Rules versions 1 and 2 reserve only _FIRST_CONTRACTS."""
     return account in _FIRST_CONTRACTS or (rules_of(state).version >= 3 and account[:-1] == VALIDATORS[:-1])
 
 

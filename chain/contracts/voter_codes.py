@@ -25,7 +25,7 @@ ABI = load_abi("VoterCodes")
 
 
 def issued(state: StorageReader, election: int) -> int:
-    """How many codes an election has. Once it has any, its gateways no longer accept voter ids."""
+    """The number of voter codes issued for an election. Gateways refuse voter ids in an election that has codes."""
     return state.storage(VOTER_CODES, mapping_slot(election, _ISSUED_SLOT))
 
 
@@ -37,14 +37,14 @@ def texts(state: StorageReader, election: int) -> str:
 def _create(call: Call, texts: str, creation: bytes) -> tuple[object, ...]:
     """Create an election and store its texts for voters.
 
-    `creation` is the calldata for `create` of the Elections or SecretElections contract.
+    `creation` is the calldata of a call to `Elections.create` or `SecretElections.create`.
     """
     makers = {one.abi.functions["create"].id: one for one in (ballots.CONTRACT, secret_elections.CONTRACT)}
     maker = makers.get(creation[:4])
     if maker is None:
         raise ABI.revert("UnknownFunction", creation[:4].ljust(4, b"\0"))
     if (size := len(texts.encode())) > TEXTS_BYTES_MAX:
-        raise ABI.revert("InvalidCalldata", f"the voters' texts have {size} bytes; the limit is {TEXTS_BYTES_MAX}")
+        raise ABI.revert("InvalidCalldata", f"the texts for voters have {size} bytes; the limit is {TEXTS_BYTES_MAX}")
     call.charge(elections.CREATE_WORD_GAS * (size // 32))
     inner = replace(call, data=creation)
     maker.call(inner)

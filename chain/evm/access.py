@@ -98,7 +98,10 @@ def tstore(f: Frame, s: Stack, _a: object) -> None:
 
 
 def selfdestruct(f: Frame, s: Stack, _a: object) -> None:
-    """Send the balance away and end the frame. Only accounts created in this transaction are deleted (EIP-6780)."""
+    """Transfer the account's balance to the address on the stack, and end the frame.
+
+    The account is deleted only if it was created in this transaction (EIP-6780).
+    """
     f.refuse_static()
     execution, state = f.execution, f.execution.state
     to = (s.pop() & _ADDRESS_MAX).to_bytes(20, "big")
@@ -118,7 +121,7 @@ def selfdestruct(f: Frame, s: Stack, _a: object) -> None:
 
 
 def delete_destroyed(execution: Execution) -> None:
-    """At the end of a transaction, delete the accounts that it has created and destroyed."""
+    """At the end of a transaction, delete the accounts that were created in it and then ran SELFDESTRUCT."""
     for address in execution.destroyed:
         execution.state.clear_storage(address)
         execution.state.set_account(address, EMPTY_ACCOUNT)

@@ -23,7 +23,7 @@ _NATIVES = registry.contracts_of(NEWEST).keys()
 
 
 class CodeReader(StorageReader, Protocol):
-    """The part of the state that tells which accounts have code."""
+    """Read access to the state: storage slots, and whether an account has code."""
 
     def has_code(self, address: bytes) -> bool:
         """Whether the account has code."""
@@ -106,7 +106,7 @@ def create_evm_budget(
 
 
 def runs_evm_code(state: CodeReader, to: bytes) -> bool:
-    """Whether a transaction to this address runs a contract's code, or creates a contract."""
+    """Whether a transaction to `to` runs EVM code. True if `to` is an EVM contract, or is empty (contract creation)."""
     return not to or (to not in _NATIVES and state.has_code(to))
 
 

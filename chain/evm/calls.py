@@ -1,6 +1,6 @@
 """EVM instructions that call and create contracts. This module also starts and finishes their call frames.
 
-`machine.run` keeps the frames of nested calls in a list, so that 1,024 of them need no deep recursion.
+`machine.run` keeps the frames of nested calls in a list, so that a call depth of 1,024 needs no Python recursion.
 """
 
 from chain.evm.access import STIPEND, touch
@@ -16,7 +16,7 @@ INITCODE_BYTES_MAX = 49_152  # EIP-3860
 DEPTH_MAX = 1_024
 CREATE_GAS = 32_000
 CODE_BYTE_GAS = 200
-# Call data of at least this size is passed as a memoryview. A copy would take time that no gas pays for.
+# Call data of at least this size is passed as a memoryview. Copying it would take time but cost no gas.
 MEMORYVIEW_BYTES_MIN = 4_096
 _NONCE_MAX = (1 << 64) - 1
 
@@ -112,7 +112,10 @@ def create(f: Frame, s: Stack, kind: str) -> None:
 def begin_creation(
     execution: Execution, kind: str, creator: bytes, address: bytes, code: bytes, value: int, gas: int, depth: int
 ) -> Frame | None:
-    """The frame that runs init code. If the address already has a contract, returns None, and all the gas is lost."""
+    """Build the frame that runs a new contract's init code.
+
+    Returns None if the address is already in use. In that case, all of `gas` is lost.
+    """
     state = execution.state
     existing = state.account(address)
     if existing.nonce or existing.code_hash != EMPTY_CODE_HASH or existing.storage_root != EMPTY_ROOT:

@@ -20,7 +20,7 @@ _STEPS: tuple[Step, ...] = tuple((instruction.handler, instruction.argument) for
 
 
 def find_destinations(code: bytes) -> bytes:
-    """The valid jump destinations, as a bitmap over the code's bytes: the JUMPDESTs that are not data of a PUSH."""
+    """Return a bitmap of the valid jump destinations, one bit per code byte. A JUMPDEST inside PUSH data is invalid."""
     bits = bytearray((len(code) + 7) >> 3)
     pc, size = 0, len(code)
     while pc < size:
@@ -36,8 +36,8 @@ def find_destinations(code: bytes) -> bytes:
 class Program:
     """One contract's code. Each basic block is decoded when it first runs.
 
-    `destinations` is the result of `find_destinations`. If it is None, it is computed at the first jump. With
-    `is_traced`, each basic block holds a single instruction, so that the tracer sees every step.
+    `destinations` is the result of `find_destinations`. Pass None to have it computed at the first jump.
+    If `is_traced` is set, each basic block holds a single instruction, so that the tracer sees every step.
     """
 
     __slots__ = ("_destinations", "_is_traced", "basic_blocks", "code", "targets")
@@ -118,9 +118,9 @@ class Program:
 
 
 class ProgramCache:
-    """A cache of programs by the hash of their code. It is emptied when it has more than CACHE_BYTES_MAX bytes.
+    """Caches programs, keyed by code hash. The cache is emptied when their code exceeds CACHE_BYTES_MAX bytes in total.
 
-    Threads may share the cache without a lock: at worst, a thread makes a program again.
+    Threads may share the cache without a lock: at worst, the same program is built twice.
     """
 
     def __init__(self) -> None:

@@ -35,7 +35,7 @@ class BuiltinResult(NamedTuple):
 
 
 Builtin = Callable[["Frame"], BuiltinResult]
-Handler = Callable[["Frame", list[int], Any], None]  # runs an instruction on a stack, with a constant argument
+Handler = Callable[["Frame", list[int], Any], None]  # runs one instruction; takes (frame, stack, constant argument)
 Step = tuple[Handler, Any]
 
 
@@ -63,7 +63,7 @@ class RunnableCode(Protocol):
 
 
 class BlockValues(NamedTuple):
-    """The values of a transaction's block that contracts can read. `miner` is the address as an integer."""
+    """The block fields that contracts can read. `miner` is the address as an integer."""
 
     number: int
     timestamp: int
@@ -80,23 +80,23 @@ class Tracer(Protocol):
     """Watches a transaction instruction by instruction."""
 
     def enter(self, frame: "Frame") -> None:
-        """A frame begins. Calls of precompiled contracts and of accounts without code have frames, too."""
+        """Called when a frame begins. Calls to precompiled contracts and to accounts without code also get a frame."""
 
     def before(self, frame: "Frame", pc: int) -> None:
-        """The instruction at `pc` comes next."""
+        """Called before the instruction at `pc` runs."""
 
     def after(self, frame: "Frame", error: str) -> None:
         """Called after each instruction. If the instruction halted the frame, `error` gives the reason."""
 
     def leave(self, frame: "Frame") -> None:
-        """The frame has ended."""
+        """Called when a frame has ended."""
 
 
 @dataclass(slots=True)
 class Execution:
     """The state that all frames of a transaction share.
 
-    Instructions update the mappings (except `original`) through the state's journal, so that a revert undoes them.
+    Changes to the dict fields (except `original`) go through the state's journal, so that a revert can undo them.
 
     `code_gas` is a separate budget for storing code, and is spent before a frame's own gas. It allows large contracts
     to be deployed despite the low gas limit for computation. `code_gas_used` is the total gas spent on storing code.
@@ -114,7 +114,7 @@ class Execution:
     may_create: bool = True  # whether the transaction may create contracts, directly or through other contracts
     on_tick: Callable[[], None] = lambda: None
     tracer: Tracer | None = None
-    warm: dict[Any, bool] = field(default_factory=dict)  # accounts and slots that are warm (EIP-2929), so cost less gas
+    warm: dict[Any, bool] = field(default_factory=dict)  # warm accounts and slots, which cost less gas (EIP-2929)
     original: dict[tuple[bytes, int], int] = field(default_factory=dict)  # values of slots before the transaction
     transient: dict[tuple[bytes, int], int] = field(default_factory=dict)
     created: dict[bytes, bool] = field(default_factory=dict)
@@ -141,12 +141,12 @@ class Execution:
         )
 
     def refund(self, gas: int) -> None:
-        """Add `gas`, which may be negative, to the refund at the end of the transaction."""
+        """Add `gas` (possibly negative) to the amount that is refunded when the transaction ends."""
         self.state.change(self.counters, "refund", self.counters["refund"] + gas)
 
 
 class Value(IntEnum):
-    """Positions in `Frame.values`. Each is named after the instruction that pushes this constant onto the stack."""
+    """Positions in `Frame.values`. Each is named after the instruction that reads the value at that position."""
 
     ADDRESS = 0
     CALLER = 1
@@ -166,9 +166,10 @@ class Value(IntEnum):
 
 
 class Frame:
-    """A running message call or creation. `gas` is the gas left, `pc` the position of the next instruction.
+    """A running message call or creation. `gas` is the remaining gas. `pc` is the offset of the next instruction.
 
-    `address` is the account whose storage and balance the frame uses, `code_address` the account with the code.
+    `address` is the account whose storage and balance the frame uses.
+    `code_address` is the account whose code the frame runs.
     """
 
     __slots__ = (
@@ -228,7 +229,7 @@ class Frame:
             raise Halt("out of gas")
 
     def grow(self, end: int) -> None:
-        """Pay for memory up to `end`, and allocate it. `end` must be beyond the memory's present end."""
+        """Grow the memory to at least `end` bytes, and charge gas for that. `end` must exceed the current size."""
         if end > MEMORY_BYTES_MAX:
             raise Halt("out of gas")
         old, new = len(self.memory) >> 5, (end + 31) >> 5
@@ -236,7 +237,7 @@ class Frame:
         self.memory.extend(bytes((new - old) << 5))
 
     def ensure_memory(self, at: int, size: int) -> None:
-        """Make sure that memory has `size` bytes from `at` on. A size of 0 never grows the memory."""
+        """Grow the memory, if needed, to cover `size` bytes at offset `at`. A size of 0 never grows the memory."""
         if size and at + size > len(self.memory):
             self.grow(at + size)
 

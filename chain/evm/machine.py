@@ -18,7 +18,7 @@ def destinations_key(code_hash: bytes) -> bytes:
 
 
 def run(first: Frame) -> None:
-    """Run a frame and all its calls. Afterwards, `first` has its status, its output and the gas left."""
+    """Run a frame and all its calls. The status, the output and the remaining gas are stored in the frame `first`."""
     frames = [first]
     _begin(first)
     for turn in count(1):

@@ -12,8 +12,8 @@ class Instruction(NamedTuple):
 
     `gas` is the constant part of its cost. `pops` and `pushes` count stack items. `argument` is passed to the handler.
 
-    `ends`: the instruction is the last of its basic block, since it ends the frame, calls, jumps, or
-    needs to know the exact gas.
+    `ends` is true if the instruction ends its basic block. This applies to instructions that end the frame, make a
+    call, jump, or need to know exactly how much gas is left.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Decodes why a Solidity contract refused a call, from the compiler's two built-in errors."""
+"""Decodes Solidity's two built-in errors, Error(string) and Panic(uint256), into a readable revert reason."""
 
 from eth_abi.abi import decode
 from eth_abi.exceptions import DecodingError

@@ -34,7 +34,10 @@ _GAS_SLOT, _LISTED_SLOT, _DEPLOYERS_SLOT = 15, 16, 17
 
 @dataclass(frozen=True, slots=True)
 class EvmSettings:
-    """The EVM settings. `gas` is the budget per block. `deployers` is sorted; None means that anyone may deploy."""
+    """The EVM settings. `gas` is the gas budget per block for EVM code.
+
+    `deployers` lists the accounts that may deploy contracts, in sorted order. None means that anyone may deploy.
+    """
 
     gas: int = CONTRACT_GAS
     deployers: tuple[bytes, ...] | None = None

@@ -12,7 +12,7 @@ CALLS_DEPTH_MAX = 100  # deeper calls are omitted from the trace, because the JS
 
 
 class TraceTooLong(Exception):
-    """The trace is too long for one answer."""
+    """The trace exceeds ITEMS_MAX, the size limit for one RPC response."""
 
 
 class TracedStep(NamedTuple):
@@ -77,7 +77,7 @@ class StepTracer:
 
 @dataclass(slots=True)
 class TracedCall:
-    """A call or a creation, and the calls that it made. `to` is the account with the code, as in geth."""
+    """A call or a creation, and the calls that it made. As in geth, `to` is the account whose code runs."""
 
     kind: str
     caller: bytes

@@ -33,8 +33,9 @@ class ContractMessage(NamedTuple):
 class ContractOutcome(NamedTuple):
     """The outcome of a message. `gas_used` is the gas that the sender pays for.
 
-    `gas_needed` is the gas before refunds. It includes `computing_gas`, for running code, and `code_gas`, for storing
-    code. `output` is the return data or the revert data. `reason` says why code failed without revert data.
+    `gas_needed` is the gas before refunds. It includes `computing_gas` (spent on running code) and `code_gas` (spent on
+    storing new code). `output` is the return data or the revert data. If the code failed without revert data, `reason`
+    says why.
     """
 
     succeeded: bool

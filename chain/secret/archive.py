@@ -61,7 +61,7 @@ def tally_event(sums: Iterable[Ciphertext], ballots: int) -> Event:
 
 
 def tally_text(sums: Iterable[Ciphertext]) -> str:
-    """The encrypted sum as JSON, as in an archive."""
+    """Encode the encrypted sums in the JSON format that an archive uses."""
     return compact_json([[{"alpha": point_text(one.alpha), "beta": point_text(one.beta)} for one in sums]])
 
 

@@ -80,7 +80,7 @@ def _audit(events: Sequence[Event], check: CheckBallots) -> AuditResult:
     texts = [event.texts[0] for event in events if event.kind == "Ballot"]
     ballots = _read_ballots(election, texts, weights)
     check(election, ballots)
-    counted = {ballot.credential: ballot for ballot in ballots}  # of each voter, only the last ballot counts
+    counted = {ballot.credential: ballot for ballot in ballots}  # only each voter's last ballot is counted
     sums = _add_ballots(election, counted.values(), weights)
     by_kind = {event.kind: event for event in events}
     if "EncryptedTally" in by_kind:
@@ -164,7 +164,7 @@ def _check_tally(event: Event, sums: Sequence[Ciphertext], counted: int, total_w
     text = tally_text(sums)
     summary = {"num_tallied": counted, "total_weight": total_weight, "encrypted_tally": text_hash(text)}
     if event.texts != (text, compact_json(summary)):
-        raise InvalidArchive(f"the encrypted tally is not the sum of the {counted} ballots that count")
+        raise InvalidArchive(f"the encrypted tally is not the sum of the {counted} counted ballots")
 
 
 def _decrypt_sums(

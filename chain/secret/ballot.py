@@ -45,14 +45,17 @@ class InvalidBallot(PeerError):
 
 
 class Ciphertext(NamedTuple):
-    """ElGamal: `alpha` is r G and `beta` is r Y + value G, for the generator G, the election's key Y and a random r."""
+    """An ElGamal ciphertext: alpha = r·G and beta = r·Y + value·G.
+
+    G is the group's generator, Y is the election's public key, and r is a random scalar.
+    """
 
     alpha: bytes
     beta: bytes
 
 
 class Question(NamedTuple):
-    """An election's question: between `min` and `max` of `options` may be chosen; `blank` allows a blank ballot."""
+    """An election's question. A voter chooses `min` to `max` options. If `blank` is set, a ballot may also be blank."""
 
     text: str
     options: tuple[str, ...]
@@ -162,7 +165,7 @@ def statements(
 
 
 def add_options(question: Question, ciphertexts: Sequence[Ciphertext]) -> Ciphertext:
-    """The encrypted number of options that a ballot chooses."""
+    """Add up a ballot's option ciphertexts. The result encrypts how many options the voter chose."""
     return reduce(add_ciphertexts, ciphertexts[question.blank :])
 
 
@@ -229,8 +232,9 @@ def _prove(
     add up to the hash of the commitments.
 
     `values` maps each ciphertext to the number that it encrypts, and `randomness` maps it to its randomness r.
-    Knowing r is a shortcut that avoids multiplying the ciphertext. For a simulated challenge c and response z, the two
-    commitments are (z + c r) G and (z + c r) Y + c d G, where d is the encrypted value minus the claimed value.
+    Because r is known, the commitments of a simulated branch can be computed without multiplying the ciphertext.
+    For the challenge c and the response z, they are (z + c·r)·G and (z + c·r)·Y + c·d·G, where d is the encrypted
+    value minus the claimed value.
     """
     true = next(i for i, (which, value) in enumerate(statement.branches) if values[which] == value)
     simulated = [Proof(draw(), draw()) for _ in statement.branches]
@@ -290,11 +294,11 @@ def unsigned_template(election: BallotForm) -> str:
 def read_ballot(election: BallotForm, text: str) -> EncryptedBallot:
     """Parse a ballot's canonical text, and check that it has as many ciphertexts and proofs as the election requires.
 
-    Raises InvalidBallot. `check_signature` and `check_proofs` check the signature and the proofs.
+    Raises InvalidBallot. To verify the signature and the proofs as well, call `check_signature` and `check_proofs`.
     """
     ballot = read_ballot_leniently(election, text)
     if ballot_text(election, ballot) != text:
-        raise InvalidBallot("the ballot is not in its canonical form (order of fields, spaces)")
+        raise InvalidBallot("the ballot is not in its canonical form: its field order or whitespace differs")
     return ballot
 
 
@@ -335,7 +339,7 @@ def _difference(document: dict[str, Any], expected: dict[str, Any]) -> str:
     """
     for name, hint in (
         ("election_uuid", "the ballot is for another election"),
-        ("election_hash", "hash the exact text in 'encryption', without re-encoding it"),
+        ("election_hash", "compute the hash from the exact text in 'encryption', without re-encoding it"),
     ):
         if document.get(name) != expected[name]:
             return f"the ballot's {name!r} is {document.get(name)!r:.80}, expected {expected[name]!r}: {hint}"

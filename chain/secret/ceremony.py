@@ -1,11 +1,11 @@
 """The ceremony in which trustees make a common key: the messages of its three rounds, and their checks.
 
-The scheme is Pedersen's (1991) with Belenios' documents, so that `read_trustees` can check the result:
+The ceremony follows Pedersen (1991). It uses Belenios' document formats, so that `read_trustees` can check the result:
 
 1. Every trustee publishes a certificate with fresh keys, and the hash of its polynomial's points. This commitment stops
    a trustee from biasing the key by choosing its polynomial after seeing the other polynomials.
 2. Every trustee publishes the points, and sends each trustee a share, encrypted to the key in its certificate.
-3. Every trustee checks its shares against the points, adds them up, and confirms with the public key of the sum.
+3. Every trustee checks its shares against the points and adds them up. To confirm, it publishes the sum's public key.
 
 All secrets are fresh for each ceremony. Once the key is confirmed, a trustee erases every secret except its share.
 """
@@ -73,9 +73,9 @@ class Dealing(NamedTuple):
 
 
 def new_secrets(number: int, count: int, threshold: int, draw: Draw) -> Secrets:
-    """Fresh secrets for trustee `number` of `count`, of whom any `threshold` together can decrypt.
+    """Generate fresh secrets for trustee `number`. There are `count` trustees, and `threshold` are needed to decrypt.
 
-    Raises ValueError for impossible numbers.
+    Raises ValueError if `number`, `count` or `threshold` is out of range.
     """
     if not 1 <= number <= count <= TRUSTEES_MAX or not 1 <= threshold <= count:
         raise ValueError(f"trustee {number} of {count} with threshold {threshold} is impossible")
@@ -167,7 +167,8 @@ def check_dealing(dealing: Dealing, certificate_: str, number: int, committed: b
 def check_confirmation(text: str, number: int, certificates: Sequence[str], points: Sequence[str]) -> bytes:
     """Check what trustee `number` sent in the third round. Returns the public key of its share.
 
-    `certificates` and `points` are those of all trustees, checked in the earlier rounds. Raises InvalidTrustees.
+    `certificates` and `points` have one entry per trustee, and must have been checked in the earlier rounds.
+    Raises InvalidTrustees.
     """
     with reraise_as(InvalidTrustees, "confirmation"):
         document, signer = _read(text), _signer(certificates[number - 1])[0]

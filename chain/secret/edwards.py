@@ -58,7 +58,7 @@ _FOLD_CARRY = f"""
 
 
 def _multiply(left: list[str], right: list[str]) -> str:
-    """WebAssembly code that multiplies two elements and stores the product in the locals r0 to r4."""
+    """WebAssembly code that multiplies two field elements and stores the product in the locals r0 to r4."""
     is_square = left == right
     code = [_set("i", left), "" if is_square else _set("j", right)]
     code.append(_set("over", (f"(i64.mul {word} (i64.const 19))" for word in _words("i" if is_square else "j"))))
@@ -80,7 +80,7 @@ def _multiply(left: list[str], right: list[str]) -> str:
 
 
 def _reduce(words: list[str]) -> str:
-    """WebAssembly code that reduces an element to its value below p, and stores this in the locals r0 to r4."""
+    """WebAssembly code that fully reduces a field element modulo p, and stores the result in the locals r0 to r4."""
     code = [_set("r", words), "(local.set $carry (i64.const 0))"]
     carry = [
         f"""(local.set $r{i} (i64.add (local.get $r{i}) (local.get $carry)))
@@ -96,7 +96,8 @@ def _reduce(words: list[str]) -> str:
 def _formula(target: str, left: str, sign: str, right: str) -> str:
     """Generate WebAssembly code for the assignment `target = left <sign> right`.
 
-    `sign` is an operator: +, -, *, ^ (square `left`, `right` times in a row) or % (reduce `left` modulo P).
+    `sign` is one of the operators +, -, *, ^ and %. The operator % reduces `left` modulo P.
+    The operator ^ squares `left` repeatedly, and `right` is the number of squarings.
     """
     a, result = _words(left), _words("r")
     if sign == "*":
@@ -224,7 +225,7 @@ def add_up(points: bytes, columns: int) -> list[bytes] | None:
 
 
 class Products(NamedTuple):
-    """Concatenated points, and one little-endian scalar of `scalar_bytes` for each point."""
+    """Concatenated points, and one scalar for each point. A scalar is little-endian and `scalar_bytes` bytes long."""
 
     points: bytes
     scalars: bytes
@@ -232,14 +233,14 @@ class Products(NamedTuple):
 
 
 def verify_zero_sum(left: Products, right: Products, randomness: bytes, columns: int = 1) -> list[bytes] | None:
-    """Check that all points are in the prime-order subgroup, and that the products scalar × point sum to zero.
+    """Check that all points are in the prime-order subgroup, and that the sum of all (scalar × point) is zero.
 
-    The left points form a table with `columns` columns, stored row by row. Returns the sum of each column, ignoring an
-    incomplete last row. Returns None if the check fails or there is not enough memory.
+    The points of `left` form a table with `columns` columns, stored row by row. Returns the sum of each column,
+    ignoring an incomplete last row. Returns None if the check fails or there is not enough memory.
 
-    `randomness` holds COEFFICIENT_BYTES random bytes for each bit position of the left and right scalars.
-    Three inputs must be unpredictable when the points are chosen: `randomness`, the right scalars, and the XOR of any
-    set of left scalars.
+    `randomness` holds COEFFICIENT_BYTES random bytes for each bit position of the scalars in `left` and in `right`.
+    Three inputs must be unpredictable when the points are chosen: `randomness`, the scalars in `right`, and the XOR of
+    any set of scalars in `left`.
 
     The subgroup check has two steps. First, for each bit position, it adds up the points whose scalar has that bit set.
     If any point is outside the subgroup, then at least one sum is outside it too. Second, it tests 128 random
@@ -252,7 +253,7 @@ def verify_zero_sum(left: Products, right: Products, randomness: bytes, columns:
 
 
 def _verify_zero_sum(module: _Instance, left: Products, right: Products, randomness: bytes) -> bool:
-    """Do the checks of `verify_zero_sum`. Afterwards, the module's memory holds the decoded left points."""
+    """Do the checks of `verify_zero_sum`. Afterwards, the module's memory holds the decoded points of `left`."""
     at, bits = _SUMS, []
     for points, scalars, size in (right, left):
         count = len(points) // 32

@@ -40,8 +40,8 @@
   [a = p.y - p.z] (i32.and [p.x is 0] [a is 0]))
 
 ;; Decode 32 bytes into a point (RFC 8032, 5.1.3) in the "ready" form that $add takes. Returns 0 if not on the curve.
-;; If x is 0, only the canonical encoding of the identity is accepted. All other non-canonical encodings belong to points
-;; outside the prime-order subgroup, so the subgroup check refuses them later.
+;; If x is 0, only the canonical encoding of the identity is accepted. If x is not 0, a non-canonical encoding may pass
+;; here. Such an encoding always gives a point outside the prime-order subgroup, so the subgroup check refuses it later.
 ;; With x² = u / v, the root x is u v³ (u v⁷)^((p - 5) / 8), multiplied by the square root of -1 if necessary.
 (func $decode_one (param $from i32) (param $q i32) (result i32) LOCALS
   (local.set $y0 (i64.and (i64.load (local.get $from)) (i64.const 0x7ffffffffffff)))

@@ -54,8 +54,8 @@ def multiply(scalar: int, point: bytes) -> bytes:
 def is_valid_point(point: bytes) -> bool:
     """Whether `point` is the canonical encoding of a group element other than the identity.
 
-    The identity is refused everywhere in a ballot: honest software never makes it, and a ciphertext with it would hide
-    nothing.
+    The identity is refused everywhere in a ballot: honest software never produces it, and a ciphertext that contains
+    the identity would hide nothing.
     """
     return len(point) == 32 and sodium.crypto_core_ed25519_is_valid_point(point)
 

@@ -1,4 +1,4 @@
-"""The packed form of secret ballots, in which the chain stores them: half as long as Belenios' JSON.
+"""The packed format in which the chain stores secret ballots. A packed ballot is half as long as Belenios' JSON.
 
 A packed ballot consists of 32-byte points, followed by 32-byte little-endian scalars:
 
@@ -6,9 +6,9 @@ A packed ballot consists of 32-byte points, followed by 32-byte little-endian sc
              the signature's commitment
     scalars  for each statement, all challenges except the last, and all responses | the signature's response
 
-If one of n options may be chosen, a packed ballot has 32 (9n + 8) bytes. It includes the commitments, so that one
-equation can check many ballots, which is much faster (Bellare, Garay, Rabin 1998; see `batch`). The missing challenges
-follow from hashes, so unpacking gives Belenios' exact text again.
+If one of n options may be chosen, a packed ballot has 32 × (9n + 8) bytes. It includes the commitments so that one
+equation can check many ballots, which is much faster (Bellare, Garay, Rabin 1998; see `batch`). The omitted challenges
+can be recomputed by hashing, so unpacking restores Belenios' exact text.
 """
 
 import base64
@@ -104,7 +104,7 @@ def unpack_ballot(election: BallotForm, packed: bytes) -> EncryptedBallot:
 
 
 def unpack_scalars(election: BallotForm, packed: bytes) -> list[int]:
-    """Return the challenge and response of each proof branch, followed by the signature's. Raises InvalidBallot."""
+    """Return the challenge and response of each proof branch, then those of the signature. Raises InvalidBallot."""
     _check_length(election, packed)
     shape = shape_of(election)
     points_end = 32 * shape.points

@@ -43,7 +43,7 @@ class InvalidTrustees(PeerError):
 
 
 class InvalidDecryption(PeerError):
-    """Decryption factors that are malformed, or whose proofs do not hold."""
+    """The decryption factors are malformed, or their proofs are invalid."""
 
 
 class TrusteeGroup(NamedTuple):
@@ -105,7 +105,7 @@ def _read_single(document: Any) -> TrusteeGroup:
 
 
 def _read_threshold(document: Any) -> TrusteeGroup:
-    """Check a Pedersen key: all parts are signed, and the trustees' keys follow from their polynomials."""
+    """Check a Pedersen key: all parts must be signed, and the trustees' keys must match the polynomials."""
     threshold, certificates = document["threshold"], document["certs"]
     count = len(certificates)
     if type(threshold) is not int or not 1 <= threshold <= count <= TRUSTEES_MAX:
@@ -142,17 +142,17 @@ def share_key(polynomial: Sequence[bytes], number: int) -> bytes:
 
 
 def read_share_key(document: Any, signer: bytes, common: Sequence[bytes], number: int) -> bytes:
-    """The public key of trustee `number`'s share. It must follow from `common`, the sum of all polynomials.
+    """Parse and check the public key of trustee `number`'s share. Raises InvalidTrustees.
 
-    Raises InvalidTrustees.
+    The key must equal the one computed from `common`, which is the sum of all polynomials.
     """
     key, name = read_point(document["public_key"]), f"trustee {number}'s key"
     if unknown := set(document) - {"pok", "public_key", "name", "signature"}:
         raise InvalidTrustees(f"{name} has an unknown field {min(unknown)!r:.80}")
     if key != share_key(common, number):
-        raise InvalidTrustees(f"{name} does not follow from the polynomials")
+        raise InvalidTrustees(f"{name} differs from the key computed from the polynomials")
     _check_key(key, document["pok"], name)
-    if "signature" in document:  # versions of Belenios before 3.0 did not write it
+    if "signature" in document:  # this field is absent in versions of Belenios before 3.0
         check_signed(signer, document["public_key"], document["signature"], name)
     return key
 
@@ -203,7 +203,7 @@ def _check_key(key: bytes, proof: Any, name: str) -> None:
 
 
 def decrypt(election: BallotForm, share: int, public: bytes, sums: Sequence[Ciphertext], draw: Draw) -> Decryption:
-    """One trustee's partial decryption of `sums`, with its secret `share`, whose public key is `public`."""
+    """Compute a trustee's partial decryption of `sums` with its secret `share`. `public` is the share's public key."""
     prefix = _decryption_prefix(election, public)
     factors = tuple(multiply(share, one.alpha) for one in sums)
     return Decryption(factors, tuple(prove_knowledge(prefix, share, draw, [GENERATOR, one.alpha]) for one in sums))
@@ -213,7 +213,7 @@ def check_decryption(election: BallotForm, public: bytes, sums: Sequence[Ciphert
     """Check the proofs of one trustee's factors. Raises InvalidDecryption.
 
     These proofs hash neither the ciphertexts nor the factors, so a trustee can make a valid proof for a false factor.
-    Therefore the final counts must also match the decrypted sums.
+    This check alone is therefore not enough: the announced counts must also be compared with the decrypted sums.
     """
     if not len(decryption.factors) == len(decryption.proofs) == len(sums):
         raise InvalidDecryption(f"expected {len(sums)} factors and proofs, one for each sum")
@@ -243,7 +243,7 @@ def check_factors(
     bases = [GENERATOR, *(one.alpha for one in sums)]
     prefix = _factors_prefix(election, public, bases, factors)
     if len(factors) != len(sums) or not holds(prefix, proof, [public, *factors], bases):
-        raise InvalidDecryption("the factors do not follow from the trustee's key and the encrypted sums")
+        raise InvalidDecryption("the decryption factors do not match the trustee's key and the encrypted sums")
 
 
 def _factors_prefix(election: BallotForm, public: bytes, bases: Sequence[bytes], factors: Sequence[bytes]) -> str:
@@ -300,7 +300,10 @@ def check_counts(
     decryptions: Mapping[int, Decryption],
     counts: Sequence[int],
 ) -> None:
-    """Check every trustee's proofs, and that together they decrypt `sums` to `counts`. Raises InvalidDecryption."""
+    """Check every trustee's proofs. Then check that combining `decryptions` decrypts `sums` to `counts`.
+
+    Raises InvalidDecryption.
+    """
     shares = [share for group in groups for share in group.shares]
     for number, decryption in decryptions.items():
         check_decryption(election, shares[number - 1], sums, decryption)
@@ -318,10 +321,10 @@ def _lagrange(number: int, numbers: Sequence[int]) -> int:
 
 
 def count_of(point: bytes, most: int) -> int | None:
-    """The discrete logarithm of `point`, from 0 to `most`, by baby steps and giant steps (Shanks 1971).
+    """Find the number n between 0 and `most` for which `point` = n × generator (the discrete logarithm).
 
-    This takes about 2 * sqrt(most) additions. Returns None if there is no such logarithm, which means that a
-    decryption factor was wrong.
+    Uses the baby-step giant-step algorithm (Shanks 1971), which takes about 2 * sqrt(most) additions.
+    Returns None if there is no such number, which means that a decryption factor was wrong.
     """
     size = int(most**0.5) + 1
     steps, step = {}, IDENTITY

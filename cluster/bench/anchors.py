@@ -1,4 +1,4 @@
-"""`psephos bench anchors`: sends Merkle roots through the gateway, one per request, until all of them are final."""
+"""`psephos bench anchors`: sends Merkle roots through the gateway, one per request, and waits until all are final."""
 
 import hashlib
 import uuid
@@ -27,7 +27,7 @@ def _root(name: str, number: int) -> bytes:
 
 
 def prepare(gateway_url: str, name: str, count: int) -> Requests:
-    """Requests with one anchor each."""
+    """Build `count` requests with one anchor each."""
     endpoint = HttpTarget.of(gateway_url, "/v1/anchor")
     bodies = (
         orjson.dumps(
@@ -70,7 +70,7 @@ class _Log:
                 if number is None:
                     continue  # this anchor belongs to the warm-up
                 if number in found or leaf[_ROOT_AT : _ROOT_AT + 32] != self._roots[number]:
-                    self._problems.append(f"anchor {number} is in the log twice, or with another root")
+                    self._problems.append(f"anchor {number} is in the log twice, or has the wrong root")
                 found[number] = follower.reached_s(int(item["blockNumber"], 16)) - generator.due[number]
             first += len(page)
         caller.close()

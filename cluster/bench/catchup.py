@@ -131,7 +131,7 @@ def show(console: Console, median: dict[str, Any]) -> None:
         f"\n[bold]catch-up[/bold]: {median['records']:,.0f} {median['mode']} in {median['blocks']:,.0f} blocks"
     )
     console.print(
-        f"  [bold]{median['per_second']:,.0f} {median['mode']} a second[/bold]: it took {median['seconds']:.2f} s, "
+        f"  [bold]{median['per_second']:,.0f} {median['mode']} a second[/bold] for {median['seconds']:.2f} s, "
         f"including the validator's start ({median['per_second_since_answering']:,.0f} a second without the start)"
     )
     console.print(

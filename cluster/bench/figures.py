@@ -33,19 +33,19 @@ def final_at(series: Series, at_s: float) -> int:
 
 
 def reached_s(series: Series, records: int) -> float:
-    """The time at which `records` records were final; infinity if they never were."""
+    """The time at which the number of final records reached `records`; infinity if it never did."""
     place = bisect_right(series, records - 1, key=lambda point: point[1])
     return series[place][0] if place < len(series) else float("inf")
 
 
 def longest_gap_s(series: Series, begins_s: float, ends_s: float) -> float:
-    """The longest time within a span in which no record became final."""
+    """The longest interval between `begins_s` and `ends_s` during which no record became final."""
     moments = [begins_s, *(at_s for at_s, _ in series if begins_s < at_s < ends_s), ends_s]
     return max((after - before for before, after in pairwise(moments)), default=0.0)
 
 
 def per_second(series: Series, begins_s: float, ends_s: float) -> float:
-    """The records per second that became final in a span; 0 for an empty span."""
+    """How many records became final per second between `begins_s` and `ends_s`; 0 if that interval is empty."""
     if ends_s <= begins_s:
         return 0.0
     return (final_at(series, ends_s) - final_at(series, begins_s)) / (ends_s - begins_s)
@@ -76,7 +76,8 @@ def medians(runs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """Merge the results of several runs into one dict, taking the median of each number.
 
     Lists of dicts, such as the chunks of a large election, are merged element by element if they are equally long.
-    A flag must be true in all runs, except `generator_was_limit` (in any run). Other values come from the first run.
+    A merged flag is true if it was true in every run. The exception is `generator_was_limit`, where one run is enough.
+    All other values come from the first run.
     """
     merged: dict[str, Any] = {}
     for name, value in runs[0].items():

@@ -106,7 +106,10 @@ async def new_filler(bed: Testbed, ballot_bytes: int = BALLOT_BYTES) -> BallotFi
 
 
 async def check_logs(bed: Testbed, election: int, expected: int) -> list[str]:
-    """Check that the election's log has `expected` ballots and the same root on every validator; return the faults."""
+    """Check that every validator has the same log for the election, with `expected` ballots.
+
+    Returns a message for each check that failed.
+    """
     heads = {}
     for name in bed.rpc_urls:
         caller = bed.caller(name)

@@ -67,9 +67,9 @@ class WatchedNode:
 
 
 class FinalityWatcher:
-    """Polls nodes, given as names and URLs, until it is stopped.
+    """Polls nodes until `stop` is called. `urls` maps each node's name to its URL.
 
-    `final` lists how many records were final on all nodes over time, as (time, records).
+    `final` is a time series. Each entry holds a time and the number of records that were final on all nodes by then.
     """
 
     def __init__(self, urls: Mapping[str, str], read: Read, pids: Mapping[str, int]) -> None:
@@ -115,7 +115,10 @@ class FinalityWatcher:
         return self.final[-1][1] if self.final else 0
 
     async def wait_until_final(self, records: int, *, stalled_s: float) -> bool:
-        """Wait until `records` records are final on all nodes. Returns False if none becomes final for `stalled_s`."""
+        """Wait until the given number of records is final on all nodes.
+
+        Returns False if there is no progress for `stalled_s` seconds.
+        """
         while self.records < records:
             self._moved.clear()
             try:

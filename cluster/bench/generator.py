@@ -26,7 +26,7 @@ Judge = Callable[[int, bytes], int]  # takes an answer's status and body, return
 
 @dataclass(frozen=True, slots=True)
 class Requests:
-    """Requests to send, in order. Request i holds `records` records and belongs to lane i % `lanes`.
+    """Requests to send, in order. `records` is the number of records per request. Request i is in lane i % `lanes`.
 
     The requests of a lane are sent one at a time over one connection, which keeps a sender's transactions in nonce
     order. If `lanes` is 0, any connection takes the next request.
@@ -77,7 +77,7 @@ class Generator:
         self.due = array("d", bytes(8 * count))  # the time at which each request is due
         self.sent = array("d", bytes(8 * count))
         self.answered = array("d", bytes(8 * count))  # the time of each answer; 0 if there is none
-        self.accepted = array("l", bytes(8 * count))  # the number of records that each answer accepts
+        self.accepted = array("l", bytes(8 * count))  # for each request, how many of its records were accepted
         self.failures: list[str] = []
         self.final_count = 0  # the number of final records, set by `set_final_count`; needed to enforce `in_flight_max`
         self.began_s = 0.0
@@ -123,7 +123,7 @@ class Generator:
             connection.close()
 
     def set_final_count(self, records: int) -> None:
-        """Set how many records are final in total, so that more may be sent."""
+        """Update the total number of final records. Final records no longer count against `in_flight_max`."""
         self.final_count = records
         if self._rate is None and self._in_flight_max is not None:
             self.pump()

@@ -20,7 +20,7 @@ COUNT = 2_000_000
 CHUNKS_MIN, CHUNK_MAX = 10, 100_000
 SETTLE_S, SETTLE_POLL_S = 60.0, 2.0
 START_WITHIN_S, START_POLL_S = 120.0, 0.02
-DISK_QUIET_BYTES = 64 << 10  # compactions are over once a folder changes by less than this in SETTLE_POLL_S
+DISK_QUIET_BYTES = 64 << 10  # compactions are over once no folder's size changes by this much between two polls
 
 
 async def run(bed: Testbed, count: int, ballot_bytes: int) -> tuple[dict[str, Any], list[str]]:
@@ -157,10 +157,10 @@ def show(console: Console, median: dict[str, Any]) -> None:
     )
     console.print(f"  disk: {max(median['bytes_a_record'].values()):.0f} bytes for each ballot on each validator")
     console.print(
-        f"  memory of a validator: {max(median['resident_bytes'].values()) / 1e6:.0f} MB, peak "
-        f"{max(median['resident_peak_bytes'].values()) / 1e6:.0f} MB; without mapped files "
-        f"{max(median['anonymous_bytes'].values()) / 1e6:.0f} MB; {median['restarted_bytes'] / 1e6:.0f} MB "
-        "after a restart"
+        f"  memory of a validator: {max(median['resident_bytes'].values()) / 1e6:.0f} MB "
+        f"({max(median['anonymous_bytes'].values()) / 1e6:.0f} MB without mapped files), "
+        f"{max(median['resident_peak_bytes'].values()) / 1e6:.0f} MB at its peak, "
+        f"{median['restarted_bytes'] / 1e6:.0f} MB after a restart"
     )
     console.print(
         f"  a restarted validator answers after {median['start_s']:.2f} s and is ready after {median['ready_s']:.2f} s"

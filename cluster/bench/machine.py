@@ -16,7 +16,7 @@ SYNC_BYTES = 4096
 
 @dataclass(frozen=True, slots=True)
 class ProcessUsage:
-    """CPU seconds (user and system, of all threads) since a process began, and its resident bytes."""
+    """A process's total CPU time in seconds (user and system, all threads), and its resident memory in bytes."""
 
     cpu_s: float
     resident_bytes: int

@@ -1,7 +1,7 @@
 """`make bench-peers`: sends the same signed transactions to a Psephos network and to anvil, alternately.
 
-anvil is installed from npm, in the version that `bench/peers/package-lock.json` locks. Failed runs are reported, and
-the others still count.
+anvil is installed from npm, at the version pinned in `bench/peers/package-lock.json`. If a run fails, the failure is
+reported, and the results of the other runs are still used.
 """
 
 import argparse
@@ -45,7 +45,7 @@ Figures = dict[str, Any]
 
 @dataclass(slots=True)
 class Comparison:
-    """The figures of all runs, by node, mode and run number, and the errors of failed runs."""
+    """The results of the comparison. `runs` maps (node, mode, run number) to figures. `failures` lists the errors."""
 
     runs: dict[tuple[str, str, int], Figures] = field(default_factory=dict)
     versions: dict[str, str] = field(default_factory=dict)
@@ -159,7 +159,7 @@ async def compare(found: Comparison, count: int, runs: int, save_results: Callab
 
 
 def _median(values: list[float], form: str) -> str:
-    """A table cell with the median, the least and the greatest value."""
+    """Format a table cell that shows the median, the minimum and the maximum."""
     if not values:
         return "–"
     middle, least, most = (format(one, form) for one in (statistics.median(values), min(values), max(values)))
@@ -167,7 +167,7 @@ def _median(values: list[float], form: str) -> str:
 
 
 def text_of(found: Comparison, count: int, where: str) -> str:
-    """The table in Markdown, with remarks."""
+    """Render the results as a Markdown table, followed by remarks."""
     heading = ("node", "transfers/s, single", "psephos/anvil", f"in batches of {BATCH}", "psephos/anvil", "CPU µs")
     lines = [tables.row(heading), "|" + "---|" * len(heading)]
     for node in (PSEPHOS, ANVIL):
@@ -179,8 +179,8 @@ def text_of(found: Comparison, count: int, where: str) -> str:
         lines.append(tables.row([*cells, "; ".join(f"{statistics.median(each):,.0f}" for each in costs if each)]))
     digests = ", ".join(f"{mode} {next(iter(found.signed[mode]), '–')[:16]}…" for mode in MODES)
     remarks = (
-        f"{count:,} transfers, {CLIENTS} connections. Each cell shows the median, and in brackets the least and the "
-        "greatest value. Ratios compare the two nodes within one run. The column CPU µs shows the CPU time per "
+        f"{count:,} transfers, {CLIENTS} connections. Each cell shows the median, with the minimum and maximum in "
+        "brackets. Ratios compare the two nodes within one run. The column CPU µs shows the CPU time per "
         "transfer, first in single calls and then in batches. It excludes the load generator. "
         "A run counts only if every transfer took effect.",
         f"SHA-256 of the bytes of all requests: {digests}.",

@@ -34,8 +34,9 @@ NATIVE_PART, LOOP_PART, OTHER_PART = "not sampled (LevelDB's compactions, roundi
 GENERATOR_PART, START_PART = "the load generator", "start of the process, import of modules"
 IMPORTS = "<frozen importlib"
 
-# Each part of the code lists substrings to look for in a frame's "file:function". A frame belongs to the first part
-# that matches. Unmatched frames (the standard library, keccak, dataclasses) are charged to their caller's part.
+# Each entry names a part of the code, and lists substrings to look for in a frame's "file:function". A frame belongs
+# to the first part that matches. Unmatched frames (the standard library, keccak, dataclasses) are charged to their
+# caller's part.
 PARTS: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("signatures", ("/coincurve/", "chain/signing.py", "thread recover")),
     ("trie and log", ("merkle/patricia", "merkle/trienode", "merkle/log.py", "chain/contracts/flatlog.py")),
@@ -87,7 +88,7 @@ class NotSampled(ClusterError):
 class SampledTable(ProcessTable):
     """Starts each process under the sampler, which writes into the process's folder.
 
-    When a process starts for the first time, its sampling waits for a signal; after a restart, it begins at once.
+    On a process's first start, the sampler waits for a signal before it begins. After a restart, it begins at once.
     """
 
     def command(self, process: Process, config: Path) -> list[str]:
@@ -278,10 +279,10 @@ def _text(done: Mapping[str, str], failures: Mapping[str, str]) -> str:
 
 
 def main() -> int:
-    """Profile the workloads. Returns exit code 0 if each was measured and passed its checks, else 1."""
+    """Profile the workloads. Returns exit code 0 if all of them were measured and passed their checks, else 1."""
     parser = argparse.ArgumentParser(description="show how the CPU time of a record divides among parts of the code")
     parser.add_argument("workload", nargs="*", choices=[*WORKLOADS, []], help="default: all")
-    parser.add_argument("--share", type=float, default=1.0, metavar="X", help="measure only this share of the records")
+    parser.add_argument("--share", type=float, default=1.0, metavar="X", help="multiply the number of records by X")
     parser.add_argument(
         "--write", action="store_true", help="put the tables into bench/profile.md, after each workload"
     )

@@ -34,7 +34,7 @@ def describe_machine(folder_ms: float | None) -> dict[str, Any]:
 
 
 def document(runs: Sequence[tuple[dict[str, Any], list[str]]], where: dict[str, Any]) -> dict[str, Any]:
-    """All runs (figures and problems) in one document, with the median of each figure."""
+    """Build the JSON output: the figures and problems of every run, and the median of each figure."""
     return {
         "machine": where,
         "runs": [figures | {"problems": problems} for figures, problems in runs],
@@ -54,7 +54,7 @@ def show(console: Console, results: dict[str, Any]) -> None:
     rate = f", {median['rate']:,.0f} records a second requested" if median["rate"] else ""
     console.print(
         f"\n[bold]{median['kind']}, {median['mode']}[/bold]: {median['records']:,.0f} records, "
-        f"{median['records_a_request']:,.0f} to a request, {median['clients']:,.0f} connections{rate}{many}"
+        f"{median['records_a_request']:,.0f} per request, {median['clients']:,.0f} connections{rate}{many}"
     )
     console.print(
         f"  [bold]{median['per_second']:,.0f} records a second[/bold] became final on all validators "
@@ -82,19 +82,19 @@ def show_checks(console: Console, results: dict[str, Any]) -> None:
         for problem in run["problems"]:
             console.print(f"  [red]✗ run {number}: {problem}[/red]", markup=True, highlight=False)
     if all(run["checked"] for run in runs):
-        console.print("  ✓ checked afterwards: every record counted once, and all validators agree")
+        console.print("  ✓ checked afterwards: every record was counted once, and all validators agree")
 
 
 def _show_failover(console: Console, death: dict[str, float]) -> None:
     console.print(
-        f"  one validator failed after {death['killed_after_s']:.1f} s: {death['per_second_before']:,.0f} records "
-        f"per second before the failure, {death['per_second_after']:,.0f} after it (ignoring the first 2 s): "
-        f"ratio {death['ratio']:.2f} "
-        f"({death['ratio_with_settling']:.2f} including these 2 s)"
+        f"  one validator failed after {death['killed_after_s']:.1f} s. Records per second: "
+        f"{death['per_second_before']:,.0f} before the failure, and {death['per_second_after']:,.0f} after it "
+        f"(ignoring the first 2 s). The ratio is {death['ratio']:.2f}, "
+        f"or {death['ratio_with_settling']:.2f} including those 2 s."
     )
     console.print(
         f"  longest time without a final record after this failure: {death['longest_gap_s'] * 1e3:,.0f} ms; "
-        f"without the first 2 s: {death['longest_gap_settled_s'] * 1e3:,.0f} ms"
+        f"ignoring the first 2 s: {death['longest_gap_settled_s'] * 1e3:,.0f} ms"
     )
 
 
@@ -127,11 +127,12 @@ def _show_limits(console: Console, median: dict[str, Any]) -> None:
     else:
         share = f"  the generator took {median['generator_share']:.0%} of the CPU"
     if median["generator_was_limit"]:
-        share += "; [yellow]! the generator was the limit: the network could handle more load[/yellow]"
+        share += "; [yellow]! the generator was the bottleneck: the network could handle more load[/yellow]"
     console.print(share)
     if median["rate"]:
         console.print(
-            f"  99 % of requests were sent at most {median['sent_late_ms_p99']:.1f} ms late; this counts as latency"
+            f"  99 % of requests were sent within {median['sent_late_ms_p99']:.1f} ms of their scheduled time; "
+            "the latencies include this delay"
         )
     if machine["others_cores"] is not None and machine["others_cores"] > OTHER_LOAD_CORES_MAX:
         console.print(
@@ -156,7 +157,7 @@ def plot_growth(figures: dict[str, Any]) -> bytes:
         curve("CPU of a validator, us a ballot", [one["us_a_ballot"] for one in chunks]),
         curve("memory of a validator, MB", [one["resident_bytes"] / 1e6 for one in chunks]),
     ]
-    title = f"psephos bench growth: {figures['records']} ballots; CPU of last ÷ first ballots: {figures['ratio']:.2f}"
+    title = f"psephos bench growth: {figures['records']} ballots; CPU per ballot, end ÷ start: {figures['ratio']:.2f}"
     return draw(title, panels, [], [], [], ends_s)
 
 

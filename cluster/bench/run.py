@@ -1,4 +1,7 @@
-"""Measures one run of a workload: warm up, send all records, wait until they are final on all validators, check."""
+"""Measures one run of a workload.
+
+A run warms up, sends all records, waits until they are final on all validators, and then checks the results.
+"""
 
 import asyncio
 import gc
@@ -31,7 +34,7 @@ Check = Callable[[], Awaitable[list[str]]]  # returns a message for each check t
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """The load of a run, and the functions that judge its results. `records` does not count the warm-up."""
+    """The load of a run, and the functions that judge its results. `records` excludes the warm-up records."""
 
     kind: str
     mode: str
@@ -165,7 +168,7 @@ async def _run_timed_load(
     follower.on_final = lambda records: generator.set_final_count(records - base)
     gc.collect()
     gc.freeze()
-    gc.disable()  # a garbage collection would scan all prepared requests, and delay answers
+    gc.disable()  # a garbage collection would scan all prepared requests, which would delay reading the answers
     try:
         window()
         before = machine.snapshot(follower.pids)

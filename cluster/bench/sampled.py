@@ -24,7 +24,7 @@ from types import FrameType
 INTERVAL_S = 0.004  # most kernels' timers tick every 4 ms, so a shorter interval would have no effect
 FROM_START = "--from-start"
 START = "<start>"  # the CPU time that the process used before the sampler began
-NATIVE = "<native>"  # a pseudo-frame that stands for C code that is about to call a Python function
+NATIVE = "<native>"  # a pseudo-frame for time spent in C code just before it calls a Python function
 
 
 class StackSampler:

@@ -39,11 +39,11 @@ async def wait_for_key(gateway_url: str, election: int) -> None:
     """Wait until the election accepts ballots. Raises ClusterError."""
     url = f"{gateway_url}/api/elections/{election}"
     if not await _poll_until(url, "takes_ballots", KEY_S):
-        raise ClusterError(f"the trustees did not make a key within {KEY_S:.0f} s")
+        raise ClusterError(f"the trustees did not generate the election key within {KEY_S:.0f} s")
 
 
 class Encrypter:
-    """Encrypts and packs votes on the client side, as a voting service may do. Runs before the clock starts."""
+    """Encrypts and packs votes on the client side, as a voting service might. This work is not timed."""
 
     def __init__(self, bed: Testbed, election: int) -> None:
         """Read the gateway's master secret, from which the voters' codes are derived.
@@ -59,7 +59,7 @@ class Encrypter:
         self._text = httpx.get(f"{bed.gateway_url}/api/elections/{election}", trust_env=False).json()["encryption"]
 
     def __call__(self, votes: list[dict[str, object]]) -> None:
-        """Replace the choice of each vote by a packed ballot."""
+        """Replace each vote's choice with an encrypted, packed ballot."""
         voters = [(self._key.voter_code(str(vote["voter_id"])), vote.pop("choice")) for vote in votes]
         with ProcessPoolExecutor(mp_context=get_context("spawn")) as processes:
             made = processes.map(partial(_encrypt, self._text), voters, chunksize=100)
@@ -85,7 +85,7 @@ def check(bed: Testbed, election: int, expected: Counter[int]) -> Check:
         if not told:
             return [f"the trustees did not decrypt the counts within {COUNTED_S:.0f} s"]
         counts = [int(option["count"]) for option in told["results"]]
-        return [] if counts == wanted else [f"the trustees count {counts}, but {wanted} were cast"]
+        return [] if counts == wanted else [f"the decrypted tally is {counts}, expected {wanted}"]
 
     return compare
 

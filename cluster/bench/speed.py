@@ -1,8 +1,8 @@
-"""Measures the cores' speed during a benchmark: on a shared host, other virtual machines can slow them invisibly.
+"""Measures the cores' speed during a benchmark: on a shared host, other virtual machines can slow the cores down.
 
 If another machine's load shares a core's execution units, the same work takes 50 % longer, for seconds or minutes. The
 system does not show this. So a small process does a fixed piece of work on each core in turn, and records its CPU time.
-That takes 2 % of one core.
+This process uses 2 % of one core.
 """
 
 import multiprocessing

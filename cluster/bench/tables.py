@@ -1,4 +1,4 @@
-"""Puts Markdown tables between two markers of a file without changing its other text, and describes the machine."""
+"""Helpers for benchmark reports: they replace the table between two markers in a file, and describe the machine."""
 
 import datetime
 import os

@@ -28,7 +28,7 @@ TABLE_BEGINS, TABLE_ENDS = "<!-- the table: make bench-targets ARGS=--write -->"
 HEADINGS = ("work", "target", "median", "least – most", "met", "cores at", "at full speed", "runs", "command")
 RUNS = 5
 RUN_WITHIN_S, STOP_WITHIN_S = 600.0, 30.0
-SHARE_MIN = 0.005  # the least --share: with fewer records, some benchmarks have nothing to measure
+SHARE_MIN = 0.005  # the minimum for --share; with fewer records, some benchmarks have nothing to measure
 OTHER_LOAD_CORES_MAX = 0.15  # above this load from other programs, in cores, the results carry a warning
 OUTPUT_TAIL_CHARS = 300
 MEGABYTE = 1e6
@@ -69,7 +69,7 @@ class Row:
 
 @dataclass(slots=True)
 class RowResults:
-    """The runs of a row: the figures of successful runs, the errors of failed ones, and the duration of each."""
+    """The results of a row: the figures of successful runs, the errors of failed runs, and every run's duration."""
 
     figures: list[dict[str, Any]] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
@@ -235,7 +235,7 @@ def scaled(row: Row, share: float) -> Row:
 
 
 def run_once(row: Row, number: int) -> dict[str, Any]:
-    """Run a row's command once. Returns its document. Raises FailedRun."""
+    """Run a row's command once. Returns the results that the command wrote as JSON. Raises FailedRun."""
     told, log = OUT / f"{row.name}-{number}.json", OUT / f"{row.name}-{number}.log"
     told.unlink(missing_ok=True)
     command = [sys.executable, *row.command, "--runs", "1", "--json", str(told)]
@@ -256,7 +256,7 @@ def run_once(row: Row, number: int) -> dict[str, Any]:
         try:
             code = child.wait(RUN_WITHIN_S)
         except subprocess.TimeoutExpired:
-            raise FailedRun(f"the run was not over after {RUN_WITHIN_S:.0f} s") from None
+            raise FailedRun(f"the run did not finish within {RUN_WITHIN_S:.0f} s") from None
         finally:
             _stop(child)
     if code or not told.is_file():
@@ -279,7 +279,7 @@ def _stop(child: "subprocess.Popen[bytes]") -> None:
 
 
 def format_figure(value: float, unit: str) -> str:
-    """Format a figure and its unit for people."""
+    """Format a figure and its unit for display."""
     return f"{value:,.0f}{unit}" if abs(value) >= 20 else f"{value:.2f}{unit}"
 
 
@@ -300,9 +300,9 @@ def speeds_of(figures: Sequence[dict[str, Any]]) -> list[Speed]:
 
 
 def at_full_speed(target: Target, figures: Sequence[dict[str, Any]], full_ms: float) -> tuple[str, str]:
-    """The cores' median speed as a share of full speed, and an estimate of the figure at full speed.
+    """Return two table cells: the cores' median speed relative to full speed, and the figure scaled to full speed.
 
-    If the figure compares two phases of a run, the estimate instead assumes the same speed in both phases.
+    If the figure compares two phases of a run, it is instead scaled as if both phases had run at the same speed.
     `full_ms` is the time that the speed probe's work takes on an undisturbed core.
     """
     parts = [full_ms / speed.mean_ms for speed in speeds_of(figures)]
@@ -337,7 +337,7 @@ def lines_of(row: Row, found: RowResults, before: Mapping[str, str], full_ms: fl
 
 
 def remarks_of(row: Row, found: RowResults) -> Iterator[str]:
-    """Remarks that a reader needs to judge a row's figures."""
+    """Yield warnings about a row's figures, such as skipped runs, failed runs, or load from other programs."""
     if found.left_out:
         yield f"{row.name}: {len(found.figures)} runs, {found.left_out} fewer than wanted: the time limit was reached."
     yield from (f"{row.name}: {failure}" for failure in found.failures)
@@ -378,7 +378,7 @@ class RunSeries:
         self.found = {row.name: RowResults() for row in rows}
 
     def run(self) -> None:
-        """Do all runs. The first failed run of each row is repeated at the end."""
+        """Execute all planned runs. If a run fails, it is retried at the end, but each row gets only one retry."""
         while self._left:
             row = self._left.pop(0)
             found = self.found[row.name]
@@ -413,18 +413,24 @@ class RunSeries:
         print(f"  ({found.took_s[-1]:.0f} s; {self._left_s() / 60:.0f} minutes left)", flush=True)
 
     def _left_s(self) -> float:
-        """The estimated seconds left. If a row has no earlier runs, the median time of the other rows' runs is used."""
+        """Estimate how many seconds the remaining runs will take.
+
+        A row that has not run yet is assumed to take the median time of the other rows.
+        """
         known = {name: statistics.median(found.took_s) for name, found in self.found.items() if found.took_s}
         typical = statistics.median(known.values())
         return sum(known.get(row.name, typical) for row in self._left)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Measure, and print the table. Returns exit code 0 if every figure was measured, even if it missed its target."""
+    """Run the benchmarks and print the table.
+
+    Returns exit code 0 if every figure was measured, even if some figures missed their targets.
+    """
     parser = argparse.ArgumentParser(description="measure every figure that has a target")
     parser.add_argument("--runs", type=int, default=RUNS, metavar="N", help=f"runs of each row (default: {RUNS})")
     parser.add_argument("--only", action="append", choices=[row.name for row in ROWS], help="measure only these rows")
-    parser.add_argument("--share", type=float, default=1.0, metavar="X", help="measure only this share of the records")
+    parser.add_argument("--share", type=float, default=1.0, metavar="X", help="multiply the number of records by X")
     parser.add_argument(
         "--within", type=float, default=45.0, metavar="MIN", help="finish within MIN minutes, with fewer runs if needed"
     )

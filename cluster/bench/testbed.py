@@ -23,7 +23,8 @@ from cluster.supervisor import stop_all
 CHAIN_ID = 7770
 READY_WITHIN_S = 60.0
 POLL_S = 0.05
-# The size of a network's port range. Offsets in the range: gateway 0, RPC from 1, p2p from 8, bootnode 15.
+# The size of a network's port range. The gateway's port is at offset 0, and the bootnode's port is at offset 15.
+# The RPC ports start at offset 1, and the p2p ports start at offset 8.
 PORTS = 20
 PORTS_FROM, PORTS_TO = 10_000, 30_000  # below the ports that the system gives to outgoing connections
 
@@ -91,7 +92,7 @@ def free_ports(count: int = PORTS) -> int:
 
 
 def new_network(data_dir: Path, *, validators: int, block_interval_ms: int, first_port: int | None) -> Network:
-    """Write a development network, as `psephos up` would, below `data_dir`."""
+    """Create the files of a development network in `data_dir`, as `psephos up` would."""
     first = free_ports() if first_port is None else first_port
     ports = Ports(gateway=first, rpc=first + 1, p2p=first + 8, bootnode=first + 15)
     network = local_network(validators, ports, chain_id=CHAIN_ID, dev=True, block_interval_ms=block_interval_ms)
@@ -134,7 +135,7 @@ async def fresh_network(
 ) -> AsyncIterator[Testbed]:
     """Run a new network during the `with` block.
 
-    Its files are in a temporary folder, which is deleted afterwards. `folder` is the parent of that folder.
+    The network's files go into a temporary directory, which is created inside `folder` and deleted afterwards.
     """
     place = Path(tempfile.mkdtemp(prefix="psephos-bench-", dir=folder))
     try:

@@ -155,7 +155,7 @@ async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, cl
         before_wei = await _read_sink_balance(caller)
     finally:
         caller.close()
-    warmup_size = min(size, WARMUP_PER_SENDER)  # small, since other Ethereum nodes may be slow
+    warmup_size = min(size, WARMUP_PER_SENDER)  # keep the warm-up small, because other Ethereum nodes may be slow
     warmup = sign(chain_id, nonces, WARMUP_PER_SENDER * senders, warmup_size)
     transfers = sign(chain_id, nonces, count, size)
     endpoints = [HttpTarget.of(url) for url in urls]
@@ -179,5 +179,5 @@ async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, cl
 
 
 def sizes(mode: str) -> Sequence[int]:
-    """The default numbers of connections and transactions."""
+    """Return the default number of connections and the default number of transactions."""
     return (64, 20_000) if mode == "single" else (64, 40_000)

@@ -60,7 +60,7 @@ def prepare(
 ) -> tuple[Requests, Counter[int]]:
     """Prepare `count` votes from distinct voters. Returns the requests and the expected count of each option.
 
-    `encrypt` may replace the choices by encrypted ballots.
+    For a secret election, pass an `encrypt` function that replaces each vote's choice with an encrypted ballot.
     """
     votes = [_vote(election, number, name, options) for number in range(count)]
     counts: Counter[int] = Counter(int(str(vote["choice"])) for vote in votes)
@@ -74,7 +74,7 @@ def prepare(
 
 
 def judge_one(status: int, body: bytes) -> int:
-    """1 if the ballot is confirmed, else 0."""
+    """Return 1 if the response says that the ballot is confirmed, else 0."""
     return int(status == 200 and b'"status":"confirmed"' in body)
 
 
@@ -103,14 +103,14 @@ def _check(bed: Testbed, election: int, expected: Counter[int]) -> Check:
                 caller.close()
             counts = list(ABI.decode_result("tally", bytes.fromhex(answer[2:]))[0])
             if counts != wanted:
-                problems.append(f"{name} counts {counts}, but {wanted} were cast")
+                problems.append(f"{name} reports the tally {counts}, expected {wanted}")
         if len(roots) != 1:
             problems.append(f"the validators report {len(roots)} different roots for the election's log")
         async with httpx.AsyncClient(timeout=CREATE_TIMEOUT_S, trust_env=False) as client:
             told = (await client.get(f"{bed.gateway_url}/api/votes/results?election_id={election}")).json()
         counts = [int(option["count"]) for option in told.get("results", [])]
         if counts != wanted:
-            problems.append(f"the gateway counts {counts}, but {wanted} were cast")
+            problems.append(f"the gateway reports the tally {counts}, expected {wanted}")
         return problems
 
     return check
@@ -146,7 +146,7 @@ async def workload(bed: Testbed, *, kind: str, mode: str, count: int, batch: int
 
 
 def sizes(kind: str, mode: str) -> Sequence[int]:
-    """The default numbers of connections and votes."""
+    """Return the default number of connections and the default number of votes."""
     if kind == "secret":
         return (64, 1_000) if mode == "single" else (12, 10_000)
     return (2_048, 60_000) if mode == "single" else (48, 200_000)

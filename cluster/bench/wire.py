@@ -33,7 +33,7 @@ class HttpTarget(NamedTuple):
         return cls(parts.hostname, parts.port or 80, (parts.path.rstrip("/") + path) or "/")
 
     def post(self, body: bytes, *, headers: str = "") -> bytes:
-        """The bytes of a POST of a JSON body; each line in `headers` must end in CRLF."""
+        """Build the bytes of a POST request with a JSON body. Each line in `headers` must end in CRLF."""
         head = (
             f"POST {self.path} HTTP/1.1\r\nHost: {self.host}:{self.port}\r\nContent-Type: application/json\r\n"
             f"{headers}Content-Length: {len(body)}\r\n\r\n"

@@ -1,4 +1,4 @@
-"""`psephos chaos`: disturbs a running network under load, then compares its disks with the gateway's answers."""
+"""`psephos chaos`: disturbs a running network under load, then compares the stored data with the gateway's answers."""
 
 import asyncio
 import time
@@ -31,14 +31,14 @@ class Chaos:
     """Injects faults into one network. Uses `table` to start the network's processes and to send them signals."""
 
     def __init__(self, network: Network, table: ProcessTable, console: Console) -> None:
-        """Raises ClusterError if the network has no gateway, or if one of the network's processes does not run."""
+        """Raises ClusterError if the network has no gateway, or if one of the network's processes is not running."""
         gateway = network.gateway
         if gateway is None:
             raise ClusterError("chaos needs a network with a gateway")
         for process in network:
             if table.state(process.name) != "running":
                 start = f"psephos up --detach --data-dir {table.data_dir}"
-                raise ClusterError(f"{process.name} does not run: `{start}` starts the network")
+                raise ClusterError(f"{process.name} is not running: start the network with `{start}`")
         self.network, self.table = network, table
         self._console, self._gateway = console, gateway
         self.genesis = load_genesis(table.data_dir / "genesis.json")
@@ -104,7 +104,7 @@ class Chaos:
                     if answer.status_code in (httpx.codes.OK, httpx.codes.CREATED):
                         return id_
                 await asyncio.sleep(0.5)
-        raise ClusterError(f"{self._gateway.name} created no election within {CREATE_TIMEOUT_S:.0f} s: {told}")
+        raise ClusterError(f"{self._gateway.name} did not create the election within {CREATE_TIMEOUT_S:.0f} s: {told}")
 
     def _key(self, election: int) -> ElectionKey:
         """Derive the election's key, which lets us compute a ballot's id even if the gateway never answered."""

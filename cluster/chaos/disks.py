@@ -1,4 +1,7 @@
-"""Reads a stopped validator's database for `history.py`, and checks that its indexes and logs match its blocks."""
+"""Reads a stopped validator's database, and checks that its indexes and logs match its blocks.
+
+`history.py` uses the contents for its own checks.
+"""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -78,7 +81,7 @@ def _read(name: str, scan: _DiskScan) -> DiskContents:
 
 
 def _check_block(scan: _DiskScan, block: Block, parent: Header | None) -> None:
-    """Check a block's link to its parent, its indexes and its certificate."""
+    """Check a block's indexes, its certificate, and its link to its parent."""
     height, store = block.number, scan.store
     if store.height_of(block.hash) != height:
         scan.add_problem(f"block {height} is not found by its hash")

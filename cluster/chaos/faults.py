@@ -8,7 +8,7 @@ from typing import Literal
 
 from cluster.network import ClusterError, Network
 
-Action = Literal["kill", "stop", "pause"]  # by SIGKILL, SIGTERM or SIGSTOP; each fault is undone later
+Action = Literal["kill", "stop", "pause"]  # these send SIGKILL, SIGTERM and SIGSTOP; each is undone later
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,9 +64,10 @@ def parse_kinds(text: str) -> tuple[str, ...]:
 
 
 def draw_plan(seed: int, duration_s: float, kinds: Sequence[str], network: Network, *, every_s: float) -> list[Fault]:
-    """Plan random faults for `duration_s` seconds, on average `every_s` apart. Faults of one process never overlap.
+    """Plan random faults for `duration_s` seconds, with one fault every `every_s` seconds on average.
 
-    Several validators may be down at once. The network may then stall without a quorum, but it must lose nothing.
+    A process never has two faults at once, but several validators may be down at the same time. The network may then
+    stall because it has no quorum, but it must lose nothing.
     """
     dice = random.Random(f"faults {seed}")  # nosec B311 # the plan must be reproducible, not secret
     weights = [KINDS[kind].weight for kind in kinds]

@@ -10,8 +10,12 @@ from dataclasses import dataclass
 from itertools import chain, zip_longest
 from typing import Literal, NamedTuple
 
-# The answer to a request. ok: the record is final. pending: it is acknowledged. refused: it will not count.
-# absent: the network does not know it. unknown: there was no answer, or one that promises nothing (429, 5xx).
+# The outcome of a request:
+#   ok       the record is final
+#   pending  the gateway has acknowledged the record
+#   refused  the record will not be counted
+#   absent   the network does not have the record
+#   unknown  the request got no answer, or an answer that promises nothing (429, 5xx)
 Outcome = Literal["ok", "pending", "refused", "absent", "unknown"]
 ACKNOWLEDGED: tuple[Outcome, ...] = ("ok", "pending")
 
@@ -81,7 +85,10 @@ class LoggedBallot(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class DiskContents:
-    """The disk of one validator: block hashes by height, the election's log in order, the contract's tally, anchors."""
+    """The data read from one validator's disk.
+
+    It includes the block hashes by height, the election's ballots in log order, the contract's tally, and the anchors.
+    """
 
     name: str
     hashes: tuple[bytes, ...]

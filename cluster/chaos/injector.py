@@ -47,7 +47,7 @@ class Injector:
 
     @contextlib.contextmanager
     def holding(self, names: Sequence[str]) -> Iterator[None]:
-        """Tell `watch` to ignore these processes during the `with` block, while the caller disturbs them."""
+        """Tell `watch` to ignore these processes during the `with` block, while the caller injects a fault."""
         for name in names:
             self._holds[name] = self._holds.get(name, 0) + 1
         try:
@@ -76,7 +76,7 @@ class Injector:
         await self._call(lambda: self._signal(name, number))
 
     def _signal(self, name: str, number: signal.Signals) -> None:
-        with contextlib.suppress(ClusterError):  # the process has ended by itself, which `watch` reports
+        with contextlib.suppress(ClusterError):  # the process may have exited already; `watch` reports such exits
             identity = self._table.signal(name, number)
             if number == signal.SIGKILL:
                 self._table.wait_gone([identity])
@@ -121,7 +121,7 @@ class Injector:
             await self._call(lambda name=process.name: self._start(name))  # type: ignore[misc]
 
     async def power_off(self) -> None:
-        """SIGKILL everything at once. `watch` must have ended, since it would start the processes again."""
+        """Send SIGKILL to all processes at once. Cancel `watch` first, or it will restart them."""
         names = [process.name for process in self._network]
         identities = [identity for name in names if (identity := self._table.alive(name))]
         for identity in identities:

@@ -57,7 +57,7 @@ class Load:
     _http: aiohttp.ClientSession = field(init=False)
 
     def __post_init__(self) -> None:
-        # Use aiohttp. httpx needed most of a core at 50 records a second, which made the clients the bottleneck.
+        # The clients use aiohttp because httpx was a bottleneck: it needed most of a CPU core for 50 records a second.
         connector = aiohttp.TCPConnector(limit=self.clients + 2)
         self._http = aiohttp.ClientSession(
             self.gateway_url, connector=connector, timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)
@@ -119,7 +119,10 @@ class Load:
             await pause
 
     async def _submit_with_retries(self, vote: SentBallot, dice: random.Random) -> None:
-        """Submit a ballot, and retry until it is answered. 20% of ballots get no retry, to leave outcomes unknown."""
+        """Submit a ballot, and retry while its outcome is unknown, up to ATTEMPTS_MAX attempts in total.
+
+        A random 20% of the ballots are never retried, so that the history also contains unknown outcomes.
+        """
         gives_up = dice.random() < 0.2
         for _ in range(ATTEMPTS_MAX):
             if await self.submit(vote, dice.choice(self.waits_s)) != "unknown" or gives_up or self.stopping:
@@ -205,7 +208,7 @@ class Load:
         return outcome
 
     async def read_tally(self) -> int | None:
-        """Read and record the tally. Returns how many records still wait at the gateway; None if it does not answer."""
+        """Read and record the tally. Return the gateway's number of pending ballots, or None if the request fails."""
         started_s = self.now_s()
         with contextlib.suppress(*FAILURES):
             status, reply = await self._ask("GET", "/api/votes/results", params={"election_id": str(self.key.election)})

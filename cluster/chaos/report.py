@@ -36,13 +36,13 @@ _CONFIRMED, _TALLY = COLOURS[:2]
 
 @dataclass(slots=True)
 class RunResult:
-    """Everything recorded in a run. Seconds count from the beginning of the load."""
+    """Everything recorded in a run. Times are in seconds since the load began."""
 
     seed: int
     load: Load
     duration_s: float
     faults_end_s: float = 0.0
-    settled_s: float | None = None  # the time from the load's end to recovery; None: no recovery
+    settled_s: float | None = None  # seconds that the network took to recover after the load; None if it did not
     ended_s: float = 0.0
     injected: list[InjectedFault] = field(default_factory=list)
     phases: list[AttackPhase] = field(default_factory=list)
@@ -98,7 +98,10 @@ def _longest_wait(result: RunResult) -> tuple[float, float]:
 
 
 def _usage(result: RunResult, network: Network) -> dict[str, dict[str, Any]]:
-    """Return each process's memory use and open descriptors, both before its first restart and at the run's end."""
+    """Return the memory use and the number of open file descriptors of each process.
+
+    Each figure has two values: the last sample before the process's first restart, and the last sample of the run.
+    """
     by_name: dict[str, dict[int, Any]] = defaultdict(dict)
     for usage in result.usages:
         by_name[usage.name][usage.pid] = usage

@@ -1,4 +1,5 @@
-# docs/KUBERNETES.md installs a network with these values. To run only some of its validators, set `first` and `count`.
+# docs/KUBERNETES.md explains how to install a network with these values.
+# To run only some of the network's validators, set `validators.first` and `validators.count`.
 
 image: {repository: psephos, tag: latest, pullPolicy: IfNotPresent}
 

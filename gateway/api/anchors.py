@@ -1,4 +1,4 @@
-"""Routes of anchors: submit, show, list, statistics, and retry."""
+"""HTTP routes that submit, show, list and retry anchors, and that report statistics on them."""
 
 import time
 from collections.abc import Sequence
@@ -29,7 +29,7 @@ _LIMIT = number("limit", (1, 100), 20, "maximum number of anchors to return")
 _CURSORS = r"^(c\.[0-9]{1,15}|w\.[0-9]{1,15}\.[0-9a-f]{64})$"
 _CURSOR = in_query("cursor", _CURSORS, "c.42", "`next_cursor` of the previous page")
 _RECEIVED = {
-    200: Reply(answers.AnchorReceived, "The same anchor is known already.", {"status": "completed"}),
+    200: Reply(answers.AnchorReceived, "The same anchor is already known.", {"status": "completed"}),
     202: Reply(answers.AnchorReceived, "The anchor is durable, and on its way to the chain."),
 }
 _EXAMPLE = {"batch_id": answers.BATCH, "merkle_root": answers.ROOT, "product_count": 250, "algorithm": "rfc6962-sha256"}
@@ -38,7 +38,10 @@ _PAGE = Reply(answers.AnchorPage, "One page.", {"anchors": [answers.example_of(a
 
 @operation("POST /v1/anchor", "anchor", "anchors", _RECEIVED, problems=(409, 503), body=AnchorBody, example=_EXAMPLE)
 async def submit(request: web.Request) -> web.Response:
-    """Submit an anchor: 202 if it is new, 200 if it is known, 409 with the existing anchor if any field differs."""
+    """Submit an anchor. The status is 202 if the anchor is new, and 200 if the same anchor is already known.
+
+    If the batch already has a different anchor, the status is 409, and the answer includes the existing anchor.
+    """
     gateway = request.app[GATEWAY]
     body = await read_body(request, AnchorBody)
     anchor = anchor_of(body)
@@ -55,7 +58,7 @@ def anchor_of(body: AnchorBody) -> Anchor:
 async def take(gateway: Gateway, anchor: Anchor, callback_url: str | None = None) -> tuple[dict[str, Any], int]:
     """Store an anchor durably, unless it is known. Returns the answer and its HTTP status. Raises Problem."""
     known = gateway.book.anchor(anchor.batch_id)
-    # Ask the chain if the batch is unknown here, or if its last anchor was rejected.
+    # If this gateway does not know the batch, or the batch's last anchor was rejected, look the batch up on the chain.
     # In both cases, the chain may already have a different anchor for this batch.
     is_reported = (known is None or known.reason is not None) and bool(await look_up(gateway, [anchor.batch_id]))
     return await store(gateway, anchor, is_reported, callback_url)
@@ -73,7 +76,10 @@ async def look_up(gateway: Gateway, batch_ids: Sequence[bytes]) -> set[bytes]:
 async def store(
     gateway: Gateway, anchor: Anchor, is_reported: bool, callback_url: str | None = None
 ) -> tuple[dict[str, Any], int]:
-    """Do the part of `take` that follows the lookup. `is_reported`: whether `look_up` returned this batch's id."""
+    """Store an anchor after its batch has been looked up, unless it is known. Returns the answer and its HTTP status.
+
+    Set `is_reported` if `look_up` returned this batch's id.
+    """
     if is_reported and (existing := await _read_from_chain(gateway, anchor)) is not None:
         if callback_url is not None:
             await gateway.anchors.notify_completed(existing, callback_url)
@@ -136,7 +142,7 @@ async def show(request: web.Request) -> web.Response:
     "POST /v1/anchor/{anchor_id}/retry", "anchor", "anchors", answers.AnchorRetried, _ANCHOR_PATH, problems=(404, 503)
 )
 async def retry(request: web.Request) -> web.Response:
-    """Retry a failed anchor now; 400 if it has not failed."""
+    """Retry a failed anchor now. The status is 400 if the anchor has not failed."""
     gateway = request.app[GATEWAY]
     batch_id = gateway.anchors.batch_id(batch_in(request, "anchor_id"))
     item = gateway.book.anchor(batch_id)

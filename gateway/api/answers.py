@@ -25,9 +25,9 @@ OptionalHeight = Annotated[int | None, Field(examples=[1207])]
 Index = Annotated[int | None, Field(description="the record's position in the log, from 0", examples=[41])]
 ElectionIdOut = Annotated[
     int | str,
-    Field(description="a number, or a string if above 2^53 - 1 (a UUID if possible, otherwise digits)", examples=[1]),
+    Field(description="a number up to 2^53 - 1; a larger id is a string (a UUID or decimal digits)", examples=[1]),
 ]
-Level = Annotated[int, Field(ge=1, le=5, description="level of degradation; 1: all validators work", examples=[1])]
+Level = Annotated[int, Field(ge=1, le=5, description="degradation level, from 1 (healthy) to 5", examples=[1])]
 Warning_ = Annotated[str, Field(examples=["no quorum of validators: records wait in the journal"])]
 Uuid = Annotated[str, Field(examples=["0f8e7d6c-5b4a-5f3e-8d2c-1b0a9f8e7d6c"])]
 BatchId = Annotated[str, Field(examples=[BATCH])]
@@ -54,10 +54,10 @@ class ElectionAnswer(Answer):
     delivery_grace_s: int = Field(examples=[3600])
     state: Literal["scheduled", "open", "delivering", "closed", "cancelled"] = Field(examples=["open"])
     creator: str = Field(examples=[ADDRESS])
-    registrars: list[str] = Field(description="accounts that may cast ballots; if empty, any gateway", examples=[[]])
+    registrars: list[str] = Field(description="accounts that may cast ballots; [] allows all gateways", examples=[[]])
     voter_key: Literal["shared", "random", "none", "elsewhere"] = Field(
-        description="the key for voters' nullifiers. `shared`: all gateways have it. `random`: only this gateway "
-        "has it. `none`: the election has no key. `elsewhere`: this gateway lacks it, and cannot cast ballots",
+        description="which gateways have the key that derives voters' nullifiers. `shared`: all. `random`: only this "
+        "one. `none`: the election has no key. `elsewhere`: this gateway lacks the key, and cannot cast ballots",
         examples=["shared"],
     )
     codes_issued: int = Field(
@@ -96,7 +96,7 @@ class SecretElection(ElectionAnswer):
     )
     counted: bool | None = Field(None, examples=[False])
     trustees: int | None = Field(None, examples=[3])
-    trustees_needed: int | None = Field(None, description="how many trustees must decrypt the sum", examples=[2])
+    trustees_needed: int | None = Field(None, description="number of trustees needed to decrypt", examples=[2])
     trustees_done: int | None = Field(
         None,
         description="how many trustees have finished the current step (key generation, or later decryption)",
@@ -107,12 +107,12 @@ class SecretElection(ElectionAnswer):
 
 
 class Credential(Answer):
-    """All that a voter's device needs to encrypt a ballot: the voter's code, and the election's definition."""
+    """The voter's code and the election's definition. A voter's device needs only these to encrypt a ballot."""
 
     credential: str = Field(examples=["7KQ4R-2MXWPA-9TCHD-3VNEJF"])
     uuid: str = Field(examples=["6TKwCyVim829VhXXzgavSB1oPggyzCAqrSiwWaP17VXs"])
     election: str = Field(
-        description="the definition in Belenios' format; keep its exact bytes, as proofs hash them", examples=["{}"]
+        description="the definition in Belenios' format; keep it unchanged, because proofs hash it", examples=["{}"]
     )
 
 
@@ -125,7 +125,7 @@ class Codes(Answer):
 
 
 class ElectionChanged(Answer):
-    """The outcome of a request to create, close or cancel an election. Once confirmed, it includes the election."""
+    """The outcome of creating, closing or cancelling an election. A `confirmed` answer includes the election."""
 
     status: Literal["confirmed", "pending"] = Field(examples=["confirmed"])
     election_id: ElectionIdOut
@@ -162,7 +162,9 @@ class VoteAnswer(BallotPlace):
     transaction_id: str = Field(examples=["7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"])
     election_id: ElectionIdOut
     validator: str | None = Field(description="the first validator that accepted the ballot", examples=["validator-1"])
-    repeated: bool | None = Field(None, description="true if an earlier ballot counts instead", examples=[None])
+    repeated: bool | None = Field(
+        None, description="true if the voter has already cast a secret ballot; only that one counts", examples=[None]
+    )
     level: Level
     warning: Warning_ | None = None
 
@@ -225,7 +227,7 @@ class VoteStatus(BallotPlace):
 
 
 class OptionTally(Answer):
-    """One option's count. The percentage is its share of the open ballots, or of all ballots in a secret election."""
+    """One option's tally. `percentage` is relative to the open ballots (to all ballots if the election is secret)."""
 
     option: int = Field(examples=[0])
     name: str = Field(examples=["Ada"])
@@ -252,15 +254,13 @@ class Results(Answer):
     source: Source = Field(examples=["poa"])
     stale: bool = Field(description="true if no validator answered and a cached tally is shown", examples=[False])
     verified: bool = Field(description="whether this gateway has checked the proofs", examples=[True])
-    counted: bool | None = Field(
-        None, description="secret elections: whether the trustees have decrypted the result", examples=[True]
-    )
+    counted: bool | None = Field(None, description="whether a secret election's result is decrypted", examples=[True])
     blank_count: int | None = Field(None, description="number of blank ballots, if they are allowed", examples=[None])
     reason: str | None = Field(None, description="why a secret election will never be counted", examples=[None])
 
 
 class ChainCheck(Answer):
-    """A check of an election's chain: running, complete, or failed because no validator could be asked."""
+    """A job that verifies the chain for one election. The status `failed` means that no validator could be asked."""
 
     job_id: Uuid
     election_id: ElectionIdOut
@@ -288,7 +288,7 @@ class ChainCheck(Answer):
     sealed_count: int = Field(examples=[0])
     block_hash: OptionalBlockHash
     validators: list[str] = Field(description="validators that sent blocks", examples=[["validator-1", "validator-2"]])
-    distrusted: dict[str, str] = Field(description="maps each validator that sent bad data to the error", examples=[{}])
+    distrusted: dict[str, str] = Field(description="validators that sent bad data, each with its error", examples=[{}])
     source: Source = Field(examples=["poa"])
     started_at: Time
 

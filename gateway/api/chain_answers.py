@@ -1,4 +1,4 @@
-"""Models of the gateway's answers about the network and its blocks, in the style of `answers`."""
+"""Models of the gateway's answers about the network and its blocks. `gateway.api.answers` has the other models."""
 
 from typing import Annotated, Literal
 
@@ -37,7 +37,7 @@ class NetworkAnswer(Answer):
     quorum: int = Field(description="number of validators that must agree on a block", examples=[2])
     deciding: int = Field(description="number of validators that may vote on the next block", examples=[3])
     pages_url: str | None = Field(
-        None, description="public address of the web pages, if the gateway's configuration has it", examples=[None]
+        None, description="public address of the web pages, if one is configured", examples=[None]
     )
     validators: list[NetworkValidator]
 

@@ -1,4 +1,4 @@
-"""Routes of voters' codes: issue codes for an election that is not secret, and cast a ballot with a code."""
+"""HTTP routes that issue voters' codes for a non-secret election, and that cast a ballot with a code."""
 
 import contextlib
 import time
@@ -30,7 +30,7 @@ _CAST = {
     202: Reply(answers.CodedVoteAnswer, "The ballot is stored but not final. Resend it to get its outcome.", PENDING),
 }
 RETRY_WINDOW_S = 3_600  # for this long, a retried request gets the same codes again
-# An attempt to issue codes fails if another gateway has just issued the same codes, so it is retried.
+# The maximum number of attempts to issue codes. An attempt fails if another gateway has just issued the same codes.
 TRIES = 5
 
 
@@ -47,8 +47,8 @@ class CodesBody(Body):
         Field(
             ge=0,
             le=CODES_MAX,
-            description="the number of codes issued so far (`codes_issued`). With this field, a retry within an hour "
-            "returns the same codes. Without it, each call issues new codes",
+            description="the number of codes issued so far (`codes_issued`). If you set this field, a retry within an "
+            "hour returns the same codes. If you omit it, each call issues new codes",
         ),
         BeforeValidator(whole_number),
     ] = None

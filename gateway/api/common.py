@@ -1,4 +1,4 @@
-"""Shared by all routes: bodies, answers, problem documents, request ids, and how long a caller wants to wait."""
+"""Helpers that all routes use for request bodies, answers, problem documents, request ids and waiting times."""
 
 import logging
 import math
@@ -124,7 +124,7 @@ def _preferred_s(preferences: str) -> float | None:
 
 
 def number_of(request: web.Request, parameter: Parameter, default: Default) -> int | Default:
-    """Read an integer query parameter; `default` if it is optional and missing. Raises Problem 400 or 422."""
+    """Read an integer query parameter. Returns `default` if an optional one is missing. Raises Problem 400 or 422."""
     text, least, most = request.query.get(parameter.name), parameter.schema["minimum"], parameter.schema["maximum"]
     if text is None:
         if parameter.required:
@@ -142,7 +142,7 @@ def api_key_of(headers: CIMultiDictProxy[str]) -> str | None:
 
 
 def _admit(request: web.Request) -> None:
-    """Admit a request, or raise Problem 401, 403, 415 or 429. Unknown paths pass: the router refuses them."""
+    """Admit a request, or raise Problem 401, 403, 415 or 429. Requests for unknown paths are left to the router."""
     gatekeeper = request.app[GATEWAY].gatekeeper
     if not gatekeeper.requires_keys:
         refuse_cross_site(request)
@@ -214,7 +214,7 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
         response = problem_answer(problem, request_id)
     except NoValidator as error:
         response = problem_answer(
-            Problem(503, "no-validator", f"No validator can answer this now: {error}."), request_id
+            Problem(503, "no-validator", f"The request cannot be completed now: {error}."), request_id
         )
     except web.HTTPException as error:
         code = (error.reason or "error").lower().replace(" ", "-")

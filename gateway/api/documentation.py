@@ -28,7 +28,7 @@ _TAGS = {
     "anchors": "Anchors: submit and verify the Merkle roots of product batches.",
     "publications": "Proofs that hashes of this network's blocks are in a public chain.",
     "logs": "The RFC 6962 logs of ballots and anchors, and receipts that anyone can check offline.",
-    "network": "The public view of the chain: its state, and its blocks, each proven before it is shown.",
+    "network": "The chain's public state and blocks. The gateway verifies each block before showing it.",
     "admin": "The validators' health.",
     "operation": "Health, readiness, and this documentation.",
 }
@@ -52,7 +52,7 @@ _PROBLEM_TEXTS = {
     422: "A value is not valid; `detail` names it.",
     426: "This address accepts only WebSocket connections.",
     429: "Too many requests; `Retry-After` says when to try again.",
-    503: "No validator can answer this now, or the gateway cannot store records.",
+    503: "No validator can answer the request at the moment, or the gateway cannot store records.",
 }
 _CODES = {
     400: ("not-json", "The body is not JSON: unexpected end of data."),
@@ -65,8 +65,8 @@ _CODES = {
     415: ("not-json-type", "The Content-Type is 'text/plain'; expected application/json."),
     422: ("not-valid", "The body is not valid: election_id: Field required."),
     426: ("websocket-only", "Connect to this address by WebSocket (RFC 6455)."),
-    429: ("too-many-requests", "This client sends too many requests."),
-    503: ("no-validator", "No validator can answer this now: no validator answers."),
+    429: ("too-many-requests", "This client has sent too many requests."),
+    503: ("no-validator", "The request cannot be completed now: no validator answers."),
 }
 
 
@@ -91,7 +91,8 @@ def openapi(operations: Iterable[Operation], *, body_bytes_max: int) -> dict[str
             "version": VERSION,
             "description": "Ballots and Merkle anchors that are final in well under a second. Acknowledged records "
             "are durable. A record is `confirmed` or `completed` once this gateway has proven that it is in a "
-            f"final block. Errors are RFC 9457 problem documents. A body has at most {body_bytes_max} bytes.",
+            f"final block. Errors are RFC 9457 problem documents. Request bodies are limited to "
+            f"{body_bytes_max} bytes.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{"url": "/"}],

@@ -1,4 +1,4 @@
-"""Routes of elections: create, list, show, close, cancel."""
+"""HTTP routes that create, list, show, close and cancel elections."""
 
 import contextlib
 import re
@@ -35,11 +35,11 @@ _WAITS = Reply(
     {"status": "pending", "transaction_hash": None, "block_number": None, "block_hash": None, "state": None},
 )
 _CREATED = {
-    200: Reply(answers.ElectionChanged, "The same election exists already."),
+    200: Reply(answers.ElectionChanged, "The same election already exists."),
     201: Reply(answers.ElectionChanged, "The election was created in a final block."),
     202: _WAITS,
 }
-_ENDED = {200: Reply(answers.ElectionChanged, "The change is final. An earlier call may have made it."), 202: _WAITS}
+_ENDED = {200: Reply(answers.ElectionChanged, "The change (by this or an earlier call) is final."), 202: _WAITS}
 _EXAMPLE = {"election_id": 1, "title": "Board 2026", "options": ["Ada", "Grace"], "kinds": "both"}
 
 
@@ -107,7 +107,7 @@ def changed(gateway: Gateway, id_: int, item: Item, election: ElectionDefinition
     waits=True,
 )
 async def create(request: web.Request) -> web.Response:
-    """Create an election: 201 once it is final, 202 while it is pending, 200 if the same one exists already."""
+    """Create an election. The status is 201 if it is final, 202 if it is pending, and 200 if it already exists."""
     gateway = request.app[GATEWAY]
     body = await read_body(request, ElectionBody)
     elections, id_ = gateway.elections, body.election_id
@@ -130,7 +130,7 @@ async def create(request: web.Request) -> web.Response:
 
 
 async def _existing(gateway: Gateway, body: ElectionBody, key_check: bytes) -> web.Response:
-    """The answer if an election has this id already. Raises Problem 409 unless it is the same election."""
+    """Answer a request to create an election whose id is taken. Raises Problem 409 if the two elections differ."""
     election = await gateway.elections.get(body.election_id, fresh=True)
     if election is not None and _matches_request(election, body):
         if election.key_check in (bytes(32), key_check):

@@ -1,4 +1,4 @@
-"""Routes of the explorer: blocks and transactions, each proven before it is shown, and a search by any kind of id."""
+"""HTTP routes of the block explorer. They show verified blocks and transactions, and search by any kind of id."""
 
 import asyncio
 from collections import OrderedDict
@@ -28,10 +28,10 @@ from light.proofs import FinalBlock
 
 CONTENTS_MAX = 100
 HEIGHT_MAX = 999_999_999
-CACHED_BLOCKS_MAX = 2_000  # blocks in the cache: final blocks never change
+CACHED_BLOCKS_MAX = 2_000  # cache entries need no expiry time, because final blocks never change
 LOOKUPS_MAX = 4
-# Lookups are rate-limited, because each block takes this gateway about a millisecond and searches put load on the
-# validators. Each caller has a token bucket that gains PRICE_PER_S tokens per second.
+# Lookups are rate-limited, because the gateway spends about a millisecond on each block, and because searches put
+# load on the validators. Each caller has a token bucket that gains PRICE_PER_S tokens per second.
 PRICE_PER_S = 100.0
 PRICE_BURST = 2_000
 TRANSACTION_PRICE = 5
@@ -129,7 +129,7 @@ async def _block(request: web.Request, name: str) -> FinalBlock:
 
 @operation("GET /api/transactions/{hash}", "read", "network", answers.ShownTransaction, _HASH, problems=(404, 503))
 async def transaction(request: web.Request) -> web.Response:
-    """Get a transaction of a final block, with a summary of its effect, its events and its raw bytes."""
+    """Get a transaction of a final block, with its events, its raw bytes and a summary of its effect."""
     gateway, explorer = request.app[GATEWAY], request.app[EXPLORER]
     hash_ = hash_of(request.match_info["hash"], "hash")
     explorer.charge(request, TRANSACTION_PRICE)
@@ -150,7 +150,8 @@ async def transaction(request: web.Request) -> web.Response:
 async def find(request: web.Request) -> web.Response:
     """Search by id for a block, transaction, batch, election or ballot.
 
-    The search for ballots covers the newest 100 elections. It accepts a record id or the caller's own transaction id.
+    To find a ballot, give its record id or your own transaction id. Only the newest 100 elections are searched for
+    ballots.
     """
     text = request.query.get("q", "").strip()
     if not 1 <= len(text) <= 256:

@@ -127,14 +127,17 @@ class PendingAnchor(PendingRecord):
         self.handler.hand_over(self)
 
     async def finish(self, _: web.Request) -> web.StreamResponse:
-        """Answer for a batch that already has an anchor, or raise `refusal` for the `problems` middleware."""
+        """Answer a request whose batch already has an anchor.
+
+        If `refusal` is set, raise it instead, so that the `problems` middleware turns it into the answer.
+        """
         if self.refusal is None:
             CALLER.set(self.caller)
             return answer(*await anchors.store(self.handler.records.gateway, self.anchor, self.is_reported))
         try:
             raise self.refusal
         finally:
-            self.refusal = None  # breaks the reference cycle: its traceback holds this object
+            self.refusal = None  # breaks a reference cycle: the exception's traceback holds this object
 
 
 class AnchorGroups:
@@ -145,7 +148,7 @@ class AnchorGroups:
         self._open: list[PendingAnchor] = []  # the group whose task has not started yet
 
     def add(self, pending: PendingAnchor) -> None:
-        """Add an anchor to the open group, or to a new group if that one is full."""
+        """Add an anchor to the group whose task has not started yet. If there is none or it is full, start a group."""
         if 0 < len(self._open) < LOOKUPS_MAX:
             pending.task = self._open[0].task
             self._open.append(pending)
@@ -169,7 +172,10 @@ class AnchorGroups:
             raise
 
     async def _accept_new(self, group: list[PendingAnchor]) -> list[tuple[PendingAnchor, Item]]:
-        """Add the new anchors to the journal, and return them with their items. aiohttp answers all other anchors."""
+        """Add the group's new anchors to the journal, and return them with their items.
+
+        Requests for anchors that are already known, or that are refused, are handed over to aiohttp.
+        """
         try:
             reported = await anchors.look_up(self._gateway, [pending.anchor.batch_id for pending in group])
         except Exception as refusal:
@@ -257,7 +263,7 @@ class FastRecordHandler(RequestHandler, FastHandler):
         if not self.records.admits(message.headers, "anchor") or (anchor := self.records.read_anchor(body)) is None:
             return None
         if self.records.gateway.book.anchor(anchor.batch_id) is not None:
-            return None  # a repeated anchor usually needs no lookup
+            return None  # leave a known batch to `anchors.submit`, which usually needs no chain lookup for it
         pending = PendingAnchor(self, message, began_s, anchor)
         self.records.anchor_groups.add(pending)
         return pending
@@ -280,7 +286,7 @@ class FastRecordHandler(RequestHandler, FastHandler):
 def handle_or_finish(request: web.Request, handler: Handler) -> Awaitable[web.StreamResponse]:
     """Run the handler inside the `problems` middleware.
 
-    If the fast lane has handed the request over, `PendingRecord.finish` runs instead of the handler.
+    If the fast lane has handed the request over to aiohttp, `PendingRecord.finish` runs instead of the handler.
     """
     connection = request.protocol
     if not isinstance(connection, FastRecordHandler) or not isinstance(record := connection.handed_over, PendingRecord):

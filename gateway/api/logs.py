@@ -1,4 +1,4 @@
-"""Routes of the logs: heads, proofs and leaves for monitors, and receipts for the owners of records."""
+"""HTTP routes for the logs. Monitors get heads, proofs and leaves, and a record's owner gets its receipt."""
 
 from collections.abc import Awaitable, Callable
 from functools import wraps
@@ -49,7 +49,7 @@ _CHECKPOINT = in_query(
     "checkpoint",
     f"({HASH_PATTERN})|^published$",
     answers.HASH,
-    "the hash of a block that you trust, or `published` for the first published block that has the record",
+    "the hash of a block that you trust, or `published` for the first published block at or after the record",
 )
 
 Handler = Callable[[web.Request], Awaitable[web.Response]]
@@ -143,7 +143,11 @@ async def leaves(request: web.Request) -> web.Response:
 )
 @_translate_errors
 async def ballot_receipt(request: web.Request) -> web.Response:
-    """Get a ballot's receipt. It includes an open ballot only if the caller gives its `choice` (docs/adr/0003)."""
+    """Get a ballot's receipt.
+
+    If the ballot is open (not encrypted), the receipt shows its content only if the caller gives the ballot's `choice`
+    (docs/adr/0003).
+    """
     gateway = request.app[GATEWAY]
     election = election_id_of(request.query.get("election_id"))
     checkpoint = _checkpoint(request)
@@ -211,9 +215,10 @@ async def _by_place(
 
 
 async def _redact_receipt(request: web.Request, gateway: Gateway, receipt: Receipt) -> Receipt:
-    """The receipt as this caller may see it. Raises Problem 409 if the caller names a choice that is not recorded.
+    """Remove an open ballot's content from the receipt, unless the caller gives the ballot's `choice`.
 
-    A sealed ballot is encrypted anyway. An open ballot is shown only to a caller who names its choice.
+    Raises Problem 409 if `choice` is wrong or comes without `transaction_id`. A sealed ballot stays in the receipt,
+    because it is encrypted.
     """
     record = receipt.record
     if not isinstance(record, Ballot) or record.kind != KIND_OPEN:
@@ -247,7 +252,7 @@ async def _receipt(request: web.Request, on_chain: ChainRecord, checkpoint: byte
     if checkpoint == PUBLISHED:
         published = request.app[GATEWAY].publications.covering(on_chain.place.block_number)
         if published is None:
-            raise Problem(404, "not-published", "No block that covers this record is published on a public chain yet.")
+            raise Problem(404, "not-published", "No block at or after this record is published on a public chain yet.")
         checkpoint = published.named.block_hash
     return await request.app[LOGS].receipt(on_chain, checkpoint=checkpoint)
 

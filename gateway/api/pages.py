@@ -34,7 +34,7 @@ def refuse_cross_site(request: web.Request) -> None:
         detail = f"The setting 'hosts' does not list the name in the Host header, {(host or '')[:SHOWN_MAX]!r}."
         raise Problem(403, "host-not-listed", detail)
     if request.method == hdrs.METH_POST:
-        refuse_cross_origin(request, "may not post to a gateway that asks for no API keys")
+        refuse_cross_origin(request, "may not post to a gateway that does not require API keys")
 
 
 def refuse_cross_origin(request: web.Request, why: str, url: str = "") -> None:

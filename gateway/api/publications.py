@@ -1,4 +1,4 @@
-"""Routes for publications. `psephos publish` submits publications, and mirrors and verifiers read them."""
+"""Routes for publications. They are submitted by `psephos publish`, and read by mirrors and verifiers."""
 
 from typing import Annotated, Literal
 
@@ -46,7 +46,7 @@ class PublicationBody(BaseModel):
 
 
 class PublicationPage(BaseModel):
-    """Publications, oldest first. `latest_height`: the highest published block; null if there is none."""
+    """Publications, oldest first. `latest_height` is the highest published block, or null if there is none."""
 
     publications: list[PublicationBody]
     latest_height: Annotated[int | None, Field(examples=[1000])]

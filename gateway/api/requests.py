@@ -89,7 +89,7 @@ def _fits(bytes_max: int) -> AfterValidator:
 
 
 def _reads(parse: Callable[[str], object]) -> AfterValidator:
-    """Accept a text unchanged if `parse` accepts it. Otherwise `parse` raises the error."""
+    """Return a pydantic validator that checks a string by calling `parse`, and leaves the string unchanged."""
 
     def check(text: str) -> str:
         parse(text)
@@ -99,7 +99,7 @@ def _reads(parse: Callable[[str], object]) -> AfterValidator:
 
 
 def _name_of(names: Iterable[str]) -> AfterValidator:
-    """Return a validator that accepts only the strings in `names`."""
+    """Return a pydantic validator that accepts only the strings in `names`."""
 
     def parse(name: str) -> None:
         if name not in names:
@@ -119,7 +119,7 @@ def _digits(value: Any) -> Any:
 
 
 def _json_text(value: Any) -> Any:
-    """The compact JSON text of an object: some backends send an encrypted ballot as an object, not as a string."""
+    """Convert an object to compact JSON text. Some backends send an encrypted ballot as an object, not a string."""
     if not isinstance(value, dict):
         return value
     try:
@@ -131,13 +131,13 @@ def _json_text(value: Any) -> Any:
 
 
 def _check_number(digits: str) -> None:
-    """Refuse a number that a JSON parser may have rounded: a ballot with a changed number cannot be decrypted."""
+    """Refuse a number that a JSON parser may have rounded. Rounding would make the ballot impossible to decrypt."""
     if not digits.removeprefix("-").isdecimal() or abs(int(digits)) > JSON_SAFE_MAX:
         raise ValueError("numbers in an object must be whole and at most 2^53 - 1; send this ballot as a string")
 
 
 def _parse_timestamp(value: Any) -> Any:
-    """Seconds since 1970, at most ten years ahead. Raises ValueError."""
+    """Parse a time in seconds since 1970. Raises ValueError if it is more than ten years in the future."""
     if isinstance(value, int | float) and value > (latest := time.time() + AHEAD_MAX_S):
         hint = "; this looks like milliseconds" if value <= 1000 * latest else ""
         raise ValueError(f"expected seconds since 1970, at most ten years ahead{hint}")
@@ -280,7 +280,10 @@ class ElectionBody(Body):
     ]
     kinds: Annotated[
         Literal["open", "sealed", "both", "secret"],
-        Field(description="kinds of ballots allowed. `secret` needs `closes_at`; trustees decrypt only the total"),
+        Field(
+            description="the kinds of ballots that the election accepts. A `secret` election needs `closes_at`, "
+            "and its trustees decrypt only the total"
+        ),
     ] = "both"
     min: Annotated[int, Field(ge=0, le=64), BeforeValidator(whole_number)] = 1
     max: Annotated[
@@ -306,7 +309,7 @@ class ElectionBody(Body):
             ge=0,
             le=AHEAD_MAX_S,
             description="once the election closes, pending ballots may still be delivered for this many seconds; "
-            "by default an hour (5 s for secret elections of development networks)",
+            "the default is one hour, or 5 s for a secret election on a development network",
         ),
         BeforeValidator(whole_number),
     ] = None
@@ -355,7 +358,7 @@ class AnchorBody(Body):
     ] = None
 
 
-# A text of this many characters always fits, since a character has at most 4 bytes in UTF-8.
+# A text with at most this many characters is within the byte limit, because a character has at most 4 bytes in UTF-8.
 _SURELY_FITS = CONTENT_BYTES_MAX // 4
 _ID_SURELY_FITS = ID_BYTES_MAX // 4
 _OPTIONS_MAX = OPTIONS_RANGE[1]
@@ -375,7 +378,7 @@ class VoteRequest(NamedTuple):
 
 
 def read_vote(document: object) -> VoteRequest:
-    """The vote of a JSON document. Raises pydantic.ValidationError."""
+    """Parse a vote from a JSON document. Raises pydantic.ValidationError."""
     return read_plain_vote(document) or _read(VoteBody.model_validate(document))
 
 
@@ -403,7 +406,7 @@ def _read(body: VoteBody) -> VoteRequest:
 
 
 def read_plain_vote(document: object) -> VoteRequest | None:
-    """Parse a typical vote without pydantic. Returns None if `VoteBody` has to validate it.
+    """Parse a typical vote without pydantic. Returns None if the vote needs full validation by `VoteBody`.
 
     This fast path takes 0.6 µs instead of 4 µs, and votes are the most frequent request.
     """
@@ -428,7 +431,8 @@ def read_plain_vote(document: object) -> VoteRequest | None:
             return None
     elif choice is not None or type(sealed) is not str or not 0 < len(sealed) <= _SURELY_FITS:
         return None
-    # If the document has more than the three or four fields read above, check that every field name is known.
+    # A typical vote has three fields (voter, election and content), plus an optional transaction id. If the document
+    # has more fields, check that all their names are known.
     if len(document) != 3 + (transaction is not None) and not _PLAIN_NAMES.issuperset(document):
         return None
     return VoteRequest(voter, election, choice, sealed, transaction)

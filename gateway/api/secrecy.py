@@ -69,7 +69,7 @@ async def credential(request: web.Request) -> web.Response:
     if secret.has_codes:
         raise Problem(409, "has-codes", "The voters of this election have codes, which the gateway does not know.")
     if not secret.is_open or election.state_at(gateway.follower.now_s()).name != "OPEN":
-        raise Problem(409, "election-not-open", "The election takes no ballots now.")
+        raise Problem(409, "election-not-open", "The election is not accepting ballots now.")
     try:
         code = gateway.elections.key(election.id).voter_code(body.voter_id)
     except InvalidId as error:

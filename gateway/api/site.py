@@ -44,7 +44,7 @@ class File(NamedTuple):
     headers: dict[str, str]
 
     async def serve(self, request: web.Request) -> web.Response:
-        """The file, or 304 if the browser has it already."""
+        """Send the file, or answer 304 if the browser has already cached this version."""
         if self.headers[hdrs.ETAG] in request.headers.get(hdrs.IF_NONE_MATCH, ""):
             return web.Response(status=304, headers=self.headers)
         if "gzip" in request.headers.get(hdrs.ACCEPT_ENCODING, ""):

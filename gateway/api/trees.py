@@ -112,7 +112,7 @@ class ProofBody(Body):
 
 
 class _Anchored(NamedTuple):
-    """An anchor to check the proof against, with its name for messages and its place on the chain."""
+    """An anchor to check the proof against. `words` names it in messages, and `place` is its position on the chain."""
 
     record: Anchor
     words: str
@@ -121,7 +121,7 @@ class _Anchored(NamedTuple):
 
 def _loads(raw: bytes) -> object:
     """Parse a body without changing any value, since the values are hashed. Raises Problem 422."""
-    orjson.loads(raw)  # if the body is not JSON at all, this raises the usual error
+    orjson.loads(raw)  # if the body is not JSON at all, this raises the same error as on other routes
     if sum(map(raw.count, (b",", b"{", b"["))) > VALUES_MAX:
         detail = f"The body has more than {VALUES_MAX} values. For larger batches, use `psephos merkle`."
         raise Problem(422, "not-valid", detail)
@@ -132,7 +132,7 @@ def _loads(raw: bytes) -> object:
 
 
 async def _run_in_thread(request: web.Request, work: Callable[[], Result]) -> Result:
-    """Run slow work in a thread, and return its result. In total, such work may use only part of one CPU core."""
+    """Run a slow job in a thread, and return its result. All such jobs together get only part of one CPU core."""
     CLIENT.set(request.remote or "")
     return await request.app[GATEWAY].long_work.run(work)
 
@@ -208,7 +208,10 @@ async def verify_proof(request: web.Request) -> web.Response:
 
 
 def _check(body: ProofBody, anchors: Sequence[_Anchored], shown: dict[str, Any]) -> None:
-    """Check the proof against root and anchors, and add the results to `shown`. Raises InvalidProof, Problem 422."""
+    """Check the proof against the given root and anchors, and add the results to `shown`.
+
+    Raises InvalidProof or Problem 422.
+    """
     anchored = [one.record for one in anchors]
     known = [one.algorithm for one in anchored if one.algorithm in trees.ALGORITHMS]
     how = trees.algorithm(body.algorithm or next(iter(known), trees.RFC6962))
@@ -260,7 +263,10 @@ async def _anchors(body: ProofBody, gateway: Gateway) -> list[_Anchored]:
 
 
 def _leaf_hashes(body: ProofBody, how: trees.Algorithm) -> list[bytes]:
-    """Return the leaf hashes consistent with `leaf`, `product_id` and `leaf_hash`. Raises InvalidProof if none is."""
+    """Return the leaf hashes that match the body's `leaf`, `product_id` and `leaf_hash`. Missing fields are ignored.
+
+    Raises InvalidProof if these fields contradict each other.
+    """
     given = [] if body.leaf_hash is None else [[parse_hash(body.leaf_hash)]]
     try:
         given += [

@@ -1,4 +1,4 @@
-"""Answers malformed or oversized HTTP requests with a problem document, like every other error."""
+"""Answers malformed or oversized HTTP requests with a problem document, the format of all the API's errors."""
 
 import logging
 
@@ -23,7 +23,7 @@ class RequestHandler(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """The answer to a request that failed or cannot be read. Afterwards, aiohttp closes the connection."""
+        """Answer a request that failed or cannot be parsed. Afterwards, aiohttp closes the connection."""
         if status >= 500 or request.writer.output_size:
             return super().handle_error(request, status, exc, message)
         reason = (message or "").partition("\n")[0].strip().rstrip(".:") or "it is not HTTP"

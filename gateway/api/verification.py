@@ -83,10 +83,10 @@ async def verify_chain(request: web.Request) -> web.Response:
 
 @operation("GET /api/votes/verify-blockchain/{job_id}", "read", "votes", _PROGRESS, _JOB, problems=(404,))
 async def verify_chain_progress(request: web.Request) -> web.Response:
-    """The progress of a check, or its result."""
+    """Get the progress of a chain verification, or its result if it has finished."""
     audit = request.app[GATEWAY].auditor.get(request.match_info["job_id"])
     if audit is None:
-        raise Problem(404, "unknown-job", "There is no such check. Old checks are dropped, and a restart drops all.")
+        raise Problem(404, "unknown-job", "There is no such check. Checks are dropped when old, and at every restart.")
     return answer(_audit(audit))
 
 
@@ -115,12 +115,13 @@ async def verify_anchor(request: web.Request) -> web.Response:
     recorded = item.record if item is not None and isinstance(item.record, Anchor) else None
     wanted = hash_in(request, "merkle_root")
     waits = item is not None and item.durable and item.pending
-    # Look up refused anchors, too: the chain then has a different anchor for the batch, and the roots can be compared.
+    # Ask the chain even if the anchor was refused. In that case, the chain may have a different anchor for the batch,
+    # and the two roots can be compared.
     on_chain = None if waits else await gateway.chain.anchor(batch_id, by_quorum=True)
     if on_chain is None or not isinstance(on_chain.record, Anchor):
         if item is not None and item.durable and recorded is not None:
             shown = gateway.anchors.view(recorded, item, None)
-            return answer(shown | _verdict(None, f"The anchor is {shown['status']}: it is in no final block."))
+            return answer(shown | _verdict(None, f"The anchor is {shown['status']}: it is not in a final block."))
         raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
     logs = Logs(gateway.pool, gateway.follower, gateway.chain, gateway.domain)
     receipt = await logs.receipt(on_chain)  # raises if any part of the receipt is invalid
@@ -156,7 +157,10 @@ def _verdict(root_fits: bool | None, reason: str | None) -> dict[str, Any]:
     problems=(503,),
 )
 async def verify_transaction(request: web.Request) -> web.Response:
-    """Whether a transaction is final, in which block, and who sealed it. If it is unknown, `valid` is false."""
+    """Check whether a transaction is final, and report its block and the validators that sealed that block.
+
+    If the transaction is unknown, `valid` is false.
+    """
     gateway = request.app[GATEWAY]
     transaction_hash = hash_of(request.match_info["tx_id"], "tx_id")
     located = await gateway.chain.find_transaction(transaction_hash)

@@ -22,7 +22,7 @@ def format_time(seconds: float) -> str:
 
 UNKNOWN = (
     "No ballot of this election has this id. If the voter sent the same ballot earlier under another id, only the "
-    "earlier id was recorded. To get that record, send the ballot again."
+    "earlier id was recorded. To get the recorded ballot's status, send the ballot again."
 )
 _NO_PLACE = dict.fromkeys(("transaction_hash", "block_number", "block_hash", "ballot_index"))
 _SEALED_ONLY = 2
@@ -158,7 +158,7 @@ def _secret_counts(election: ElectionDefinition, secret: Secrecy, ballots: int, 
         reason = "The election was cancelled: its ballots are never opened."
     elif is_over and ballots < secret.ballots_min:
         reason = (
-            f"Fewer than {secret.ballots_min} ballots were cast. The tally stays encrypted, as it could reveal votes."
+            f"Fewer than {secret.ballots_min} ballots were cast. The tally stays encrypted to keep the votes secret."
         )
     return {
         "results": [

@@ -62,7 +62,7 @@ _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id"
     waits=True,
 )
 async def submit(request: web.Request) -> web.Response:
-    """Cast one vote: 200 `confirmed`, 202 `pending`, or a problem that says why it does not count."""
+    """Cast one vote. The answer is 200 `confirmed`, 202 `pending`, or an error that says why the vote was refused."""
     return answer(*await cast(request, await read_json(request, read_vote)))
 
 
@@ -85,7 +85,7 @@ async def cast(request: web.Request, body: VoteRequest) -> tuple[dict[str, Any],
 async def answer_for(
     gateway: Gateway, item: Item, election: int, transaction_id: str, *, repeats: bool = False
 ) -> tuple[dict[str, Any], int]:
-    """Wait until a ballot is durable. Returns the answer about it and the HTTP status. Raises Problem.
+    """Wait until a ballot is durable. Returns the response body and the HTTP status. Raises Problem.
 
     Set `repeats` if the voter has already cast a secret ballot. The earlier ballot counts, even if the choices differ.
     """
@@ -187,7 +187,7 @@ async def _add_refusal(gateway: Gateway, casting: Casting, result: dict[str, Any
     problems=(409, 503),
 )
 async def transaction_status(request: web.Request) -> web.Response:
-    """The status of a ballot by its transaction id or record id, or of a chain transaction by its hash.
+    """Get a ballot's status by its transaction id or record id, or get a chain transaction's status by its hash.
 
     The status is `unknown` only if a quorum of validators says so. If no quorum can be asked, the answer is 503.
     """

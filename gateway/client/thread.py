@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 class LoopEnded(RuntimeError):
-    """The event loop was stopped while it worked for a caller."""
+    """The event loop was stopped before a caller's coroutine had finished."""
 
 
 class LoopThread:
@@ -29,7 +29,7 @@ class LoopThread:
 
     @property
     def is_alive(self) -> bool:
-        """False after `stop`, and in a forked process, which has none of its parent's threads."""
+        """Whether the thread is running. False after `stop`, and in a forked child, which inherits no threads."""
         return self._thread.is_alive()
 
     @property

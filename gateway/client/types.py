@@ -1,4 +1,4 @@
-"""Results of the client library: plain dictionaries with known members."""
+"""The result types of the client library. All are TypedDicts, so the results are plain dictionaries."""
 
 from typing import Literal, NotRequired, TypedDict
 

@@ -20,13 +20,13 @@ _NAME = re.compile(r"(\d{1,78})\.key", re.ASCII)
 class ElectionKeys:
     """Finds an election's key by the key's check value, which is on the chain.
 
-    A random key is saved to disk before its check value is published. If the file is lost, the gateway cannot cast
-    ballots in that election, or distinguish a retry from a second vote. Once a key is erased, nobody can link ballots
-    to voters.
+    A random key is saved to disk before its check value is published. If the file is lost, the gateway can neither
+    cast ballots in that election nor distinguish a retry from a second vote. Once a key is erased, nobody can link
+    ballots to voters.
     """
 
     def __init__(self, master_secret: bytes, domain: Domain, folder: Path | None) -> None:
-        """`folder`: the folder of the random keys; None if there are none. Raises SecretError, OSError."""
+        """Load the random keys from `folder`. Pass None to disable random keys. Raises SecretError, OSError."""
         self._master_secret, self._domain, self._folder = master_secret, domain, folder
         self._derived: dict[int, ElectionKey] = {}
         self._random: dict[int, ElectionKey] = {}
@@ -66,7 +66,7 @@ class ElectionKeys:
         return self.derived(id_)
 
     async def make(self, id_: int) -> ElectionKey:
-        """Make and store a random key, or return the one made before. Raises Problem 503 if it cannot be stored."""
+        """Create and store a random key, or return the existing one. Raises Problem 503 if a key cannot be stored."""
         if self._folder is None:
             raise Problem(503, "no-random-keys", "This program stores no random keys.")
         async with self._making:

@@ -42,7 +42,7 @@ def election_key(master_secret: bytes, domain: Domain, election: int) -> bytes:
     The key also depends on the network, so a voter's ballots stay unlinkable even if two networks use the same secret.
     """
     if len(master_secret) != MASTER_SECRET_BYTES:
-        raise ValueError(f"a master secret has {MASTER_SECRET_BYTES} bytes, not {len(master_secret)}")
+        raise ValueError(f"a master secret must have {MASTER_SECRET_BYTES} bytes, not {len(master_secret)}")
     chain_id = domain.chain_id.to_bytes(8, "big")
     message = _prefixed(_KEY_TAG, chain_id, domain.genesis_hash, election.to_bytes(32, "big"))
     return hmac.digest(master_secret, message, "sha256")
@@ -68,11 +68,11 @@ class ElectionKey:
     __slots__ = ("_code", "_holder", "_issued", "_made", "_nullifier", "_record", "check", "election")
 
     def __init__(self, key: bytes, election: int) -> None:
-        """`key`: 32 bytes, from `election_key` or random."""
+        """`key` has 32 bytes. It is either derived by `election_key` or generated at random."""
         number = election.to_bytes(32, "big")
         self.election = election
-        # The part that all ballots of the election share is hashed once. Each ballot copies that state and adds its own
-        # part. This takes 0.6 µs, compared with 3 µs for hmac.digest.
+        # Hash the common prefix (tag and election id) only once. For each ballot, `_finish_mac` copies the HMAC state
+        # and adds the ballot's own data. This takes 0.6 µs, compared with 3 µs for hmac.digest.
         self._nullifier = _start_mac(key, _NULLIFIER_TAG, number)
         self._record = _start_mac(key, _RECORD_TAG, number)
         self._made = _start_mac(key, _MADE_TAG, number)

@@ -1,4 +1,4 @@
-"""The gateway's elections: cached definitions, keys, creation, and proven results."""
+"""Creates elections, caches their definitions, manages their keys, and reads their proven results."""
 
 import asyncio
 import contextlib
@@ -40,7 +40,8 @@ ERASED_AT_ONCE = 16
 # A random key whose election was never created is erased this long after it was last requested.
 UNUSED_S = 3_600.0
 DELIVERY_GRACE_S = 3_600
-DEVELOPMENT_GRACE_S = 5  # for secret elections: short, since a developer waits for the counts
+# The grace period of secret elections in development networks. It is short, so that developers get the result quickly.
+DEVELOPMENT_GRACE_S = 5
 CREATE_WAIT_S = 10.0
 KINDS = {"open": 1, "sealed": 2, "both": 3, "secret": 1 << KIND_SECRET}
 
@@ -73,7 +74,7 @@ class Elections:
         config: ElectionsConfig,
         ballots_min: int,
     ) -> None:
-        """By default, a secret election is counted only if it has at least `ballots_min` ballots."""
+        """`ballots_min` is the default for the minimum number of ballots that a secret election needs to be counted."""
         self._chain, self._state, self._book = chain, state, book
         self.keys = keys
         self.voters = Voters(chain)
@@ -84,8 +85,8 @@ class Elections:
         self.auto_create, self._auto_options = config.auto_create, config.auto_create_options
         self.issuing = asyncio.Lock()  # held while voters' codes are issued
         self._looked_at = 0  # the index at which `erase_old_keys` resumes
-        self._asked_at: dict[int, float] = {}  # when a random key was last asked for, by the monotonic clock
-        self._verified: set[int] = set()  # secret elections whose trustees' proofs hold
+        self._asked_at: dict[int, float] = {}  # the monotonic time at which each random key was last requested
+        self._verified: set[int] = set()  # ids of secret elections whose trustees' proofs were found valid
         self._read_at: dict[int, float] = {}
         self._reading: dict[int, asyncio.Task[ElectionDefinition | None]] = {}
         self._making: dict[int, asyncio.Task[bool]] = {}
@@ -101,7 +102,10 @@ class Elections:
         return rules(min(self._state.rules, NEWEST))
 
     def cached(self, id_: int) -> ElectionDefinition | None:
-        """Return the cached definition, or None if it is older than STALE_S. Refreshes it if older than FRESH_S."""
+        """Return the cached definition, or None if it is missing or older than STALE_S.
+
+        If the returned definition is older than FRESH_S, a refresh starts in the background.
+        """
         age_s = asyncio.get_running_loop().time() - self._read_at.get(id_, -math.inf)
         if age_s > STALE_S:
             return None
@@ -194,7 +198,10 @@ class Elections:
                 log.info("erased the random key of election %d: the election uses a different key", election.id)
 
     def key_fits(self, election: ElectionDefinition) -> bool:
-        """Whether this gateway's key matches the election's check value. A zero value matches the derived key."""
+        """Whether this gateway's key matches the election's check value (`key_check`).
+
+        If the check value is all zeros, the derived key counts as a match.
+        """
         random = self.keys.random(election.id)
         if random is not None and random.check != election.key_check:
             return False  # `_erase_mismatched_key` erases this key once the election has no pending ballots
@@ -208,7 +215,7 @@ class Elections:
         known = self._state.elections.get(ballot.election)
         if known is None:
             return None
-        if not self.key_fits(known):  # with another key, voters have other nullifiers, and could vote twice
+        if not self.key_fits(known):  # a different key gives voters different nullifiers, so they could vote twice
             return "KeyMismatch: this gateway lacks the key that the election was created with"
         if known.secret is not None and ballot.kind != KIND_SECRET:  # sending it would make the vote public
             return "KindNotAllowed: the gateway did not know yet that this election is secret; send the vote again"
@@ -242,9 +249,9 @@ class Elections:
         return CallRecord(ELECTIONS, ELECTIONS_ABI.encode_call("create", *arguments))
 
     def codes_call(self, function: str, *arguments: object) -> CallRecord:
-        """A call of the VoterCodes contract. Raises Problem 409 if the rules in force do not have it."""
+        """Build a call to the VoterCodes contract. Raises Problem 409 if the current rules lack that contract."""
         if VOTER_CODES not in contracts_of(self.rules.version):
-            detail = "Voters' codes need newer rules. Validators can vote for new rules: `psephos rules propose`."
+            detail = "The network's rules are too old for voter codes. Propose newer ones with `psephos rules propose`."
             raise Problem(409, "rules-too-old", detail)
         return CallRecord(VOTER_CODES, CODES_ABI.encode_call(function, *arguments))
 
@@ -279,7 +286,7 @@ class Elections:
         return CallRecord(SECRET_ELECTIONS, SECRET_ABI.encode_call("create", *arguments))
 
     def grace_s(self, body: ElectionBody) -> int:
-        """The grace period of a new election: for how many seconds after closing ballots may still be delivered."""
+        """A new election's grace period, in seconds: how long gateways may still deliver ballots after it closes."""
         if body.delivery_grace_s is not None:
             return body.delivery_grace_s
         return DEVELOPMENT_GRACE_S if body.kinds == "secret" and self.auto_create else DELIVERY_GRACE_S
@@ -307,7 +314,7 @@ class Elections:
     async def erase_old_keys(self) -> None:
         """Erase the random keys of elections that are over, and random keys that no election uses.
 
-        Each call checks only some of the keys, since a check may ask a validator.
+        Each call checks only some of the keys, because each check may need a request to a validator.
         """
         ids, begin = self.keys.random_ids(), self._looked_at
         self._looked_at = begin + ERASED_AT_ONCE if begin + ERASED_AT_ONCE < len(ids) else 0
@@ -351,7 +358,10 @@ class Elections:
         return await self.get(id_, fresh=True) is not None
 
     async def result(self, id_: int) -> TallyResult | None:
-        """The proven tally at the verified head, or the last known one; None if the election does not exist."""
+        """Return the proven tally at the verified head, or None if the election does not exist.
+
+        If no validator answers, return the last tally that was read.
+        """
         election = await self.get(id_)
         if election is None:
             return None
@@ -374,7 +384,7 @@ class Elections:
         return election.secret is None or election.secret.counts is None or election.id in self._verified
 
     async def _verify(self, id_: int, secret: Secrecy) -> None:
-        """Check the trustees' proofs of a secret election's counts, and remember that they hold."""
+        """Verify the trustees' proofs of a secret election's result. Remember the election if they are valid."""
         try:
             await self._chain.check_count(id_, secret)
         except NoValidator:

@@ -30,7 +30,7 @@ AT_ONCE = 200  # maximum number of packed ballots checked in one batch, which ta
 class PackedChecks:
     """Checks packed ballots in batches: a large batch takes only slightly longer than a small one.
 
-    While one batch is checked, the next one gathers. A lone ballot is checked at once.
+    Ballots that arrive during a check form the next batch. If no check is running, a ballot is checked immediately.
     """
 
     def __init__(self) -> None:
@@ -128,7 +128,8 @@ def _code(key: ElectionKey, secret: Secrecy, vote: VoteRequest) -> str:
             raise Problem(422, "not-valid", "voter_id: Field required.")
         return key.voter_code(vote.voter_id)
     if vote.encrypted_vote is None or vote.voter_id is not None:
-        raise Problem(422, "not-valid", "This election takes only an 'encrypted_vote' made with a voter's code.")
+        detail = "This election requires an 'encrypted_vote' made with a voter's code, and no 'voter_id'."
+        raise Problem(422, "not-valid", detail)
     return ""
 
 
@@ -168,7 +169,7 @@ def _decode_packed(encryption: Encryption, text: str) -> bytes | None:
 
 
 def _find_problems(encryption: Encryption, ballots: Sequence[bytes]) -> dict[int, Exception]:
-    """The problem with each invalid ballot, by the ballot's index in `ballots`."""
+    """Return a dict that maps the index of each invalid ballot to its error."""
     return {place: _invalid(fault) for place, fault in check_all_packed(encryption, ballots)}
 
 
@@ -181,12 +182,15 @@ def _belongs_to_voter(encryption: Encryption, credential: bytes, code: str) -> b
 
 
 def _wrong_credential() -> Problem:
-    detail = "The credential in 'encrypted_vote' is not this voter's: get it from POST /api/elections/{id}/credential."
+    detail = (
+        "The credential in 'encrypted_vote' is not this voter's credential. "
+        "Get the correct one from POST /api/elections/{id}/credential."
+    )
     return Problem(422, "wrong-credential", detail)
 
 
 def _read(encryption: Encryption, code: str, text: str) -> SecretBallot:
-    """Read a ballot that was encrypted elsewhere, and check that it is the voter's."""
+    """Read a ballot that was encrypted elsewhere, and check that it belongs to the voter."""
     try:
         made = read_ballot_leniently(encryption, text)
         check_signature(encryption, made)

@@ -8,9 +8,11 @@ from chain.contracts.elections import KIND_SECRET
 from gateway.sender import Parcel
 from light.records import Ballot, Record
 
-# The limit on secret-ballot transactions in flight. Validators can check the second while finalising the first.
+# The limit on secret-ballot transactions in flight. With a limit of 2, validators can check one transaction while
+# they finalise the other.
 IN_FLIGHT_MAX = 2
-# The target time for such a transaction to become final. An open vote waits for at most IN_FLIGHT_MAX of them.
+# The target time for a secret-ballot transaction to become final. A non-secret ballot waits behind at most
+# IN_FLIGHT_MAX such transactions.
 FINAL_S = 0.7
 BATCH_SIZE_INITIAL = 32  # the initial limit on ballots per transaction
 BATCH_SIZE_MIN = 8  # the lowest limit: if even 8 ballots are slow, the batch size is not the cause
@@ -22,7 +24,7 @@ class SecretPace:
 
     def __init__(self) -> None:
         self.ballots_max = BATCH_SIZE_INITIAL  # the most secret ballots that the next transaction may have
-        self._sent: dict[int, float] = {}  # when each transaction in flight was sent, by `id(parcel)`
+        self._sent: dict[int, float] = {}  # maps `id(parcel)` to the send time of each transaction in flight
 
     def has_capacity_for(self, record: Record) -> bool:
         """Whether `record` may be sent now. Only secret ballots are ever held back."""
@@ -39,7 +41,8 @@ class SecretPace:
         if sent_s is None:
             return
         if now_s - sent_s > FINAL_S:
-            # Too slow, so halve the limit. If the transaction exceeds the limit, the limit was already lowered.
+            # The transaction was too slow, so halve the limit. Skip this if the transaction has more ballots than the
+            # current limit, because then the limit has already been lowered.
             if len(parcel.items) <= self.ballots_max:
                 self.ballots_max = max(self.ballots_max // 2, BATCH_SIZE_MIN)
         elif now_s - sent_s < 0.7 * FINAL_S and len(parcel.items) >= self.ballots_max:

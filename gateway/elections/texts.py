@@ -18,7 +18,7 @@ _LANGUAGE = "[a-z]{2,3}(-[A-Z][a-z]{3})?(-([A-Z]{2}|[0-9]{3}))?"  # the common f
 TEXTS_SCHEMA: dict[str, Any] = {
     "type": "object",
     "description": "translations of the texts on voters' pages and slips; English is used for missing texts. "
-    f"Plain text only, at most {TEXTS_BYTES_MAX:,} bytes of JSON in total. {{…}} is a placeholder that the page fills",
+    f"Plain text only, at most {TEXTS_BYTES_MAX:,} bytes of JSON in total. The page inserts values in place of {{…}}",
     "properties": {
         name: {"type": "string", "minLength": 1, "maxLength": TEXT_CHARS_MAX, "description": english}
         for name, english in ENGLISH.items()

@@ -11,15 +11,16 @@ _SIZE = 32
 
 
 class Voters:
-    """Knows the public credentials of elections whose lists are complete."""
+    """Caches each election's list of public credentials. Use it only once the election's list is complete."""
 
     def __init__(self, chain: ChainReader) -> None:
         self._chain = chain
-        self._lists: OrderedDict[int, bytes] = OrderedDict()  # big-endian credentials, joined in ascending order
+        # Maps each election to its credentials: big-endian, sorted in ascending order, and concatenated.
+        self._lists: OrderedDict[int, bytes] = OrderedDict()
         self._reading = asyncio.Lock()
 
     async def may_vote(self, election: int, credential: bytes) -> bool:
-        """Whether a public credential is in the complete list of an election. Raises NoValidator."""
+        """Whether a public credential is on the election's credential list. Raises NoValidator."""
         if election not in self._lists:
             async with self._reading:  # read the list only once, even if many voters arrive at the same time
                 if election not in self._lists:

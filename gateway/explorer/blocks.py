@@ -30,7 +30,7 @@ _ELECTIONS = {
     "ElectionCancelled": "{} was cancelled",
     "CredentialsAdded": "Voters' codes were listed for {}",
     "CodesIssued": "Voters' codes were issued for {}",
-    "Delivered": "A gateway has delivered all its ballots of {}",
+    "Delivered": "A gateway has delivered all its ballots for {}",
     "Decrypted": "A trustee partially decrypted the tally of {}",
     "Counted": "{} was counted",
 }
@@ -43,7 +43,7 @@ _OTHER_EVENT_TEXTS = {
     "ShareRejected": "A trustee rejected another trustee's share",
     "KeyConfirmed": "The trustees' key was confirmed",
 }
-# Texts for calls without events, by contract and function.
+# Texts for calls that emit no event. The key is (contract, function).
 _CALL_TEXTS = {
     ("Trustees", "commit"): "A trustee began to make its part of a key",
     ("Trustees", "deal"): "A trustee gave the other trustees shares of its part of a key",
@@ -53,7 +53,7 @@ _CALL_TEXTS = {
 
 
 class Titles:
-    """Elections' titles. Each is looked up only once per answer."""
+    """Caches election titles, so that each title is looked up only once per API response."""
 
     def __init__(self, core: Core) -> None:
         self._core = core

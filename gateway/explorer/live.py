@@ -16,7 +16,7 @@ from merkle.patricia import EMPTY_ROOT
 from serving.shares import FairSlots
 
 BLOCKS_KEPT = 120
-BEAT_S = 0.5  # the time between messages to a page, since nobody can read ten blocks a second
+BEAT_S = 0.5  # the interval between updates to a page; faster updates would be too quick to read
 VIEWERS_MAX = 1_000
 READ_WITHIN_S = 10.0  # a viewer that reads nothing for this long is disconnected
 
@@ -44,7 +44,7 @@ def seals_view(core: Core, header: Header, certificate: Certificate) -> dict[str
 
 
 def network_view(core: Core) -> dict[str, Any]:
-    """The network's public state. It reveals no machine's address, and nothing about callers."""
+    """The network's public state. It contains no host addresses and no information about callers."""
     head = core.follower.head
     nodes = [_validator_view(one, head.validators) for one in core.pool.validators]
     known = {one["address"] for one in nodes}
@@ -112,7 +112,7 @@ class _CachedBlock:
 
 
 class Live:
-    """Keeps verified blocks. Every BEAT_S seconds, sends all viewers the changes since their last messages."""
+    """Keeps recent verified blocks. Every BEAT_S seconds, it sends each viewer any new blocks and state changes."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -122,7 +122,7 @@ class Live:
         self._beating: asyncio.Task[None] | None = None  # sends updates while there are viewers
         self.viewer_slots = FairSlots(VIEWERS_MAX)  # limits how many viewers are connected
         self._viewers = 0
-        # The cache of `_message`: (viewer's state before, message, viewer's state after).
+        # The last message that `_message` built, as (viewer's old state, message, viewer's new state).
         self._last = (_Seen(-1, b""), b"", _Seen(-1, b""))
         core.follower.watchers.append(self.note)
 
@@ -131,9 +131,9 @@ class Live:
         self._blocks.append(_CachedBlock(block.header, block.certificate))
 
     async def follow(self, tell: Callable[[bytes], Awaitable[None]]) -> None:
-        """Send a viewer the recent blocks and the network's state, then all updates, until cancelled or `tell` raises.
+        """Send a viewer the recent blocks and the network's state, and then every update.
 
-        Raises TimeoutError if `tell` takes too long.
+        Runs until the task is cancelled or `tell` raises an error. Raises TimeoutError if `tell` takes too long.
         """
         self._viewers += 1
         try:
@@ -169,7 +169,7 @@ class Live:
             self._beating = None
 
     def _message(self, seen: _Seen) -> tuple[bytes, _Seen]:
-        """Return a viewer's next message and new state. The result is cached, since most viewers are in step."""
+        """Return a viewer's next message and new state. The result is cached, as most viewers need the same message."""
         newest = self._newest()
         if self._last[0] != seen or self._last[2] != newest:
             parts = [] if seen.network == newest.network else [b'"network":' + newest.network]

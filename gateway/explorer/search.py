@@ -1,4 +1,4 @@
-"""Finds records, blocks and elections by any kind of id. All results are proven."""
+"""Finds records, blocks and elections by any kind of id. All results are verified with proofs."""
 
 import contextlib
 from collections.abc import AsyncIterator, Callable
@@ -15,7 +15,7 @@ ELECTIONS_SEARCHED = 100  # a ballot's id is looked up only in this many of the 
 
 
 async def search(core: Core, logs: Logs, text: str) -> list[dict[str, Any]]:
-    """The matches, each with its `kind`, the `path` of its page, and a text for people. Raises NoValidator."""
+    """Return the matches. Each has a `kind`, the `path` of its page, and a `text` to display. Raises NoValidator."""
     found = [one async for one in _by_number(core, text)]
     found += [one async for one in _by_hash(core, logs, text)]
     with contextlib.suppress(ValueError):

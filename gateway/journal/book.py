@@ -55,7 +55,7 @@ class Waiter(Protocol):
         """Called when one of the records is on the chain or refused."""
 
     def on_timeout(self) -> None:
-        """Called when the caller has waited as long as it may, and some records are still pending."""
+        """Called if the caller's timeout expires while some records are still pending."""
 
 
 class Item:
@@ -93,13 +93,13 @@ class Item:
         self.others: tuple[bytes, ...] = ()  # the ballot's previous record ids: see `Book.adopt_recorded`
         self.received_at_ms = received_at_ms
         self.sequence = -1
-        self.commit: Commit | None = None  # None if the item was replayed from the journal, so is already durable
+        self.commit: Commit | None = None  # None for an item replayed from the journal, which is already durable
         self.place: Place | None = None
         self.outcome: Outcome | None = None
         self.index = 0
         self.reason: str | None = None
         self.failed: str | None = None
-        self.attempts = 0  # how often it was refused since it arrived, or since `Delivery.retry_anchor`
+        self.attempts = 0  # how many times the anchor was refused; `Delivery.retry_anchor` resets this to 0
         self.queued = False  # whether the item is on its way to the chain
         self.updated_at_ms = received_at_ms
         self.taken_by: str | None = None
@@ -121,7 +121,7 @@ class Item:
                 waiter.on_record_final()
 
     async def wait(self, timeout_s: float) -> None:
-        """Return when the record is on the chain or refused, or when the time is over."""
+        """Wait until the record is on the chain or refused, but no longer than `timeout_s` seconds."""
         await wait_for_outcomes((self,), timeout_s)
 
 
@@ -189,7 +189,7 @@ def add_waiter(item: Item, waiter: Waiter, timeout_s: float) -> set[Waiter]:
 
 
 async def wait_for_outcomes(items: Sequence[Item], timeout_s: float) -> None:
-    """Return when all these records are on the chain or refused, or when the time is over."""
+    """Wait until all these records are on the chain or refused, but no longer than `timeout_s` seconds."""
     waiting = [item for item in items if item.pending]
     if not waiting or timeout_s <= 0:
         return
@@ -324,7 +324,7 @@ class Book:
         return self._items.get(key)
 
     def has_item(self, item: Item) -> bool:
-        """Whether this very item is in the book."""
+        """Whether the book holds this exact Item object, rather than another item with the same key."""
         return self._items.get(record_key(item.record)) is item
 
     def ballot(self, nullifier: bytes) -> Item | None:
@@ -377,7 +377,7 @@ class Book:
         return (item for item in self._items.values() if item.pending)
 
     def pending_ballots(self, election: int) -> int:
-        """How many ballots of an election wait here."""
+        """The number of pending ballots in an election."""
         return self._pending_ballots.get(election, 0)
 
 

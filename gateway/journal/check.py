@@ -1,4 +1,4 @@
-"""Checks a journal without starting the gateway: its hash chain and all frames. Counts the pending records, too."""
+"""Checks a journal's frames and hash chain, and counts its pending records, without starting the gateway."""
 
 from collections import Counter
 from dataclasses import dataclass, field
@@ -28,7 +28,7 @@ class Report:
 
 
 def check_journal(folder: Path, domain: Domain | None = None) -> Report:
-    """Check all segments of a folder. `domain` is the expected network, by default that of the first segment.
+    """Check all segments of a folder. `domain` is the expected network; it defaults to the first segment's network.
 
     Raises OSError, and JournalCorrupt if a segment is damaged anywhere but at its very end.
     """

@@ -8,10 +8,10 @@ from serving.files import make_folder, sync_folder
 
 
 class Disk:
-    """Blocking file operations. Each raises OSError as the operating system does."""
+    """Blocking file operations. Each method raises OSError if its system call fails."""
 
     def names(self, folder: Path) -> list[str]:
-        """The names in a folder, which is created if it is missing."""
+        """List the file names in a folder. Creates the folder if it is missing."""
         make_folder(folder)
         return os.listdir(folder)
 
@@ -23,7 +23,7 @@ class Disk:
         return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC, 0o600)
 
     def write(self, descriptor: int, data: bytes) -> None:
-        """Append all of `data`. Not durable before `sync`."""
+        """Append all of `data`. The data is not durable until `sync` is called."""
         view = memoryview(data)
         while view:
             view = view[os.write(descriptor, view) :]
@@ -50,9 +50,9 @@ class FileLock:
     """Keeps a second process from using a file. The operating system releases the lock even after a crash."""
 
     def __init__(self, path: Path, what: str) -> None:
-        """Lock `path`, and create it if it is missing. `what` describes it in the error message, such as "a key".
+        """Lock the file at `path`. Creates the file if it is missing.
 
-        Raises InUse, OSError.
+        `what` names the locked resource in the error message, for example "a key". Raises InUse, OSError.
         """
         self._descriptor = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:

@@ -1,4 +1,7 @@
-"""Makes records durable before they are acknowledged: group commits to the journal, or to the spool if that fails."""
+"""Makes records durable before they are acknowledged.
+
+Records are written to the journal in groups (group commit). If the journal fails, they go to the spool instead.
+"""
 
 import asyncio
 import contextlib
@@ -44,7 +47,10 @@ class _Group:
 
 
 class Durability:
-    """The only writer of journal and spool. `on_durable` gets accepted items, in order, once they are synced."""
+    """The only class that writes to the journal and the spool.
+
+    After each sync, it passes the newly accepted items, in order, to the callback `on_durable`.
+    """
 
     def __init__(self, journal: Journal, spool: Journal, on_durable: Callable[[Sequence[Item]], None]) -> None:
         self._journal, self._spool = journal, spool
@@ -73,7 +79,7 @@ class Durability:
             known = merged.get(key)
             if known is None or _rank(spooled) >= _rank(known):
                 merged[key] = spooled
-                if known is not None:  # merge the ballot's record ids, since the spool may lack an earlier one
+                if known is not None:  # merge the ballot's record ids: the spool may lack an id that the journal has
                     others = (*other_ids(known, spooled.accepted.record), *spooled.others)
                     spooled.others = tuple(dict.fromkeys(others))
         items = [item_of(replayed) for replayed in merged.values()]
@@ -98,7 +104,7 @@ class Durability:
         self._spool.close()
 
     def accept(self, item: Item) -> Commit:
-        """Put an item into the next group. Wait for the commit before acknowledging the item."""
+        """Put an item into the next group. The caller must await the returned commit before acknowledging the item."""
         if self._stopping:
             raise NotDurable("the gateway is stopping")
         item.commit = self._group.commit
@@ -154,7 +160,7 @@ class Durability:
         if self.storage is Storage.NONE:
             if not self._failure_logged:  # log this only once: the log may be on the full disk
                 self._failure_logged = True
-                log.error("no disk can be written (%s); refusing new records", self.last_error)
+                log.error("cannot write to the journal or the spool (%s); refusing new records", self.last_error)
             group.commit.finish(f"neither the journal nor the spool can be written: {self.last_error}")
             for item in group.accepted:
                 item.wake()
@@ -172,7 +178,7 @@ class Durability:
             self._on_durable(group.accepted)
 
     async def _find_storage(self, loop: asyncio.AbstractEventLoop, *, spool_first: bool = False) -> None:
-        """Write all pending records to the journal, or else to the spool. New records then go there, too."""
+        """Rewrite all pending records to a working storage (journal or spool), and use that storage for new records."""
         before = self.storage
         order = [self._spool, self._journal] if spool_first else [self._journal, self._spool]
         for journal in order:

@@ -5,11 +5,11 @@ A segment is a sequence of frames. A frame is
 where link = SHA-256(link of the previous frame ‖ body). So a changed, missing or swapped frame is detected.
 
 A body is a sequence of entries `type (u8) ‖ length (u32) ‖ payload`. Integers are big-endian. The first frame of a
-segment has only a START entry, and is synced before the next frame is written. Files are only appended to, or
-deleted whole.
+segment has only a START entry, and is synced before the next frame is written. Existing bytes never change: a file
+is only appended to, or deleted entirely.
 
-A START's `link` identifies the last committed frame of the previous segment. Replay ignores anything after that frame.
-Such data was never acknowledged, because its sync failed or a crash interrupted the write.
+The `link` field of a START entry identifies the last committed frame of the previous segment. Replay ignores anything
+after that frame. Such data was never acknowledged, because its sync failed or a crash interrupted the write.
 
 The layout of an entry never changes, so a new field needs a new `EntryType`. A gateway refuses to start if its journal
 has an unknown entry type.
@@ -98,7 +98,7 @@ class Settled:
 
 @dataclass(frozen=True, slots=True)
 class Rejected:
-    """A record that the chain will not take, and why."""
+    """A journal entry that marks a record as refused, and gives the reason."""
 
     sequence: int
     reason: str
@@ -172,7 +172,9 @@ def scan(data: bytes, name: str) -> Scan | None:
     """
     first = _frame_at(data, 0, 0)
     if first is None:
-        if len(data) > START_FRAME_BYTES:  # more data follows, so the START frame had been synced: this is damage
+        # Later frames are written only after the START frame is synced. So if more data follows, the invalid START
+        # frame is damage, not an interrupted write.
+        if len(data) > START_FRAME_BYTES:
             raise JournalCorrupt(f"journal segment {name} is damaged: its START frame is invalid; restore the file")
         return None
     start = next(decode_body(first[0], 0, name), None)
@@ -187,7 +189,7 @@ def scan(data: bytes, name: str) -> Scan | None:
         if _frame_at(data, later, start.salt) is not None:
             raise JournalCorrupt(
                 f"journal segment {name} is damaged at byte {offset}: a valid frame follows at byte {later}; "
-                "restore the file, or move it away and lose its records"
+                "restore the file, or move it away (its records are then lost)"
             )
     link = start.link
     for position, (body, stored) in enumerate(frames):

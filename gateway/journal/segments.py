@@ -42,7 +42,7 @@ def record_key(record: Record) -> RecordKey:
 
 @dataclass(slots=True)
 class Replayed:
-    """One record found in the journal, with its outcome if it is known. `outcome` is None while it is pending.
+    """One record found in the journal. `outcome` is None unless the record is on the chain.
 
     `others`: the ballot's previous record ids (see `Book.adopt_recorded`).
     """
@@ -71,9 +71,10 @@ class Replay:
 
 
 class Journal:
-    """Writes groups of entries and syncs them to disk. Methods block, and only one thread may use them at a time.
+    """Writes groups of entries and syncs them to disk. All methods are blocking, and none is thread-safe.
 
-    A new file begins at each start and after each full segment, so that written bytes never change.
+    A new segment file is created after each restart, and whenever the current file is full. Bytes that have been
+    written never change.
     """
 
     def __init__(
@@ -100,7 +101,7 @@ class Journal:
         self._descriptor: int | None = None
         self._salted = 0  # the open file's salt
         self._written = 0
-        # How many records of each kept segment are pending; in the order of the segments.
+        # Maps each kept segment, oldest first, to its number of pending records.
         self._unsettled = dict.fromkeys(self._numbers(), 0)
         self._segment_of: dict[int, int] = {}  # pending records: sequence number → segment
         for replayed in self.replay.records.values():
@@ -180,7 +181,11 @@ class Journal:
                 break  # the file may stay for now: the next write tries to delete it again
 
     def _delete(self, number: int) -> None:
-        """Delete the oldest segment. Earlier deletions are synced first, since a gap would look like damage."""
+        """Delete the oldest segment.
+
+        Earlier deletions are synced first. Otherwise a crash could leave a gap in the segment numbers, which would look
+        like damage.
+        """
         self._disk.sync_folder(self.folder)
         self._disk.unlink(self.folder / segment_name(number))
         self._unsettled.pop(number, None)
@@ -196,7 +201,8 @@ class Journal:
     def clear(self) -> None:
         """Delete every segment, oldest first. Their records must be durable elsewhere."""
         self._end_segment()
-        # Forget the pending records first. Then, if a deletion below fails, a later write can delete the rest.
+        # Forget the pending records first. Then, if a deletion below fails, a later write can delete the
+        # remaining segments.
         self.forget_unsettled(before=self.next_sequence)
         for number in self._numbers():
             self._delete(number)
@@ -261,7 +267,7 @@ def _replay_segment(
     if follower is not None:
         links = [start.link, *(link for _, link in frames)]
         if follower not in links:
-            raise JournalCorrupt(f"the journal segment after {name} follows a frame that is missing from {name}")
+            raise JournalCorrupt(f"journal segment {name} lacks the frame that the next segment links to")
         frames = frames[: links.index(follower)]
     replay.next_sequence = start.first_sequence
     replay.link = start.link

@@ -5,9 +5,12 @@
  * @import { Draw, Point, Proof, Table } from './group.js'
  * @typedef {{ question: string, answers: string[], min: number, max: number, blank?: boolean }} Question
  * @typedef {{ uuid: string, fingerprint: string, key: Table, question: Question }} Election
- * @typedef {[number, number]} Branch [i, value] claims that ciphertext i encrypts this value; i may be SUM
- * @typedef {{ prefix: string, branches: Branch[] }} Statement claims that one branch is true, without revealing which
- * @typedef {{ values: Map<number, number>, randoms: Map<number, bigint> }} Hidden the plaintext and the random number of each ciphertext and of their sum
+ * @typedef {[number, number]} Branch - A pair [i, value], which claims that ciphertext i encrypts `value`.
+ *   The index i may also be the constant SUM.
+ * @typedef {{ prefix: string, branches: Branch[] }} Statement - The claim that one of the branches is true.
+ *   Its proof does not reveal which branch that is.
+ * @typedef {{ values: Map<number, number>, randoms: Map<number, bigint> }} Hidden - The voter's secret values:
+ *   the plaintext and the random number for each ciphertext, and for the sum of the ciphertexts.
  */
 
 import { BASE, GENERATOR, ORDER, add, draw as drawn, fingerprint, hashToScalar, hexDigest, isValid, modulo, multiply,
@@ -27,7 +30,7 @@ export function readElection(text) {
     throw new Error('this page cannot encrypt ballots for this kind of election')
   }
   const key = precomputeTable(readPoint(point))
-  if (!isValid(key)) throw new Error('the key of the election is no key')
+  if (!isValid(key)) throw new Error('the key of the election is not valid')
   return { uuid, fingerprint: fingerprint(text), key, question: questions[0] }
 }
 
@@ -74,7 +77,8 @@ function marksOf({ answers, min, max, blank }, choices) {
 /**
  * Encrypt a choice, and return the ballot's JSON. Throws an Error if the question forbids the choice.
  * @param {Election} election @param {string} code the voter's code, as `readCode` returns it
- * @param {number[]} choices numbers of options; none for a blank ballot @param {Draw} [draw] only for tests
+ * @param {number[]} choices - the indexes of the chosen options; empty for a blank ballot
+ * @param {Draw} [draw] only for tests
  */
 export function makeBallot(election, code, choices, draw = drawn) {
   const { key, question } = election, marks = marksOf(question, choices), first = question.blank ? 1 : 0

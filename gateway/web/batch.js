@@ -28,7 +28,8 @@ function* listsIn(text) {
   }
 }
 
-/** The products that a file lists, and the levels of their tree; null if the tree does not have the anchored root.
+/** Read the product list from a file's text, and return the products and the levels of their Merkle tree.
+ * Returns null if the text contains no list of `size` products whose Merkle root is `root`.
  * @param {string} text @param {number} size @param {string} root 64 hex digits */
 export function productsIn(text, size, root) {
   for (const products of listsIn(text)) {
@@ -39,7 +40,7 @@ export function productsIn(text, size, root) {
   return null
 }
 
-/** The hashes that lead from a product to the root. @param {Uint8Array[][]} levels @param {number} index */
+/** Return the Merkle proof for the product at `index`. @param {Uint8Array[][]} levels @param {number} index */
 const proofOf = (levels, index) => levels.slice(0, -1).flatMap((level, depth) => level[(index >> depth) ^ 1] ?? [])
 
 /** The part of a label's link after the #. @param {string} product @param {Uint8Array[][]} levels @param {number} index */
@@ -51,9 +52,9 @@ export function fragmentOf(product, levels, index) {
 /** The parts of a label's link. Throws an Error if the link is incomplete. @param {string} fragment */
 export function readFragment(fragment) {
   const [, index, code, product] = /^#?(\d{1,15})\.([\w-]*)\.(.+)$/.exec(fragment) ?? []
-  if (product === undefined) throw new Error('The link of this label is not whole.')
+  if (product === undefined) throw new Error('The link of this label is incomplete.')
   const bytes = Uint8Array.from(atob(code.replaceAll('-', '+').replaceAll('_', '/')), (one) => one.charCodeAt(0))
-  if (bytes.length % HASH_BYTES) throw new Error('The link of this label is not whole.')
+  if (bytes.length % HASH_BYTES) throw new Error('The link of this label is incomplete.')
   const proof = Array.from({ length: bytes.length / HASH_BYTES }, (_, i) => bytes.slice(HASH_BYTES * i, HASH_BYTES * (i + 1)))
   return { index: Number(index), proof, product: decodeURIComponent(product) }
 }

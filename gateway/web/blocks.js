@@ -9,10 +9,12 @@ const PAGE = 60
 const ROWS_WANTED = 12 // non-empty blocks to load before the reader must ask for more
 const PAGES_MAX = 5 // the most pages that are loaded at a time
 
-/** @typedef {{ first: number, last: number, time: number, row: HTMLTableRowElement }} Run consecutive empty blocks */
+/** @typedef {{ first: number, last: number, time: number, row: HTMLTableRowElement }} Run -
+ * A sequence of consecutive empty blocks, which share one table row. */
 
 const nameOf = await validatorNames()
-/** The runs of empty blocks at both ends of the list, which may still grow. @type {{ top: Run | null, bottom: Run | null }} */
+/** The runs of empty blocks at the top and at the bottom of the list. Only these two runs can still grow.
+ * @type {{ top: Run | null, bottom: Run | null }} */
 const runs = { top: null, bottom: null }
 /** @type {number | null} */
 let before = null

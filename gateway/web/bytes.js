@@ -1,6 +1,6 @@
 // Helpers for byte arrays, hex strings and Ethereum's RLP encoding.
 
-/** @typedef {Uint8Array | any[]} Item what RLP encodes: bytes, or a list */
+/** @typedef {Uint8Array | any[]} Item - A value that RLP can encode: a byte array or a list. */
 
 /** @param {Uint8Array} bytes */
 export const hexOf = (bytes) => `0x${Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')}`
@@ -60,7 +60,7 @@ function head(length, base) {
 /** Decode an RLP item. Accepts only the canonical encoding. @param {Uint8Array} data */
 export function decode(data) {
   const [item, end] = read(data, 0)
-  if (end !== data.length || !same(encode(item), data)) throw new Error('this is no RLP')
+  if (end !== data.length || !same(encode(item), data)) throw new Error('the data is not canonical RLP')
   return item
 }
 

@@ -12,7 +12,8 @@ async function trusted() {
   return /** @type {string} */ ((await answer.json()).genesis_hash)
 }
 
-/** @param {FileList} files a receipt, and perhaps the publication of its block @param {Promise<string>} genesis */
+/** @param {FileList} files - A receipt and, optionally, the publication of its block.
+ * @param {Promise<string>} genesis */
 async function check(files, genesis) {
   /** @type {HTMLLIElement[]} */
   const lines = []

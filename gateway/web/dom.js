@@ -4,8 +4,8 @@ const SVG = 'http://www.w3.org/2000/svg'
 
 /** @typedef {Node | string | number | null | undefined | false} Child */
 /** @typedef {Child | Child[] | Child[][]} Children */
-/** @typedef {Record<string, any> | null} Attributes values are strings, or true for a boolean attribute.
- * A name that begins with "on" takes an event handler. */
+/** @typedef {Record<string, any> | null} Attributes - Maps each attribute name to a string, or to true for a boolean
+ * attribute. If the name begins with "on", the value is an event handler. */
 
 /**
  * @template {Element} E
@@ -25,14 +25,14 @@ const given = (children) =>
   /** @type {(Node | string)[]} */ (children.flat(3).filter((one) => one != null && one !== false && one !== ''))
 
 /**
- * An HTML element: h('a', { href: '/' }, 'text', other).
+ * Create an HTML element. Example: h('a', { href: '/' }, 'Home').
  * @template {keyof HTMLElementTagNameMap} T
  * @param {T} tag @param {Attributes} [attributes] @param {Children[]} children
  */
 export const h = (tag, attributes = null, ...children) => filled(document.createElement(tag), attributes, children)
 
 /**
- * An SVG element.
+ * Create an SVG element.
  * @template {keyof SVGElementTagNameMap} T
  * @param {T} tag @param {Attributes} [attributes] @param {Children[]} children
  */
@@ -54,14 +54,16 @@ export function show(id, ...children) {
   return element
 }
 
-/** Change a text only if it differs, so that screen readers do not repeat it. @param {string} id @param {string} text */
+/** Set an element's text. If the text is unchanged, do nothing, so that screen readers do not repeat it.
+ * @param {string} id @param {string} text */
 export function say(id, text) {
   const element = byId(id)
   if (element.textContent !== text) element.textContent = text
 }
 
-/** Run `work` when a button is pressed, but never twice at the same time.
- * @param {string} id @param {() => Promise<void>} work must not reject */
+/** Run `work` when a button is pressed, and ignore further presses until it has finished.
+ * The promise that `work` returns must not reject.
+ * @param {string} id @param {() => Promise<void>} work */
 export function onPress(id, work) {
   let isBusy = false
   byId(id).addEventListener('click', async () => {

@@ -1,4 +1,4 @@
-// All elections, the newest first, with their state and how many have voted.
+// The page that lists all elections, newest first, each with its state and turnout.
 
 import { ask } from './api.js'
 import { byId, h, show } from './dom.js'

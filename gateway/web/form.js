@@ -39,7 +39,7 @@ export function must(holds, what) {
 /** @param {any} value @param {any} form @param {string} name @returns {any} */
 function fit(value, form, name) {
   if (form.orNull) return value === null || fit(value, form.orNull, name)
-  if (form === whole) return must(Number.isSafeInteger(value) && value >= 0, `${name} is no whole number`)
+  if (form === whole) return must(Number.isSafeInteger(value) && value >= 0, `${name} is not a whole number`)
   if (form instanceof RegExp) return must(typeof value === 'string' && form.test(value), `${name} is written in another form`)
   must(value !== null && typeof value === 'object' && Array.isArray(value) === Array.isArray(form), `${name} has another form`)
   if (Array.isArray(form)) return value.forEach((/** @type {any} */ item, /** @type {number} */ at) => fit(item, form[0], `${name}[${at}]`))
@@ -51,7 +51,7 @@ function fit(value, form, name) {
   if (Object.hasOwn(form, 'version')) must(value.version === 1, `${name} is of version ${value.version}, and this page reads version 1`)
 }
 
-/** The number of fields in a value, including nested objects. @param {any} value @returns {number} */
+/** Count the fields of an object and of all objects nested in it. @param {any} value @returns {number} */
 function names(value) {
   if (value === null || typeof value !== 'object') return 0
   return Object.values(value).reduce((sum, item) => sum + names(item), Array.isArray(value) ? 0 : Object.keys(value).length)
@@ -65,7 +65,7 @@ export function readDocument(bytes) {
     source = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes)
     document = JSON.parse(source)
   } catch {
-    throw new Error('the file is no receipt: it is not JSON')
+    throw new Error('the file is not a receipt: it is not JSON')
   }
   const strings = /"(?:[^"\\]|\\.)*"(\s*:)?/g
   let named = 0

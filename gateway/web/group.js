@@ -2,11 +2,11 @@
  * The prime-order group of Ed25519, with Belenios' encodings, hashes and proofs. A port of `chain/secret/group.py`.
  * BigInt arithmetic is not constant-time, but only a program on the voter's own device could measure the timing.
  *
- * @typedef {[bigint, bigint, bigint, bigint]} Point X, Y, Z and T of RFC 8032, section 5.1.4
- * @typedef {[bigint, bigint, bigint]} Multiple y - x, y + x and 2dxy of a point, precomputed for fast addition
- * @typedef {Multiple[][]} Table precomputed multiples of a point P: row i holds k * 16^i * P for k = 1 to 15
+ * @typedef {[bigint, bigint, bigint, bigint]} Point - The coordinates X, Y, Z and T, as in RFC 8032, section 5.1.4
+ * @typedef {[bigint, bigint, bigint]} Multiple - A point prepared for fast addition: [y - x, y + x, 2dxy].
+ * @typedef {Multiple[][]} Table - Precomputed multiples of a point P. Row i holds k * 16^i * P for k = 1 to 15.
  * @typedef {{ challenge: bigint, response: bigint }} Proof
- * @typedef {() => bigint} Draw a source of fresh, uniformly random scalars
+ * @typedef {() => bigint} Draw - A function that returns a new, uniformly random scalar on each call.
  */
 
 import { sha256 } from './hashes.js'
@@ -77,7 +77,7 @@ export const pointTexts = (points) =>
  * @param {unknown} text @returns {Point}
  */
 export function readPoint(text) {
-  const fault = new Error(`${JSON.stringify(text)} is no point: expected 64 hex digits of one`)
+  const fault = new Error(`${JSON.stringify(text)} is not a point: expected 64 hex digits that encode a curve point`)
   if (typeof text !== 'string' || !/^[0-9a-f]{64}$/.test(text)) throw fault
   const number = BigInt(`0x${text}`), y = number & (2n ** 255n - 1n)
   const above = modulo(y * y - 1n, PRIME), below = (D * y * y + 1n) % PRIME
@@ -130,7 +130,7 @@ export const BASE = precomputeTable(GENERATOR)
 
 /** A fresh random scalar, from the browser's random number generator. */
 export function draw() {
-  // Draw 128 bits more than the order has, to make the modulo bias negligible.
+  // The random number is at least 128 bits longer than ORDER, so the modulo bias is negligible.
   const bytes = crypto.getRandomValues(new Uint8Array(48))
   return BigInt(`0x${hex(bytes)}`) % ORDER
 }
@@ -140,13 +140,14 @@ const hex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2,
 /** @param {string} text */
 const digest = (text) => sha256(new TextEncoder().encode(text))
 
-/** SHA-256 of a text in hex. @param {string} text */
+/** Hash a text with SHA-256, and return the digest in hex. @param {string} text */
 export const hexDigest = (text) => hex(digest(text))
 
-/** SHA-256 of a text as a scalar: the challenge of every proof. @param {string} text */
+/** Hash a text to a scalar with SHA-256. Every proof derives its challenge this way. @param {string} text */
 export const hashToScalar = (text) => BigInt(`0x${hexDigest(text)}`) % ORDER
 
-/** SHA-256 in Base64 without padding: how Belenios names an election or a ballot. @param {string} text */
+/** Return the SHA-256 digest of a text, in Base64 without padding.
+ * Belenios uses this fingerprint to identify an election or a ballot. @param {string} text */
 export const fingerprint = (text) => btoa(String.fromCharCode(...digest(text))).replace(/=+$/, '')
 
 /** A proof as Belenios writes it: decimal numbers in strings. @param {Proof} proof */

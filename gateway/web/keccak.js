@@ -22,7 +22,8 @@ for (let step = 0, x = 1, y = 0; step < 24; step++) {
   MOVES.push([x + 5 * y, (((step + 1) * (step + 2)) / 2) % 64])
 }
 
-/** Compute one 32-bit half of a lane after a left rotation. `one` is its old value, and `other` is the second half.
+/** Compute one 32-bit half of a lane after a left rotation.
+ * `one` is the old value of this half, and `other` is the old value of the lane's other half.
  * @param {number} one @param {number} other @param {number} by bits */
 const half = (one, other, by) => (by === 0 ? one : (one << by) | (other >>> (32 - by)))
 

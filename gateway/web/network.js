@@ -13,7 +13,7 @@ let network = null
 
 const WORDS = { proposed: 'proposed', took: 'took another one’s turn', sealed: 'sealed', missed: 'missed its turn', none: 'no seal' }
 
-/** What a validator did in a block. @param {import('./live.js').LiveBlock} block @param {string} address @returns {keyof WORDS} */
+/** Return the validator's role in a block, as a key of WORDS. @param {import('./live.js').LiveBlock} block @param {string} address @returns {keyof WORDS} */
 function part(block, address) {
   if (block.proposer === address) return block.turn === address ? 'proposed' : 'took'
   if (block.turn === address) return 'missed'

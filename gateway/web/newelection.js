@@ -1,5 +1,5 @@
-// The organiser's page: a question, a preview of the ballot, and the voters' codes to print. Codes of secret elections
-// are generated in the browser: the gateway gets only their public keys.
+// The page on which an organiser enters a question, previews the ballot, and prints the voters' codes.
+// For a secret election, the browser generates the codes and sends only their public keys to the gateway.
 
 import { Refusal, apiKey, ask, settle, useApiKey } from './api.js'
 import { publicCredentials } from './ballot.js'
@@ -108,7 +108,8 @@ async function codesOf(election, wanted) {
   return (await sent(`/api/elections/${election.election_id}/codes`, { count: wanted, first: 0 })).codes
 }
 
-/** Show the codes, and how to hand them out. @param {any} election @param {string[]} codes @param {any} network */
+/** Show the voters' codes, with instructions for handing them out.
+ * @param {any} election @param {string[]} codes @param {any} network */
 async function handOut(election, codes, network) {
   const site = network.pages_url || location.origin, id = election.election_id, isHere = /\/\/(localhost|127\.)/.test(site)
   const save = h('a', { class: 'button quiet', download: `codes-${id}.csv`, href: URL.createObjectURL(new Blob([codesCsv(site, id, codes)], { type: 'text/csv' })) }, 'Save as a table (CSV)')

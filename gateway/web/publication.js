@@ -42,18 +42,18 @@ function transactionOf({ network, index, proof }, root) {
 /** @param {any} publication @param {any} receipt an already verified receipt @returns {Generator<string>} */
 function* publicSteps(publication, receipt) {
   const { chainId, genesisHash, block } = receipt.anchor ?? receipt
-  must(block !== undefined, 'a proof of a batch alone is in no block')
+  must(block !== undefined, 'a batch proof alone cannot be checked against a publication, because it does not refer to a block')
   const ours = bytesOf(block.header), header = /** @type {Uint8Array[]} */ (decode(ours))
   const place = [word(chainId, 8), bytesOf(genesisHash), word(numberOf(header[8]), 8), keccak256(ours)]
   const theirs = bytesOf(publication.header), fields = /** @type {Uint8Array[]} */ (decode(theirs))
-  must(Array.isArray(fields) && fields.length >= 15 && fields[4].length === 32, 'the public header is no block’s')
+  must(Array.isArray(fields) && fields.length >= 15 && fields[4].length === 32, 'the public block’s header is malformed')
   const { data, sender } = transactionOf(publication, fields[4])
   must(same(data, joined(textBytes('psephos'), Uint8Array.of(1), ...place)), 'the publication names another block: ask for a receipt with checkpoint=published')
   const late = Number(numberOf(fields[11]) - numberOf(header[11]))
-  must(Math.abs(late) <= LATE_S_MAX, `it was published ${Math.floor(Math.abs(late) / 3600)} hours ${late > 0 ? 'after' : 'before'} the time that our block bears, not within 48`)
+  must(Math.abs(late) <= LATE_S_MAX, `it was published ${Math.floor(Math.abs(late) / 3600)} hours ${late > 0 ? 'after' : 'before'} the Psephos block; the limit is 48 hours`)
   const [name, explorer] = NETWORKS[publication.network] ?? [`chain-${publication.network}`, '']
   const number = numberOf(fields[8])
-  yield `Account ${hexOf(sender)} wrote this block’s hash into block ${number} of ${name}, ${Math.floor(Math.max(late, 0) / 60)} minutes after this block was created.`
+  yield `Account ${hexOf(sender)} wrote the Psephos block’s hash into block ${number} of ${name}, ${Math.floor(Math.max(late, 0) / 60)} minutes after the Psephos block was created.`
   yield `Look up block ${number} of ${name}, which must have the hash ${hexOf(keccak256(theirs))}: ${explorer ? explorer + number : `ask any node of ${name}`}`
 }
 

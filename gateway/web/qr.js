@@ -121,7 +121,8 @@ function codewords(text, version) {
 const MASKS = [(x, y) => (x + y) % 2, (_, y) => y % 2, (x) => x % 3, (x, y) => (x + y) % 3, (x, y) => (Math.floor(x / 3) + (y >> 1)) % 2,
   (x, y) => ((x * y) % 2) + ((x * y) % 3), (x, y) => (((x * y) % 2) + ((x * y) % 3)) % 2, (x, y) => (((x + y) % 2) + ((x * y) % 3)) % 2]
 
-/** The modules for these bytes, with one of the masks. @param {number[]} bytes @param {number} version @param {number} mask */
+/** Build a QR code's grid of modules (dots) from `bytes`, and apply the mask pattern with the number `mask`.
+ * @param {number[]} bytes @param {number} version @param {number} mask */
 function filled(bytes, version, mask) {
   const rows = frame(version), size = rows.length
   let at = 0
@@ -142,7 +143,9 @@ function filled(bytes, version, mask) {
 const countSolidSquares = (rows) => rows.slice(1).reduce((sum, row, y) =>
   sum + row.filter((one, x) => x && one === row[x - 1] && one === rows[y][x] && one === rows[y][x - 1]).length, 0)
 
-/** The modules of a text's QR code, true for dark ones. Throws an Error if the text is too long. @param {string} text @param {number} [mask] for tests */
+/** Encode a text as a QR code. Returns rows of modules (dots), where true means dark.
+ * Throws an Error if the text is too long.
+ * @param {string} text @param {number} [mask] for tests */
 export function modulesOf(text, mask) {
   const data = new TextEncoder().encode(text)
   const version = BLOCKS.findIndex((blocks, i) => data.length + (i < 9 ? 2 : 3) <= capacity(i + 1) - blocks * BYTES[i]) + 1

@@ -9,7 +9,7 @@
 export const reader = (own = {}) => (/** @type {keyof Texts} */ name, /** @type {Record<string, string | number>} */ values = {}) =>
   (own[name] ?? ENGLISH[name]).replace(/\{(\w+)\}/g, (whole, key) => String(values[key] ?? whole))
 
-// Keep this object valid JSON: the gateway parses it, too, to know the names of the texts.
+// Keep this object valid JSON: the gateway reads the names of the texts from it with a JSON parser.
 export const ENGLISH = {
   "lang": "en",
   "scan": "Scan the picture with your phone’s camera, or open",

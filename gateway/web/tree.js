@@ -1,4 +1,4 @@
-// Merkle trees: the chain's logs and batches of products. docs/RECEIPTS.md has the rules of each.
+// Merkle trees for product batches and for the chain's logs. docs/RECEIPTS.md specifies both kinds.
 
 import { bytesOf, hexOf, joined, same, textBytes } from './bytes.js'
 import { must } from './form.js'

@@ -10,10 +10,10 @@ async function load() {
   const tone = found.succeeded ? 'good' : 'warn'
   show('title', found.says)
   show('notice', h('strong', {}, found.succeeded ? 'Final.' : 'Final, and refused: it changed nothing.'),
-    h('p', {}, 'It stands in ', link(`/blocks/${found.block.height}`, `block ${found.block.height}`), ', which can never change. This gateway has checked it.')).className = `notice ${tone}`
+    h('p', {}, 'The transaction is in ', link(`/blocks/${found.block.height}`, `block ${found.block.height}`), ', which can never change. This gateway has checked it.')).className = `notice ${tone}`
   const events = found.events.map((one) => [h('h3', {}, one.event),
     h('dl', { class: 'pairs' }, Object.entries(one.arguments).map(([name, value]) => [h('dt', {}, name), h('dd', {}, h('code', {}, value))]))])
-  if (events.length) show('events', h('h2', {}, 'What it says'), ...events)
+  if (events.length) show('events', h('h2', {}, 'Events'), ...events)
   /** @type {[string, any][]} */
   const facts = [['Time', moment(found.block.time)], ['Sent by', short(found.sender, 20)], ['To', found.contract ?? (found.to && short(found.to, 20)) ?? 'nobody'],
     ['Hash', short(found.hash, 32)], ['Gas', found.gas_used], ['Bytes', found.bytes]]

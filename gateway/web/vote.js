@@ -130,7 +130,8 @@ function cast(ballot) {
 /** Describe the ballot's position on the chain. @param {any} ballot the gateway's answer */
 const placeOf = ({ block_number: block, ballot_index: index }) => text('place', { block: count(block), ballot: count(index + 1) })
 
-/** Say that the ballot counts, and offer its receipt. @param {Ballot} ballot @param {any} found */
+/** Tell the voter that the ballot was accepted, and offer its receipt.
+ * @param {Ballot} ballot @param {any} found */
 async function showCounted(ballot, found) {
   byId('form').hidden = true
   byId('notice').hidden = true
@@ -157,7 +158,8 @@ async function showCounted(ballot, found) {
   byId('counted').querySelector('h2')?.focus()
 }
 
-/** Tell the voter that their code was already used, and where that ballot is. @param {any} standing */
+/** Tell the voter that their code was already used. Also show the earlier ballot's position on the chain, if known.
+ * @param {any} standing */
 function showCodeUsed(standing) {
   tell('warn', text('used'), text('used_help'), standing?.block_number == null ? '' : ` (${placeOf(standing)})`)
 }

@@ -135,7 +135,7 @@ class Agreement:
             self._change_round(self.round, self._began_ms, out)
 
     def receive(self, message: Message, sender: bytes, now_ms: int, out: ReadyBuilder) -> None:
-        """Take in an authentic message of this height from one of its validators. Raises InvalidMessage."""
+        """Process an authenticated message that a validator sent for this height. Raises InvalidMessage."""
         if self.decided:
             return
         evidence = self._pool.add(message.signed, sender)
@@ -151,7 +151,7 @@ class Agreement:
             self._receive_round_change(message, sender, out)
 
     def receive_built(self, round_: int, block: Block | None, now_ms: int, out: ReadyBuilder) -> None:
-        """Take in the block requested in this round, and propose it."""
+        """Propose the block that was built for this round."""
         if self.decided or round_ != self.round or self._now.awaited is None:
             return
         basis, self._now.awaited = self._now.awaited, None
@@ -162,7 +162,7 @@ class Agreement:
         self._propose(Attachments(block, basis), out)
 
     def receive_verdict(self, block_hash: bytes, *, valid: bool) -> None:
-        """Take in the result of executing a block."""
+        """Record the result of executing a block."""
         self._blocks.record_verdict(block_hash, valid=valid)
 
     def send_own_messages(self, address: bytes, out: ReadyBuilder) -> None:
@@ -193,7 +193,7 @@ class Agreement:
     def _receive_proposal(self, message: Message, sender: bytes, now_ms: int) -> None:
         statement, block = message.statement, message.attachments.block
         if sender != self.committee.proposer(statement.round):
-            raise InvalidMessage(f"a PROPOSAL of round {statement.round} from a validator that is not its proposer")
+            raise InvalidMessage(f"round {statement.round}'s PROPOSAL came from a validator that is not its proposer")
         if block is None:
             return
         if statement.round < self.round:
@@ -228,7 +228,10 @@ class Agreement:
             self._round_changes[sender] = self._with_known_body(message)
 
     def _with_known_body(self, message: Message) -> Message:
-        """Use the cached copy of the attached block, or else check the block's body. Raises InvalidMessage."""
+        """Return the message, with its block replaced by the cached copy if there is one.
+
+        If the block is not cached, check its body against its header. Raises InvalidMessage if they do not match.
+        """
         attached = message.attachments
         if attached.block is None:
             return message
@@ -273,7 +276,7 @@ class Agreement:
         return True
 
     def _expire(self, now_ms: int, out: ReadyBuilder) -> bool:
-        """The round's timer has expired: change to the next round (Algorithm 3; EEA: UponRoundTimeout)."""
+        """Change to the next round if the round's timer has expired (Algorithm 3; EEA: UponRoundTimeout)."""
         if not self.signing or self.round >= ROUND_MAX:
             return False
         if self._now.timer_ms is None and self._timer_may_start(now_ms):
@@ -324,9 +327,11 @@ class Agreement:
     def _commit(self, out: ReadyBuilder) -> bool:
         """Send COMMIT once a quorum has sent PREPARE for the proposed block (Algorithm 2; EEA: UponPrepare).
 
-        The guard records the block, its PREPAREs and the COMMIT together, before the COMMIT is sent. The COMMIT
-        counts once the runtime has signed and returned it. This node may have refused the block earlier, for example
-        because its clock is slow. In that case, it executes the block again without the timestamp check.
+        The guard records the block, its PREPAREs and the COMMIT together, before the COMMIT is sent. This node
+        counts its own COMMIT only after the runtime has signed it and passed it back to the engine.
+
+        This node may have refused the block earlier, for example because its clock is slow. In that case, it executes
+        the block again without the timestamp check.
         """
         if self._now.proposal is None or self._now.block is None or not self.signing:
             return False
@@ -394,10 +399,11 @@ class Agreement:
     def _timer_may_start(self, now_ms: int) -> bool:
         """Whether the current round's timer may run from now on.
 
-        In round 0, the timer starts once another validator's message of this height has arrived, or a block is due. A
-        block is due sooner if there is something to include. In a later round, the timer starts once a quorum has
-        reached the round (PBFT, section 4.5.2). Without this rule, validators that a long partition left in different
-        rounds could advance at the same pace and never meet in one round.
+        In round 0, the timer starts when a block is due, or when another validator's message for this height arrives.
+        A block is due sooner if transactions are pending.
+
+        In a later round, the timer starts once a quorum has reached the round (PBFT, section 4.5.2). A long partition
+        can leave validators in different rounds. Without this rule, they could advance at the same pace and never meet.
         """
         if self.round > 0:
             return self._pool.count_reached(self.round) >= self.committee.quorum
@@ -468,5 +474,5 @@ def interval_ms(policy: Policy, parent_gas: int) -> int:
 
 
 def backoff_ms(policy: Policy, times: int) -> int:
-    """The base timeout, doubled `times` times, up to eight times the base. Each height starts again at the base."""
+    """The base timeout multiplied by 2 ** `times`, but by no more than 8. Each height starts again at the base."""
     return policy.round_timeout_ms << min(times, DOUBLINGS_MAX)

@@ -54,8 +54,8 @@ class CandidateBlocks:
     def is_valid(self, block: Block, out: ReadyBuilder, *, fresh: bool) -> bool:
         """Whether execution found the block valid. If that is not known yet, requests the execution.
 
-        `fresh` means that no quorum has vouched for the block yet, so its timestamp is checked, too. A block that
-        failed with `fresh` is executed again when it is requested without `fresh`.
+        `fresh` means that no quorum has vouched for the block yet, so its timestamp is checked, too. If a block was
+        refused while `fresh` was true, a later call in which `fresh` is false has the block executed again.
         """
         verdict = self._verdicts.get(block.hash)
         if verdict is not None:
@@ -66,7 +66,7 @@ class CandidateBlocks:
         return False
 
     def record_verdict(self, block_hash: bytes, *, valid: bool) -> None:
-        """Take in the result of an execution. A result that was not requested is dropped."""
+        """Record the result of an execution. A result that was not requested is dropped."""
         fresh = self._asked.pop(block_hash, None)
         if fresh is None:
             return

@@ -15,7 +15,7 @@ class Clocks:
         self._is_wrong = False
 
     def observe(self, validator: bytes, time_s: int, *, now_ms: int) -> None:
-        """Take in a reading of a validator's clock: the Unix time `time_s` at the monotonic time `now_ms`."""
+        """Record that a validator's clock showed the Unix time `time_s` at the monotonic time `now_ms`."""
         if len(self._ahead_s) >= TRACKED_MAX:
             self._ahead_s.clear()
         self._ahead_s[validator] = time_s - now_ms // 1000

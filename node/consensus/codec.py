@@ -11,7 +11,7 @@ from chain.signing import SIGNATURE_BYTES
 from chain.transaction import decode_transaction
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, InvalidMessage, Message, SignedStatement
 
-STATEMENTS_MAX = 1024  # the most statements in a justification, which needs at most one per validator
+STATEMENTS_MAX = 1024  # maximum number of statements in a justification; each validator contributes at most one
 _KINDS = {int(kind): kind for kind in MessageKind}
 
 
@@ -34,7 +34,7 @@ def decode_message(data: bytes, decode: Decode = decode_transaction) -> Message:
     """
     packed = unpack_bytes(data)
     if not isinstance(packed, list) or len(packed) != 4:
-        raise InvalidMessage("a consensus message: expected [statement, block, round changes, prepares]")
+        raise InvalidMessage("a consensus message must be [statement, block, round changes, prepares]")
     signed = unpack_signed(packed[0])
     block: Block | None = None if packed[1] is None else unpack_block(packed[1], decode)
     round_changes = _statements(packed[2], MessageKind.ROUND_CHANGE)
@@ -54,7 +54,7 @@ def decode_message(data: bytes, decode: Decode = decode_transaction) -> Message:
 
 
 def unpack_bytes(data: bytes) -> object:
-    """Decode msgpack. Raises InvalidMessage for trailing bytes and for non-empty strings, maps or extensions."""
+    """Decode msgpack. Raises InvalidMessage for trailing bytes, and for any string, map or extension with content."""
     try:
         return msgpack.unpackb(
             data, raw=False, strict_map_key=True, use_list=True, max_map_len=0, max_ext_len=0, max_str_len=0
@@ -72,11 +72,11 @@ def unpack_signed(packed: object) -> SignedStatement:
     """Unpack what `pack_signed` made. Raises InvalidMessage."""
     if not isinstance(packed, list) or len(packed) != 6:
         raise InvalidMessage(
-            "a signed statement: expected [kind, height, round, block hash, prepared round + 1, signature]"
+            "a signed statement must be [kind, height, round, block hash, prepared round + 1, signature]"
         )
     signature = packed[5]
     if not isinstance(signature, bytes) or len(signature) != SIGNATURE_BYTES:
-        raise InvalidMessage(f"a statement's signature: expected {SIGNATURE_BYTES} bytes")
+        raise InvalidMessage(f"a statement's signature must have {SIGNATURE_BYTES} bytes")
     return SignedStatement(unpack_statement(packed[:5]), signature)
 
 
@@ -93,12 +93,12 @@ def unpack_statement(packed: list[object]) -> Statement:
     """Unpack what `pack_statement` made. Raises InvalidMessage."""
     kind_number, height, round_, block_hash, prepared = packed
     if type(kind_number) is not int or kind_number not in _KINDS:
-        raise InvalidMessage(f"statement kind {kind_number!r}, expected 1 to 4")
+        raise InvalidMessage(f"a statement's kind is {kind_number!r}, but must be from 1 to 4")
     kind = _KINDS[kind_number]
     if type(height) is not int or not 1 <= height <= HEIGHT_MAX:
-        raise InvalidMessage(f"statement height {height!r}, expected 1 to {HEIGHT_MAX}")
+        raise InvalidMessage(f"a statement's height is {height!r}, but must be from 1 to {HEIGHT_MAX}")
     if type(round_) is not int or not 0 <= round_ <= ROUND_MAX:
-        raise InvalidMessage(f"statement round {round_!r}, expected 0 to {ROUND_MAX}")
+        raise InvalidMessage(f"a statement's round is {round_!r}, but must be from 0 to {ROUND_MAX}")
     if not isinstance(block_hash, bytes) or type(prepared) is not int:
         raise InvalidMessage("a statement's block hash must be bytes, and its prepared round an integer")
     if kind is not MessageKind.ROUND_CHANGE:
@@ -116,7 +116,7 @@ def unpack_statement(packed: list[object]) -> Statement:
 
 def _statements(packed: object, kind: MessageKind) -> tuple[SignedStatement, ...]:
     if not isinstance(packed, list) or len(packed) > STATEMENTS_MAX:
-        raise InvalidMessage(f"a justification: expected a list of at most {STATEMENTS_MAX} statements")
+        raise InvalidMessage(f"a justification must be a list of at most {STATEMENTS_MAX} statements")
     statements = tuple(unpack_signed(item) for item in packed)
     if any(signed.statement.kind is not kind for signed in statements):
         raise InvalidMessage(f"a justification must hold only {kind.name}s")

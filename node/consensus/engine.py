@@ -59,7 +59,7 @@ class Engine:
         # True once a peer has sent back a statement that this node signed but that is missing from the guard.
         self._signed_before = False
         self._head = head
-        self._final_ms = {head.header.number: now_ms}  # when the newest heights became final here
+        self._final_ms = {head.header.number: now_ms}  # for each recent height, when it became final on this node
         self._status_wait_until_ms: int | None = now_ms + policy.round_timeout_ms  # see `_enable_signing`
         self._begin_override()
         self._agreement = self._new_agreement(now_ms)
@@ -80,7 +80,7 @@ class Engine:
         return self._agreement.height, self._agreement.round, self._agreement.progress
 
     def step(self, *events: Event, now_ms: int) -> Ready:
-        """Take in events, and return what is to be done. `now_ms` is monotonic."""
+        """Process the events, and return the actions that the caller must perform. `now_ms` is monotonic time."""
         out = ReadyBuilder()
         for event in events:
             self._handle(event, now_ms, out)
@@ -181,7 +181,7 @@ class Engine:
             self._receive(message, sender, now_ms, out)
 
     def _connect(self, address: bytes, out: ReadyBuilder) -> None:
-        """Send our current messages to a newly connected validator, and the newest statement we have from it."""
+        """Send our current messages to a newly connected validator. Also echo the newest statement that it signed."""
         self._peers.connect(address)
         latest = self._peers.latest(address)
         if latest is not None:
@@ -203,7 +203,7 @@ class Engine:
             # Do not check membership yet: the sender may become a validator before the message's height.
             self._keep_future(message, sender, out)
         elif sender not in self._head.validators:
-            out.refuse(sender, f"a {statement.kind.name} of height {statement.height} from a non-validator")
+            out.refuse(sender, f"a {statement.kind.name} of height {statement.height} came from a non-validator")
         else:
             try:
                 self._agreement.receive(message, sender, now_ms, out)
@@ -235,7 +235,7 @@ class Engine:
             out.lagging(sender, height)
 
     def _is_late(self, statement: Statement, now_ms: int) -> bool:
-        """Whether the statement is a normal straggler: it is for a height just decided, and not a ROUND-CHANGE."""
+        """Whether the statement is only slightly late: its height was just decided, and it is not a ROUND-CHANGE."""
         final_ms = self._final_ms.get(statement.height)
         is_recent = final_ms is not None and now_ms - final_ms < self._policy.lagging_grace_ms
         return is_recent and statement.kind is not MessageKind.ROUND_CHANGE
@@ -250,7 +250,7 @@ class Engine:
             out.behind(sender, height)
 
     def _begin_override(self) -> None:
-        """Apply the operators' override: blocks that the old validators prepared do not bind the new ones."""
+        """Record the operators' override in the guard, which then forgets any block prepared by the old validators."""
         guard, override = self._signer.guard, self._head.override
         if guard is not None and override is not None:
             guard.note_override(override.height + 1, override.digest)
@@ -263,8 +263,9 @@ class Engine:
         After one round timeout, a quorum (counting this node) is enough. The chain cannot advance with fewer anyway.
 
         Why a quorum is enough: if a quorum acted on one of our statements, then quorum - 1 of the other n - 1
-        validators have that statement. We also hear from quorum - 1 of them. These two groups overlap, so at least one
-        validator echoes the statement. The only exception is n = 3, where the groups need not overlap.
+        validators have that statement. We also wait for a STATUS from quorum - 1 of those n - 1 validators. These two
+        groups overlap, so at least one validator echoes the statement. The only exception is n = 3, where the groups
+        need not overlap.
         """
         others = [each for each in self._head.validators if each != self._signer.address]
         reported_count = self._peers.count_reported_heads(others)
@@ -291,8 +292,8 @@ class Engine:
 
         If the other validators are too few to form a quorum, an operator must write a floor into the guard file.
 
-        If the validator set changes below the floor, the guard counts as lost again, and recovery is repeated with the
-        new validators. The old validators may have stopped following the chain long ago.
+        If the validator set changes before the head reaches the floor, the guard is marked as lost again. Recovery is
+        then repeated with the new validators, because the old ones may have stopped following the chain long ago.
 
         A new network may begin without any guard. At head 0, this node signs if all other validators report that they
         are new, and none has echoed a statement of this node. In that case, there is no decision to contradict.

@@ -14,16 +14,18 @@ from node.consensus.messages import Message, Unsigned
 class Policy:
     """Settings that each node chooses freely: no block's validity depends on them."""
 
-    # While transactions are pending, the next block follows a full block after this delay, and a smaller block sooner.
+    # The delay after a full block while transactions are pending. After a smaller block, the delay is shorter.
     block_interval_min_ms: int = 100
-    block_gas_full: int = 1_250_000  # a block with this much gas is full: some 300 ballots, or 60 transfers
+    block_gas_full: int = 1_250_000  # a block with this much gas is full: about 300 ballots, or 60 transfers
     block_interval_empty_ms: int = 5_000  # time between blocks while no transactions are pending
     round_timeout_ms: int = 1_000  # timeout of round 0; doubles with each round, up to eight times this value
-    # A node waits for round 0's PROPOSAL four times as long as recent proposals took, but at least this long.
+    # The minimum wait for round 0's PROPOSAL. Normally a node waits four times as long as recent proposals took.
     patience_min_ms: int = 300
     # A shorter timeout for a proposer that seems dead: it is disconnected, or has sent nothing after missing a turn.
     dead_proposer_timeout_ms: int = 30
-    lagging_grace_ms: int = 250  # a peer counts as lagging only if its message comes this long after the decision
+    # A message that arrives within this time after its height was decided does not show that its sender is lagging.
+    # ROUND-CHANGEs are an exception.
+    lagging_grace_ms: int = 250
     future_heights_max: int = 3  # messages are kept for this many heights beyond the current one
     future_messages_max: int = 32  # maximum number of buffered messages for future heights, per validator
     future_bytes_max: int = 16 * 2**20  # maximum bytes buffered for future heights, per validator
@@ -46,7 +48,7 @@ class Head:
 
 @dataclass(frozen=True, slots=True)
 class MessageReceived:
-    """A message, and the address that `authenticate` recovered from it. This node's own messages are included."""
+    """A message and its sender, as recovered by `authenticate`. This node's own messages also arrive this way."""
 
     message: Message
     sender: bytes
@@ -78,7 +80,7 @@ class HeadAdvanced:
 
 @dataclass(frozen=True, slots=True)
 class WorkChanged:
-    """The mempool now has transactions for the next block, or has none any more."""
+    """The mempool has changed between having and not having transactions for the next block."""
 
     has_work: bool
 
@@ -117,7 +119,7 @@ Event: TypeAlias = (
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """A message that is signed already, for one address, or for everyone when `to` is None."""
+    """Send this signed message to the address `to`, or to everyone if `to` is None."""
 
     message: Message
     to: bytes | None
@@ -145,7 +147,7 @@ class Validate:
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """This block is final: write it and its certificate durably, then feed `HeadAdvanced`."""
+    """This block is final: write it and its certificate durably, then pass `HeadAdvanced` to the engine."""
 
     block: Block
     certificate: Certificate
@@ -169,7 +171,7 @@ class Lagging:
 
 @dataclass(frozen=True, slots=True)
 class MessageRefused:
-    """A message was dropped because it breaks a rule. The shell logs this, and counts it against the peer."""
+    """A message was dropped because it breaks a rule. The engine's caller logs the reason."""
 
     peer: bytes
     reason: str

@@ -20,8 +20,9 @@ from node.consensus.messages import SignedStatement, Unsigned
 MAGIC = b"PSG1"
 _HEADER_BYTES = 12  # magic or mark (4) ‖ payload length (u32) ‖ CRC-32 of the payload (u32), big-endian
 
-# The kinds of entries in a record. `replay` treats damage in the middle of the file as corruption. Damage in the last
-# record is a harmless torn write: its sync never finished, so no signature that depends on this record was sent.
+# A guard file is a sequence of records. `replay` treats damage in the middle of the file as corruption. Damage in the
+# last record is a harmless torn write: its sync never finished, so no signature that depends on this record was sent.
+# Each record holds entries of the following kinds.
 _BIND, _SIGNED, _PREPARED, _LOST, _FLOOR, _OVERRIDE = range(6)
 
 # The order in which a validator signs within one round.
@@ -95,7 +96,7 @@ class GuardState:
         """Whether this statement may be signed.
 
         The guard forbids:
-        - any statement at or below the floor, or below `height`;
+        - any statement at or below the floor, or below the guard's current `height`;
         - a second, different statement for the same round and step;
         - any statement in a lower round than a signed ROUND-CHANGE;
         - a ROUND-CHANGE that omits the prepared block;
@@ -135,7 +136,7 @@ class GuardState:
     def note_signed(self, statements: Sequence[Statement], prepared: Prepared | None = None) -> None:
         """Record statements that are about to be signed at one height, and the block just prepared, if any.
 
-        Raises GuardCorrupt when a rule forbids one of the statements: the caller must have asked `may_sign`.
+        Raises GuardCorrupt if a rule forbids one of the statements. To avoid this, call `may_sign` first.
         """
         if prepared is not None:
             self._note(_pack_prepared(statements[0].height, prepared), prepared)
@@ -154,7 +155,8 @@ class GuardState:
         """Record that an override names the validators of `height`, unless this node has signed at a later height.
 
         The guard forgets the block that the replaced validators prepared at `height`. It also forgets the statements
-        signed there: new ones are in higher rounds, so they cannot contradict the old ones.
+        that this node signed at `height`. That is safe, because signing resumes in a higher round, where no statement
+        can contradict them.
         """
         known = self.overridden is not None and self.overridden.digest == digest
         if not known and self.height <= height:
@@ -166,8 +168,8 @@ class GuardState:
     def flush(self) -> bytes:
         """Return one record with all entries added since the last call, or no bytes if there are none.
 
-        The caller must sync the record to disk before it sends any new signature, and before it writes the next record:
-        a power loss could keep the second of two unsynced records but not the first, which would look like corruption.
+        The caller must sync the record to disk before it sends any new signature, and before it writes the next record.
+        If two records were unsynced, a power loss could destroy only the first, which would look like corruption.
         """
         if not self._pending:
             return b""
@@ -211,7 +213,7 @@ class GuardState:
         elif entry[0] == _PREPARED and len(entry) == 5:
             height, round_, block, prepares = entry[1:]
             if type(height) is not int or type(round_) is not int or not isinstance(prepares, list):
-                raise GuardCorrupt("a prepared entry: expected [height, round, block, prepares]")
+                raise GuardCorrupt("a prepared entry must be [height, round, block, prepares]")
             self._move_to(height)
             self.prepared = noted or Prepared(round_, unpack_block(block), tuple(map(unpack_signed, prepares)))
         elif entry[0] == _LOST and len(entry) == 1:
@@ -225,12 +227,12 @@ class GuardState:
 
     def _apply_floor(self, height: object, asked: object = None) -> None:
         if type(height) is not int or height < self.floor or not (asked is None or isinstance(asked, bytes)):
-            raise GuardCorrupt(f"a floor entry: expected [height, asked] with a height of at least {self.floor}")
+            raise GuardCorrupt(f"a floor entry must be [height, asked] with a height of at least {self.floor}")
         self.lost, self.floor, self.asked = False, height, asked
 
     def _apply_override(self, height: object, first_round: object, digest: object) -> None:
         if type(height) is not int or type(first_round) is not int or not isinstance(digest, bytes):
-            raise GuardCorrupt("an override entry: expected [height, first round, digest]")
+            raise GuardCorrupt("an override entry must be [height, first round, digest]")
         self._move_to(height)
         self.prepared, self.carried = None, None
         self.signed.clear()
@@ -269,8 +271,9 @@ def create_records(domain: Domain, address: bytes, *, lost: bool = False, mark: 
 
 
 def replay(data: bytes, domain: Domain, address: bytes) -> tuple[GuardState, int]:
-    """Read a guard file. Returns its state, and the length of its intact part. Later bytes are a torn tail to cut off.
+    """Read a guard file. Returns its state, and the length of its intact part.
 
+    Any bytes after the intact part were left by a torn write, and the caller must cut them off.
     Raises GuardCorrupt when the damage is not at the end, or the file belongs to another validator or network.
     """
     state = GuardState(domain, address)
@@ -357,7 +360,10 @@ def _payload_at(data: bytes, position: int, mark: bytes) -> bytes | None:
 
 
 def _record_after(data: bytes, position: int, state: GuardState) -> bool:
-    """Whether an intact, newer record follows the damaged record at `position`. That would rule out a torn write."""
+    """Whether an intact, newer record follows the damaged record at `position`.
+
+    If one does, the damage is not a torn write, because a torn write affects only the last record.
+    """
     position = data.find(state.mark, position + 1)
     while position >= 0:
         payload = _payload_at(data, position, state.mark)

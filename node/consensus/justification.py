@@ -1,7 +1,8 @@
 """QBFT's justification rules: which ROUND-CHANGEs and PROPOSALs a correct validator may act on.
 
-Two texts define them: Algorithm 4 of arXiv 2002.03613 (JustifyRoundChange, JustifyPrePrepare, HighestPrepared), whose
-"value" is a block's hash here, and the EEA specification (isProposalJustification, validRoundChange).
+The rules come from Algorithm 4 of the IBFT paper, arXiv 2002.03613 (JustifyRoundChange, JustifyPrePrepare,
+HighestPrepared), and from the EEA specification (isProposalJustification, validRoundChange). Where the paper says
+"value", this module uses a block's hash.
 """
 
 from collections.abc import Iterable, Sequence
@@ -46,12 +47,13 @@ class Committee:
         """The statements' signers, in order. Raises InvalidMessage unless they are a quorum without duplicates."""
         if not self.quorum <= len(statements) <= len(self.validators):
             raise InvalidMessage(
-                f"a justification of {len(statements)} statements, expected {self.quorum} to {len(self.validators)}"
+                f"a justification consists of {len(statements)} statements, "
+                f"expected {self.quorum} to {len(self.validators)}"
             )
         try:
             signers = tuple(signed.signer(self.domain, self.recover) for signed in statements)
         except InvalidSignature as error:
-            raise InvalidMessage(f"a justification with a bad signature: {error}") from None
+            raise InvalidMessage(f"a justification has a bad signature: {error}") from None
         if len(set(signers)) != len(signers):
             raise InvalidMessage("a validator appears twice in one justification")
         for signer in signers:
@@ -63,8 +65,9 @@ class Committee:
 def check_round_change(message: Message, committee: Committee) -> None:
     """Raise InvalidMessage unless a ROUND-CHANGE may count towards a proposal.
 
-    This is the second case of JustifyRoundChange (paper, Algorithm 4; EEA: validRoundChange), applied to one sender. If
-    the sender claims a prepared block, it must attach that block and a quorum of PREPAREs from the claimed round.
+    If the sender claims a prepared block, it must attach that block and a quorum of PREPAREs from the claimed round.
+    This is the second case of JustifyRoundChange in Algorithm 4 of the IBFT paper, applied to one sender. The EEA
+    specification calls it validRoundChange.
     """
     statement, attached = message.statement, message.attachments
     if statement.prepared_round is None:
@@ -87,8 +90,8 @@ def check_prepares(
 ) -> None:
     """Raise InvalidMessage unless a quorum of distinct validators has prepared this block in this round.
 
-    In the paper's Algorithm 4, this is "received a quorum of valid PREPARE messages such that …" in both Justify
-    predicates.
+    This is the condition "received a quorum of valid PREPARE messages such that …" of JustifyRoundChange and
+    JustifyPrePrepare, in Algorithm 4 of the IBFT paper.
     """
     expected = Statement(MessageKind.PREPARE, committee.height, round_, block_hash)
     if any(signed.statement != expected for signed in prepares):
@@ -99,8 +102,8 @@ def check_prepares(
 def highest_prepared(round_changes: Iterable[Statement]) -> list[Statement]:
     """Select the ROUND-CHANGEs that claim the highest prepared round. Empty if none claims a prepared block.
 
-    This is HighestPrepared in the paper's Algorithm 4. The result is a list because a faulty validator may claim a
-    different block for the same round. Only one of those blocks can have a quorum of PREPAREs.
+    This is HighestPrepared in Algorithm 4 of the IBFT paper. The result is a list because a faulty validator may claim
+    a different block for the same round. Only one of those blocks can have a quorum of PREPAREs.
     """
     claims = [statement for statement in round_changes if statement.prepared_round is not None]
     highest = max((claim.prepared_round or 0 for claim in claims), default=0)
@@ -122,10 +125,12 @@ class Justified:
 def check_proposal(message: Message, committee: Committee) -> Justified:
     """Raise InvalidMessage unless a PROPOSAL may be accepted. Its block is not executed here.
 
-    This is JustifyPrePrepare in the paper's Algorithm 4 (EEA: isProposalJustification). In round 0, the block must be
-    fresh, that is, newly built by the proposer. A later round needs a quorum of ROUND-CHANGEs for exactly this height
-    and round. If none of them claims a prepared block, the block must be fresh. Otherwise, the PROPOSAL must repeat the
-    block that was prepared in the highest round, and attach that block's quorum of PREPAREs.
+    This is JustifyPrePrepare in Algorithm 4 of the IBFT paper (isProposalJustification in the EEA specification).
+
+    In round 0, the block must be fresh, that is, newly built by the proposer. A later round needs a quorum of
+    ROUND-CHANGEs for exactly this height and round. If none of them claims a prepared block, the block must be fresh.
+    Otherwise, the PROPOSAL must repeat the block that was prepared in the highest round, and attach that block's
+    quorum of PREPAREs.
     """
     statement, attached = message.statement, message.attachments
     if attached.block is None:
@@ -145,7 +150,7 @@ def check_proposal(message: Message, committee: Committee) -> Justified:
         _check_fresh(attached.block, statement, committee)
         return Justified(None, changers)
     if all(claim.block_hash != statement.block_hash for claim in claims):
-        raise InvalidMessage(f"a PROPOSAL whose block is not the one prepared in round {claims[0].prepared_round}")
+        raise InvalidMessage(f"a PROPOSAL's block is not the one prepared in round {claims[0].prepared_round}")
     prepared_round = claims[0].prepared_round or 0
     check_prepares(attached.prepares, prepared_round, statement.block_hash, committee)
     check_block(attached.block, statement.block_hash, prepared_round, committee)
@@ -160,7 +165,7 @@ def check_block(block: Block, block_hash: bytes | None, round_: int, committee: 
     """
     header = block.header
     if header.hash != block_hash:
-        raise InvalidMessage(f"block 0x{header.hash.hex()} attached to a statement about another block")
+        raise InvalidMessage(f"block 0x{header.hash.hex()} is attached to a statement about another block")
     if header.number != committee.height or header.parent_hash != committee.parent.hash:
         raise InvalidMessage(f"block {header.number} (parent 0x{header.parent_hash.hex()}) does not extend the head")
     if not proposed_by_round(committee.validators, header.miner, committee.height, round_):

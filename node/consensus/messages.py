@@ -30,8 +30,9 @@ class SignedStatement:
 class Attachments:
     """The justification of a statement. It is not signed as a whole, since each part has its own signatures.
 
-    A PROPOSAL has its block and, in rounds above 0, a quorum of ROUND-CHANGEs and the PREPAREs of the highest prepared
-    block among them. A ROUND-CHANGE has its prepared block and the PREPAREs. PREPARE and COMMIT have no attachments.
+    A PROPOSAL carries its block. In rounds above 0, it also carries a quorum of ROUND-CHANGEs. If any of these claim
+    a prepared block, the PROPOSAL also carries the PREPAREs of the block that was prepared in the highest round.
+    A ROUND-CHANGE carries its prepared block, if any, and that block's PREPAREs. PREPARE and COMMIT carry nothing.
     """
 
     block: Block | None = None
@@ -87,7 +88,7 @@ class Unsigned:
 
 
 def authenticate(domain: Domain, message: Message, recover: Recover = signing.recover) -> bytes:
-    """The 20-byte address that signed the message's statement. The engine checks the attachments.
+    """The 20-byte address that signed the message's statement. The attachments are checked later, by the engine.
 
     Raises InvalidSignature.
     """

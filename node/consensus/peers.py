@@ -11,7 +11,10 @@ TRACKED_MAX = 4096  # the maximum number of addresses to track; further addresse
 
 
 class PeerTable:
-    """Connected peers, silent peers and reported heads. `patience_ms` is how long to wait for round 0's PROPOSAL."""
+    """Tracks which peers are connected, which are silent, and which head each has reported.
+
+    `patience_ms` is how long to wait for round 0's PROPOSAL.
+    """
 
     def __init__(self, policy: Policy) -> None:
         self._policy = policy
@@ -19,7 +22,7 @@ class PeerTable:
         self._connected: dict[bytes, None] = {}
         self._missed: dict[bytes, None] = {}  # validators that missed their turn to propose, and have been silent since
         self._latest: dict[bytes, Message] = {}  # each validator's newest statement, without attachments
-        self._last_block_sent: dict[bytes, tuple[int, int]] = {}  # per peer: height and time (ms)
+        self._last_block_sent: dict[bytes, tuple[int, int]] = {}  # per peer: the block's height, and when it was sent
         self._behind: dict[bytes, int] = {}  # the highest future height that each peer has mentioned
         self._started_at_genesis: dict[bytes, None] = {}  # peers that reported head 0 before they sent any statement
         self.heard_ms: dict[bytes, int] = {}
@@ -45,15 +48,15 @@ class PeerTable:
             self._latest[sender] = message.bare
 
     def note_alive(self, sender: bytes, now_ms: int) -> None:
-        """Record that a message of this validator has just arrived."""
+        """Record that a message from this validator has just arrived."""
         self._missed.pop(sender, None)
         self.heard_ms[sender] = now_ms
 
     def latest(self, address: bytes) -> Message | None:
         """The validator's newest known statement, by (height, round), without attachments.
 
-        The engine sends this statement back to the validator when it connects. The validator recognises its own
-        signature. If its sign guard lacks the statement, it knows that the guard is out of date.
+        When the validator connects, the engine sends this statement back to it. The validator recognises its own
+        signature. If the statement is missing from its sign guard, the validator knows that the guard is out of date.
         """
         return self._latest.get(address)
 
@@ -84,7 +87,7 @@ class PeerTable:
         return sum(other in self.heads for other in others)
 
     def all_started_at_genesis(self, others: Sequence[bytes]) -> bool:
-        """Whether each of `others` first reported head 0, before we saw any statement from it. False if empty."""
+        """Whether each of `others` reported head 0 before we saw any statement from it. False if `others` is empty."""
         return bool(others) and all(other in self._started_at_genesis for other in others)
 
     def quorum_head(self, others: Sequence[bytes], needed: int) -> int | None:

@@ -14,7 +14,7 @@ class FutureMessages:
         self._held: dict[bytes, dict[tuple[int, int, MessageKind], Message]] = {}
 
     def add(self, message: Message, sender: bytes) -> None:
-        """Keep a message if there is room. Only the first one of each height, round and kind is kept."""
+        """Buffer a message if its sender is within the limits. Keeps only the first per height, round and kind."""
         statement = message.statement
         held = self._held.setdefault(sender, {})
         bytes_held = sum(each.bytes_count for each in held.values())
@@ -50,7 +50,7 @@ class StatementPool:
         self.reached: dict[bytes, int] = {}  # the highest round that each validator is known to have reached
 
     def add(self, signed: SignedStatement, signer: bytes) -> Evidence | None:
-        """Take in an authentic statement. If it contradicts an earlier one, return evidence and do not count it."""
+        """Count an authenticated statement. If it contradicts an earlier one, return evidence instead."""
         statement = signed.statement
         self.note_reached(signer, statement.round)
         rounds = self._steps[statement.kind]
@@ -74,7 +74,7 @@ class StatementPool:
         return sum(reached >= round_ for reached in self.reached.values())
 
     def get(self, kind: MessageKind, round_: int, signer: bytes) -> SignedStatement | None:
-        """The statement of this kind and round by `signer`. If there are two different ones, the first to arrive."""
+        """The statement of this kind and round by `signer`. If it signed two, returns the one that arrived first."""
         return self._steps[kind].get(round_, {}).get(signer)
 
     def matching(self, kind: MessageKind, round_: int, block_hash: bytes) -> tuple[SignedStatement, ...]:

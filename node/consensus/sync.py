@@ -15,17 +15,17 @@ from node.consensus.events import Head, HeadAdvanced, PeerGone, PeerStatus, Tick
 class SyncPolicy:
     """Limits and timeouts. The timeouts are measured with a monotonic clock."""
 
-    range_blocks_max: int = 32  # blocks requested from one peer at a time
-    window_blocks_max: int = 256  # blocks held or requested beyond the head
-    window_bytes_max: int = 64 * 2**20  # size of the held blocks; above this limit, only the next block is requested
+    range_blocks_max: int = 32  # maximum number of blocks requested from one peer at a time
+    window_blocks_max: int = 256  # maximum number of blocks beyond the head that are buffered or requested
+    window_bytes_max: int = 64 * 2**20  # once this many bytes are buffered, only the next block is requested
     deadline_ms: int = 5_000  # time limit for an answer
     # After waiting this long for the next block, ask a second peer: no later block can be applied without it.
     retry_after_ms: int = 500
     # Delay before fetching when this node is only slightly behind, since consensus may still deliver the block.
     grace_ms: int = 200
     grace_blocks: int = 1  # if more blocks than this are missing, fetch at once
-    strikes_max: int = 3  # late or empty answers in a row before a peer is dropped
-    faults_max: int = 3  # a peer with more faults than this is asked only as a last resort
+    strikes_max: int = 3  # a peer is dropped after this many late or empty answers in a row
+    faults_max: int = 3  # a peer with more bad, late or empty answers than this is asked only as a last resort
     peers_max: int = 256
 
 
@@ -98,7 +98,7 @@ class Syncer:
         self._held: dict[int, tuple[bytes, Block, Certificate]] = {}
         self._held_bytes = 0
         self._behind_ms: int | None = None  # when this node learned that a peer has the next block
-        self._grace_until_ms: int | None = None  # when to stop waiting for consensus to bring the next block
+        self._grace_until_ms: int | None = None  # when to fetch the next block if consensus has not delivered it
         self._retry_at_ms: int | None = None  # when to ask another peer for the next block
         self._faults: dict[bytes, int] = {}  # bad, late or empty answers per peer; survives a disconnect
         self._drops: list[Drop] = []
@@ -109,13 +109,13 @@ class Syncer:
         return max([self._head_height, *(peer.height for peer in self._peers.values())])
 
     def credible_height(self, validators: Sequence[bytes]) -> int:
-        """The greatest height that f + 1 of `validators` claim to have reached. At least one of them is honest."""
+        """The greatest height that f + 1 of `validators` claim to have reached, so at least one claim is honest."""
         claims = sorted((self._peers[each].height for each in validators if each in self._peers), reverse=True)
         rank = tolerance(len(validators))
         return max(self._head_height, claims[rank] if rank < len(claims) else 0)
 
     def step(self, event: SyncEvent, *, now_ms: int) -> SyncReady:
-        """Take in one event. Returns which blocks to fetch from which peers, and which peers to drop."""
+        """Process one event. Returns which blocks to fetch from which peers, and which peers to drop."""
         match event:
             case PeerStatus(peer, height):
                 self._note_peer_height(peer, height)
@@ -135,10 +135,10 @@ class Syncer:
         return SyncReady(fetches, drops)
 
     def next_to_apply(self, head: Head) -> tuple[bytes, Block, Certificate] | None:
-        """The block after `head`, with the peer that sent it and its certificate; None if it is not here yet.
+        """Return (sending peer, block, certificate) for the block after `head`, or None if it has not arrived.
 
-        The certificate is verified with the validators of that height. If the block is bad, its peer is dropped, with
-        all blocks that it sent.
+        The certificate is verified against the validators of that height. If the block is bad, the peer is dropped,
+        all blocks from that peer are discarded, and the result is None.
         """
         height = head.header.number + 1
         held = self._held.get(height)
@@ -184,7 +184,7 @@ class Syncer:
         room = asked.count if asked and solicited else self._policy.range_blocks_max
         for offset, (block, certificate) in enumerate(items):
             if offset >= room or block.number != first + offset or certificate.height != block.number:
-                self._expel(peer, f"sent block {block.number}, expected {first + offset} (and at most {room} blocks)")
+                self._expel(peer, f"sent block {block.number}, expected {first + offset} (limit: {room} per answer)")
                 return
             self._hold(peer, block, certificate)
 
@@ -271,7 +271,7 @@ class Syncer:
         )
 
     def _next_block_retry_ms(self, now_ms: int) -> int | None:
-        """When to ask another peer for the next block; None if that is due already, or if no peer was asked yet."""
+        """When to ask another peer for the next block; None if that time has come, or if no peer was asked yet."""
         asked_ms = [known.asked_ms for known in self._peers.values() if self._awaits_next(known)]
         at_ms = max(asked_ms, default=now_ms) + self._policy.retry_after_ms
         return at_ms if asked_ms and at_ms > now_ms else None

@@ -23,14 +23,14 @@ class _Entry:
 
 
 class AddressBook:
-    """Endpoints by the peer's address. A peer's entry holds only what that peer itself has said."""
+    """Maps each peer's address to its endpoints. A peer's entry holds only what that peer itself has said."""
 
     def __init__(self, domain: Domain) -> None:
         self._domain = domain
         self._entries: dict[bytes, _Entry] = {}
 
     def learn_record(self, record: PeerRecord) -> bool:
-        """Keep a verified record if it is newer than the one held. Returns whether it names a new endpoint."""
+        """Store a verified record if it is newer than the stored record. Returns True if this adds an endpoint."""
         entry = self._entry(record.address)
         if entry is None or (entry.record is not None and entry.record.sequence >= record.sequence):
             return False
@@ -63,7 +63,7 @@ class AddressBook:
         return tuple(dict.fromkeys(known))
 
     def addresses(self) -> set[bytes]:
-        """The peers of which at least one endpoint is known."""
+        """The addresses of all peers that have at least one known endpoint."""
         return {address for address in self._entries if self.endpoints(address)}
 
     def document(self) -> dict[str, object]:
@@ -90,7 +90,7 @@ class AddressBook:
             raise InvalidAddressBook(f"genesisHash is {document.get('genesisHash')!r}, expected {genesis_hash}")
         peers = document.get("peers")
         if not isinstance(peers, list) or len(peers) > PEERS_MAX:
-            raise InvalidAddressBook(f"peers: expected a list of at most {PEERS_MAX}")
+            raise InvalidAddressBook(f"peers: expected a list of at most {PEERS_MAX} entries")
         for peer in peers:
             try:
                 self._load_peer(peer)

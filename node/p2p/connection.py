@@ -1,4 +1,4 @@
-"""One TLS connection to a peer: checks the peer's identity, then reads the session's frames and sends queued ones."""
+"""One TLS connection to a peer. It checks the peer's identity, and then receives and sends the session's frames."""
 
 import asyncio
 import ssl
@@ -55,7 +55,7 @@ def monotonic_ms() -> int:
 
 
 class PeerConnection(asyncio.Protocol):
-    """An asyncio protocol above TLS. It always closes through `end`, which aborts the connection at once."""
+    """The asyncio protocol of one TLS connection. It is always closed by `end`, which aborts it immediately."""
 
     def __init__(self, host: Host, *, dialled: bytes | None) -> None:
         """`dialled` is the address of the peer that we are dialling, or None if the peer dialled us."""
@@ -137,7 +137,7 @@ class PeerConnection(asyncio.Protocol):
     # Methods that the network calls
 
     def is_over(self) -> bool:
-        """Whether the connection has ended; the socket may still be open for a turn of the loop."""
+        """Whether the connection has ended. Its socket may stay open until the event loop's next pass."""
         return self._is_over
 
     def is_silent(self) -> bool:
@@ -165,7 +165,10 @@ class PeerConnection(asyncio.Protocol):
             return
         now_ms = monotonic_ms()
         if self._blocked_at_ms is not None and now_ms - self._blocked_at_ms > self._host.policy.stall_ms_max:
-            self.end(f"has read nothing for {now_ms - self._blocked_at_ms} ms; {self._outbox.bytes_count} bytes queued")
+            self.end(
+                f"the peer has read nothing for {now_ms - self._blocked_at_ms} ms; "
+                f"{self._outbox.bytes_count} bytes are queued"
+            )
             return
         try:
             ping = self._session.tick(now_ms=now_ms)
@@ -203,7 +206,7 @@ class PeerConnection(asyncio.Protocol):
     def _queue(self, frame: bytes, *, urgent: bool) -> bool:
         if not self._outbox.push(frame, urgent=urgent):
             if urgent:
-                self.end(f"reads too slowly: the send queue is full ({self._outbox.bytes_count} bytes)")
+                self.end(f"the peer reads too slowly: the send queue is full ({self._outbox.bytes_count} bytes)")
             return False
         if not self._flush_is_due and self._blocked_at_ms is None:
             self._flush_is_due = True  # all frames queued in this turn of the loop are sent in one write

@@ -52,7 +52,7 @@ class Disconnected:
 
 @dataclass(frozen=True, slots=True)
 class FrameReceived:
-    """One message from a peer. If the handler raises a PeerError, the network drops the peer for that reason."""
+    """One message from a peer. If the handler raises a PeerError, the network disconnects the peer."""
 
     peer: bytes
     kind: FrameKind

@@ -1,4 +1,4 @@
-"""Encodes and decodes frames: `payload length (u32, big-endian) ‖ kind (u8) ‖ payload`, with a size cap by kind."""
+"""Encodes and decodes frames: `payload length (u32, big-endian) ‖ kind (u8) ‖ payload`. Each kind has a size limit."""
 
 from collections.abc import Mapping
 from struct import Struct
@@ -30,7 +30,7 @@ class FrameDecoder:
         self._offset = 0
 
     def feed(self, data: bytes) -> None:
-        """Take more bytes of the stream. Call `next_frame` until it returns None before feeding again."""
+        """Add received bytes to the buffer. Call `next_frame` until it returns None before feeding again."""
         if self._offset:
             del self._buffer[: self._offset]
             self._offset = 0

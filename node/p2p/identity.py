@@ -32,7 +32,7 @@ _AUTHORITY_END = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)  # means "no exp
 
 
 class InvalidIdentity(PeerError):
-    """A TLS certificate does not prove the peer's address: it lacks a valid node key signature for this network."""
+    """A TLS certificate does not prove the peer's address: the peer's node key has not signed it for this network."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ def authority_key(domain: Domain) -> Ed25519PrivateKey:
 
 @lru_cache(maxsize=16)
 def authority_certificate(domain: Domain) -> bytes:
-    """The authority's self-signed certificate, DER; byte for byte the same on every node of the network."""
+    """Return the authority's self-signed certificate (DER). Every node of the network creates the same bytes."""
     key = authority_key(domain)
     name = _authority_name(domain)
     builder = (

@@ -7,7 +7,8 @@ from types import MappingProxyType
 KIBIBYTE = 1024
 MEBIBYTE = 1024 * KIBIBYTE
 BLOCK_BYTES_MAX_DEFAULT = 8 * MEBIBYTE
-CERTIFICATES_BYTES_MAX = MEBIBYTE  # room for data sent with a block: a certificate, a justification, and the encoding
+# The extra bytes that a message with a block may use for a certificate, a justification and encoding overhead.
+CERTIFICATES_BYTES_MAX = MEBIBYTE
 
 
 class FrameKind(IntEnum):
@@ -26,7 +27,7 @@ class FrameKind(IntEnum):
 
 
 OWN_KINDS = frozenset({FrameKind.HELLO, FrameKind.PING, FrameKind.PONG})
-"""Kinds that sessions exchange themselves and that no handler sees."""
+"""The frame kinds that a session handles internally. They are never passed to the handler."""
 
 URGENT_KINDS = frozenset({FrameKind.HELLO, FrameKind.PING, FrameKind.PONG, FrameKind.STATUS, FrameKind.CONSENSUS})
 """Kinds that overtake everything else in the send queue, so that a full mempool does not delay a round."""

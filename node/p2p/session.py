@@ -29,7 +29,7 @@ class InvalidHello(PeerError):
 
 
 class WrongVersion(PeerError):
-    """The peer and we have no protocol version in common."""
+    """The peer supports none of our protocol versions."""
 
 
 class PeerTimeout(PeerError):
@@ -104,7 +104,7 @@ class Session:
 
     @property
     def is_open(self) -> bool:
-        """Whether the peer's hello has come and a version is agreed."""
+        """Whether the peer's hello has arrived and both sides have agreed on a protocol version."""
         return self.peer_hello is not None
 
     def is_silent(self, *, now_ms: int) -> bool:
@@ -177,11 +177,11 @@ class Session:
 
 
 def message_frame(kind: FrameKind, payload: bytes, caps: Mapping[FrameKind, int]) -> bytes:
-    """The frame of a handler's message. Raises LocalError if the message is too long or its kind is in OWN_KINDS."""
+    """Encode an outgoing message as a frame. Raises LocalError if it is too long or its kind is in OWN_KINDS."""
     if kind in OWN_KINDS:
         raise LocalError(f"{kind.name} may be sent only by the session itself")
     if len(payload) > caps[kind]:
-        raise LocalError(f"a {kind.name} payload of {len(payload)} bytes: at most {caps[kind]} are allowed")
+        raise LocalError(f"a {kind.name} payload has {len(payload)} bytes, but at most {caps[kind]} are allowed")
     return encode_frame(kind, payload)
 
 
@@ -236,7 +236,7 @@ def decode_hello(payload: bytes) -> Hello:
 
 def _unsigned(label: str, field: object) -> int:
     if type(field) is not int or not 0 <= field <= U64_MAX:
-        raise InvalidHello(f"a hello's {label}: expected an unsigned 64-bit integer")
+        raise InvalidHello(f"a hello's {label} must be an unsigned 64-bit integer")
     return field
 
 
@@ -261,7 +261,7 @@ def _ping_payload(now_ms: int) -> bytes:
 
 
 class _Bucket:
-    """A token bucket that allows bursts of one second. `take` returns how many milliseconds the caller must pause."""
+    """A token bucket that holds one second's worth of tokens. `take` returns how long the caller must pause, in ms."""
 
     __slots__ = ("_at_ms", "_level", "_rate")
 

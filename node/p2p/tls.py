@@ -21,7 +21,10 @@ LEAF_BACKDATE_S = 24 * 3600  # lets a peer accept our certificate even if its cl
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """TLS contexts with one leaf certificate. A renewed leaf gets new contexts, and open sessions keep the old ones."""
+    """The server and client TLS contexts for one leaf certificate.
+
+    Renewing the certificate creates new contexts. Sessions that are already open keep using the old contexts.
+    """
 
     server: ssl.SSLContext
     client: ssl.SSLContext
@@ -40,7 +43,7 @@ class Credentials:
 def make_credentials(
     node_key: SigningKey, session_key: Ed25519PrivateKey, domain: Domain, *, now_s: int
 ) -> Credentials:
-    """Create server and client TLS contexts. Their new certificate expires LEAF_LIFE_S after `now_s` (Unix time)."""
+    """Issue a certificate that expires LEAF_LIFE_S after `now_s` (Unix time), and create TLS contexts for it."""
     leaf = issue_leaf(
         node_key,
         session_key.public_key(),
@@ -84,7 +87,10 @@ def identify(connection: ssl.SSLObject, domain: Domain) -> PeerIdentity:
 
 @contextmanager
 def _readable_path(content: bytes) -> Iterator[str]:
-    """The path of a file with this content, since `load_cert_chain` needs a file. On Linux, the file is in memory."""
+    """Write `content` to a temporary file and yield its path. On Linux, the file exists only in memory.
+
+    This is needed because `load_cert_chain` reads only from files.
+    """
     if hasattr(os, "memfd_create"):
         with open(os.memfd_create("leaf", os.MFD_CLOEXEC), "wb") as file:
             file.write(content)

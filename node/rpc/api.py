@@ -28,7 +28,9 @@ SIGNERS_GROUP = "personal"
 
 
 class Api:
-    """One node's methods: `methods` for the public listener, `operators` (all methods) for the operators' listener.
+    """The JSON-RPC methods of one node.
+
+    The public listener serves the methods in `methods`. The operators' listener serves `operators`, the full set.
 
     Args:
         accounts: keys with which the node signs for its callers; empty outside of development networks.

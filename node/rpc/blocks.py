@@ -1,4 +1,4 @@
-"""Reads final blocks with the data that RPC results need (receipts, gas, event log indexes); caches recent reads."""
+"""Reads and caches final blocks, along with the data that RPC results need: receipts, gas and event log indexes."""
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
@@ -52,7 +52,7 @@ class FoundLogs(NamedTuple):
 
 
 class Blocks:
-    """Reads the final chain by height, hash, tag or transaction, and caches recent reads."""
+    """Looks up final blocks by height, block hash, tag or transaction hash, and caches recently read blocks."""
 
     def __init__(self, chain: Ledger, limits: Limits) -> None:
         self._chain = chain
@@ -84,10 +84,11 @@ class Blocks:
         return ref.height if ref.height <= head else None
 
     def span(self, first: BlockRef, last: BlockRef) -> range:
-        """The heights from one final block to another.
+        """Return the range of heights from block `first` to block `last`, inclusive.
 
-        Raises RpcError -32602 if the range is reversed or ends beyond the head: an empty answer would suggest that the
-        missing blocks are empty (source: execution-apis, eth_getLogs; the error messages are geth's).
+        Raises RpcError -32602 if the range is reversed or ends beyond the head. Without this error, a caller could
+        mistake missing blocks for empty ones. The rule comes from eth_getLogs in the execution-apis specification, and
+        the error messages match geth's.
         """
         head = self._chain.head.number
         heights = []
@@ -122,7 +123,7 @@ class Blocks:
         return header
 
     def state_header(self, ref: BlockRef) -> Header:
-        """The header of the block whose state a caller reads. Raises RpcError if the block or its state is not kept."""
+        """Return a block's header for reading its state. Raises RpcError if this node lacks the block or its state."""
         header = self.known_header(ref)
         oldest = self._chain.oldest_state
         if header.number < oldest:
@@ -136,8 +137,8 @@ class Blocks:
     def logs_of(self, height: int) -> Iterator[FoundLogs]:
         """The event logs of a final block, transaction by transaction, decoded lazily.
 
-        Uses the cached block if there is one. Otherwise, transactions are not decoded, and are hashed only if they have
-        event logs. Raises LedgerError if the block is not stored.
+        Uses the cached block if there is one. Otherwise, it saves time by leaving the transactions undecoded and
+        hashing only those that have event logs. Raises LedgerError if the block is not stored.
         """
         loaded = self._cache.get(height)
         if loaded is not None:
@@ -156,7 +157,7 @@ class Blocks:
         return await self._thread.run(read)
 
     async def load(self, height: int) -> LoadedBlock:
-        """The block at a final height, decoded in a thread if it is large. Raises LedgerError if it is not kept."""
+        """Load the final block at `height`, in a thread if it is large. Raises LedgerError if it is not stored."""
         loaded = self._cache.get(height)
         if loaded is not None:
             self._cache.move_to_end(height)

@@ -27,7 +27,7 @@ class DevAccounts:
         return iter(self._keys)
 
     def get(self, address: bytes) -> SigningKey | None:
-        """The key of an account, or None if the account is not among these."""
+        """The key of an account, or None if it is not one of the test accounts."""
         return self._keys.get(address)
 
 

@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-# Larger messages are queued like long reads, because parsing 16 MiB of JSON stalls the event loop for 0.1 s.
+# Messages above this size are queued like long reads, because parsing 16 MiB of JSON stalls the event loop for 0.1 s.
 LARGE_BYTES = 256 << 10
 UNKNOWN = "unknown"  # replaces unknown method names in metrics, to keep the number of labels small
 
@@ -31,7 +31,7 @@ class Dispatcher:
 
     Args:
         operator_only: names of methods that only the operators' listener answers.
-        calls: records how long each call took.
+        calls: the metrics object that records how long each call took.
         turns: the scheduler for long reads. Long batches use it too.
     """
 
@@ -68,7 +68,10 @@ class Dispatcher:
         return await self._answer_batch(message.items, deadline_s, is_connected)
 
     def read_bulk_call(self, body: bytes) -> Request | None:
-        """Parse a message if it is a single call of a method with a bulk handler. Returns None for other messages."""
+        """Return the request in `body` if its method has a bulk handler.
+
+        Returns None for batches and for all other messages.
+        """
         for name in self._bulk_names:
             if name in body:  # a cheap substring test first, so that calls of other methods are not parsed twice
                 (item, *_), is_batch = self._read(body)
@@ -127,7 +130,7 @@ class Dispatcher:
     def _record_metrics(self, name: str, began_s: float, failures: int, count: int, is_batch: bool = False) -> None:
         seconds = time.perf_counter() - began_s
         self._calls.note(name, seconds, failures=failures, times=1 if is_batch else count)
-        if logger.isEnabledFor(logging.DEBUG) and REQUEST_ID.get():  # log only calls whose caller sent a request id
+        if logger.isEnabledFor(logging.DEBUG) and REQUEST_ID.get():  # a call is logged only if it has a request id
             logger.debug("%d × %s in %.1f ms, %d failed", count, name, seconds * 1000, failures)
 
     async def _call(self, request: Request, deadline_s: float) -> object:
@@ -205,7 +208,7 @@ def _write(request: Request, outcome: object, bytes_max: int) -> bytes | None:
         return jsonrpc.write_error(request.id, outcome)
     response = jsonrpc.write_result(request.id, outcome)
     if len(response) > bytes_max:
-        error = RpcError(jsonrpc.RESPONSE_TOO_LARGE, f"response too large: the limit leaves only {bytes_max} bytes")
+        error = RpcError(jsonrpc.RESPONSE_TOO_LARGE, f"response too large: only {bytes_max} bytes are available for it")
         return jsonrpc.write_error(request.id, error)
     return response
 

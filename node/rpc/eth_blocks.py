@@ -105,7 +105,7 @@ class BlockMethods:
 
     @rpc("eth_getTransactionByHash", _TRANSACTION, result=nullable(TRANSACTION))
     async def transaction_by_hash(self, transaction_hash: bytes) -> View | None:
-        """The transaction with this hash, final or waiting in this node's mempool."""
+        """The transaction with this hash, whether it is in a final block or still in this node's mempool."""
         place = self._blocks.locate(transaction_hash)
         if place is not None:
             return await self._transaction(BlockRef(height=place[0]), place[1])

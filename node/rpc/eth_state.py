@@ -104,7 +104,7 @@ class StateMethods:
 
     @rpc("eth_getCode", _ADDRESS, _BLOCK, result=DATA)
     def code(self, address: bytes, ref: BlockRef) -> str:
-        """The code of an account. For a native contract: the EVM's INVALID opcode, then the contract's name."""
+        """The code of an account. A native contract's code is the EVM's INVALID opcode followed by its name."""
         return data(self._state(ref).code(address))
 
     @rpc("eth_getStorageAt", _ADDRESS, Param("slot", SLOT, "The storage slot."), _BLOCK, result=DATA)
@@ -120,7 +120,7 @@ class StateMethods:
         result=_PROOF,
     )
     async def proof(self, address: bytes, slots: list[Slot], ref: BlockRef) -> Fragment:
-        """An account and some of its storage slots, present or absent, with Merkle proofs (EIP-1186)."""
+        """An account and the requested storage slots, with Merkle proofs of their values or absence (EIP-1186)."""
         prove = partial(self._prove, self._blocks.state_header(ref), address, slots)
         return prove() if len(slots) <= INLINE_PROOF_SLOTS_MAX else await self._blocks.read_in_thread(prove)
 
@@ -143,7 +143,7 @@ class StateMethods:
 
     @rpc("eth_call", _CALL, _BLOCK, _OVERRIDES, result=DATA)
     async def call(self, request: CallRequest, ref: BlockRef, overrides: Overrides) -> str:
-        """Call a contract, changing nothing. If it reverts, error code 3 has the ABI-encoded reason as its `data`."""
+        """Call a contract without changing state. A revert returns error 3, with the ABI-encoded reason in `data`."""
         header = self._blocks.state_header(ref)
         gas = header.gas_limit if request.gas is None else min(request.gas, header.gas_limit)
         self._check_funds(header, request, request.gas or 0)
@@ -158,7 +158,7 @@ class StateMethods:
 
     @rpc("eth_estimateGas", _CALL, _BLOCK, _OVERRIDES, result=QUANTITY)
     async def estimate_gas(self, request: CallRequest, ref: BlockRef, overrides: Overrides) -> str:
-        """The lowest gas limit at which a transaction succeeds. For EVM code, the estimate may be 2 % too high."""
+        """The lowest gas limit at which a transaction succeeds. For EVM code, the estimate is up to 2 % too high."""
         header = self._blocks.state_header(ref)
 
         def simulate(message: CallMessage, on_tick: OnTick) -> int:
@@ -172,7 +172,7 @@ class StateMethods:
     async def _simulate(self, simulate: Callable[[CallMessage, OnTick], T], header: Header, message: CallMessage) -> T:
         """Run `simulate` for a call. Cheap calls run on the event loop, expensive ones in a thread. Raises RpcError.
 
-        Calls that execute EVM code always run in a separate thread, with a time limit.
+        Calls that execute EVM code always run in a dedicated thread, `code_thread`, and have a time limit.
         """
         try:
             if self._chain.genesis.evm is not None and self._runs_evm_code(header, message):
@@ -243,7 +243,7 @@ class StateMethods:
                 await turn.yield_to_loop()
         history: View = {
             "oldestBlock": quantity(first),
-            # One entry more than blocks: the last entry is the base fee of the next block.
+            # This list has one entry per block, plus a last entry for the block that follows the range.
             "baseFeePerGas": [quantity(header.base_fee_per_gas) for header in headers] + ["0x0"] * bool(headers),
             "gasUsedRatio": [header.gas_used / header.gas_limit for header in headers],
         }

@@ -1,7 +1,8 @@
 """JSON-RPC in the fast lane (`serving.fast_requests`).
 
-Each call or batch is answered in its own task. Single transactions are the exception: if several arrive from one client
-at the same time, they share a task and enter the mempool as one batch (docs/adr/0007).
+Each call or batch is answered in its own task, with one exception. If a client submits several transactions at the same
+time in separate requests, these requests share a task, and the transactions enter the mempool as one batch
+(docs/adr/0007).
 """
 
 import asyncio
@@ -20,7 +21,8 @@ from serving.hosts import Hosts
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
 from serving.shares import CLIENT
 
-GROUPED_BYTES_MAX = 2_048  # larger calls are not grouped, because checking one could delay the rest of its group
+# Calls above this size are not grouped, because checking a large call could delay the other calls in its group.
+GROUPED_BYTES_MAX = 2_048
 
 _REQUEST_ID = istr(REQUEST_ID_HEADER)  # an `istr` makes look-ups in the headers faster
 
@@ -28,17 +30,17 @@ _Group = list[tuple[FastHandler, PendingRequest, Request]]
 
 
 class CallGroups:
-    """Groups the single transactions that one client sends during one pass of the event loop.
+    """Groups the transactions that one client submits in separate requests during one pass of the event loop.
 
-    A group is processed in the next pass. An ungrouped call would start no earlier, so grouping adds no delay.
+    A group is processed in the next pass. An ungrouped call also waits for the next pass, so grouping adds no delay.
     """
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self.dispatcher = dispatcher
-        self._open: dict[str, tuple[_Group, asyncio.Task[None]]] = {}  # groups that have not started, by client
+        self._open: dict[str, tuple[_Group, asyncio.Task[None]]] = {}  # client -> its group that has not started yet
 
     def add(self, client: str, handler: FastHandler, call: PendingRequest, request: Request) -> asyncio.Task[None]:
-        """Add a call to the client's group, or to a new group if that one is full. Returns the group's task."""
+        """Add a call to the client's group, and return the group's task. If the group is full, start a new group."""
         group, task = self._open.get(client) or ([], None)
         if task is None or len(group) == SMALL_BATCH_MAX:
             group = []

@@ -1,4 +1,7 @@
-"""`eth_getLogs`, and filters, which remember how far a client has read. Idle filters are dropped."""
+"""Implements `eth_getLogs` and the filter methods.
+
+A filter remembers how far its client has read. Idle filters are deleted.
+"""
 
 import secrets
 import time
@@ -31,8 +34,8 @@ _CHANGES = JsonType({"anyOf": [HASHES.schema, list_of(EVENT_LOG).schema]})
 class Filter:
     """An installed filter. With a `query`, it reports event logs. Without one, it reports block or transaction hashes.
 
-    `next_height` is the next block to report. `next_arrival` is the number of the next mempool transaction to report,
-    or -1 if this is not a transaction filter.
+    `next_height` is the next block to report. `next_arrival` is the sequence number of the next mempool transaction to
+    report (see `Arrivals.count`), or -1 if this is not a transaction filter.
     """
 
     query: LogQuery | None
@@ -51,7 +54,7 @@ class Arrivals:
         self.count = 0  # how many transactions have entered the mempool since the start
 
     def head_advanced(self) -> None:
-        """Do nothing: this follows the mempool, not blocks."""
+        """Do nothing, because this class tracks only the mempool."""
 
     def transactions_added(self, transactions: Sequence[Transaction]) -> None:
         """Keep the hashes of transactions that have entered the mempool."""
@@ -79,12 +82,12 @@ class LogMethods:
 
     @rpc("eth_getLogs", _QUERY, result=list_of(EVENT_LOG))
     async def get_logs(self, query: LogQuery) -> list[Fragment]:
-        """The event logs of final blocks that match a filter."""
+        """The event logs that match a filter. Only final blocks are searched."""
         return await self._search.all(query)
 
     @rpc("eth_newFilter", _QUERY, result=QUANTITY)
     def new_filter(self, query: LogQuery) -> str:
-        """Make a filter of event logs. eth_getFilterChanges returns new logs, and eth_getFilterLogs returns all."""
+        """Make an event log filter. Get new matches with eth_getFilterChanges, or all with eth_getFilterLogs."""
         first, last = query.first, query.last
         if first.hash:
             raise RpcError(SERVER_ERROR, "a filter cannot use blockHash: use fromBlock and toBlock instead")
@@ -94,12 +97,12 @@ class LogMethods:
 
     @rpc("eth_newBlockFilter", result=QUANTITY)
     def new_block_filter(self) -> str:
-        """Make a filter that follows the hashes of new blocks."""
+        """Make a filter that reports the hash of each new block."""
         return self._add(Filter(None, self._chain.head.number + 1))
 
     @rpc("eth_newPendingTransactionFilter", result=QUANTITY)
     def new_transaction_filter(self) -> str:
-        """Make a filter that follows the hashes of transactions that enter this node's mempool."""
+        """Make a filter that reports the hash of each transaction entering this node's mempool."""
         filter_id = self._add(Filter(None, 0, self._arrivals.count))
         self._node.watch(self._arrivals)
         return filter_id
@@ -111,10 +114,10 @@ class LogMethods:
 
     @rpc("eth_getFilterChanges", _ID, result=_CHANGES)
     async def filter_changes(self, filter_id: int) -> list[Any]:
-        """The new entries since the last poll of a filter. If there are many, each poll returns only the next part."""
+        """A filter's new entries since the last poll. A large backlog is returned over several polls."""
         filter_ = self._get(filter_id)
         if filter_.is_busy:  # two concurrent polls would return the same entries
-            raise RpcError(SERVER_ERROR, "the filter is being polled already")
+            raise RpcError(SERVER_ERROR, "another call is already polling this filter")
         filter_.is_busy = True
         try:
             if filter_.query is not None:
@@ -132,7 +135,7 @@ class LogMethods:
         """All event logs that match a filter, including those that were polled before."""
         query = self._get(filter_id).query
         if query is None:
-            raise RpcError(SERVER_ERROR, "filter not found: this one does not follow event logs")
+            raise RpcError(SERVER_ERROR, "filter not found: this id belongs to a block or transaction filter")
         return await self._search.all(query)
 
     async def _log_changes(self, filter_: Filter, query: LogQuery) -> list[Fragment]:
@@ -157,7 +160,7 @@ class LogMethods:
     def _add(self, filter_: Filter) -> str:
         self._forget_idle(filter_.used_s)
         if not self._filter_slots.take(filter_.client):
-            raise RpcError(LIMIT_EXCEEDED, f"too many filters: at most {self._limits.filters_max}; uninstall one")
+            raise RpcError(LIMIT_EXCEEDED, f"too many filters: the limit is {self._limits.filters_max}; uninstall one")
         filter_id = secrets.randbits(127) | 1 << 127
         self._filters[filter_id] = filter_
         return quantity(filter_id)

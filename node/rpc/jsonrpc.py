@@ -10,11 +10,11 @@ INVALID_REQUEST = -32600
 METHOD_NOT_FOUND = -32601
 INVALID_PARAMS = -32602
 INTERNAL_ERROR = -32603
-SERVER_ERROR = -32000  # geth's code for most refusals by the chain's rules
+SERVER_ERROR = -32000  # geth's code for most requests that the chain's rules reject
 TIMED_OUT = -32002
 RESPONSE_TOO_LARGE = -32003
 LIMIT_EXCEEDED = -32005  # EIP-1474
-REVERTED = 3  # geth's code for a refused call; `data` is the ABI-encoded error
+REVERTED = 3  # geth's code for a contract call that reverted; `data` is the ABI-encoded error
 
 _CONTAINERS = frozenset({list, dict})
 
@@ -68,13 +68,13 @@ def read(body: bytes, *, batch_items_max: int, depth_max: int) -> RpcMessage:
     except orjson.JSONDecodeError as error:
         return _refused(PARSE_ERROR, f"parse error: {error}")
     if _is_deeper(document, depth_max):
-        return _refused(INVALID_REQUEST, f"nested too deeply: at most {depth_max} levels of arrays and objects")
+        return _refused(INVALID_REQUEST, f"nested too deeply: the limit is {depth_max} levels of arrays and objects")
     if not isinstance(document, list):
         return RpcMessage((_read_request(document),), is_batch=False)
     if not document:
         return _refused(INVALID_REQUEST, "empty batch")
     if len(document) > batch_items_max:
-        return _refused(INVALID_REQUEST, f"batch too large: {len(document)} requests, at most {batch_items_max}")
+        return _refused(INVALID_REQUEST, f"batch too large: {len(document)} requests; the limit is {batch_items_max}")
     return RpcMessage(tuple(map(_read_request, document)), is_batch=True)
 
 

@@ -27,7 +27,8 @@ from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
 from serving.shares import CLIENT, FairSlots
 from serving.stopping import StopSignal
 
-SHUTDOWN_S = 0.5  # time that running calls get to finish when the server stops; long polls are then cut off
+# When the server stops, it waits this long for running calls to finish. Long polls are then cut off.
+SHUTDOWN_S = 0.5
 # After refusing a request, keep reading its body for this long, so that the client can receive the answer.
 LINGERING_S = 1.0
 BACKLOG = 1_024
@@ -49,9 +50,9 @@ class RpcListener:
         methods: the methods that this listener serves.
         hosts: host names that requests may use, besides IP addresses and localhost; "*" for any.
         origins: the origins whose web pages may open a WebSocket. Non-browser clients are not restricted.
-        secret: signs the token that each request must carry; None if no token is needed.
+        secret: the key that verifies the token in each request, or None if requests need no token.
         operator_only: methods that only the node's other listener serves. Used for a more helpful error message.
-        calls: records how long each call took.
+        calls: the metrics object that records how long each call took.
         stop: after this signal, each connection is closed after its next response.
     """
 
@@ -112,7 +113,7 @@ class RpcListener:
             return make(
                 server,
                 loop=loop,
-                access_log=None,  # no line for each request
+                access_log=None,  # do not log every request
                 lingering_time=LINGERING_S,
                 auto_decompress=False,  # `read_body` decompresses
                 keepalive_timeout=self._limits.idle_timeout_s,
@@ -140,7 +141,7 @@ class RpcListener:
 
     @web.middleware
     async def _admit(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Check that a request may use this listener. Its connection counts as busy until it is answered."""
+        """Check that a request may use this listener. Mark its connection as busy until the request is answered."""
         REQUEST_ID.set(read_request_id(request.headers.get(REQUEST_ID_HEADER)))
         connection = self._guard.begin_request(request)
         CLIENT.set(connection.address if connection is not None else "")
@@ -160,7 +161,8 @@ class RpcListener:
             self._guard.end_request(connection)
 
     async def _post(self, request: web.Request) -> web.Response:
-        # Requiring JSON blocks cross-site requests (CSRF): browsers send this content type only with CORS permission.
+        # The JSON content type is required in order to prevent cross-site request forgery (CSRF). A browser sends this
+        # content type to another site only if CORS permits it.
         # The first comparison is a fast path that avoids parsing the header.
         if request.headers.get(hdrs.CONTENT_TYPE) != JSON and request.content_type != JSON:
             return refusal(415, f"invalid content type {request.content_type}: only {JSON} is supported")
@@ -183,10 +185,10 @@ class RpcListener:
             return refusal(405, "POST JSON-RPC to this address, or connect to it by WebSocket")
         origin = request.headers.get("Origin")
         if origin is not None and origin not in self._origins:
-            return refusal(403, f"pages of origin {origin[:200]} may not connect: setting 'origins' does not list it")
+            return refusal(403, f"the origin {origin[:200]} may not connect: it is not in the setting 'origins'")
         client = CLIENT.get()
         if not self._websockets.take(client):
-            return refusal(503, f"too many WebSocket connections: at most {self._limits.websockets_max}")
+            return refusal(503, f"too many WebSocket connections: the limit is {self._limits.websockets_max}")
         try:
             return await self._serve_websocket(request)
         finally:
@@ -225,7 +227,7 @@ def json_response(status: int, document: dict[str, object]) -> web.Response:
 
 
 def refusal(status: int, message: str) -> web.Response:
-    """An HTTP refusal whose body is a JSON-RPC error, so that HTTP and JSON-RPC clients can read it."""
+    """Build an HTTP error response. Its body is a JSON-RPC error, so that JSON-RPC clients can read it too."""
     error = RpcError(jsonrpc.INVALID_REQUEST, message)
     response = web.Response(status=status, body=jsonrpc.write_error(None, error), content_type=JSON)
     response.force_close()  # the rest of the body was not read, so no other request can follow

@@ -22,14 +22,14 @@ class LogMatcher:
         self._masks = [[bloom_bits(entry) for entry in alternatives] for alternatives in wanted]
 
     def may_match(self, header: Header) -> bool:
-        """False when the block's bloom filter rules a match out."""
+        """Whether the block might contain a matching event log, according to its bloom filter."""
         if header.logs_bloom == EMPTY_BLOOM:
             return False
         bloom = int.from_bytes(header.logs_bloom, "big")
         return all(any(bloom & mask == mask for mask in masks) for masks in self._masks)
 
     def matches(self, log: EventLog) -> bool:
-        """Whether this event log matches the query. A log with fewer topics than the query never does."""
+        """Whether this event log matches the query. A log never matches if it has fewer topics than the query."""
         if self._addresses and log.address not in self._addresses:
             return False
         if len(log.topics) < len(self._topics):
@@ -38,7 +38,7 @@ class LogMatcher:
 
 
 class LogSearch:
-    """Searches the final chain, within the limits, and yields to the event loop often."""
+    """Searches final blocks for event logs. It enforces the RPC limits, and often yields to the event loop."""
 
     def __init__(self, blocks: Blocks, limits: Limits) -> None:
         self._blocks = blocks
@@ -51,7 +51,7 @@ class LogSearch:
         if len(span) > blocks_max:
             raise RpcError(
                 LIMIT_EXCEEDED,
-                f"block range too wide: {len(span)} blocks, at most {blocks_max}; "
+                f"block range too wide: {len(span)} blocks, but the limit is {blocks_max}; "
                 f"try {span.start:#x} to {span.start + blocks_max - 1:#x}",
             )
         found, next_height = await self._scan(LogMatcher(query), span)
@@ -64,7 +64,10 @@ class LogSearch:
         return found
 
     async def page(self, matcher: LogMatcher, first: int, last: int) -> tuple[list[Fragment], int]:
-        """The event logs of as many blocks as the limits allow, from `first` on, and the height to continue from."""
+        """Search from block `first` to block `last`, but stop early if a limit is reached.
+
+        Returns the matching event logs, and the height at which the next search should start.
+        """
         span = range(first, min(last + 1, first + self._limits.log_blocks_max))
         found, next_height = await self._scan(matcher, span)
         if next_height == first < span.stop:  # this block alone exceeds the limit: return all its logs

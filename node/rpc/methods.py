@@ -45,7 +45,10 @@ def optional(name: str, kind: JsonType, description: str, default: Any = None) -
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """A JSON-RPC method. If `bulk` is set, it handles all of a batch's calls to this method in one invocation."""
+    """A JSON-RPC method.
+
+    `bulk` is an optional second handler. If a batch calls the method many times, `bulk` gets all these calls at once.
+    """
 
     name: str
     summary: str
@@ -107,7 +110,7 @@ def rpc(name: str, *params: Param, result: JsonType, bulk: str = "") -> Callable
 
 
 def methods_of(group: object) -> dict[str, Method]:
-    """The JSON-RPC methods of an object, by name: those that are marked with `rpc`."""
+    """Find an object's methods that have the `rpc` decorator. Returns a dict keyed by JSON-RPC method name."""
     found: dict[str, Method] = {}
     for attribute, function in inspect.getmembers(type(group), callable):
         description = getattr(function, _ATTRIBUTE, None)

@@ -59,13 +59,14 @@ class SingleThread:
 def make_gil_yielder(deadline_s: float) -> Callable[[], None]:
     """Return a function that briefly releases the GIL to the event loop. Worker threads should call it often.
 
-    The function raises TimeoutError after `deadline_s`, a time of `time.monotonic`.
+    The function raises TimeoutError once `time.monotonic()` has passed `deadline_s`.
     """
 
     def on_tick() -> None:
         if time.monotonic() > deadline_s:
             raise TimeoutError
-        time.sleep(_PAUSE_S)  # releases the GIL; otherwise the event loop would wait up to 5 ms whenever it needs it
+        # Sleeping releases the GIL. Without it, the event loop would wait up to 5 ms each time it needs the GIL.
+        time.sleep(_PAUSE_S)
 
     return on_tick
 
@@ -73,7 +74,7 @@ def make_gil_yielder(deadline_s: float) -> Callable[[], None]:
 class Turn:
     """One read's permission to run on the event loop for a time slice.
 
-    If `is_held` is false, the read may run for IMMEDIATE_SLICE_S without permission. Then it must queue for a slice.
+    If `is_held` is false, the read started without queueing. It may run for IMMEDIATE_SLICE_S before it has to queue.
     """
 
     __slots__ = ("_lock", "_resume_s", "_slice_s", "is_held")
@@ -124,7 +125,7 @@ class Turns:
     async def throttle(self) -> None:
         """Yield to the event loop, then queue for a time slice and release it immediately.
 
-        This throttles a caller that must not hold the lock, because its next step may call `take`.
+        Use this to throttle code that may itself call `take`. Such code would deadlock inside a `take` block.
         """
         await asyncio.sleep(0)
         async with self._budget:
@@ -134,7 +135,7 @@ class Turns:
     async def take(self, *, immediate: bool = False) -> AsyncIterator[Turn]:
         """Queue for a time slice, then run the body of the `async with` block.
 
-        With `immediate`, the body starts immediately, and queues only if it runs longer than IMMEDIATE_SLICE_S.
+        If `immediate` is true, the body starts at once. It has to queue only after running for IMMEDIATE_SLICE_S.
 
         Do not nest these blocks: that could deadlock.
         """

@@ -11,7 +11,7 @@ from node.rpc.methods import BadValue, JsonSchema, JsonType, short_repr
 
 TAGS: Final = ("latest", "safe", "finalized", "earliest", "pending")
 TOPICS_MAX: Final = 4
-ALTERNATIVES_MAX: Final = 1_000  # maximum addresses per filter, and maximum topics per position
+ALTERNATIVES_MAX: Final = 1_000  # a filter may list this many addresses, and this many alternatives for each topic
 PERCENTILES_MAX: Final = 100
 OVERRIDES_MAX: Final = 1_000  # maximum accounts in a state override, and maximum slots per account
 _OVERRIDE_FIELDS: Final = ("balance", "nonce", "code", "state", "stateDiff")
@@ -34,7 +34,10 @@ LATEST: Final = BlockRef(tag="latest")
 
 @dataclass(frozen=True, slots=True)
 class CallRequest:
-    """The parameters of a call. Amounts are in wei. `to` is empty to create a contract. `gas` is None if not given."""
+    """The parameters of a call. Amounts are in wei.
+
+    An empty `to` means that the call creates a contract. `gas` is None if the caller gave no gas limit.
+    """
 
     sender: bytes
     to: bytes
@@ -46,7 +49,10 @@ class CallRequest:
 
 
 class Slot(NamedTuple):
-    """A storage slot. `key` is `number` in hex, padded to 32 bytes only if the caller sent it that way."""
+    """A storage slot.
+
+    `key` is the slot number in hex. It is padded to 32 bytes only if the caller also sent 32 bytes.
+    """
 
     number: int
     key: str
@@ -54,7 +60,10 @@ class Slot(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class LogQuery:
-    """A filter of event logs. An empty set, in `addresses` or at a position of `topics`, matches anything."""
+    """A filter for event logs.
+
+    If `addresses` is empty, any address matches. Likewise, an empty set in `topics` matches any topic at that position.
+    """
 
     first: BlockRef
     last: BlockRef
@@ -120,14 +129,14 @@ def _list(parse: Callable[[object], Any], items_max: int) -> Callable[[object], 
         if not isinstance(value, list):
             raise BadValue(f"expected an array, not {short_repr(value)}")
         if len(value) > items_max:
-            raise BadValue(f"too many items: {len(value)}, at most {items_max}")
+            raise BadValue(f"too many items: {len(value)}; the limit is {items_max}")
         return [parse(item) for item in value]
 
     return parse_list
 
 
 def _count(value: object) -> int:
-    """A small count: a quantity, or (as geth allows) a plain number."""
+    """Parse a count, given as a hex quantity or, as geth also allows, as a plain JSON number."""
     if isinstance(value, int) and not isinstance(value, bool) and 0 <= value < 1 << 64:
         return value
     return hexes.parse_quantity(value, bits_max=64)
@@ -146,7 +155,10 @@ def _percentiles(value: object) -> list[float]:
 
 
 def read_field(value: dict[str, Any], name: str, parse: Callable[[object], Any], default: Any) -> Any:
-    """Parse an object's field. Returns `default` if it is absent or null. Raises BadValue, which names the field."""
+    """Parse the field `name` of an object. Returns `default` if the field is absent or null.
+
+    Raises BadValue if the field is invalid. The error message names the field.
+    """
     found = value.get(name)
     if found is None:
         return default
@@ -192,7 +204,7 @@ def _overrides(value: object) -> dict[bytes, AccountOverride]:
 
 def _override(value: object) -> AccountOverride:
     if not isinstance(value, dict) or not value.keys() <= set(_OVERRIDE_FIELDS):
-        raise BadValue(f"expected an object with some of {', '.join(_OVERRIDE_FIELDS)}, not {short_repr(value)}")
+        raise BadValue(f"expected an object with keys among {', '.join(_OVERRIDE_FIELDS)}, not {short_repr(value)}")
     storage = read_field(value, "state", _slots, None)
     if storage is not None and "stateDiff" in value:
         raise BadValue("both 'state' and 'stateDiff' are set; expected one of them")
@@ -236,7 +248,10 @@ def _log_query(value: object) -> LogQuery:
 
 
 def _one_or_more(parse: Callable[[object], bytes]) -> Callable[[object], frozenset[bytes]]:
-    """A parser for one value, an array of alternatives, or null. An empty set matches any value."""
+    """Return a parser that turns one value, an array of values, or null into a set.
+
+    Null gives the empty set, which a filter treats as a wildcard.
+    """
     parse_list = _list(parse, ALTERNATIVES_MAX)
 
     def parse_either(value: object) -> frozenset[bytes]:
@@ -248,7 +263,7 @@ def _one_or_more(parse: Callable[[object], bytes]) -> Callable[[object], frozens
 
 
 def array_of(kind: JsonType, items_max: int) -> JsonType:
-    """An array of at most `items_max` values of a kind."""
+    """Return the type of an array that holds up to `items_max` values of type `kind`."""
     schema = {"type": "array", "items": kind.schema, "maxItems": items_max}
     return JsonType(schema, _list(kind.parse, items_max))
 

@@ -1,4 +1,4 @@
-"""`poa_` methods: validators, certificates, native contracts, this node's state, and blocks for followers."""
+"""The `poa_` methods that return validators, certificates, native contracts, this node's state, and encoded blocks."""
 
 from chain.contracts import anchors, elections
 from chain.contracts import validators as validators_contract
@@ -104,7 +104,7 @@ class PoaMethods:
 
     @rpc("poa_getCertificate", Param("block", BLOCK, "The block."), result=nullable(_CERTIFICATE))
     def certificate(self, ref: BlockRef) -> View | None:
-        """The certificate that proves a block final: the seals of a quorum in one round. Only genesis has none."""
+        """A block's certificate: a quorum's seals from one round, which prove that it is final. Null for genesis."""
         certificate = self._chain.certificate(self._blocks.known_header(ref).number)
         if certificate is None:
             return None
@@ -117,7 +117,7 @@ class PoaMethods:
 
     @rpc("poa_getContracts", result=_CONTRACTS)
     def contracts(self) -> View:
-        """Addresses and ABIs of the native contracts, by name, under the rules in force."""
+        """The address and ABI of each native contract in the current rules version, keyed by contract name."""
         return {
             contract.name: {"address": data(address), "abi": contract.abi.json}
             for address, contract in contracts_of(self._chain.rules.version).items()
@@ -169,7 +169,7 @@ class PoaMethods:
         result=list_of(_ENCODED_BLOCK),
     )
     async def encoded_blocks(self, first: int, count: int, wait_ms: int) -> list[View]:
-        """Final blocks with receipts and certificates, in their consensus encodings. Can wait for new blocks."""
+        """Final blocks with receipts and certificates, in their consensus encodings. Set `waitMs` to long-poll."""
         if self._chain.head.number < first and wait_ms:
             await self._wait(first, min(wait_ms, self._limits.poll_wait_ms_max))
         blocks: list[View] = []
@@ -230,7 +230,7 @@ class RecordCounts:
             if self._height < 0:  # check again: a concurrent caller may have set the count during the await
                 self._height, self._ballots = header.number, total
         while self._height < self._chain.head.number:
-            # No await between these two lines, or concurrent callers would count a block twice.
+            # Do not await between the next two lines. Otherwise, concurrent callers could count a block twice.
             self._ballots += self._count_block_ballots(self._height + 1)
             self._height += 1
             await pace.yield_to_loop()

@@ -62,7 +62,7 @@ _CONSENSUS = record(
 
 
 class HistoryMethods:
-    """Methods on past decisions and on the current state of consensus."""
+    """Methods that report on past consensus decisions and on the current state of consensus."""
 
     def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
         self._node = node
@@ -87,7 +87,7 @@ class HistoryMethods:
 
     @rpc("poa_getStatistics", _FIRST, _LAST, result=_STATISTICS)
     async def statistics(self, first_ref: BlockRef, last_ref: BlockRef) -> View:
-        """Counts of proposed blocks, seals and round-0 turns per validator, and of decided blocks per round."""
+        """Each validator's blocks, seals and turns as round-0 proposer, and how many blocks each round decided."""
         span = self._span(first_ref, last_ref)
         proposals: Counter[bytes] = Counter()
         seals: Counter[bytes] = Counter()

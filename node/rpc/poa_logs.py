@@ -1,6 +1,6 @@
 """`poa_` methods that serve the RFC 6962 logs of ballots and anchors, and the changes of the validator set.
 
-With `eth_getProof`, these methods suffice to verify receipts and to monitor the logs. They answer for any block.
+With `eth_getProof`, these methods suffice to verify receipts and to monitor the logs. The caller chooses the block.
 """
 
 from collections.abc import Callable
@@ -45,7 +45,7 @@ def _log(value: object) -> LogName:
 
 _LOG_KIND = JsonType({"anyOf": [{"const": ANCHORS_NAME}, QUANTITY.schema, {"type": "integer", "minimum": 0}]}, _log)
 _LOG = Param("log", _LOG_KIND, "The log: 'anchors', or the id of an election.")
-_BLOCK = optional("block", BLOCK, "The block whose resulting state is read; the head if left out.", LATEST)
+_BLOCK = optional("block", BLOCK, "Read the state after this block; by default, after the head.", LATEST)
 
 _HEAD = record("log head", log=STRING, size=QUANTITY, root=HASH, blockNumber=QUANTITY, blockHash=HASH)
 _INCLUSION = record("inclusion proof", index=QUANTITY, size=QUANTITY, leafHash=HASH, proof=list_of(HASH))
@@ -92,7 +92,7 @@ class ProofMethods:
         "poa_getLogProof",
         _LOG,
         Param("index", COUNT, "The leaf's index."),
-        optional("size", COUNT, "The log's size for the proof; by default, its size after `block`."),
+        optional("size", COUNT, "The log size that the proof refers to; by default, the size after `block`."),
         _BLOCK,
         result=_INCLUSION,
     )
@@ -135,7 +135,7 @@ class ProofMethods:
         result=list_of(_LEAF),
     )
     async def leaves(self, name: LogName, first: int, count: int, ref: BlockRef) -> list[View]:
-        """The data of a log's leaves, limited in number and bytes. To get more, ask again from the next index on."""
+        """One page of a log's leaves, with their data. For the next page, start after the last index returned."""
         log = self._open(name, ref)
         _bounded("from", first, log.size)
         page: list[View] = []
@@ -171,11 +171,11 @@ class ProofMethods:
     @rpc(
         "poa_getValidatorChanges",
         Param("from", COUNT, "The first height."),
-        optional("block", BLOCK, "The last block; the head when left out.", LATEST),
+        optional("block", BLOCK, "The last block; by default, the head.", LATEST),
         result=list_of(_CHANGE),
     )
     async def validator_changes(self, first: int, ref: BlockRef) -> list[View]:
-        """Blocks that change the validator set, each with the new set. To get more, ask again from the next height."""
+        """Blocks that change the validator set, each with the new set. For more, start after the last one returned."""
         last = self._blocks.known_header(ref).number
         _bounded("from", first, last + 1)
         heights = self._chain.validator_changes(max(first, 1), last)[:CHANGES_MAX]
@@ -211,7 +211,7 @@ class ProofMethods:
             return OpenLog(flatlog.ANCHORS_LOG, size, root, header, state, anchor)
         election = elections.read_election(state, name.election)
         if election is None:
-            raise RpcError(SERVER_ERROR, f"there is no election {name.election} after block {header.number}")
+            raise RpcError(SERVER_ERROR, f"there is no election {name.election} as of block {header.number}")
 
         def ballot(index: int) -> tuple[int, bytes]:
             _, nullifier, record_id, kind, content, number = ballots.ballot_at(state, election, index)

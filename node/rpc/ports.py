@@ -14,7 +14,7 @@ from node.storage.ledger import Ledger
 
 @dataclass(frozen=True, slots=True)
 class Syncing:
-    """The progress of syncing, in heights: the start, the current height, and the highest that a peer reported."""
+    """The progress of syncing: this node's starting and current heights, and the highest height reported by a peer."""
 
     starting: int
     current: int
@@ -32,7 +32,7 @@ class Watcher(Protocol):
 
 
 class NodePort(Protocol):
-    """The running node, as far as JSON-RPC may see it."""
+    """The part of the running node that the JSON-RPC methods may use."""
 
     @property
     def name(self) -> str: ...
@@ -46,12 +46,12 @@ class NodePort(Protocol):
     def mempool(self) -> Mempool: ...
 
     async def submit(self, transactions: Sequence[bytes]) -> list[bytes | InvalidTransaction]:
-        """Take raw signed transactions into the mempool and gossip them. Returns the hash or refusal of each."""
+        """Add raw signed transactions to the mempool and gossip them. For each, returns its hash or an error."""
 
     def peers(self) -> list[PeerInfo]: ...
 
     def syncing(self) -> Syncing | None:
-        """The progress of syncing; None if this node is at the highest height that it knows of."""
+        """The progress of syncing; None when no peer is known to be more than one block ahead."""
 
     def consensus(self) -> EngineStatus: ...
 
@@ -62,7 +62,7 @@ class NodePort(Protocol):
         """Stop notifying `watcher`. Does nothing if `watcher` is not registered."""
 
     async def wait_for_height(self, height: int, timeout_s: float) -> bool:
-        """Wait until `height` is final here; returns False on timeout."""
+        """Wait until this node has the final block at `height`. Returns False on timeout."""
 
     def concerns(self) -> list[str]:
         """Problems that the operator should look into now, one sentence each. The node still serves despite them."""

@@ -47,7 +47,7 @@ class RawMethods:
 
     @rpc("debug_getRawTransaction", _TRANSACTION, result=nullable(DATA))
     def transaction(self, transaction_hash: bytes) -> str | None:
-        """The signed bytes of a transaction, final or waiting; their Keccak-256 is its hash."""
+        """The signed bytes of a final or pending transaction. The transaction hash is the Keccak-256 of these bytes."""
         place = self._blocks.locate(transaction_hash)
         if place is not None:
             return self._at(BlockRef(height=place[0]), place[1])
@@ -56,7 +56,7 @@ class RawMethods:
 
     @rpc("eth_getRawTransactionByHash", _TRANSACTION, result=nullable(DATA))
     def transaction_by_hash(self, transaction_hash: bytes) -> str | None:
-        """The signed bytes of a transaction, final or waiting."""
+        """The signed bytes of a final or pending transaction."""
         return self.transaction(transaction_hash)
 
     @rpc(

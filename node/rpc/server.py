@@ -34,7 +34,7 @@ class RpcServer:
         node: the node whose data the methods read.
         bind: host and port; port 0 lets the system choose.
         limits: the limits on each caller's requests.
-        hosts: host names that requests may use, besides addresses and localhost; "*" for any.
+        hosts: the names allowed in the Host header; "*" allows any. IP addresses and localhost are always allowed.
         origins: the origins whose web pages may open a WebSocket. Non-browser clients are not restricted.
         dev_accounts: whether callers may have the node sign with the development accounts. This is ignored unless all
             listeners are on loopback.
@@ -123,6 +123,7 @@ def _accounts(node: NodePort, bind: tuple[str, int], operators: Operators | None
     if not non_loopback:
         return dev_accounts(node.chain.genesis)
     logger.warning(
-        "eth_accounts stays empty: JSON-RPC is bound to %s, and this node signs only on loopback", non_loopback[0]
+        "eth_accounts stays empty: JSON-RPC is bound to %s, but signing for callers requires a loopback address",
+        non_loopback[0],
     )
     return DevAccounts()

@@ -25,7 +25,7 @@ from node.rpc.views import View, transaction_view
 
 @dataclass(frozen=True, slots=True)
 class TransactionRequest:
-    """A transaction as a caller describes it. The node fills in fields that are None. Amounts in wei."""
+    """A transaction as a caller describes it. The node fills in fields that are None. Amounts are in wei."""
 
     call: CallRequest
     nonce: int | None
@@ -74,11 +74,11 @@ class SigningMethods:
         self._node = node
         self._accounts = accounts
         self._state = state
-        self._turn = asyncio.Lock()  # so that two transactions never get the same nonce
+        self._turn = asyncio.Lock()  # prevents two transactions from getting the same nonce
 
     @rpc("eth_accounts", result=list_of(ADDRESS))
     def accounts(self) -> list[str]:
-        """The accounts that this node signs for. Empty unless it is a development node that listens on loopback."""
+        """The accounts that this node signs for. Only a development node that listens on loopback has any."""
         return [data(address) for address in self._accounts]
 
     @rpc("eth_sendTransaction", _REQUEST, result=HASH)

@@ -65,6 +65,6 @@ def status_page(status: Mapping[str, Any], validators: Mapping[str, Any]) -> str
         '<!doctype html><html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width, '
         f'initial-scale=1"><title>{name} · Psephos</title><link rel="icon" href="data:,"><style>{_STYLE}</style></head>'
         f'<body><main><h1>{name}</h1><p class="{tone}">{words}</p><dl>{rows}</dl>'
-        "<div>Programs can call JSON-RPC at this address. The gateway’s pages show more.</div>"
+        "<div>Programs can call JSON-RPC at this address. For more details, open the gateway’s pages.</div>"
         "</main></body></html>"
     )

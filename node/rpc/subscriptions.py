@@ -1,6 +1,7 @@
 """Subscriptions of one WebSocket connection.
 
-Each subscription reads new data only when the client is ready to receive it, so that a slow client fills no memory.
+Each subscription reads new data only when the client is ready to receive it, so that a slow client cannot fill the
+node's memory.
 """
 
 import asyncio
@@ -51,7 +52,7 @@ class Subscription(Protocol):
         """Send some new results, in order. Returns whether more are waiting. Raises TooSlow if too many pile up."""
 
     def transactions_added(self, transactions: Sequence[Transaction]) -> None:
-        """Take in transactions that have just entered the mempool."""
+        """Called with the transactions that have just entered the mempool."""
 
 
 class _Follower:
@@ -65,7 +66,7 @@ class _Follower:
         self._has_caught_up = next_height > blocks.head_height
 
     async def pump(self, send: SendResult) -> bool:
-        """Send the new results of the next block, or of several blocks."""
+        """Send the notifications for one or more new blocks. Returns False if there was no new block."""
         lag = self._blocks.head_height + 1 - self._next_height
         if lag <= 0:
             self._has_caught_up = True
@@ -76,14 +77,14 @@ class _Follower:
         return True
 
     async def _send_from(self, height: int, send: SendResult) -> int:
-        """Send the new results of one or more blocks from `height` on. Returns the height at which to continue."""
+        """Send the notifications for one or more blocks, starting at `height`. Returns the next height to send."""
         header = self._blocks.header(BlockRef(height=height))
         if header is not None:
             await send(header_view(header))
         return height + 1
 
     def transactions_added(self, transactions: Sequence[Transaction]) -> None:
-        """Do nothing: this follows blocks, not the mempool."""
+        """Do nothing: this subscription follows blocks, not the mempool."""
 
 
 class NewHeads(_Follower):
@@ -128,22 +129,22 @@ class NewTransactions:
             transaction = self._waiting.popleft()
             await send(transaction_view(transaction) if self._whole else data(transaction.hash))
         if self._has_overflown:
-            raise TooSlow(f"too slow: more than {self._waiting_max} new transactions wait for this subscriber")
+            raise TooSlow(f"too slow: more than {self._waiting_max} transactions are queued for this subscriber")
         return False
 
 
 class SyncingChanges:
-    """Notifies when this node starts and stops catching up, in geth's form."""
+    """Sends a notification in geth's format when this node starts or stops catching up."""
 
     def __init__(self, node: NodePort) -> None:
         self._node = node
         self._was_syncing = node.syncing() is not None
 
     def transactions_added(self, transactions: Sequence[Transaction]) -> None:
-        """Do nothing: this does not follow the mempool."""
+        """Do nothing: this subscription does not follow the mempool."""
 
     async def pump(self, send: SendResult) -> bool:
-        """Send the state if it has changed."""
+        """Send a notification if the node has started or stopped syncing."""
         progress = self._node.syncing()
         if (progress is not None) == self._was_syncing:
             return False
@@ -188,18 +189,18 @@ class Subscriptions:
         self._blocks = blocks
         self._limits = limits
         self._running: dict[str, Subscription] = {}
-        self._unstarted: dict[str, tuple[Subscription, object]] = {}  # not started yet, each with the task that made it
+        self._unstarted: dict[str, tuple[Subscription, object]] = {}  # maps an id to (subscription, creating task)
         self._wakeup = asyncio.Event()
-        self._credit_s = 0.0  # seconds that this connection may still spend on sending before it waits for a turn
+        self._credit_s = 0.0  # seconds of sending left before this connection must let other connections send
 
     @rpc(
         "eth_subscribe",
         Param("kind", _KIND, "The kind of events to subscribe to."),
-        optional("option", _OPTION, "For logs: a filter. For newPendingTransactions: true for whole transactions."),
+        optional("option", _OPTION, "For logs: a filter. For newPendingTransactions: true to get full transactions."),
         result=QUANTITY,
     )
     def subscribe(self, kind: str, option: LogQuery | bool | None) -> str:
-        """Subscribe to new heads, event logs, waiting transactions or syncing, over WebSocket. Returns the id.
+        """Subscribe over WebSocket to new heads, event logs, waiting transactions or sync status. Returns an id.
 
         If the filter of `logs` has a `fromBlock`, the event logs since that block are sent first.
         """
@@ -252,7 +253,7 @@ class Subscriptions:
         self._wakeup.set()
 
     def transactions_added(self, transactions: Sequence[Transaction]) -> None:
-        """Tell each subscription of transactions that have just entered the mempool."""
+        """Pass the transactions that have just entered the mempool to each subscription."""
         for subscription in self._running.values():
             subscription.transactions_added(transactions)
         for subscription, _ in self._unstarted.values():

@@ -9,7 +9,7 @@ import jwt
 
 SCHEME = "Bearer "
 SECRET_BYTES = 32
-AGE_MAX_S = 60  # `iat` may lie this far in the past or in the future
+AGE_MAX_S = 60  # maximum difference between a token's `iat` and the current time, in either direction
 
 
 class BadToken(Exception):
@@ -34,9 +34,9 @@ def check_token(header: str | None, secret: bytes, *, now_s: float) -> None:
     if issued is None:
         raise BadToken("missing issued-at")
     if now_s - issued > AGE_MAX_S:
-        raise BadToken(f"stale token: 'iat' is {now_s - issued:.0f} s old, at most {AGE_MAX_S} s is allowed")
+        raise BadToken(f"stale token: 'iat' is {now_s - issued:.0f} s old, but the limit is {AGE_MAX_S} s")
     if issued - now_s > AGE_MAX_S:
-        raise BadToken(f"future token: 'iat' is {issued - now_s:.0f} s ahead, at most {AGE_MAX_S} s is allowed")
+        raise BadToken(f"future token: 'iat' is {issued - now_s:.0f} s ahead, but the limit is {AGE_MAX_S} s")
     if claims.get("exp") is not None and (expires is None or expires < now_s):  # Foundry writes null for "never"
         raise BadToken("token is expired")
 

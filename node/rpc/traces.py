@@ -1,4 +1,4 @@
-"""`debug_traceTransaction` and `debug_traceCall`: trace a transaction or a call, by instruction or by inner call."""
+"""`debug_traceTransaction` and `debug_traceCall`, which list the instructions or the inner calls of an execution."""
 
 import time
 from collections.abc import Callable
@@ -29,7 +29,7 @@ _OTHERS = ("tracer", "tracerConfig", "timeout", "reexec", "limit")
 
 @dataclass(frozen=True, slots=True)
 class TraceChoice:
-    """The caller's choice: trace inner calls, or each instruction with the stack, memory or storage."""
+    """What to trace: inner calls if `calls` is set, else instructions. The other fields select the data per step."""
 
     calls: bool = False
     stack: bool = True
@@ -42,7 +42,7 @@ def _choice(value: object) -> TraceChoice:
         raise BadValue(f"expected an object with some of {', '.join((*_OTHERS, *_FLAGS))}, not {short_repr(value)}")
     if (tracer := value.get("tracer") or "structLog") not in ("structLog", "callTracer"):
         raise BadValue(
-            f"tracer {short_repr(tracer)} is not available; expected callTracer, or none to trace instructions"
+            f"tracer {short_repr(tracer)} is not available; use callTracer, or omit the tracer to trace instructions"
         )
     return TraceChoice(
         calls=tracer == "callTracer",
@@ -56,7 +56,7 @@ _SCHEMA: JsonSchema = {
     "type": "object",
     "properties": {"tracer": {"enum": ["callTracer"]}} | {name: {"type": "boolean"} for name in _FLAGS},
 }
-_CONFIG = optional("config", JsonType(_SCHEMA, _choice), "The tracer, or which data to show per step.", TraceChoice())
+_CONFIG = optional("config", JsonType(_SCHEMA, _choice), "Selects the tracer and its output fields.", TraceChoice())
 _TRACE = JsonType({"type": "object", "title": "trace"})
 
 

@@ -101,7 +101,7 @@ class _Encoder:
         return keccak256(b"".join(parts))
 
     def _type_hash(self, name: str) -> bytes:
-        """keccak256 of the type's text, followed by the texts of the types that it refers to, sorted by name."""
+        """EIP-712's typeHash: hash the type's definition together with those of the types it uses, sorted by name."""
         found = self._hashes.get(name)
         if found is None:
             others = sorted(self._referenced_types(name, set()) - {name})

@@ -38,7 +38,7 @@ def header_view(header: Header) -> View:
 
 
 def block_view(block: Block, transactions: list[Any]) -> View:
-    """A block; `transactions` are the hashes, or the views, of its transactions."""
+    """A block in JSON form. `transactions` lists its transactions, either as hashes or in JSON form."""
     view = header_view(block.header)
     view["size"] = quantity(len(encode_block(block)))
     view["transactions"] = transactions
@@ -47,7 +47,7 @@ def block_view(block: Block, transactions: list[Any]) -> View:
 
 
 def transaction_view(transaction: Transaction, header: Header | None = None, index: int = 0) -> View:
-    """A transaction in the block of `header` at `index`, or, without a header, one that waits in the mempool."""
+    """A transaction in JSON form. `header` and `index` give its block and position. A pending one has no `header`."""
     base_fee = header.base_fee_per_gas if header else 0
     price = base_fee + transaction.effective_tip(base_fee) if header else transaction.max_fee_per_gas
     parity = transaction.signature[64]
@@ -109,8 +109,9 @@ def receipt_view(loaded: LoadedBlock, index: int) -> View:
 
 
 def log_view(log: EventLog, header: Header, transaction_hash: bytes, index: int, log_index: int) -> View:
-    """An event log in JSON form. `index` is its transaction's position in the block, and `log_index` is its own.
+    """An event log in JSON form.
 
+    `index` is the position of the transaction in the block, and `log_index` is the position of the log in the block.
     `removed` is always false, because final blocks are never reverted.
     """
     return {

@@ -45,7 +45,7 @@ class WebSocketCaller:
         return self._socket
 
     def end(self, code: int, reason: str) -> None:
-        """Close the connection, and tell the client why. Only the first reason counts."""
+        """Close the connection, and tell the client why. Later calls have no effect."""
         if not self._end.done():
             self._end.set_result((code, reason))
 
@@ -95,7 +95,7 @@ class WebSocketCaller:
             async with asyncio.timeout(self._limits.send_timeout_s):
                 await self._socket.send_frame(message, WSMsgType.TEXT)
         except TimeoutError:
-            reason = f"too slow: nothing was read for {self._limits.send_timeout_s:g} s"
+            reason = f"too slow: the client has read nothing for {self._limits.send_timeout_s:g} s"
             self.end(WSCloseCode.POLICY_VIOLATION, reason)
 
     async def _close(self, request: web.Request) -> None:

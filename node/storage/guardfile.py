@@ -19,13 +19,13 @@ COMPACT_BYTES = 32 << 20  # above this size, the file is replaced by one that ho
 
 
 class GuardError(OperatorError):
-    """The guard cannot be used; the message says why and what to do. Signing without it would be unsafe."""
+    """The sign guard cannot be used, so signing would be unsafe. The message gives the cause and the remedy."""
 
 
 def create(path: Path, domain: Domain, address: bytes, *, lost: bool = False) -> None:
     """Write a new guard file. Set `lost` if the validator may have signed before and its old guard is gone.
 
-    Raises FileExistsError if there is a file already.
+    Raises FileExistsError if the file already exists.
     """
     _write(path, create_records(domain, address, lost=lost, mark=os.urandom(4)), os.O_EXCL)
     _sync_folder(path)
@@ -53,7 +53,7 @@ class GuardFile:
             raise GuardError(f"another process uses the guard {path}; a validator must never run twice") from None
         if not os.path.samestat(os.fstat(self._descriptor), path.stat()):  # another process has compacted the file
             os.close(self._descriptor)
-            raise GuardError(f"another process replaced the guard {path} just now; a validator must never run twice")
+            raise GuardError(f"another process just replaced the sign guard {path}; a validator must never run twice")
         data = path.read_bytes()
         try:
             self.state, whole_bytes = replay(data, domain, address)
@@ -64,13 +64,13 @@ class GuardFile:
             ) from None
         # Rewrite the whole file before signing anything. If the last sync failed or was interrupted, the bytes just
         # read may exist only in the page cache, and a later sync may skip them. They must be durable, since the node
-        # may re-sign their statements without writing a new record. The rewrite also removes a torn tail.
+        # may sign a recorded statement again without writing a new record. The rewrite also removes a torn tail.
         self._bytes_count = whole_bytes
         try:
             self.compact()
         except OSError as error:
             os.close(self._descriptor)
-            raise GuardError(f"cannot rewrite the guard {path}: {error}") from None
+            raise GuardError(f"cannot rewrite the sign guard {path}: {error}") from None
         self._logged = (False, self.state.floor)
         self._log_state_change()
 
@@ -80,7 +80,7 @@ class GuardFile:
         return self._bytes_count > COMPACT_BYTES
 
     def append(self, record: bytes) -> None:
-        """Append and sync. Raises OSError; the process must end then, since the file's content is unknown."""
+        """Append a record and sync it. After an OSError, the process must exit: the file's content is unknown."""
         written = 0
         while written < len(record):
             written += os.write(self._descriptor, record[written:])
@@ -95,12 +95,12 @@ class GuardFile:
             return
         if self.state.lost:
             log.warning(
-                "the guard %s is lost or out of date: nothing is signed until the other validators have reported "
+                "the sign guard %s is lost or out of date: nothing is signed until the other validators have reported "
                 "a safe height (docs/OPERATIONS.md, The sign guard)",
                 self._path,
             )
         elif self._logged[0]:
-            log.warning("the guard has recovered: this validator signs above height %d", self.state.floor)
+            log.warning("the sign guard has recovered: this validator signs above height %d", self.state.floor)
         self._logged = now
 
     def compact(self) -> None:

@@ -1,4 +1,4 @@
-"""This node's copy of the chain: reads final blocks and their state, and builds and executes blocks on the head."""
+"""This node's copy of the chain: reads final blocks and their state, and builds and executes the next block."""
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -24,8 +24,8 @@ from node.storage.store import Database, Store, block_writes
 
 # Maximum number of cached execution results for one height. Each round usually adds one.
 EXECUTED_MAX = 8
-STATE_CACHE_MAX = 8_192  # the cache of the head's state is cleared above this many accounts or storage slots
-RECENT_MAX = 64  # final blocks kept decoded, for clients that follow the head
+STATE_CACHE_MAX = 8_192  # the state cache is cleared when it holds more accounts or storage slots than this
+RECENT_MAX = 64  # number of recent blocks that are cached in decoded form, for clients that follow the head
 # Maximum total encoded size of the recent blocks. Small transactions take ten times as much memory once decoded.
 RECENT_BYTES_MAX = 8 << 20
 
@@ -68,7 +68,7 @@ class Ledger:
         elif found != first.block.hash:
             raise LedgerError(
                 f"the database belongs to another network: it begins with block 0x{found.hex()}, "
-                f"and the genesis file with 0x{first.block.hash.hex()}"
+                f"but the genesis file gives block 0x{first.block.hash.hex()}"
             )
         head = self.header(self._store.head_height())
         if head is None:
@@ -84,7 +84,7 @@ class Ledger:
         self._choose_next(self._store.validators(head.number + 1))
         self._changes = -1  # the value of `members.changes` when the rules were last read
         self.rules: Rules  # the rules for the next block's transactions
-        self.upgrade: Upgrade | None  # the upgrade that the validators have decided on, and that is not in force yet
+        self.upgrade: Upgrade | None  # an upgrade that the validators have agreed on but that is not in force yet
         self._read_rules()
 
     # -- adding blocks -------------------------------------------------------------------------------------------
@@ -123,7 +123,7 @@ class Ledger:
         return self._executed.get(block_hash)
 
     def execute(self, block: Block) -> Executed:
-        """Validate and execute a block on the head, and cache the result. Raises InvalidBlock or InvalidTransaction."""
+        """Validate and execute the next block, and cache the result. Raises InvalidBlock or InvalidTransaction."""
         executed = self._executed.get(block.hash)
         if executed is None:
             executed = apply_block(
@@ -154,7 +154,7 @@ class Ledger:
         """Make this block the head. Its writes must be on disk already."""
         block = executed.block
         if block.header.parent_hash != self.head.hash:
-            raise LedgerError(f"block {block.number} does not follow the head {self.head.number}")
+            raise LedgerError(f"block {block.number} does not follow the head (block {self.head.number})")
         self._index.add(block.number)
         self.head = block.header
         self._choose_next(executed.next_validators)
@@ -187,8 +187,8 @@ class Ledger:
         parent, block = self.header(override.height), self.header(override.height + 1)
         if parent is not None and parent.hash != override.parent_hash:
             raise OverrideError(
-                f"the override follows block 0x{override.parent_hash.hex()}, but the final block {override.height} "
-                f"here is 0x{parent.hash.hex()}"
+                f"the override names the parent block 0x{override.parent_hash.hex()}, "
+                f"but the final block {override.height} here is 0x{parent.hash.hex()}"
             )
         if block is not None and block.extra_data != override.committed:
             raise OverrideError(
@@ -209,13 +209,13 @@ class Ledger:
             self._recent_bytes -= oldest.bytes_count
 
     def keep_evidence(self, evidence: Evidence) -> None:
-        """Store an equivocation, once."""
+        """Store evidence of an equivocation. Duplicates are ignored."""
         self._store.put_evidence(evidence)
 
     # -- reading -------------------------------------------------------------------------------------------------
 
     def state(self) -> State:
-        """A copy of the state after the head: changes to it affect nothing else."""
+        """A copy of the state after the head block. Changing the copy does not affect the ledger."""
         return State(self, self.head.state_root, self._values())
 
     def _values(self) -> StateValues:
@@ -280,7 +280,7 @@ class Ledger:
         return self._store.evidence(first, last)
 
     def validators(self, height: int) -> tuple[bytes, ...]:
-        """The sorted set of validators that decides `height`."""
+        """The validators for the block at `height`, sorted."""
         return self.next_validators if height > self.head.number else self._store.validators(height)
 
     def validator_changes(self, first: int, last: int) -> list[int]:

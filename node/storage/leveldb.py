@@ -91,7 +91,7 @@ class LevelDB:
                 batch.delete(key)
 
     def approximate_bytes(self, ranges: Mapping[str, tuple[bytes, bytes]]) -> dict[str, int]:
-        """The approximate size on disk of each named range of keys (start ≤ key < stop) and their values."""
+        """Estimate the bytes on disk, keys and values included, of each named key range (start ≤ key < stop)."""
         sizes = self._db.approximate_sizes(*ranges.values())
         return dict(zip(ranges, sizes, strict=True))
 
@@ -161,5 +161,5 @@ def _open(path: Path) -> plyvel.DB:
         cut = sum(cut_torn_tail(log) for log in [newest, *path.glob("MANIFEST-*")] if log is not None)
         if not cut:
             raise
-        logger.warning("the end of the database %s was torn: %d bytes of an unfinished write are cut off", path, cut)
+        logger.warning("the end of the database %s was torn: removed %d bytes of an unfinished write", path, cut)
         return open_()

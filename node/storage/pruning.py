@@ -1,9 +1,12 @@
-"""Prunes old states: deletes trie nodes that no kept state can reach. Nothing else may write in the meantime.
+"""Prunes old states by deleting the trie nodes that no kept state uses.
 
-This is mark and sweep, not reference counting, since a trie node is stored once, under its hash, for many states.
-Trie nodes reachable from the kept roots are marked, and all others are deleted. A crash during pruning is harmless:
-the oldest kept height is synced before the first deletion, and the next start finishes the sweep. Blocks, receipts,
-event logs, certificates and the contracts' records are kept, so the node can still serve peers that are catching up.
+A trie node is stored once, under its hash, and many states may share it. Pruning uses mark and sweep, not reference
+counting: it marks the trie nodes that are reachable from the kept state roots, and deletes all others. Blocks,
+receipts, event logs, certificates and the contracts' records are kept, so the node can still serve peers that are
+catching up.
+
+Nothing else may write to the database during pruning. A crash is harmless: the oldest kept height is synced to disk
+before the first deletion, and the node finishes the sweep at its next start.
 """
 
 import logging
@@ -20,7 +23,8 @@ from node.storage.store import Database
 
 log = logging.getLogger(__name__)
 
-KEEP_MIN = 128  # fewest states to keep; gateways and other clients that follow the head are never further behind
+# The minimum number of states to keep. Gateways and other clients that follow the head lag by at most this many blocks.
+KEEP_MIN = 128
 DELETED_AT_ONCE = 10_000
 LOG_EVERY_S = 5.0
 _OLDEST = keyspace.META + b"oldest state"
@@ -55,8 +59,9 @@ def kept_nodes(database: Reader, chain: Chain) -> int:
 
 
 def prune(database: PrunableDatabase, chain: Chain, keep_states: int) -> int:
-    """Keep only the states of the newest `keep_states` blocks (0: all). Returns the first height with a state.
+    """Keep only the states of the newest `keep_states` blocks. If `keep_states` is 0, keep all remaining states.
 
+    Returns the lowest height that still has a state.
     Raises LedgerError, and deletes nothing, when a state that must be kept is incomplete.
     """
     before = oldest_state(database)
@@ -79,7 +84,7 @@ def _roots(chain: Chain, oldest: int) -> Iterator[bytes]:
             raise LedgerError(f"the database lacks block {height}, which lies below its head")
         if time.monotonic() - logged_s > LOG_EVERY_S:
             logged_s = time.monotonic()
-            log.info("pruning: marking the state of block %d; the last is block %d", height, chain.head.number)
+            log.info("pruning: marking the state of block %d (the head is block %d)", height, chain.head.number)
         yield header.state_root
 
 
@@ -96,8 +101,9 @@ def _reachable_nodes(database: Reader, roots: Iterable[bytes]) -> set[bytes]:
 def _walk(database: Reader, root: bytes, reached: set[bytes]) -> list[bytes]:
     """Add the nodes of one trie to `reached`. Returns the values in the newly added nodes.
 
-    A node in `reached` was walked before, with everything below it. Nodes of state tries and storage tries cannot be
-    mixed up: a state trie's values are RLP lists, and a storage trie's values are RLP strings.
+    Nodes that are already in `reached` are skipped, because they and their descendants were walked before.
+    State tries and storage tries can safely share one `reached` set, because they have no node in common: the values
+    of a state trie are RLP lists, while those of a storage trie are RLP strings.
     """
     values: list[bytes] = []
     waiting = [] if root == EMPTY_ROOT or root in reached else [root]

@@ -6,10 +6,10 @@ through this index as if it were a database key.
 
 New ids are held in memory. Once there are RUN_KEYS of them, they are sorted and written as a new run, together with the
 next block. A run is never changed or merged. It consists of pages of PAGE_KEYS ids. A page's key is the run's number
-and the page's first id. Its value holds the last four bytes and the position of each id. After a restart, the in-memory
-ids are reloaded from the logs, using the ranges stored under `_STATE`.
+and the page's first id. For each id, the page stores the id's last four bytes and its position in the log. After a
+restart, the in-memory ids are reloaded from the logs, using the ranges stored under `_STATE`.
 
-Each run has a Bloom filter, and so does each group of RUNS_PER_GROUP runs. With them, 999 of 1,000 new ids are
+Each run has a Bloom filter, and so does each group of RUNS_PER_GROUP runs. With them, 999 in 1,000 new ids are
 recognised as new without searching any run. The filters use Python's hash, which has a secret seed in each process, so
 nobody can choose ids that collide. The filters are not stored. After a restart, look-ups search a run directly until
 its filter has been rebuilt.
@@ -113,7 +113,8 @@ class RecordIndex:
         self._groups = [_Group(run_keys)]
         for number in range(self._runs):
             self._append(_Run(number, None))
-        self._recent: dict[bytes, bytes] = {}  # the ids for the next run; the last group's filter has them already
+        # The ids that are not in a run yet. They are also added to the Bloom filter of the last group of runs.
+        self._recent: dict[bytes, bytes] = {}
         self._spans = _unpack(state[4:])  # the ranges of log entries that hold the ids in `_recent`
         self._packed: _Packed | None = None
         for pairs in self._stored_ids(self._spans):

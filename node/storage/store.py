@@ -84,12 +84,15 @@ def _unpack(data: bytes) -> Any:
 def block_writes(
     executed: Executed, certificate: Certificate | None, *, validators_changed: bool, overridden: bool = False
 ) -> dict[bytes, bytes]:
-    """Everything that one final block adds to the database, including the state's writes. The head's height comes last.
+    """Return all database writes for one final block, including its state changes.
+
+    The last write in the dict sets the height of the head.
 
     Args:
         certificate: None only for block 0.
         validators_changed: whether the validator set changes at the next height.
-        overridden: whether this block installs an override. If so, the override's validators also decided this block.
+        overridden: whether this block installs an override. If so, the override's validator set already applies
+            to this block, and not only from the next height on.
     """
     block = executed.block
     height = block.number
@@ -127,13 +130,13 @@ class Store:
         version = int.from_bytes(self.database.get(_FORMAT) or b"\1", "big")
         if version > FORMAT_VERSION:
             raise LedgerError(
-                f"the database has format {version}, written by a newer psephos; this one, {VERSION}, reads format "
-                f"{FORMAT_VERSION}: run the newer one"
+                f"the database has format {version}, but psephos {VERSION} uses format {FORMAT_VERSION}. "
+                "A newer version of psephos wrote the database, so run the newer one"
             )
         if version < FORMAT_OLDEST:
             raise LedgerError(
-                f"the database has format {version}, written by an older psephos; this one, {VERSION}, reads format "
-                f"{FORMAT_VERSION}: move the folder away and start again, and the node fetches the chain from peers. "
+                f"the database has format {version}, which is too old for psephos {VERSION} (format {FORMAT_VERSION}). "
+                "To upgrade, move the folder away and restart the node. It then fetches the chain from its peers. "
                 "Do this on one node at a time, so that the other nodes still have the chain"
             )
         return genesis_hash
@@ -182,7 +185,7 @@ class Store:
         return header, raws
 
     def encoded_receipts(self, height: int, blooms: Sequence[bytes] | None = None) -> list[bytes] | None:
-        """The consensus encodings of the receipts of the block at `height`. Giving their `blooms` saves time."""
+        """The receipts of the block at `height`, in consensus encoding. Pass `blooms` to avoid recomputing them."""
         value = self.database.get(_at(keyspace.RECEIPTS, height))
         return None if value is None else unpack_receipts(value, blooms)
 
@@ -226,7 +229,11 @@ class Store:
         return [int.from_bytes(key[1:], "big") - 1 for key, _ in keys]
 
     def put_evidence(self, evidence: Evidence) -> None:
-        """Keep an equivocation: one per validator, height, round and step, and at most EVIDENCE_MAX per validator."""
+        """Store the evidence of an equivocation.
+
+        Does nothing if evidence for the same validator, height, round and step is already stored, or if the validator
+        already has EVIDENCE_MAX entries.
+        """
         validator, height, round_, kind = evidence.key
         if self._evidence_counts is None:
             self._evidence_counts = Counter(each.validator for each in self.evidence(0, HEIGHT_MAX))

@@ -39,14 +39,15 @@ def _masked_crc(data: bytes) -> int:
 
 
 def cut_torn_tail(path: Path) -> int:
-    """Cut off a half-written last batch of the log `path`. Returns how many bytes were cut, 0 when the log is sound.
+    """Cut off a half-written last batch of the log `path`. Returns the number of bytes cut (0 if none).
 
     The removed bytes are saved beside the log, in a file named `*.torn`. Raises OSError.
 
     Nothing is cut if another batch follows the damage, since that is corruption and not a torn write.
 
-    A MANIFEST is also left alone if its intact part refers to a deleted log. LevelDB deletes a log only after syncing
-    the batch that names the next log, so the damaged batch was once complete. Cutting it would silently lose data.
+    A MANIFEST is also left alone if its intact part refers to a deleted log. LevelDB deletes a log only after it has
+    synced a MANIFEST batch that names the next log. The damaged batch must therefore have been written completely, and
+    corrupted later. Cutting it would silently lose data.
     """
     data = path.read_bytes()
     end = find_torn_tail(data)
@@ -82,7 +83,7 @@ def find_torn_tail(data: bytes) -> int | None:
 
 
 def _has_log(folder: Path, manifest: bytes) -> bool:
-    """Whether the log that this MANIFEST names for replay exists. Number 0 stands for no log."""
+    """Whether `folder` contains the MANIFEST's current log file. Also true if it names no log (log number 0)."""
     number = 0
     for edit in _records(manifest):
         number = _log_number(edit, number)

@@ -117,7 +117,11 @@ def _ceremony_call(kept: TrusteeSecrets, number: int, name: str, description: st
 def _file_complaint(
     state: State, found: Ceremony, kept: TrusteeSecrets, place: int, dealer: int, reason: str
 ) -> Duty | None:
-    """File a complaint to get a new ceremony. After too many complaints, validators must vote for other trustees."""
+    """Return the duty to file a complaint, which asks for a new ceremony.
+
+    Returns None if this trustee has reached its limit of complaints. The validators must then vote to change the
+    set of trustees.
+    """
     if trustees.complaints(state, found)[0][place] >= trustees.COMPLAINTS_MAX:
         return None
     description = f"asks for a new ceremony, since {reason}"

@@ -26,7 +26,7 @@ def read_trustee_secrets(path: Path) -> TrusteeSecrets:
 
 
 def write_trustee_secrets(path: Path, kept: TrusteeSecrets) -> None:
-    """Replace the file; a crash leaves the old one or the new one. Raises OSError."""
+    """Replace the file atomically, so that a crash leaves either the old or the new content. Raises OSError."""
     document = {
         "ceremonies": {str(number): _secrets_document(each) for number, each in kept.secrets.items()},
         "shares": {str(number): hex(share) for number, share in kept.shares.items()},

@@ -35,7 +35,10 @@ class Mirror:
         until: int | None = None,
         publications: PublicationReader | None = None,
     ) -> None:
-        """`until` is the last height to copy. Pass HEAD to stop at the head as of start-up, or None to never stop."""
+        """`until` is the last height to copy.
+
+        Pass HEAD to stop at the block that is the head when the mirror starts. Pass None to never stop.
+        """
         self._source, self._store, self._until, self._publications = source, store, until, publications
         self._network = f"psephos-{source.domain.chain_id}"
         self._indexed = False

@@ -125,7 +125,8 @@ class Rows:
         cast = read_cast(transaction, receipt)
         if cast is None:
             return
-        # Pass the election id as a string: for SQLite, one Decimal takes longer to convert than all other columns.
+        # For speed, pass the election id as a string instead of a Decimal. With SQLite, converting one Decimal takes
+        # longer than converting all the other columns of the row.
         election, index, ballots = str(cast.election), cast.first_index, self.tables["ballots"]
         for ballot, outcome in zip(cast.records, cast.outcomes, strict=True):
             if outcome is Outcome.ACCEPTED:  # refused ballots are not in the election's log
@@ -199,7 +200,7 @@ def _election(header: Header, transaction: Transaction) -> Row:
 
 
 def _count(value: int) -> int | Decimal:
-    """Convert a number above 63 bits to a Decimal, so that SQLite does not round it. Smaller numbers stay ints."""
+    """Convert a number of 2**63 or more to a Decimal, so that SQLite does not round it. Smaller numbers stay ints."""
     return value if value < 1 << 63 else Decimal(value)
 
 

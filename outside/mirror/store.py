@@ -28,7 +28,7 @@ class MirrorStore(Protocol):
         """
 
     async def write(self, rows: Rows) -> None:
-        """Add the rows of some blocks, all or none. Raises MirrorError or StoreUnavailable."""
+        """Add the rows of some blocks in one database transaction. Raises MirrorError or StoreUnavailable."""
 
     async def add_publications(self, found: Sequence[Published]) -> None:
         """Add each new publication whose block (height and hash) is in `blocks`. Raises StoreUnavailable."""

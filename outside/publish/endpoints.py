@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from light.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int
 
 TIMEOUT_S = 10.0
-ANSWER_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, have a few million bytes
+ANSWER_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, are a few megabytes in size
 
 
 class NoMajority(RuntimeError):
@@ -17,7 +17,7 @@ class NoMajority(RuntimeError):
 
 
 class Endpoints:
-    """Asks all endpoints at once, so that a single slow, broken or dishonest endpoint decides nothing."""
+    """Asks all endpoints at once, so that no single slow, broken or dishonest endpoint can determine the result."""
 
     def __init__(self, urls: Sequence[str], *, timeout_s: float = TIMEOUT_S) -> None:
         self.urls = tuple(urls)

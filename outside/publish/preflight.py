@@ -16,7 +16,7 @@ YEAR_S = 365 * 86_400
 
 
 class Finding(NamedTuple):
-    """The result of one test: a description for people, and whether it passed."""
+    """The result of one test: whether it passed, and a human-readable description."""
 
     passed: bool
     description: str

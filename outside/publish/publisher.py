@@ -38,7 +38,7 @@ class Candidate(NamedTuple):
 
 
 class Publisher:
-    """Publishes block hashes. Each `step` does one thing, and returns a description of it for people."""
+    """Publishes block hashes. Each call of `step` takes one action and returns a status line."""
 
     def __init__(
         self,
@@ -106,12 +106,16 @@ class Publisher:
         return f"sent {what}" if refusal is None else f"signed {what}, but it was refused: {refusal}"
 
     async def _broadcast(self, signed: SignedPublication) -> str | None:
-        """Send the transaction to every endpoint. Returns the first refusal, or None if any endpoint has it."""
+        """Send the transaction to every endpoint.
+
+        Returns None if some endpoint has the transaction, or if none refused it. Otherwise returns the first refusal.
+        """
         answers = await self._endpoints.ask_all("eth_sendRawTransaction", signed.raw)
         refusals = [str(answer) for answer in answers if isinstance(answer, ValidatorRefusal)]
         if not refusals or any(isinstance(answer, str) for answer in answers):
             return None
-        # Nodes also refuse duplicates, and their error messages vary. So ask whether they already have the transaction.
+        # A refusal may only mean that the endpoint already has the transaction. Error messages differ between
+        # endpoints, so look the transaction up instead of parsing the message.
         known = await self._endpoints.ask_all("eth_getTransactionByHash", signed.hash)
         return None if any(isinstance(answer, dict) for answer in known) else refusals[0]
 
@@ -178,7 +182,10 @@ class Publisher:
         final = await ask.number("eth_getBlockByNumber", await self._final_tag(), False, field="number")
         number = final + 1 if text is None else hex_int(text)
         if number > final:
-            return f"block {signed.height} is in public block {number}, not final yet: the last final block is {final}"
+            return (
+                f"the hash of block {signed.height} is in public block {number}, which is not final yet "
+                f"(the last final public block is {final})"
+            )
         if await ask.text("eth_getBlockByNumber", hex(number), False, field="hash") != block_hash:
             return f"waiting: a reorganisation is replacing public block {number}"
         state.unproven.append(FinalTransaction(signed.hash, signed.height, block_hash))
@@ -222,7 +229,7 @@ class Publisher:
 async def read_publication(
     endpoints: Endpoints, url: str, chain_id: int, settled: FinalTransaction, gas_used: int
 ) -> Publication:
-    """Make the evidence of a transaction from the block that one endpoint serves. Raises BadEvidence."""
+    """Fetch the public block from one endpoint, and build the transaction's evidence. Raises BadEvidence."""
     try:
         block = await endpoints.ask(url, "eth_getBlockByHash", settled.block_hash, True)
         if not isinstance(block, dict) or block["hash"] != settled.block_hash:

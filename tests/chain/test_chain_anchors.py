@@ -1,4 +1,4 @@
-"""Tests anchors: only gateways may send them, each batch id gets one, and their log has proofs for every past size."""
+"""Tests anchors: only gateways may send them, batch ids are unique, and the log has proofs for every past size."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from tests.support.chain import ABIS, ANCHORS, GATEWAY, OTHER_GATEWAY, STRANGER,
 
 
 def leaf(chain: Chain, batch: int, root: int, count: int, algorithm: bytes) -> bytes:
-    """The leaf's bytes, encoded as docs/PROTOCOL.md describes them, without the contract's own code."""
+    """Encode a leaf as docs/PROTOCOL.md describes it, independently of the contract's implementation."""
     prefix = b"\x01" + (7770).to_bytes(8, "big") + chain.blocks[0].hash + b"\x02"
     return prefix + word(batch) + word(root) + count.to_bytes(8, "big") + len(algorithm).to_bytes(4, "big") + algorithm
 

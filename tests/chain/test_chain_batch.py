@@ -45,7 +45,7 @@ def test_webassembly_module_is_available() -> None:
 @settings(max_examples=30, deadline=None)
 @given(st.lists(st.integers(1, ORDER - 1), min_size=1, max_size=30), st.data())
 def test_sums_of_products_match_libsodium(secrets_: list[int], data: st.DataObject) -> None:
-    """For any scalars, even 0 and the largest, `verify_zero_sum` accepts libsodium's sum and no other."""
+    """`verify_zero_sum` accepts only the sum that libsodium computes. The scalars include 0 and the maximum."""
     scalars = [data.draw(st.integers(0, 2**128 - 1) | st.sampled_from((0, 1, 2**128 - 1))) for _ in secrets_]
     points = list(map(group.multiply_base, secrets_))
     total = group.IDENTITY
@@ -80,7 +80,7 @@ def test_validity_of_edge_case_points_matches_libsodium(y: int, sign: int) -> No
 
 
 def test_validity_of_random_and_torsion_points_matches_libsodium() -> None:
-    """Tries random bytes (1 in 16 is a valid point), and the sums of a valid point and each multiple of TORSION."""
+    """Tries random byte strings (1 in 16 is a valid point), and a valid point plus each multiple of TORSION."""
     samples = [secrets.token_bytes(32) for _ in range(100)]
     point = group.multiply_base(secrets.randbelow(ORDER))
     for _ in range(8):
@@ -242,7 +242,8 @@ def test_sums_of_verified_batches_come_from_the_cache(monkeypatch: pytest.Monkey
     monkeypatch.setattr(batch, "add_up", None)
     assert batch.add_to_sums(start, points) == expected
     for sums, others in ((start, points[1:]), (start * 2, list(map(bytes.__add__, points[::2], points[1::2])))):
-        # A sum is cached only for the checked list. Any other list needs `add_up`, even if it joins to the same bytes.
+        # The sum is cached only for the list that was checked. Any other list needs `add_up`, even a list that holds
+        # the same bytes split differently.
         with pytest.raises(TypeError):
             batch.add_to_sums(sums, others)
 
@@ -257,7 +258,7 @@ def test_batch_check_falls_back_to_libsodium_without_webassembly(monkeypatch: py
 
 
 def test_batch_check_falls_back_to_libsodium_when_memory_is_short(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each WebAssembly instance reserves 4 GiB of addresses, which `ulimit -v` may forbid."""
+    """Each WebAssembly instance reserves 4 GiB of address space, which `ulimit -v` may forbid."""
     found = election()
     packed = [honest(found) for _ in range(8)]
     points = [one[32 : 32 * 7] for one in packed]

@@ -1,4 +1,4 @@
-"""Tests headers and blocks with mainnet's first London header, the `rlp` library, and invalid encodings."""
+"""Tests headers and blocks against mainnet's first London header and the `rlp` library, and with invalid input."""
 
 from dataclasses import replace
 from typing import Any

@@ -59,7 +59,7 @@ def naive_root(leaves: Sequence[bytes]) -> bytes:
 
 
 def leaf(chain: Chain, election: int, record: Record) -> bytes:
-    """The leaf's bytes, encoded as docs/PROTOCOL.md describes them, without the contract's own code."""
+    """Encode a leaf as docs/PROTOCOL.md describes it, independently of the contract's implementation."""
     nullifier, record_id, kind, content = record
     return b"".join(
         (
@@ -193,7 +193,7 @@ def test_only_the_creator_or_a_registrar_may_close_or_cancel_an_election() -> No
     assert chain.refusal(OTHER_GATEWAY, ELECTIONS, "cancel", 2) == ("NotCreator", (OTHER_GATEWAY.address,))
     assert chain.refusal(GATEWAY, ELECTIONS, "close", 4) == ("UnknownElection", (4,))
     chain.now += 7
-    receipt = chain.send(OTHER_GATEWAY, ELECTIONS, "close", 1)  # if no registrars are listed, each gateway is one
+    receipt = chain.send(OTHER_GATEWAY, ELECTIONS, "close", 1)  # by default, every gateway is a registrar
     assert ELECTIONS_ABI.decode_event(receipt.event_logs[0]) == ("ElectionClosed", (1,))
     shown = chain.view(ELECTIONS, "election", 1)
     assert (shown[4], shown[6]) == (START + 7, 3)
@@ -332,7 +332,7 @@ def test_ballots_agree_with_a_plain_model(blocks: list[list[list[Record]]], kind
 
 
 def _judge(accepted: list[tuple[Record, int]], record: Record, kinds: int, height: int) -> int:
-    """The expected outcome of a ballot after those in `accepted`. If it is accepted, it is added to them."""
+    """Return a ballot's expected outcome, given the ballots accepted so far. On success, append it to `accepted`."""
     nullifier, record_id, kind, content = record
     if kind > 1 or not kinds >> kind & 1 or not content or (kind == 0 and len(content) != 1):
         return 5
@@ -390,7 +390,7 @@ def _check_proofs(chain: Chain, accepted: list[tuple[Record, int]]) -> None:
 
 
 def test_a_long_log_proves_every_size() -> None:
-    """With over 64 × 64 leaves, the log needs several levels of tiles. Batch sizes vary, so some end mid-tile."""
+    """With over 64 × 64 leaves, the log needs several levels of tiles. Some batches end in the middle of a tile."""
     chain = Chain()
     create_election(chain, 1)
     records = [(word(n), word(n + 10_000), n % 2, bytes((n % 3,))) for n in range(4300)]

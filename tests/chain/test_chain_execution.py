@@ -202,7 +202,8 @@ def test_every_mutated_block_is_refused() -> None:
         for value in values:
             with pytest.raises(InvalidBlock):
                 chain.check(Block(_with(header, name, value), block.transactions))
-    # Execution accepts another proposer (consensus checks that) and a later timestamp (the proposer chooses that).
+    # Execution accepts a different proposer, because checking the proposer is the job of consensus.
+    # It also accepts a later timestamp, because the proposer chooses the timestamp.
     for name, value in (("miner", VALIDATORS[1]), ("timestamp", header.timestamp + 1)):
         chain.check(Block(_with(header, name, value), block.transactions))
     first, second, third = block.transactions
@@ -268,7 +269,8 @@ def test_transaction_gas_limit_must_fit_into_the_remaining_half_of_block_gas() -
     transactions = [chain.sign(GATEWAY, POOR.address, ahead=n, gas_limit=50_000_000 - n * 21_000) for n in range(5)]
     late = [chain.sign(RICH, POOR.address, ahead=n, gas_limit=49_900_000) for n in range(2)]
     chain.take([*transactions, *late])
-    # Each of `transactions` just fits into the remaining gas. late[0] does not fit, and late[1] must wait for late[0].
+    # The gas limit of each of `transactions` is exactly the gas that the block has left.
+    # late[0] does not fit, and late[1] must wait for late[0].
     assert chain.blocks[-1].transactions == tuple(transactions)
     assert chain.dropped == []
     block = chain.build([late[0]]).block

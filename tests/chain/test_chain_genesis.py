@@ -1,4 +1,4 @@
-"""Tests writing, reading and validating genesis documents. Also checks that every field affects the hash of block 0."""
+"""Tests how genesis documents are written, read and validated, and that every field affects the hash of block 0."""
 
 import json
 from dataclasses import replace
@@ -129,7 +129,7 @@ def test_trustees_and_ballots_min_change_the_genesis_hash() -> None:
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
-        ({"rules": 1}, "needs 'rules' 2"),
+        ({"rules": 1}, "needs rules version 2"),
         ({"trustees": []}, "expected 'members' and 'threshold'"),
         ({"trustees": {"members": ["0x" + "11" * 20], "threshold": 2}}, "the threshold must be 1 to 1"),
         ({"trustees": {"members": ["0x" + "11" * 20, "0x" + "22" * 20], "threshold": 1}}, "must be 2 to 2"),

@@ -1,4 +1,4 @@
-"""Tests that a repeated ballot is not taken for a second vote, and that each ballot is found wherever it is stored."""
+"""Tests that a resent ballot is not mistaken for a second vote, no matter where the original ballot is stored."""
 
 import pytest
 

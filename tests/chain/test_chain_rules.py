@@ -1,4 +1,4 @@
-"""Tests the versions of the rules: version 1 must stay as in release 0.1.0, and validators vote for later versions."""
+"""Tests that version 1 of the rules stays as in release 0.1.0, and that validators can vote for later versions."""
 
 import gzip
 import json
@@ -187,7 +187,7 @@ def test_upgrade_marker_from_genesis_or_a_replacement_is_ignored() -> None:
 
 
 def test_blocks_from_validators_on_an_older_release_stay_valid() -> None:
-    """While a quorum runs release 0.1.0, the old rules stay in force. Newer nodes accept those blocks too."""
+    """While a quorum runs release 0.1.0, the old rules stay in force. Newer nodes accept the quorum's blocks."""
     chain = Chain()
     propose(chain, Upgrade(2, 1))
     while chain.head.number < 40:

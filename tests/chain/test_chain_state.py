@@ -1,4 +1,4 @@
-"""Tests the state, reverts, and eth_getProof proofs against a plain dictionary model and the `trie` library."""
+"""Tests `State`, including `revert`, and eth_getProof proofs against a dictionary model and the `trie` library."""
 
 import copy
 from dataclasses import dataclass, field

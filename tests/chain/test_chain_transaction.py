@@ -270,7 +270,7 @@ VALID = [
 @given(st.sampled_from(VALID), st.integers(0, 1 << 12), st.integers(0, 255))
 @example(EIP_155, 2, 9)
 def test_each_accepted_byte_string_is_canonical(raw: bytes, at: int, byte: int) -> None:
-    """After a change of one byte, a transaction is refused, or is still encoded as the library would encode it."""
+    """If a transaction with one changed byte is still accepted, its encoding must match that of the `rlp` library."""
     changed = bytearray(raw)
     changed[at % len(raw)] = byte
     try:

@@ -1,4 +1,4 @@
-"""Tests votes that change validators and gateways: each rule, then random votes, compared with a slow model."""
+"""Tests each rule for votes that change validators and gateways. Also checks random votes against a slow model."""
 
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -59,7 +59,7 @@ def test_majority_adds_a_validator_from_the_next_height_on() -> None:
 def test_replacement_removes_and_adds_a_validator_at_the_same_height() -> None:
     chain = Chain()
     propose(chain, KEYS[0], REPLACE, KEYS[2].address, NEWCOMER)
-    propose(chain, KEYS[1], REPLACE, KEYS[2].address, NEWCOMER)  # proposing the same again counts as a vote
+    propose(chain, KEYS[1], REPLACE, KEYS[2].address, NEWCOMER)  # repeating a proposal counts as a vote for it
     assert chain.view(CONTRACT, "proposalCount") == 1
     assert chain.validators == tuple(sorted((KEYS[0].address, KEYS[1].address, NEWCOMER)))
     chain.take()
@@ -211,7 +211,7 @@ def test_a_proposal_is_stale_for_good_once_another_decision_touches_its_address(
     assert [row[6] for row in chain.view(CONTRACT, "proposals", 0, 9)] == [3, 3, 1, 2, 2]
     for index in (0, 1):
         assert chain.refusal(KEYS[1], CONTRACT, "vote", index) == ("ProposalClosed", (index, 3))
-    chain.send(KEYS[1], CONTRACT, "vote", 2)  # this one is about gateways, so it is still open
+    chain.send(KEYS[1], CONTRACT, "vote", 2)  # proposal 2 is about gateways, so it is still open
     assert NEWCOMER in chain.view(CONTRACT, "gateways")
 
 

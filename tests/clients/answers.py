@@ -43,7 +43,7 @@ def types() -> str:
             content = [reply.get("content", {}) for code, reply in operation["responses"].items() if code[0] == "2"]
             found = {_type(one["application/json"]["schema"]) for one in content if "application/json" in one}
             routes.append((method, path, " | ".join(sorted(found)) or "unknown"))
-    # A path parameter also matches slashes here. So try paths without parameters first, then the longest ones.
+    # A path parameter also matches slashes here. So try paths without parameters first, then the rest, longest first.
     routes.sort(key=lambda one: ("{" in one[1], -one[1].count("/")))
     choices = (f"  [M, P] extends ['{m}', `{_PARAMETER.sub('${string}', p)}`] ? {answer} :" for m, p, answer in routes)
     lines += ["type Known<M extends string, P extends string> =", *choices, "  unknown"]

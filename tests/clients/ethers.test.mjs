@@ -1,4 +1,4 @@
-// Tests unmodified ethers 6: reads, every transaction type, contracts, custom errors, event logs, subscriptions.
+// Tests unmodified ethers 6: reads, every transaction type, contracts, custom errors, event logs and subscriptions.
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { Contract, JsonRpcProvider, NonceManager, Transaction, Wallet, WebSocketProvider, getAddress } from "ethers";

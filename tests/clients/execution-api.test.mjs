@@ -1,5 +1,6 @@
 // Checks every answer against its method's schema in the execution API specification (from `@metamask/api-specs`).
-// This file must list a reason for each difference. The test also fails if a listed difference no longer exists.
+// This file must list every difference from the specification, with its reason.
+// The test also fails if a listed difference no longer exists.
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { after, before, test } from "node:test";
@@ -12,7 +13,8 @@ const ref = (name) => ({ $ref: `#/components/schemas/${name}` });
 const orNull = (schema) => ({ oneOf: [{ type: "null" }, schema] });
 const listOf = (items) => ({ type: "array", items });
 
-// Result schemas for specified methods that the npm package omits. They are built from the package's other schemas.
+// These methods are in the specification, but the npm package omits them.
+// Their result schemas are built here from the package's other schemas.
 const LEFT_OUT = {
   eth_getBlockReceipts: orNull(listOf(ref("ReceiptInfo"))),
   eth_maxPriorityFeePerGas: ref("uint"),

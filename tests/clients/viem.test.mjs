@@ -1,4 +1,5 @@
-// Tests unmodified viem 2: reading, sending, simulating with custom errors, event logs, watching by HTTP and WebSocket.
+// Tests unmodified viem 2: reads, transactions, simulated calls with custom errors, and event logs.
+// Also tests viem's watchers over HTTP and WebSocket.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import {

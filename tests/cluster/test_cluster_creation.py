@@ -1,4 +1,4 @@
-"""New networks are complete, and keep their secrets private. After a crash, creation starts again."""
+"""Tests that a new network has all its files, that its secrets are private, and that a crashed `init` can be rerun."""
 
 import json
 import lzma

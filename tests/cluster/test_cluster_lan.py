@@ -1,4 +1,4 @@
-"""A local network's gateway is opened to other machines, with an API key, and closed again."""
+"""Tests turning LAN access to the gateway on and off. LAN access comes with an API key."""
 
 from pathlib import Path
 
@@ -22,7 +22,7 @@ def test_lan_access_requires_an_api_key_and_can_be_undone(tmp_path: Path, monkey
     with monkeypatch.context() as patched:
         for name, value in environment(folder).items():
             patched.setenv(name, value)
-        config = load_config(folder / "gateway.toml")  # loading fails if the gateway is open without keys
+        config = load_config(folder / "gateway.toml")  # would fail if LAN access were on without API keys
     assert config.bind == "0.0.0.0:8000"
     assert config.pages.url.endswith(":8000")  # printed links must work on other machines
     (known,) = config.api_keys

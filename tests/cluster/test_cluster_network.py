@@ -1,4 +1,4 @@
-"""cluster.json is read back as written, overlapping ports are reported, and unrelated folders are left alone."""
+"""Tests that cluster.json round-trips, that overlapping ports are reported, and that unrelated folders are refused."""
 
 from dataclasses import replace
 from pathlib import Path

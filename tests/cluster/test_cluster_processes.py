@@ -1,4 +1,7 @@
-"""Processes are identified by pid and start time, and get SIGTERM before SIGKILL. Unrelated ones are left alone."""
+"""Tests how a network's processes are identified (by pid and start time) and stopped (SIGTERM, then SIGKILL).
+
+Processes that do not belong to the network must be left alone.
+"""
 
 import fcntl
 import os
@@ -155,7 +158,7 @@ def test_hurry_shortens_the_grace_period(tmp_path: Path, spawn: Spawn) -> None:
 
 
 def test_process_is_reaped_before_it_is_reported_as_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A process must be reaped before it is reported as gone. Nothing checks it later, so it would stay a zombie."""
+    """A process must be reaped before it is reported as gone. Otherwise it stays a zombie, as nobody polls it again."""
     table = ProcessTable(tmp_path)
     with subprocess.Popen([sys.executable, "-c", GENTLE]) as child:
         identity = identify(child.pid)

@@ -1,4 +1,4 @@
-"""Tests how `psephos rules` chooses the decision to withdraw, and refuses an old version."""
+"""Tests how `psephos rules` selects which pending upgrade to withdraw, and that it refuses an old rules version."""
 
 from argparse import Namespace
 from typing import Any, cast

@@ -2,7 +2,8 @@
 
 A sync is a call of os.fsync or a synced LevelDB batch, in any thread. The node dies at sync NUMBER of PLACE.
 PLACE is "database" (LevelDB batches), the name of a function that calls fsync, or "any".
-MOMENT is "before" or "after" the sync. Before an fsync, the data are already written; before a batch, they are not.
+MOMENT is "before" or "after" the sync. A node that dies before an fsync has already written the data.
+A node that dies before a LevelDB batch has not.
 The place of the fatal sync is written to the file REPORT.
 The sign guard's file is compacted every few kilobytes, so that the syncs of compaction are tested, too.
 """

@@ -1,4 +1,4 @@
-"""A real network behind the gateway's whole API: schemathesis, the client library, and kills of all processes."""
+"""Tests the gateway's whole API on a real network: with schemathesis, with the client library, and under crashes."""
 
 import asyncio
 import itertools
@@ -74,8 +74,8 @@ async def test_client_library_works_with_a_network_started_by_up(shared: Cluster
 async def test_guarantees_hold_in_each_order_of_killing_gateway_and_validators(cluster: Cluster) -> None:
     """The gateway and the validators are killed in each order, under load, and restarted in reverse order.
 
-    Each answer to a caller is compared with each validator's disk. By default, three orders are tested, which differ in
-    when the gateway dies; with PSEPHOS_LONG set, all six.
+    Each answer to a caller is compared with each validator's disk. By default, the test runs three of the six orders.
+    If PSEPHOS_LONG is set, it runs all six.
     """
     await asyncio.to_thread(cluster.up)
     network, table = require(cluster.data_dir), ProcessTable(cluster.data_dir)

@@ -40,7 +40,7 @@ class ObservedCluster:
         return self.cluster.http.get(url).text
 
     def value(self, name: str, metric: str, **labels: str) -> float | None:
-        """A sample's value, or None if there is no such sample."""
+        """Return the value of `metric` with these labels in the process `name`, or None if there is no such sample."""
         for family in text_string_to_metric_families(self.metrics(name)):
             for sample in family.samples:
                 if sample.name == metric and labels.items() <= sample.labels.items():
@@ -54,7 +54,7 @@ class ObservedCluster:
         return self.cluster.http.post(f"{self.cluster.gateway_url}/api/votes/submit", json=body, headers=headers)
 
     def log(self, name: str) -> list[dict[str, Any]]:
-        """The records of a process's log, each of which must be a JSON object."""
+        """Return the log records of the process `name`. Each record must be a JSON object."""
         lines = (self.cluster.data_dir / "logs" / f"{name}.log").read_text().splitlines()
         return [json.loads(line) for line in lines if not line.startswith("--- psephos starts")]
 

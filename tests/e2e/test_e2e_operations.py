@@ -30,7 +30,7 @@ def commands(title: str) -> list[tuple[str, str]]:
 
 
 class Hosts:
-    """Folders that stand for hosts, each with an address of its own on loopback, and the processes on them.
+    """Simulates hosts and runs processes on them. Each host is a folder with its own loopback address.
 
     Ports are replaced by free ones: 8001 on host-2 becomes `first_port` + 1 on 127.0.0.2.
     """
@@ -45,7 +45,7 @@ class Hosts:
         self._voters = 0
 
     def folder_of(self, host: str) -> Path:
-        """The folder that stands for a host."""
+        """Return a simulated host's folder."""
         (self.folder / host).mkdir(exist_ok=True)
         return self.folder / host
 

@@ -20,7 +20,7 @@ ELSEWHERE = {"make up", BENCH}
 
 
 def blocks() -> list[tuple[str, str]]:
-    """(language, text) of the README's fenced blocks, without diagrams."""
+    """Return (language, text) for each fenced code block in the README, except diagrams."""
     text = (ROOT / "README.md").read_text()
     found = re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     return [(language, body) for language, body in found if not re.search("[│▼]", body)]

@@ -1,4 +1,4 @@
-"""A network made by version 0.1.0 adopts newer rules by vote, while its validators are upgraded; no vote is lost."""
+"""Upgrades the validators of a version 0.1.0 network, which vote to adopt newer rules. No ballot may be lost."""
 
 import lzma
 import re

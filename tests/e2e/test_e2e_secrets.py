@@ -1,4 +1,4 @@
-"""Checks that no secret leaks from its own file into another file, a log or an answer."""
+"""Checks that keys and other secrets do not leak into other files, logs, command output or HTTP answers."""
 
 from pathlib import Path
 

@@ -25,7 +25,9 @@ DEATH_S = 60.0
 DATABASE, GUARD = "database", "guardfile.GuardFile.append"
 COMPACTION = ("guardfile._write", "guardfile._sync_folder")
 
-Death = tuple[str, int, str]  # when to kill: (code that syncs, number of the sync, "before" or "after")
+# When to kill the validator: the arguments PLACE, NUMBER and MOMENT of tests/e2e/failpoint.py.
+# For example, ("database", 2, "before") means just before the second synced write to the database.
+Death = tuple[str, int, str]
 
 
 class Syncs:

@@ -92,7 +92,7 @@ def test_a_killed_supervisor_leaves_processes_that_the_next_one_adopts(
 
     refused = cluster.psephos(*cluster.up_arguments, check=False)
     assert refused.returncode == 1
-    assert f"another `psephos up` (pid {first.pid}) looks after" in refused.stderr
+    assert f"another `psephos up` (pid {first.pid}) already manages" in refused.stderr
 
     first.kill()
     first.wait()

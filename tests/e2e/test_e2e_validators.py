@@ -1,4 +1,7 @@
-"""Tests changes to the validator set: one joins and one leaves under load, and an override replaces a lost quorum."""
+"""Tests changes to the validator set.
+
+One validator joins and another leaves under load. An override restarts the chain after the quorum is lost.
+"""
 
 import re
 import subprocess
@@ -169,7 +172,7 @@ def holds(cluster: Cluster, number: int, count: int) -> bool:
 
 
 def check_gateways(cluster: Cluster) -> None:
-    """Add, replace and remove gateways by votes of the validators. The voters' gateway is left unchanged."""
+    """Have the validators vote to add, replace and remove gateways. The cluster's running gateway is not affected."""
     gateway = cluster.status()["gateway"]["address"]
     one, other = "0x" + "ab" * 20, "0x" + "cd" * 20
     assert "decided" in cluster.verb("gateways", "propose", "add", one)

@@ -1,4 +1,4 @@
-"""web3.py, unmodified and without middleware, against a running network."""
+"""Tests that web3.py works with a running network, unmodified and without middleware."""
 
 import secrets
 from typing import Any

@@ -74,7 +74,10 @@ def _signed(kind: MessageKind, block_hash: bytes | None, prepared_round: int | N
 
 
 def check_frames(data: bytes) -> None:
-    """Check that splitting a stream into chunks does not change its frames, and that they encode to the same bytes."""
+    """Check that a stream decodes to the same frames whether it arrives whole or in chunks.
+
+    Encoding those frames again must reproduce the bytes that they were decoded from.
+    """
 
     def frames(pieces: Sequence[bytes]) -> tuple[list[tuple[Frame, bytes]], str]:
         decoder, found = FrameDecoder(), []

@@ -1,4 +1,4 @@
-"""Fixtures: validators with a chain behind the gateways, and longer timeouts for a shared machine."""
+"""Fixtures for gateway tests: a network of validators, and longer timeouts that suit a shared machine."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def domain() -> Domain:
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Longer timeouts: on a shared test machine, milliseconds may become seconds."""
+    """Lengthen the timeouts. On a shared test machine, a step that normally takes milliseconds may take seconds."""
     monkeypatch.setattr(anchors, "LOOK_UP_S", 5.0)
     monkeypatch.setattr(core, "CHECK_S", 5.0)
     monkeypatch.setattr(pool, "PROBE_S_MAX", 5.0)

@@ -5,7 +5,7 @@ import { newCode, readCode } from '../../gateway/web/codes.js'
 import { sha256 } from '../../gateway/web/hashes.js'
 import { modulesOf } from '../../gateway/web/qr.js'
 
-/** The source of random numbers that gives these, one after the other. @param {string[]} numbers */
+/** Make a fake random source that returns the given numbers in order. @param {string[]} numbers */
 function from(numbers) {
   const rest = numbers.map(BigInt)
   return { rest, draw: () => rest.shift() }

@@ -1,4 +1,4 @@
-"""The rules in the HTTP API's tables, one by one, over real HTTP; each answer is also checked against its schema."""
+"""Tests each documented rule of the HTTP API over real HTTP, and checks every answer against its schema."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Archives of secret elections: however many callers read one, the gateway holds one copy."""
+"""A gateway holds only one copy of a secret election's archive, even if many callers read it at the same time."""
 
 import asyncio
 import time

@@ -67,7 +67,7 @@ async def test_voting_backend_casts_votes_and_reads_the_tally(network: Network) 
 
 
 def merkle_root(products: list[str]) -> str:
-    """The Merkle root by RFC 6962: each leaf is hashed after a byte 0, and each pair of hashes after a byte 1."""
+    """Compute the RFC 6962 Merkle root. Leaves are hashed with the prefix 0x00, and pairs of hashes with 0x01."""
     hashes = [hashlib.sha256(b"\x00" + product.encode()).digest() for product in products]
 
     def root(part: list[bytes]) -> bytes:

@@ -1,4 +1,4 @@
-"""Hand-packed calldata equals the encoding by the contracts' ABI, and one call looks up several anchors."""
+"""Tests that hand-packed calldata matches the ABI encoding, and that anchor lookups are batched into one call."""
 
 import asyncio
 from collections.abc import Sequence

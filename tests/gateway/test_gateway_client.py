@@ -238,7 +238,7 @@ async def test_call_in_progress_fails_when_the_client_is_closed(network: Network
 
 @pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
 async def test_a_forked_process_has_a_client_of_its_own(network: Network) -> None:
-    """Gunicorn with `--preload`, Celery and multiprocessing fork a process that may have used its client already."""
+    """A process may fork after it has used its client, as in Celery, multiprocessing or `gunicorn --preload`."""
     client = BlockchainClient(config=client_settings(network))
     await client.submit_vote("parent", 1, "§", "parent's")
     forked = multiprocessing.get_context("fork").Process(target=_vote_in_a_child, args=(client,))

@@ -1,6 +1,6 @@
-"""A gateway reports once that it has delivered all ballots of a closed secret election.
+"""After a secret election closes, a gateway reports to the chain that it has delivered all ballots.
 
-It repeats the report only if the chain refused it as too early.
+The gateway sends this report a second time only if the chain refused the first report as too early.
 """
 
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""Blocks and transactions described in words, and the search for any kind of id, over real HTTP."""
+"""The explorer describes blocks and transactions in words, and finds any kind of id. The tests use real HTTP."""
 
 import uuid
 from typing import Any

@@ -1,4 +1,4 @@
-"""Votes and anchors in the usual form bypass the router, but get the same answers as from the router."""
+"""Ordinary votes and anchors take the fast lane, which bypasses the router but gives the same answers."""
 
 import asyncio
 from collections.abc import Sequence
@@ -204,7 +204,10 @@ def fields(root: str, batch: int = 1, **more: Any) -> dict[str, Any]:
 
 
 async def post_together(api: Caller, bodies: list[dict[str, Any]], keys: Sequence[str] = ()) -> list[tuple[int, str]]:
-    """Post anchors so that they arrive in one pass of the event loop. Returns each HTTP status, and status or code."""
+    """Post anchors so that they arrive in one pass of the event loop.
+
+    Returns a pair for each answer: the HTTP status, and either the error code or the anchor's status.
+    """
     connections = [await open_connection(api) for _ in bodies]
     for reader, writer in connections:  # a first request shows that the gateway has accepted the connection
         writer.write(post(ANCHOR, b"{}"))

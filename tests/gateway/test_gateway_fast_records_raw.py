@@ -35,7 +35,7 @@ Form = Callable[[str, str], tuple[bytes, ...]]  # (path, voter) → the request'
 async def with_a_vote_that_waits(
     network: Network, api: Caller, fast_lane: list[str]
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Open a connection and send voter a's vote. The vote is accepted but stays pending, because mining is off."""
+    """Open a connection and vote as the voter "a". The vote is accepted but stays pending, since mining is off."""
     await api.vote("first")
     network.mining = False
     reader, writer = await open_connection(api)

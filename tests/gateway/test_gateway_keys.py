@@ -1,4 +1,4 @@
-"""Elections with a random key, and looking up records by id after a gateway has lost its data."""
+"""Tests elections that use a random key. Also tests that a gateway finds records by id after losing its data."""
 
 import asyncio
 import json
@@ -110,7 +110,7 @@ async def test_random_key_is_erased_if_the_election_exists_with_another_key(
 
 
 async def test_random_key_of_a_refused_election_is_erased(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The gateway keeps a limited number of keys. Refused elections must not use them up."""
+    """The gateway stores only a limited number of keys. The keys of refused elections must not fill that store."""
     monkeypatch.setattr(service, "SAVE_INTERVAL_S", 0.05)
     async with network.gateway(elections=ElectionsConfig()) as (gateway, api):
         over = await api.post("/api/elections", RANDOM | {"closes_at": 1})
@@ -121,7 +121,7 @@ async def test_random_key_of_a_refused_election_is_erased(network: Network, monk
         monkeypatch.setattr(registry, "UNUSED_S", 3_600)
         assert (await api.post("/api/elections", RANDOM, Prefer="wait=0")).status_code == 202
         monkeypatch.setattr(registry, "UNUSED_S", 0)
-        await asyncio.sleep(0.5)  # long enough for several checks for unused keys
+        await asyncio.sleep(0.5)  # in this time, the gateway looks for unused keys several times
         assert gateway.elections.keys.random_ids() == [1], "an election with this key is on its way"
         network.mining = True
         await until(lambda: not gateway.book.pending_count, "the election is there")

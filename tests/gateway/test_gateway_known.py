@@ -87,7 +87,7 @@ async def test_election_state_follows_the_clock(network: Network) -> None:
         closes_at = int(time.time()) + 4
         await create(api, closes_at=closes_at, delivery_grace_s=0)
         assert (await api.get("/api/elections/1")).json()["state"] == "open"
-        network.mining = False  # no new block reports that the election has closed
+        network.mining = False  # so the gateway cannot learn from a new block that the election has closed
         await until(lambda: time.time() >= closes_at, "it closes")
         assert (await api.get("/api/elections/1")).json()["state"] == "closed"
         assert (await api.get("/api/elections")).json()["elections"][0]["state"] == "closed"

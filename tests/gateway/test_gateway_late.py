@@ -49,7 +49,10 @@ async def test_vote_resent_after_the_election_ends_gets_its_original_record(netw
 
 
 async def test_no_new_ballot_counts_if_accepted_in_an_outage_after_the_end(network: Network) -> None:
-    """During an outage, a gateway with an empty disk accepts ballots for an ended election. No new ballot counts."""
+    """During an outage, a gateway with an empty disk accepts ballots for an election that has ended.
+
+    After the outage, none of the new ballots is counted.
+    """
     async with network.gateway("one") as (_, api):
         first = await ended(api, "cancel")
     network.kill_all()

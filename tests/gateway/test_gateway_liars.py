@@ -132,7 +132,7 @@ async def test_validator_that_names_the_wrong_block_is_not_believed(network: Net
 
 
 async def test_an_old_definition_does_not_keep_an_election_open(network: Network) -> None:
-    """Another gateway has closed the election. This gateway must refuse ballots, although its cached copy is open."""
+    """Another gateway has closed the election. This gateway must refuse ballots, though its cache says "open"."""
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
         close = network.node.sign(GATEWAY_KEY, ADDRESSES["Elections"], ABIS["Elections"].encode_call("close", 1))
@@ -208,7 +208,7 @@ async def test_forged_nonce_proof_does_not_stop_sending(network: Network, monkey
 
 
 def falsify_status(lie: dict[str, object]) -> Any:
-    """Changes these fields in the validator's status."""
+    """Return a function that overwrites fields of a validator's status with the values in `lie`."""
     return lambda method, result: result | lie if method == "poa_status" else result
 
 

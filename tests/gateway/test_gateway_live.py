@@ -31,7 +31,7 @@ async def next_message(socket: aiohttp.ClientWebSocketResponse) -> dict[str, Any
 
 
 async def heights(socket: aiohttp.ClientWebSocketResponse, last: int) -> list[int]:
-    """The heights of all blocks that a viewer is told of, up to the height `last`."""
+    """Return the heights of the blocks that the gateway announces on `socket`, up to the height `last`."""
     found: list[int] = []
     while last not in found:
         found += [one["height"] for one in (await next_message(socket)).get("blocks", [])]

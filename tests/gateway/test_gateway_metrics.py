@@ -32,7 +32,7 @@ async def page_of(gateway: Gateway, app: Any) -> dict[tuple[str, tuple[str, ...]
 
 async def test_records_are_counted_by_outcome(network: Network) -> None:
     async with network.gateway() as (gateway, caller):
-        app = make_app(gateway)  # a second app for the same gateway, whose metrics page is read
+        app = make_app(gateway)  # a second app for the same gateway; the test reads this app's metrics page
         server = HttpServer(app)
         caller = Caller(network.client, f"http://127.0.0.1:{await server.start('127.0.0.1', 0)}")
         for voter in range(5):

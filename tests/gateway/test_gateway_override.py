@@ -25,7 +25,7 @@ OTHERS = sorted(KEYS)[3:5]
 
 
 def overridden_world() -> tuple[World, Override]:
-    """Three validators make some blocks. Then an override hands the chain to one of them and two new validators."""
+    """Three validators make some blocks. Then an override keeps one of them and replaces the other two."""
     world = World()
     world.create(1)
     world.cast(make_ballot(1, 1))
@@ -70,7 +70,7 @@ def test_receipt_after_an_override_verifies_only_with_that_override(height: int)
 
 async def test_lagging_gateway_jumps_over_a_configured_override() -> None:
     world, override = overridden_world()
-    # First with the whole chain, and then with a chain that ends with the new validators' first block.
+    # Test the whole chain first, and then a chain that ends at the new validators' first block.
     for last in (len(world.headers), override.height + 2):
         world.headers, world.certificates = world.headers[:last], world.certificates[:last]
         world.sets = [one for one in world.sets if one.header.number < last]

@@ -1,4 +1,4 @@
-"""Foreign web pages cannot post to a gateway without API keys, and cannot read from it through DNS rebinding."""
+"""Even if a gateway has no API keys, foreign web pages cannot post to it, or read from it through DNS rebinding."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -76,7 +76,7 @@ async def test_body_with_too_many_values_is_refused(network: Network) -> None:
 
 
 async def test_old_roots_stay_checkable(network: Network) -> None:
-    """Version 0.1.0 hashed numbers as they were written (5.0, for example), and whole numbers of any size."""
+    """Version 0.1.0 hashed numbers as they were written (5.0, for example). It also accepted integers of any size."""
     values = [{"serial": 123456789012345678901}, {"w": 5.0}, {"w": 6}]
     hashes = [SAFE.leaf_hash(older_leaf_of(value)) for value in values]
     root = trees.root(SAFE, hashes).hex()
@@ -127,7 +127,7 @@ async def test_proof_is_checked_with_the_anchors_algorithm(network: Network, nam
 
 
 async def test_proofs_verify_for_an_anchor_with_an_unknown_algorithm_name(network: Network) -> None:
-    """Old anchors may name the algorithm "sha256", as an example in our documents once did."""
+    """Old anchors may have the algorithm name "sha256", because an example in our documentation once used it."""
     hashes = [SAFE.leaf_hash(one.encode()) for one in PRODUCTS]
     async with network.gateway() as (_, api):
         anchor(network, trees.root(SAFE, hashes), len(hashes), "sha256")
@@ -139,7 +139,7 @@ async def test_proofs_verify_for_an_anchor_with_an_unknown_algorithm_name(networ
 
 @pytest.mark.parametrize("name", trees.ALGORITHMS)
 async def test_interior_node_is_refused_as_a_leaf_if_the_tree_size_is_known(network: Network, name: str) -> None:
-    """An interior node also has a path to the root. If the tree's size is unknown, it is accepted with a warning."""
+    """An interior node also has a path to the root. Without the tree's size, the node passes with a warning."""
     how = trees.algorithm(name)
     hashes = [how.leaf_hash(one.encode()) for one in PRODUCTS]
     root = trees.root(how, hashes)

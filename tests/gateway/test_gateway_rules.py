@@ -11,5 +11,6 @@ async def test_a_sealed_ballot_that_only_newer_rules_allow_is_refused_with_the_r
         refused = await api.vote("bob", None, encrypted_vote="k" * 65_537)
         assert refused.status_code == 422
         assert "65,537 bytes" in refused.json()["detail"]
-        assert "at most 65,536 are allowed until the network's rules change: version 1" in refused.json()["detail"]
+        assert "at most 65,536 are allowed until the network's rules change" in refused.json()["detail"]
+        assert "The rules are at version 1" in refused.json()["detail"]
         assert gateway.book.pending_count == 0

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.skipif(NODE is None, reason="NOT RUN: Node.js is not in
 
 
 def run(*jobs: dict[str, Any]) -> list[dict[str, Any]]:
-    """The results of jobs, in order: each has `made` or `refused`."""
+    """Run the jobs in Node.js, and return their results in order. Each result has the key `made` or `refused`."""
     text = "\n".join(map(json.dumps, jobs))
     script = str(Path(__file__).with_name("scripts.mjs"))
     done = subprocess.run([NODE or "", script], input=text, capture_output=True, text=True, check=False, timeout=240)
@@ -40,7 +40,7 @@ def test_the_test_vectors_give_the_same_ballots_and_codes() -> None:
 
 @pytest.mark.parametrize("made", ELECTIONS, ids=lambda made: made["name"])
 def test_ballots_for_a_belenios_election_verify(made: dict[str, Any]) -> None:
-    """Voters of an election made by Belenios get the credentials on its list, and their ballots pass every check."""
+    """For an election that Belenios created, the scripts derive the same credentials and make a valid ballot."""
     _, events = read_archive((DATA / "belenios" / "elections" / f"{made['uuid']}.bel").read_bytes())
     text, election = events[0].texts[0], read_election(events[0].texts[0])
     voters = made["ballots_in_order"][:5]

@@ -24,7 +24,10 @@ class Sent:
 
 
 class Oracle:
-    """A simple model that stores the resend time of each in-flight transaction. None is due while it is being sent."""
+    """A simple model that stores the resend time of each in-flight transaction.
+
+    A transaction is never due while it is being sent.
+    """
 
     def __init__(self) -> None:
         self.at: dict[Sent, float] = {}

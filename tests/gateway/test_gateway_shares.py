@@ -1,4 +1,4 @@
-"""A caller, election or dead callback host that exhausts its quota does not block the others."""
+"""Quotas keep one caller, one election or one dead callback host from blocking all the others."""
 
 import asyncio
 import uuid

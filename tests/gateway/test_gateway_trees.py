@@ -1,4 +1,7 @@
-"""Product trees over HTTP, and product receipts. A receipt has a path to the batch's root, and that root's anchor."""
+"""Tests product trees and product receipts over HTTP.
+
+A receipt holds the Merkle path from a product to its batch's root, and the anchor of that root.
+"""
 
 from dataclasses import replace
 from typing import Any

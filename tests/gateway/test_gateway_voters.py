@@ -1,4 +1,4 @@
-"""A gateway's cache of the credential lists of elections with voter codes."""
+"""Each election with voter codes has a list of credentials. These tests cover how a gateway caches the lists."""
 
 import asyncio
 import random

@@ -3,8 +3,9 @@
     python -m tests.kubernetes.run [ENGINE]
 
 ENGINE is a script that manages a cluster, with the commands `up`, `load IMAGE`, `run COMMAND…` and `down`.
-It exits with code 3 if it cannot start a cluster.
-Without ENGINE, `kubectl` and `helm` use the current cluster. It needs the image `psephos:latest` and three hosts.
+The script must exit with code 3 if it cannot start a cluster.
+If ENGINE is omitted, `kubectl` and `helm` use the current cluster.
+That cluster needs three hosts and the image `psephos:latest`.
 """
 
 import asyncio
@@ -53,7 +54,7 @@ def say(text: str) -> None:
 
 
 class KubernetesHarness:
-    """The cluster, a folder with the network's files, and the votes that are cast during each failure."""
+    """Runs commands against the cluster, injects failures, and casts votes. `folder` holds the network's files."""
 
     def __init__(self, folder: Path, engine: str | None) -> None:
         self.folder, self.engine = folder, engine
@@ -79,7 +80,10 @@ class KubernetesHarness:
         ).stdout.strip()
 
     def page(self, section: str, after_first: str = "") -> None:
-        """Run the commands in a section of docs/KUBERNETES.md. Also run `after_first` after its first code block."""
+        """Run the commands in a section of docs/KUBERNETES.md.
+
+        `after_first` holds extra commands, which run right after the section's first code block.
+        """
         text = PAGE.read_text().partition(f"\n## {section}\n")[2].partition("\n## ")[0]
         blocks = re.findall(r"^```sh\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
         assert blocks, f"{PAGE} has no commands in the section {section!r}"
@@ -91,7 +95,10 @@ class KubernetesHarness:
     async def votes(
         self, what: str, seconds: float, disturb: Callable[[], object] | None = None, organisation: str = ""
     ) -> None:
-        """Cast votes for some seconds, at the gateway of `organisation` if given; call `disturb` after five seconds."""
+        """Cast votes for `seconds` seconds, and call `disturb` five seconds after the start.
+
+        If `organisation` is given, the votes go to that organisation's gateway.
+        """
         self._elections += 1
         place = f"--namespace {organisation}" if organisation else ""
         url = f"http://{self.shell(f'kubectl {place} get service gateway -o jsonpath={{.spec.clusterIP}}')}:8000"
@@ -119,7 +126,7 @@ class KubernetesHarness:
     def cut_off(self, *, for_good: bool = False) -> None:
         """Cut a validator's host off from the network: for 20 s, or until the cluster is started again.
 
-        The first host is spared, since the votes come from it.
+        The first host is never chosen, because the test sends its votes from there.
         """
         where = "kubectl get pod --no-headers -o wide validator-1 validator-2 | grep -o 'node-[2-9]' | head -1"
         host = self.shell(where)
@@ -127,7 +134,7 @@ class KubernetesHarness:
         subprocess.run([*link, "down"], check=True)
         if for_good:
             self.environment["LOST"] = host
-            self.page("A host that is gone for good")
+            self.page("A permanently lost host")
         else:
             time.sleep(20)
             subprocess.run([*link, "up"], check=True)
@@ -158,11 +165,12 @@ async def run_steps(harness: KubernetesHarness) -> None:
 
 
 def main(arguments: list[str]) -> int:
-    """Run the test; return 0 if all steps pass, and also (with a message) if no cluster is available."""
+    """Run the test, and return 0 if all steps pass. If no cluster is available, print a message and return 0 too."""
     if arguments[:1] == ["--votes"]:
         url, key, election, seconds = arguments[1:]
         voting = Voting(url, key, int(election), float(seconds)).run()
-        say(asyncio.run(asyncio.wait_for(voting, float(seconds) + 600)))  # exit even if the test has failed
+        # The timeout ends this subprocess even if the test has failed and the gateway never answers again.
+        say(asyncio.run(asyncio.wait_for(voting, float(seconds) + 600)))
         return 0
     engine = str(Path(arguments[0]).resolve()) if arguments else None
     found = subprocess.run([engine, "up"] if engine else ["sh", "-c", "kubectl version"], check=False).returncode

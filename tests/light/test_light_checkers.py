@@ -1,4 +1,7 @@
-"""The four receipt checkers (ours, the web pages' and two in docs/verify) agree on old receipts and altered copies."""
+"""Tests that all four receipt checkers agree on old receipts and on altered copies of them.
+
+One checker is in `light`, one is used by the web pages, and two are in docs/verify.
+"""
 
 import copy
 import json
@@ -68,7 +71,10 @@ def with_changed_bytes(path: Path) -> Iterator[tuple[str, bytes]]:
 
 
 def with_changed_shape(path: Path) -> Iterator[tuple[str, bytes]]:
-    """Yield altered copies of a file: fields removed, added or reordered, values reformatted, or seals made high-s."""
+    """Yield altered copies of a file.
+
+    Each copy removes, adds or reorders fields, reformats values, or replaces a seal with its high-s equivalent.
+    """
     text = path.read_text()
     document = json.loads(text)
     places = {where[:depth] for where, _ in leaves(document) for depth in range(len(where))}

@@ -14,7 +14,7 @@ from tests.support.receipt_world import World, make_anchor
 
 
 class OneValidator:
-    """A pool of one validator, which serves block 1 with an anchor to the follower."""
+    """A fake pool with a single validator. It serves block 1, which contains an anchor."""
 
     reachable = True
     inactive_reason = None
@@ -28,7 +28,7 @@ class OneValidator:
         assert certificate is not None
         self.block: dict[str, object] = {
             "header": "0x" + self.world.headers[1].encoded.hex(),
-            "transactions": ["0xc0"],  # a lie: the header has another transactions root
+            "transactions": ["0xc0"],  # deliberately wrong: does not match the header's transactions root
             "receipts": ["0xc0"],
             "certificate": {
                 "height": "0x1",
@@ -51,7 +51,7 @@ class OneValidator:
         return [self.block]
 
     def follow(self, wants_blocks: Callable[[], bool]) -> tuple[Follower, list[FinalBlock | None]]:
-        """A follower at block 0, and the list of blocks that it reports (None where it skips some)."""
+        """Return a follower at block 0, and a list that collects the blocks it reports. None marks skipped blocks."""
         told: list[FinalBlock | None] = []
         first = self.world.sets[0]
         follower = Follower(

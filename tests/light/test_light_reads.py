@@ -1,4 +1,4 @@
-"""Tests that one lying validator cannot keep a reader from data that another validator serves."""
+"""Tests that one lying validator cannot prevent a reader from getting the data from another validator."""
 
 from typing import Any, cast
 
@@ -21,7 +21,7 @@ LIES = pytest.mark.parametrize(
 
 
 class Rpc:
-    """A fake RPC client. Each validator's URL is the position of its answer."""
+    """A fake RPC client. The URLs are "0", "1" and so on, and each URL selects that item of `answers`."""
 
     def __init__(self, answers: tuple[bytes | ValidatorRefusal, ...]) -> None:
         self._answers = answers

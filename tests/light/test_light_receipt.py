@@ -1,4 +1,4 @@
-"""Receipts: honest ones verify, even across changes of the validators, and altered ones are refused."""
+"""Tests that genuine receipts verify, even after the validator set changes, and that altered receipts are refused."""
 
 import json
 from collections.abc import Iterator
@@ -169,7 +169,7 @@ def test_a_re_proposed_block_is_final_in_its_later_round() -> None:
 
 
 def test_receipt_verifies_after_a_long_chain() -> None:
-    """The distance between heights does not matter: a receipt holds only changes of validators and the block itself."""
+    """The chain's length does not matter: a receipt holds only its own block and the validator set changes."""
     one = World()
     one.create(1)
     one.cast(make_ballot(1, 1))
@@ -247,7 +247,7 @@ def test_any_replaced_value_is_refused_without_a_crash(data: st.DataObject) -> N
         del part[path[-1]]
     with pytest.raises(InvalidReceipt):
         check(document, world().domain)
-    if not VALIDATOR.is_valid(document):  # the reader must refuse what the schema refuses
+    if not VALIDATOR.is_valid(document):  # the parser must refuse what the schema refuses
         with pytest.raises(InvalidReceipt):
             parse(document)
 

@@ -16,7 +16,7 @@ from tests.support.records import DOMAIN
 
 
 class Server:
-    """Answers every POST in the same way, or never."""
+    """An HTTP server that gives the same answer to every POST. If `hangs` is set, it never answers."""
 
     def __init__(self, answer: object, *, hangs: bool = False, packed: bool = False) -> None:
         self._body = orjson.dumps(answer)
@@ -122,7 +122,7 @@ async def test_unreachable_validators_are_asked_only_if_the_rest_are_no_quorum()
 
 
 class Refusing:
-    """A validator that reports a revert of every call, with unreadable revert data."""
+    """A fake validator that reports every call as reverted, and sends unreadable revert data."""
 
     async def ask(self, *_: object, **__: object) -> str:
         raise ValidatorRefusal(REVERTED, "reverted", 7)

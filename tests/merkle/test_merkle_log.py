@@ -186,7 +186,7 @@ def test_a_wrong_root_or_mutated_consistency_proof_fails(data: st.DataObject) ->
             log.verify_consistency(old_size=old, new_size=new, proof=proof, old_root=old_root, new_root=new_root)
 
     refused(flip(data, known_root(old)), known_root(new), proof)
-    if old:  # the empty log is a prefix of every log, so it proves nothing about the new root
+    if old:  # skip an empty old log: it is a prefix of every log, so any new root is accepted
         refused(known_root(old), flip(data, known_root(new)), proof)
     refused(known_root(old), known_root(new), mutate(data, proof))
     refused(known_root(old), known_root(new), proof, data.draw(st.integers(-1, new + 1).filter(lambda o: o != old)))
@@ -285,7 +285,7 @@ def test_interior_node_is_not_accepted_as_a_leaf() -> None:
 
 
 def test_proof_hashes_of_the_wrong_length_are_refused(stored: dict[tuple[int, int], bytes]) -> None:
-    """Moving a byte from one hash to its sibling leaves their concatenation unchanged. Only a length check finds it."""
+    """Moving a byte from a hash to its sibling does not change their concatenation, so lengths must be checked."""
     proof = log.inclusion_proof(0, 5, reader(stored))
     moved = [proof[0][1:], *proof[1:]]
     with pytest.raises(InvalidProof, match="32 bytes"):

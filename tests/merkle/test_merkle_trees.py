@@ -23,7 +23,7 @@ def digest(text: str) -> str:
 
 
 def pipe_root(leaves: list[str]) -> str:
-    """The root as existing factory services compute it, over hex text."""
+    """Compute the root as existing factory services do: each parent is the hash of the hex text "left|right"."""
     level = [digest(leaf) for leaf in leaves]
     while len(level) > 1:
         if len(level) % 2:
@@ -63,7 +63,7 @@ def doubled_root(leaves: list[str]) -> str:
 
 
 def bitcoin_root(leaves: list[str]) -> str:
-    """The root by Bitcoin Core's ComputeMerkleRoot, for transactions with these bytes."""
+    """Compute the root as Bitcoin Core's ComputeMerkleRoot does, treating each leaf as a raw transaction."""
 
     def twice(data: bytes) -> bytes:
         return sha256(sha256(data).digest()).digest()
@@ -146,7 +146,7 @@ def test_only_the_rfc_6962_algorithm_is_marked_safe() -> None:
 
 
 def test_cve_2012_2459_affects_only_trees_that_repeat_the_last_node() -> None:
-    """Two batches have the same root in the tree that repeats its last node, and in no other tree."""
+    """The batches [a, b, c] and [a, b, c, c] have the same root only if the algorithm repeats the last node."""
     three, four = (["a", "b", "c"], ["a", "b", "c", "c"])
     for how in trees.ALGORITHMS.values():
         roots = [trees.root(how, [how.leaf_hash(leaf.encode()) for leaf in leaves]) for leaves in (three, four)]
@@ -154,7 +154,7 @@ def test_cve_2012_2459_affects_only_trees_that_repeat_the_last_node() -> None:
 
 
 def test_proof_for_the_copy_of_a_repeated_leaf_is_refused() -> None:
-    """The copy's path leads to the root, too: only the size of the batch shows that it is a copy."""
+    """A proof for the duplicate of the last leaf also leads to the root. Only the batch size exposes the duplicate."""
     for name in (trees.HEX_PIPE, trees.DOUBLED_LAST, trees.BITCOIN):
         how = trees.algorithm(name)
         three = [how.leaf_hash(leaf) for leaf in (b"a", b"b", b"c")]
@@ -184,7 +184,7 @@ def test_proof_steps_determine_the_leaf_index(name: str, size: int) -> None:
 
 
 def test_bitcoin_algorithm_gives_the_root_of_block_100000() -> None:
-    """Block 100,000; Bitcoin shows hashes with their bytes reversed."""
+    """Bitcoin displays hashes with their bytes reversed, so the test reverses the transaction ids and the root."""
     shown = (
         "8c14f0db3df150123e6f3dbbf30f8b955a8249b62ac1d1ff16284aefa3d06d87",
         "fff2525b8931402dd09222c50775608f75787bd2b87e56995a7bdd30f79702c4",

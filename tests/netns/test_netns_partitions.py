@@ -84,7 +84,7 @@ class NetworkClient:
         return bool(answer.json().get("status") == "confirmed")
 
     async def ready(self) -> bool:
-        """Whether each validator is connected to both others, and the gateway to all three."""
+        """Whether each validator is connected to the other two, and the gateway is connected to all three."""
         try:
             for validator in self.network.of_kind("validator"):
                 status = await self.call(validator.name, "poa_status")

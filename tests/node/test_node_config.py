@@ -1,4 +1,4 @@
-"""Configuration and key files: each error names the key, its value, and the expected value."""
+"""Tests configuration files and key files. Each error names the setting, its value, and the expected value."""
 
 import os
 import pwd

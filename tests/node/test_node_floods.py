@@ -1,4 +1,4 @@
-"""A flood of transactions in the mempools delays no vote, and no transfer from an ordinary account."""
+"""Flooding the mempools with transactions does not delay votes or transfers from ordinary accounts."""
 
 import pytest
 

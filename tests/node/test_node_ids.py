@@ -1,4 +1,7 @@
-"""No nullifier, record id or batch id is used twice, despite restarts, rival blocks, lost writes and old states."""
+"""No nullifier, record id or batch id can be used twice.
+
+The test includes restarts, blocks that never become final, lost database writes, and calls against old states.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The inbox: consensus messages have priority, repeated wake-ups count once, queues have limits, peers take turns."""
+"""Tests the inbox: priority for consensus messages, merging of wake-ups, queue limits, and fairness among peers."""
 
 import asyncio
 

@@ -53,7 +53,7 @@ async def test_undecodable_transaction_from_a_peer_is_a_peer_error(ledger: Ledge
     assert [transfer(nonce).hash in mempool for nonce in (0, 1)] == [True, True]
     await intake.submit([bad], from_client=True)
     poor = transfer(0, key=SigningKey(b"\x77" * 32))
-    # A peer may send transactions that are known, that their sender cannot pay, or that come too early.
+    # A peer is allowed to send duplicates, unfunded transactions, and transactions with a future nonce.
     await intake.submit([transfer(0).raw, poor.raw, transfer(9).raw], from_client=False)
 
 

@@ -144,7 +144,7 @@ def test_capacity_is_bounded_and_partly_reserved_for_light_senders() -> None:
         mempool.add(make(RICH, nonce), state=accounts)
     full = "txpool is full: 30 transactions (3090 bytes) are waiting"
     assert refusal(mempool, make(RICH, 30), accounts).startswith(full)
-    mempool.add(make(RICH, 3, tip=1), state=accounts)  # replaces another one, so it needs no room
+    mempool.add(make(RICH, 3, tip=1), state=accounts)  # a replacement needs no extra capacity
     for nonce in range(4):
         mempool.add(make(POOR, nonce), state=accounts)
         mempool.add(make(STRANGER, nonce), state=accounts)
@@ -229,7 +229,7 @@ def test_parked_transactions_become_evictable_and_finally_expire() -> None:
     assert fill(mempool, accounts, early) == 10
     mempool.tick(10_004)
     assert refusal(mempool, early[10], accounts) == (
-        f"txpool is full: 10 transactions of {mempool.bytes_count} bytes already wait for an earlier nonce"
+        f"txpool is full: 10 transactions ({mempool.bytes_count} bytes in total) are waiting for earlier nonces"
     )
     mempool.tick(10_005)
     assert fill(mempool, accounts, early[10:]) == 0, "as many have left"
@@ -315,7 +315,8 @@ class Model:
         self.accounts.balances[NEWCOMER.address] = 0
         self.mempool = pool()
         self.waiting: dict[tuple[bytes, int], Transaction] = {}  # by sender and nonce
-        self.replaced: dict[bytes, list[bytes]] = {}  # hash → hashes that it replaced without a higher fee
+        # Maps a transaction's hash to the hashes of the transactions that it replaced without paying a higher fee.
+        self.replaced: dict[bytes, list[bytes]] = {}
         self.members: set[bytes] = set()
         self.known = {key.address for key in SENDERS} - {NEWCOMER.address}
         self.queue: list[bytes] = []  # accounts that can run a transaction, oldest first
@@ -432,8 +433,8 @@ class Model:
             assert mempool.pending_nonce(key.address, accounts.nonce(key.address)) == self.end_of(key.address)
 
     def choose(self) -> list[Transaction]:
-        """Members, known accounts and new accounts each have their own queue. The next transaction comes from the queue
-        that has used the least gas relative to its share."""
+        """There are three queues: for members (validators and gateways), for known accounts, and for new accounts.
+        The next transaction comes from the queue that has used the least gas relative to its share."""
         by_rank: list[list[Transaction]] = [[], [], []]
         for turn in range(max((nonce for _, nonce in self.waiting), default=0) + 1):
             for address in self.queue:

@@ -151,7 +151,7 @@ async def test_metrics_page_has_samples_for_every_metric(tmp_path: Path) -> None
 
 @pytest.fixture
 def positions(genesis: Genesis, monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, int, str]]:
-    """The heights, rounds and steps that one runtime of a network reports, from the beginning."""
+    """A list that collects each (height, round, step) that the first validator's runtime reports."""
     from node import runtime
 
     told: list[tuple[int, int, str]] = []

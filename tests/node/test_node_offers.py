@@ -16,7 +16,7 @@ def make(nonce: int) -> Transaction:
 
 
 class LineNetwork(RuntimeNetwork):
-    """Three validators and a line of observers: each is linked only to its neighbours, the first to a validator."""
+    """Three validators, with a line of observers attached to one of them. An observer reaches only its neighbours."""
 
     def __init__(self) -> None:
         super().__init__(GENESIS, [*VALIDATORS, *OBSERVERS])

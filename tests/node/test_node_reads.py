@@ -16,7 +16,7 @@ from tests.support.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, Caller
 
 
 class SlowDisk(LevelDB):
-    """A database whose next write waits, in its thread, until the test releases it."""
+    """A database that can block the writing thread until the test releases it."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)

@@ -40,7 +40,7 @@ def recovered(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
 
 
 async def most_in_a_pass(callers: list[asyncio.Task[None]], recovered: Callable[[], int]) -> int:
-    """The most signatures that one pass of the event loop checked, until all callers are done."""
+    """Wait for all callers. Return the highest number of signatures checked in a single pass of the event loop."""
     most = 0
     while not all(caller.done() for caller in callers):
         before = recovered()
@@ -52,7 +52,7 @@ async def most_in_a_pass(callers: list[asyncio.Task[None]], recovered: Callable[
 async def test_large_requests_get_one_time_slice_per_event_loop_pass(recovered: Callable[[], int]) -> None:
     recovery, batches = Recovery(), [fresh(SMALL_BATCH_MAX + 1) for _ in range(8)]
     callers = [asyncio.create_task(recovery.of_submitted(batch)) for batch in batches]
-    await asyncio.sleep(0)  # let each caller recover its first sender, to see if it is a validator or gateway
+    await asyncio.sleep(0)  # let each task check whether its first sender is a validator or gateway
     assert await most_in_a_pass(callers, recovered) == 1
     assert recovered() == 8 * (SMALL_BATCH_MAX + 1)
     assert {each.sender for batch in batches for each in batch} == {RICH_KEY.address}

@@ -70,7 +70,7 @@ async def test_the_rules_wait_for_a_quorum_that_is_ready_and_no_block_is_late() 
 
 @contextmanager
 def newest_rules_version(newest: int) -> Iterator[None]:
-    """Within this context, the program is an older one, which knows the rules up to version `newest`."""
+    """Within this context, simulate an older program that knows the rules only up to version `newest`."""
     with patch("chain.rules.NEWEST", newest), patch("chain.execution.NEWEST", newest):
         yield
 

@@ -8,7 +8,10 @@ KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 5)), key=
 
 
 async def test_own_seal_in_a_fetched_certificate_reveals_a_stale_guard() -> None:
-    """All other validators restart, so none remembers its messages. The validator fetches the chain from them."""
+    """One validator is restored from an old copy, and fetches the chain from the others.
+
+    The others have restarted, so they no longer remember the messages that the restored validator sent.
+    """
     net = RuntimeNetwork(
         Genesis(chain_id=7770, timestamp=1_700_000_000, validators=tuple(k.address for k in KEYS)), KEYS
     )

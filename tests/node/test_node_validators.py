@@ -101,7 +101,7 @@ async def test_validator_that_was_offline_during_a_change_joins_the_new_set() ->
 
 @pytest.mark.parametrize("seed", range(6))
 async def test_random_votes_and_restarts_cause_no_fork(seed: int) -> None:
-    """While nodes stop and start, random votes cause no fork and no wrong seal. Then all nodes make blocks again."""
+    """Random votes and node restarts cause neither a fork nor a wrong seal. Afterwards, the chain still advances."""
     dice = random.Random(seed)
     net = network(dice.randint(1, 4), observers=2)
     net.start()
@@ -140,7 +140,10 @@ def make_override(node: Node, keys: list[SigningKey]) -> Override:
 
 
 async def prepared_and_stuck() -> tuple[RuntimeNetwork, int]:
-    """Four validators prepared a block with a vote in it, but all COMMITs were lost. Then two validators fail."""
+    """Four validators prepare a block that contains a governance vote, but all COMMITs are lost. Then all nodes stop.
+
+    Returns the network and the height of its head.
+    """
     net = network(4, observers=2)
     net.start()
     assert await net.run(net.all_reach(2))
@@ -187,7 +190,7 @@ async def test_survivors_continue_after_an_override_despite_a_prepared_block() -
     net.check()
     assert net.evidence == [], "nobody signed two things at one round"
 
-    # Restarts above and below the override's height change nothing, even if a node no longer has the override's file.
+    # The override stays in effect after a restart, even on a node that no longer has the override's file.
     for node in survivors:
         node.stop()
     survivors[0].overrides = ()
@@ -266,7 +269,7 @@ def test_override_files_are_read_and_invalid_ones_refused(tmp_path: Path) -> Non
     assert read_overrides(file) == (override, later)
     for text, told in (
         ("{", "is not JSON"),
-        ("[1]", "expected an override, an object"),
+        ("[1]", "expected an object with the fields"),
         (json.dumps([override_document(override)] * 2), "two overrides for the same height"),
     ):
         file.write_text(text)

@@ -42,7 +42,7 @@ class Anvil:
 
 @pytest.fixture
 async def anvil(request: pytest.FixtureRequest) -> AsyncIterator[Anvil]:
-    """A running anvil. Tests can add arguments by `indirect` parameters."""
+    """A running anvil. A test can pass extra command-line arguments to it with `parametrize(..., indirect=True)`."""
     binary = BINARY if BINARY.is_file() else shutil.which("anvil")
     if binary is None:
         pytest.skip("anvil is not installed (`make test-clients` installs it), so no publication is tried in it")
@@ -233,7 +233,7 @@ async def test_publisher_tolerates_one_faulty_endpoint_of_three_but_not_two(
 async def test_unknown_header_field_delays_the_evidence_but_not_the_publication(
     anvil: Anvil, front: Callable[..., Any], begin: Begin
 ) -> None:
-    """After a fork, headers have an unknown field. Publications succeed, but only a newer program can prove them."""
+    """A hard fork adds an unknown header field. Publishing still works, but the evidence must wait for an upgrade."""
 
     def strange(block: Any) -> Any:
         return block and block | {"gasLimit": hex(int(block["gasLimit"], 16) + 1)}  # no longer matches the block's hash

@@ -1,4 +1,4 @@
-"""Tests the encoding of blocks and transactions into the bytes that their hashes cover, and the choice of fees."""
+"""Tests how public blocks and transactions are encoded for hashing, and how the publisher chooses its fees."""
 
 import json
 

@@ -113,7 +113,7 @@ async def test_mirror_copies_extreme_values_without_failing(network: Network, da
     node = network.node
     create(node, 1, "a\0title", closes_at=LATEST)
     create_with_texts(node, LARGEST_ID)
-    cast(node, [ballot(number) for number in (1, 2, 3, 3, 4)])  # the second ballot 3 is refused
+    cast(node, [ballot(number) for number in (1, 2, 3, 3, 4)])  # ballot 3 is sent twice; the repeat is refused
     cast(node, [ballot(5, LARGEST_ID)], LARGEST_ID)
     batches = bytes(range(16)) + bytes(16), bytes(range(32)), bytes(range(16)) + bytes(15) + b"\1"
     for batch in batches:
@@ -136,7 +136,7 @@ async def test_mirror_copies_extreme_values_without_failing(network: Network, da
     assert [batch_id for _, batch_id in ids[1:]] == [None, None]
     assert len({id_ for id_, _ in ids}) == 3
     votes = await database.rows("SELECT option, votes FROM results WHERE election = '1' ORDER BY option")
-    assert votes == [(0, 2), (1, 1)]  # open ballots 2, 4 and 1; ballot 3 is sealed
+    assert votes == [(0, 2), (1, 1)]  # ballots 2 and 4 choose option 0, ballot 1 option 1; ballot 3 is sealed
     (paid,) = await database.rows("SELECT value, gas_price FROM transactions WHERE value != '0'")
     assert tuple(map(int, paid)) == (10**20, 10**15)
     assert (
@@ -145,7 +145,7 @@ async def test_mirror_copies_extreme_values_without_failing(network: Network, da
 
 
 async def test_published_anchors_have_the_public_transaction(network: Network, database: Database) -> None:
-    """One of two publications names a block that this chain does not have, so the mirror ignores it."""
+    """There are two publications. The mirror ignores the one that names a block which this chain does not have."""
     node = network.node
     anchor(node, bytes(range(16)) + bytes(16))
     anchor(node, bytes(range(1, 17)) + bytes(16))
@@ -208,7 +208,7 @@ async def test_mirror_stores_each_record_once_despite_random_kills(
 
 
 async def test_mirror_refuses_a_database_of_another_mirror_or_network(network: Network, database: Database) -> None:
-    """A second mirror of the same database, or one of another network, must not repeat or overwrite rows."""
+    """A second mirror must not repeat or overwrite the first one's rows, whichever network it follows."""
     node = network.node
     create(node, 1)
     first, second = open_store(database.url), open_store(database.url)

@@ -1,4 +1,4 @@
-"""The path from a ballot to a public block's hash. A second network of ours stands in for the public chain."""
+"""Tests publishing end to end, from a ballot to a public block. A second Psephos network acts as the public chain."""
 
 import asyncio
 import json
@@ -42,7 +42,7 @@ async def public() -> AsyncIterator[tuple[LoneNode, str]]:
 async def harness(
     network: Network, public: tuple[LoneNode, str], begin: Callable[..., PublisherHarness]
 ) -> AsyncIterator[PublisherHarness]:
-    """A publisher from the network to the public chain."""
+    """A publisher that writes the block hashes of `network` to the public chain."""
     nodes = [ValidatorNode("one", f"http://127.0.0.1:{network.proxies[0].port}", "")]
     source = Source(network.node.chain.genesis, nodes)
     one = begin(public[1])
@@ -103,7 +103,7 @@ async def test_mismatched_receipt_or_publication_is_refused(
     async with network.gateway() as (_, call):
         await call.vote("ada", transaction_id="tx-1")
         await harness.step(0)
-        public[0].mine(network.node.chain.head.timestamp + 3 * 86_400)  # 72 hours late, and at most 48 are allowed
+        public[0].mine(network.node.chain.head.timestamp + 3 * 86_400)  # 72 hours late; the limit is 48 hours
         await harness.step(1)
         (file,) = harness.config.folder.glob("*.json")
         assert (await call.post("/api/publications", json.loads(file.read_bytes()))).status_code == 201

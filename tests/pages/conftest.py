@@ -31,7 +31,8 @@ def browser() -> Iterator[Browser]:
     """One browser for all tests."""
     expect.set_options(timeout=WITHIN_MS)
     with sync_playwright() as playwright:
-        # Chromium's sandbox does not work as root, and our own pages do not need it. Containers have a small /dev/shm.
+        # Chromium's sandbox does not work as root, and our own pages do not need it.
+        # Chromium must also avoid /dev/shm, which is too small in containers.
         options = ["--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"]
         one = playwright.chromium.launch(executable_path=chromium(), args=options)
         yield one
@@ -51,7 +52,7 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def open_page(browser: Browser) -> Iterator[OpenPage]:
-    """Opens an address in a new window: open_page(url, **settings of the window)."""
+    """A function `open_page(url, **settings)` that opens a URL in a new browser context with these settings."""
     complaints: list[str] = []
     windows = []
 

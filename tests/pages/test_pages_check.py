@@ -35,7 +35,7 @@ def verdict_on(page: Page, content: bytes) -> str:
 
 
 def check_all(page: Page, receipt: dict[str, Any]) -> None:
-    """A good receipt is valid, and the page describes its ballot. Every wrong file is refused."""
+    """Check that the page accepts `receipt` and describes its ballot, and that it rejects several invalid files."""
     text = json.dumps(receipt)
     assert verdict_on(page, text.encode()) == "Valid"
     expect(page.get_by_text("It is a ballot for option 2.")).to_be_visible()
@@ -44,7 +44,7 @@ def check_all(page: Page, receipt: dict[str, Any]) -> None:
     assert verdict_on(page, text.replace(root, root[:-1] + ("0" if root[-1] != "0" else "1")).encode()) == "Not valid"
     for content, words in (
         (text.replace(receipt["genesisHash"], "0x" + "ab" * 32).encode(), "another network"),
-        (b"<html>", "no receipt"),
+        (b"<html>", "not a receipt"),
         (b" " * (16 * MEBIBYTE + 1), "too large"),
     ):
         page.reload()

@@ -130,7 +130,7 @@ def test_open_election_accepts_typed_codes_and_can_be_recounted(network: Cluster
 
 
 def test_voting_page_shows_no_untranslated_text(network: Cluster, open_page: OpenPage) -> None:
-    """The election's texts are all Greek here, so a Latin word on the page would be one that nobody can translate."""
+    """The test sets every translatable text to Greek. Any word left in Latin letters is therefore hard-coded."""
     texts = {name: re.sub(r"\{\w+\}|\w", lambda one: one[0] if one[0][1:] else "ω", ENGLISH[name]) for name in ENGLISH}
     api, headers = f"{network.gateway_url}/api/elections", {"Prefer": "wait=20"}
     wanted = {"election_id": 9_001, "title": "Ελιά;", "options": ["Ναι", "Όχι"], "texts": texts | {"lang": "el"}}

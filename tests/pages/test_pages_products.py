@@ -1,4 +1,4 @@
-"""The path from a factory's list of products to the label that a customer reads."""
+"""Tests the product pages end to end, from a factory's list of products to the label that a customer reads."""
 
 import csv
 import uuid

@@ -1,4 +1,4 @@
-"""Tests operator commands: setting up a new member, replacing a lost sign guard, overrides and validator changes."""
+"""Tests the commands that set up a new member, replace a lost sign guard, make overrides and change validators."""
 
 from pathlib import Path
 

@@ -142,9 +142,9 @@ def _a_lower_head(_database: LevelDB) -> dict[bytes, bytes]:
     [
         (_another_certificate, "block 3:"),
         (_another_ballot, "block 3:"),
-        (_another_sender, "blocks: height 3 differs from what the blocks create"),
+        (_another_sender, "blocks: height 3 differs from the result of replaying the blocks"),
         (_another_record, "records: key 0x"),
-        (_missing_index_entry, "meta: key 0x696e646578 differs from what the blocks create"),
+        (_missing_index_entry, "meta: key 0x696e646578 differs from the result of replaying the blocks"),
         (_more_than_the_blocks_make, "is stored, but no block creates it"),
         (_a_lower_head, "is stored, but no block creates it"),
     ],
@@ -256,7 +256,7 @@ def test_export_refuses_unknown_kinds_and_heights(chain: Chain, capsysbinary: py
     chain.database.close()
     folder = str(chain.folder.parent)
     for options, message in (
-        (["--only", "votes"], "--only votes: expected some of blocks, ballots, anchors"),
+        (["--only", "votes"], "--only votes: expected one or more of blocks, ballots, anchors"),
         (["--from-height", "9"], "--from-height 9: validator-1 has blocks 0 to 5"),
         (["--from-height", "9", "--to-height", "2"], "--from-height 9: validator-1 has blocks 0 to 5"),
         (["--from-height", "3", "--to-height", "2"], "--to-height 2: expected at least 3"),

@@ -40,7 +40,7 @@ def test_burst_of_connections_stays_within_the_limits(
 
 
 def test_address_with_most_connections_is_evicted_first() -> None:
-    """A gateway's idle connection stays, however many connections another address opens later."""
+    """A flood of connections from another address does not evict a gateway's idle connection."""
     guard = ConnectionGuard(connections_max=5, sender_s=9, idle_s=9)
     make = guard.factory(asyncio.Protocol)
     opened = [(make(), FakeTransport(address)) for address in ("gateway", *["flood"] * 8, "friend")]

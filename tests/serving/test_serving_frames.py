@@ -1,4 +1,4 @@
-"""WebSocket message limits must hold wherever the byte stream is split. A simple counter serves as the reference."""
+"""`Frames` must find the WebSocket message boundaries, no matter how the byte stream is split into chunks."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""Host headers: addresses and listed names are accepted, and other names are refused every time."""
+"""The check of the Host header accepts IP addresses and listed names, and refuses other names."""
 
 import pytest
 

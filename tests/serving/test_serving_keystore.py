@@ -148,7 +148,7 @@ def changed(**values: object) -> dict[str, Any]:
         (changed(mac="00" * 32), "the password is wrong, or"),
         (changed(ciphertext="zz"), "damaged"),
         (changed(salt=7), "damaged"),
-        (changed(address="11" * 20), "names address 0x1111"),
+        (changed(address="11" * 20), "address is 0x1111"),
         ([], "not a JSON object"),
     ],
 )

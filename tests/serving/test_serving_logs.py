@@ -30,7 +30,7 @@ def record(message: str, *arguments: object, **extra: object) -> logging.LogReco
 @given(st.text(max_size=80))
 @example("a\x85b\u2028c\r\n\x1b[2J")
 def test_log_record_is_always_one_line(text: str) -> None:
-    """Peers choose their names, and callers choose paths: neither may forge a log line or move a terminal's cursor."""
+    """Untrusted text, such as a peer's name or a URL path, must not forge a log line or move a terminal's cursor."""
     for formatter in (TextFormatter("validator-1"), JsonFormatter("validator-1")):
         line = formatter.format(record("peer %s came", text))
         assert len(line.splitlines()) == 1

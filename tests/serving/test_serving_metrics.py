@@ -88,7 +88,7 @@ async def test_metrics_server_publishes_its_url_and_answers(server: MetricsServe
         assert 'psephos_test_gauge{what="scrapes"} 1.0' in first.text
         assert "psephos_event_loop_lag_seconds_bucket" in first.text
         assert (await client.get(url + "?x=1")).status_code == 200
-        assert (await client.get(url)).status_code == 500  # but the process goes on
+        assert (await client.get(url)).status_code == 500  # the third scrape fails, but the server keeps running
         assert (await client.get(url)).status_code == 200
         assert (await client.get(url.replace("/metrics", "/"))).status_code == 404
         assert (await client.post(url)).status_code == 405

@@ -79,7 +79,7 @@ def test_folders_are_created_for_files_to_be_written(tmp_path: Path) -> None:
     assert (tmp_path / "x" / "y").is_dir()
     assert (tmp_path / "z").is_dir()
     (tmp_path / "file").write_text("")
-    with pytest.raises(ConfigError, match=r"key: the folder .*below cannot be made"):
+    with pytest.raises(ConfigError, match=r"key: cannot create the folder .*below:"):
         make_folders(load(tmp_path, 'name = "a"\nkey = "file/below/key"\n'))
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from serving.shares import Budget
 
-ROUNDING_S = 0.002  # an event loop's timer may end this much too early
+ROUNDING_S = 0.002  # an event loop's timer may fire up to this many seconds early
 
 
 async def test_budget_throttles_long_work_to_its_share() -> None:
@@ -23,7 +23,8 @@ async def test_budget_allows_a_burst_after_a_pause() -> None:
     async with asyncio.timeout(60):
         for _ in range(3):
             async with budget:
-                budget.spend(0.3)  # earning 0.3 s would take five minutes, but the saved 1 s covers all three
+                # All three uses fit into the 1 s burst. Without it, each use would cause a pause of five minutes.
+                budget.spend(0.3)
 
 
 async def test_failed_work_in_a_thread_is_charged_to_the_budget() -> None:

@@ -36,7 +36,10 @@ class FaultBudget:
         return {*self.recovering, *self._byzantine()}
 
     def tolerates(self, validators: Iterable[bytes], *more: int) -> bool:
-        """Whether this set has at most f liars, and keeps a quorum if the faulty machines and those in `more` fail."""
+        """Whether a validator set has at most f liars, and has a quorum even without its faulty machines.
+
+        `more` holds the indexes of additional machines to treat as faulty.
+        """
         members, machines = set(validators), self._world.machines
 
         def count_members(indexes: Iterable[int]) -> int:

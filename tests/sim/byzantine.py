@@ -1,4 +1,4 @@
-"""Byzantine validators: real nodes whose outgoing messages are changed. Each one also sends false messages.
+"""Byzantine validators ("liars"): real nodes with a wrapper that alters their outgoing messages and adds false ones.
 
 A liar signs false messages with its own key, replays other validators' messages, or sends messages that were signed for
 another network. Twins (two honest nodes that share one key) need no code here.
@@ -140,9 +140,10 @@ class Liar:
         self._say(message, self._claim_old_prepares(message.statement) or payload)
 
     def _claim_old_prepares(self, statement: Statement) -> bytes | None:
-        """Return a ROUND-CHANGE that claims a block was prepared before the quorum was lost, or None.
+        """Build a ROUND-CHANGE for a block that received PREPAREs before the network lost its quorum.
 
-        As proof, it carries the survivors' old PREPAREs, which may form a quorum of the new validator set.
+        The message claims that the block is prepared. As proof, it carries the old PREPAREs of the remaining
+        validators, which may form a quorum of the new validator set. Returns None if there is no such block.
         """
         if statement.kind is not Step.ROUND_CHANGE:
             return None
@@ -180,7 +181,11 @@ class Liar:
         return Statement(Step.PROPOSAL, height, round_, block.hash), Attachments(block, (change,) * count)
 
     def _claim(self, height: int, round_: int) -> tuple[Statement, Attachments]:
-        """A ROUND-CHANGE whose PREPAREs are repeated or forged, or a vote for a block that was never proposed."""
+        """Return a false statement, chosen at random.
+
+        It is a ROUND-CHANGE with repeated or forged PREPAREs, a vote for a block that was never proposed, or a
+        ROUND-CHANGE for a much later round.
+        """
         block = self._own_block(self._key.address)
         statement = Statement(Step.PREPARE, height, round_, block.hash)
         prepare = SignedStatement(statement, self._key.sign(statement.digest(self._domain)))
@@ -197,7 +202,7 @@ class Liar:
         )
 
     def _corrupt_blocks(self, payload: bytes) -> bytes:
-        """Replace served blocks by ones that were never final, or damage their certificates."""
+        """Corrupt the blocks that are sent to a peer: swap in blocks that were never final, or damage certificates."""
         items: list[tuple[bytes, list[bytes], object]] = []
         for block, certificate in payloads.unpack_blocks(payload):
             seals = certificate.seals
@@ -216,9 +221,9 @@ class Liar:
         return payloads.pack_blocks(items)
 
     def _replay(self) -> None:
-        """Replay an old message. The liar's own message goes to all peers; any other goes back to its signer.
+        """Replay an old message: broadcast it if the liar signed it, and otherwise send it back to its signer.
 
-        Occasionally, broadcast another validator's message instead. The peers then disconnect the liar.
+        Occasionally, broadcast the message even though another validator signed it. The peers then disconnect the liar.
         """
         if not self._process.is_running:
             return

@@ -1,6 +1,7 @@
-"""A simulated gateway: casts ballots, resends them until they are final, signs them again if needed, and crashes.
+"""A simulated gateway. It casts ballots, resends them until they are final, and signs them again if needed.
 
-It acknowledges a ballot when a node shows it as final. After a crash it knows only which ballots it still has to cast.
+It acknowledges a ballot when a node shows the ballot as final. The gateway can also crash. After a crash, it knows only
+which ballots it still has to cast.
 """
 
 from collections.abc import Callable
@@ -26,7 +27,7 @@ RESEND_AFTER_US = 1_500_000
 
 @dataclass
 class Ballot:
-    """An open ballot that must still be cast; the content is one byte, the option's number."""
+    """An unencrypted ballot that has yet to be cast. `content` is one byte: the number of the chosen option."""
 
     nullifier: bytes
     record_id: bytes
@@ -143,7 +144,7 @@ class Client:
         self._submit(process, self.in_flight[nonce])
 
     def _send_again(self, processes: list[Process]) -> None:
-        """Send the same bytes to all nodes; they can become final only once."""
+        """Resend each overdue transaction to all nodes. It is sent unchanged, so it can become final only once."""
         for sent in self.in_flight.values():
             if self._scheduler.now_us - sent.sent_us > RESEND_AFTER_US:
                 sent.sent_us = self._scheduler.now_us

@@ -22,5 +22,5 @@ class Clock:
         return int(WALL_START_S + self._scheduler.now_us / 1e6 + self.skew_s)
 
     def until_us(self, deadline_ms: int) -> int:
-        """The scheduler's time, in microseconds, that remains until `now_ms` reaches `deadline_ms`."""
+        """Return how many microseconds of scheduler time remain until `now_ms` reaches `deadline_ms`."""
         return int((deadline_ms * 1000 - self._scheduler.now_us * self._rate) / self._rate) + 2

@@ -1,4 +1,4 @@
-"""A simulated disk: synced data stay; data that were being written at a crash are complete, torn or missing.
+"""A simulated disk. Synced data survive a crash. An interrupted write may be complete, torn or missing.
 
 After a process ends, the next one still reads unsynced data from the system's memory. A power loss removes them.
 """
@@ -11,7 +11,7 @@ from node.consensus.guard import GuardState
 from tests.sim.scheduler import Scheduler
 from tests.sim.tasks import Resume, Suspension
 
-GUARD_COMPACT_BYTES = 6_000  # small, so that short runs compact the guard, too
+GUARD_COMPACT_BYTES = 6_000  # small, so that the sign guard is compacted even in short runs
 GARBAGE = bytes(range(7, 71))
 
 
@@ -59,13 +59,13 @@ class MachineStorage:
         self.database = database
         self.guard = guard
         self.synced_bytes = len(guard or b"")
-        self.guard_files = 0  # how often another file replaced the guard
+        self.guard_files = 0  # the number of times that the sign guard file has been replaced
         self.is_full = False
-        self.fails_next = False  # the next sync fails, after part of the data are written
+        self.fails_next = False  # if True, the next sync fails after a partial write
 
     @property
     def durable_guard(self) -> bytes:
-        """The part of the guard that is certain to survive a power loss."""
+        """The part of the sign guard file that is certain to survive a power loss."""
         return (self.guard or b"")[: self.synced_bytes]
 
     def replace_guard(self, guard: bytes | None) -> None:
@@ -79,7 +79,10 @@ class MachineStorage:
         self.synced_bytes = len(self.guard or b"")
 
     def lose_power(self, random: Random) -> None:
-        """Lose all of the unsynced data, their end, or an earlier part: a disk writes sectors in any order."""
+        """Simulate a power loss, which destroys some or all of the unsynced bytes in the sign guard file.
+
+        The file is either truncated or left with a gap of zeros, because a disk writes sectors in any order.
+        """
         if self.guard is not None and len(self.guard) > self.synced_bytes:
             start, end = sorted(random.randint(self.synced_bytes, len(self.guard)) for _ in range(2))
             start = random.choice((self.synced_bytes, start))

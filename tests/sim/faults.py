@@ -71,7 +71,7 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
     drawn = random.choices(list(NODES_WEIGHTS), list(NODES_WEIGHTS.values()))[0]
     loses_quorum = changes.random() < 0.15
     if loses_quorum and changes.random() < 0.5:
-        # With seven validators, four can survive the loss of the quorum, and a new set of four tolerates one liar.
+        # If three of seven validators fail, the quorum is lost. The other four form a new set that tolerates one liar.
         drawn = NODES_MAX
     count = nodes or (max(4, drawn) if twins else drawn)
     plan = Plan(seed, count, faulty_ms=random.choice((4_000, 8_000, 12_000, 20_000)))
@@ -101,7 +101,7 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
 
 
 def _draw_changes(random: Random, plan: Plan, *, loses_quorum: bool) -> None:
-    """Add changes of the validator set to half of the runs, and a permanent loss of the quorum to some."""
+    """In half of the runs, add validator set changes. If `loses_quorum` is set, add a permanent loss of the quorum."""
     if random.random() < 0.5:
         plan.candidates = random.randint(0, min(2, NODES_MAX - plan.nodes))
         plan.empty_candidates = random.random() < 0.5

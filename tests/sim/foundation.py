@@ -1,4 +1,4 @@
-"""The common start of all simulated networks of one size: keys, genesis, and block 1 with an election."""
+"""The initial state that all simulated networks of the same size share: keys, genesis and block 1 with an election."""
 
 from dataclasses import dataclass, replace
 from functools import cache
@@ -25,7 +25,8 @@ GATEWAY_KEYS = tuple(SigningKey(keccak256(b"sim gateway %d" % number)) for numbe
 ORGANISER_KEY, CHEAT_KEY, *TRUSTEE_KEYS = (SigningKey(keccak256(b"sim secret %d" % number)) for number in range(5))
 CAST_BATCH = ABI.encode_call("castBatch", ELECTION, b"")[:36]  # the selector and the election's id
 CREATE_GAS = 5_000_000
-RUN_KEYS = 8  # ids per run of the record index; small, so that even a short simulation fills some runs
+# The record index stores its ids in sorted runs of this size. It is small, so that even a short simulation fills some.
+RUN_KEYS = 8
 
 
 @dataclass(frozen=True)
@@ -43,7 +44,7 @@ class Foundation:
 def foundation(count: int, candidates: int = 0, *, is_secret: bool = False) -> Foundation:
     """A network of `count` validators. Their keys are sorted by address, and the candidates' keys follow.
 
-    With `is_secret`, the network has trustees, and gateways for a secret election.
+    If `is_secret` is set, the network also has the trustees and gateways that a secret election needs.
     """
     made = [SigningKey(keccak256(b"sim validator %d" % number)) for number in range(count + candidates)]
     keys = tuple(sorted(made[:count], key=lambda key: key.address))

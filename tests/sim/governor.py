@@ -37,14 +37,14 @@ class WorldView(Protocol):
 
 @dataclass
 class Campaign:
-    """A proposed change: the set that it leads to, and the votes that it needs."""
+    """A proposed change of validators. `target` is the new validator set, and `votes` are the votes to send."""
 
     target: tuple[bytes, ...]
     votes: list[Transaction]
 
 
 class Governor:
-    """Proposes changes that the network can tolerate, and lets enough validators vote for them."""
+    """Proposes changes that the network can tolerate, and submits enough validators' votes to pass them."""
 
     def __init__(self, world: WorldView, budget: FaultBudget) -> None:
         self._world = world
@@ -65,7 +65,7 @@ class Governor:
         self._world.scheduler.after(self._world.random.randint(1, WORK_US), self._work)
 
     def retire(self) -> None:
-        """Propose no more changes, and give up the present one, since its votes may be lost."""
+        """Stop proposing changes. Abandon the change in progress, because its votes may have been lost."""
         self._campaign, self._is_retired, self._budget.proposed_set = None, True, None
 
     def ask(self) -> None:
@@ -126,7 +126,7 @@ class Governor:
             self._submit(vote)
 
     def _submit(self, vote: Transaction) -> None:
-        """Send a vote to the voter's node if that is honest and running, else to another. A resent vote counts once."""
+        """Send a vote to an honest running node, preferably the voter's own. A resent vote is counted only once."""
         processes = self._world.honest_processes()
         own = [process for process in processes if process.address == vote.sender]
         if processes:

@@ -81,7 +81,7 @@ class Injector:
         self._world.scheduler.after(SNAPSHOT_US, self._snapshot)
 
     def stop(self) -> None:
-        """Cause no more faults, and end those that still last."""
+        """Stop injecting faults, and end all active faults."""
         self._stopped = True
         for undo in list(self._undo):
             undo()
@@ -150,7 +150,10 @@ class Injector:
         self._world.clients[fault.amount % len(self._world.clients)].crash()
 
     def _change_set(self, fault: Fault, _machine: Machine) -> None:
-        """Propose new validators. Sometimes slow a node down, so that it hears from them before it sees the change."""
+        """Propose a change of the validator set.
+
+        Sometimes also slow one node down, so that messages from new validators reach it before it sees the change.
+        """
         self._world.governor.ask()
         if fault.amount % 3 == 0:
             self._slow(replace(fault, for_ms=SLOW_CHANGE_MS), self._world.random.choice(self._world.machines))
@@ -220,7 +223,7 @@ class Injector:
             machine.storage.database = SimDatabase()
 
     def _lose_guard(self, fault: Fault, machine: Machine) -> None:
-        """Delete a node's guard, either now or just after its next signature.
+        """Delete a node's sign guard, either now or just after its next signature.
 
         In the second case, all other nodes restart as well, so that they forget the signature.
         """
@@ -246,9 +249,10 @@ class Injector:
         return is_tolerated
 
     def _stale_guard(self, fault: Fault, machine: Machine) -> None:
-        """Restore an old copy of a node's guard. The node may then act arbitrarily, so this hits at most f nodes.
+        """Restore an old copy of a node's sign guard.
 
-        The node's links are slowed down, so that it has time to sign before peers tell it of its forgotten signatures.
+        The node may then act arbitrarily, so this fault is applied to at most f nodes. The node's links are usually
+        slowed down, so that it has time to sign before its peers show it the signatures that it has forgotten.
         """
         world, old = self._world, self._old_guards.get(machine.index)
         if old and world.budget.allow_stale_guard(machine):

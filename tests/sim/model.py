@@ -1,4 +1,4 @@
-"""Independent recounts that share no code with the contracts: one election's ballots, and votes on validators."""
+"""Reference models that count an election's ballots and the votes on validators, without using the contracts' code."""
 
 from collections.abc import Iterable, Sequence
 
@@ -62,7 +62,7 @@ class ValidatorSetModel:
         return self._sets[min(height, len(self._sets) - 1)]
 
     def committed(self, height: int) -> bytes:
-        """The hash of the validators of `height`, which the previous block contains."""
+        """Return the hash of the validator set at `height`. The previous block contains this hash."""
         return keccak256(b"".join(self.at(height)))
 
     def grow(self, block: Block, receipts: Sequence[TransactionReceipt]) -> str:
@@ -77,7 +77,7 @@ class ValidatorSetModel:
         return ""
 
     def override(self, validators: Iterable[bytes]) -> None:
-        """Replace the validators of the next height, as operators do by an override."""
+        """Apply the operators' override: replace the validator set of the next height."""
         before, chosen = set(self._sets[-1]), set(validators)
         self._sets[-1] = tuple(sorted(chosen))
         self.overridden.add(len(self._sets) - 1)

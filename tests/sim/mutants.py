@@ -214,7 +214,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
     ),
 }
 
-SECRET: dict[str, tuple[Change, ...]] = {  # only runs with a secret election can catch these
+SECRET: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a run with a secret election
     "proofs of secret ballots are not checked": (
         Change("chain.contracts.ballotproofs:check_ballots", "check_all_packed(election, ballots)", "{}"),
     ),
@@ -277,7 +277,7 @@ def _hunt_job(job: tuple[str, int]) -> Verdict:
 
 
 def main(names: Sequence[str] = (), seeds_max: int = SEEDS_MAX) -> int:
-    """Hunt each mutant in a separate process, and list the results; return 1 if any survives, else 0."""
+    """Test each mutant in a separate process, and print the results. Return 1 if any mutant survives, else 0."""
     console = Console()
     jobs = [(name, seeds_max) for name in MUTANTS if not names or any(each in name for each in names)]
     survivors = 0

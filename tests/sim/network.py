@@ -1,6 +1,6 @@
-"""A simulated network: sessions between processes that start and stop; messages that are late, lost, doubled or held.
+"""Simulates the sessions between processes, and delays, drops, duplicates or holds back their messages.
 
-It is worse than TCP: even within a session, messages may be lost, repeated and reordered.
+This network is less reliable than TCP: even within a session, messages may be lost, repeated and reordered.
 """
 
 from collections.abc import Callable, Iterable
@@ -50,7 +50,7 @@ class Endpoint(Protocol):
 @dataclass(eq=False)
 class _Side:
     process: Endpoint
-    is_open: bool = False  # between Connected and Disconnected
+    is_open: bool = False  # True from the `Connected` event until the `Disconnected` event
     # The arrival time of the last message to this side, for the urgent lane (True) and the other lane (False).
     last_us: dict[bool, int] = field(default_factory=dict)
     held: list[tuple[FrameKind, bytes]] = field(default_factory=list)  # incoming messages held while the link is cut
@@ -88,13 +88,13 @@ class SimNetwork:
     # -- processes -----------------------------------------------------------------------------------------------
 
     def join(self, process: Endpoint) -> None:
-        """Add a process that has started: it and the others dial each other."""
+        """Add a process that has just started, and begin to connect it to all other processes."""
         self._processes.append(process)
         for other in self._processes:
             self._dial_later(process, other)
 
     def leave(self, process: Endpoint, *, silently: bool) -> None:
-        """Remove a process that has ended. Its peers notice quickly. With `silently`, they notice after a timeout."""
+        """Remove a process that has ended. Its peers notice quickly, or only after a timeout if `silently` is set."""
         self._processes.remove(process)
         for session in self._sessions_of(process):
             session.side_of(process).is_open = False
@@ -123,7 +123,7 @@ class SimNetwork:
     # -- links ---------------------------------------------------------------------------------------------------
 
     def cut(self, links: Iterable[Link]) -> None:
-        """Cut these links, until `heal` was called as often as `cut`."""
+        """Cut these links. A link works again once each `cut` of it has been undone by a call to `heal`."""
         for link in links:
             self._cuts[link] = self._cuts.get(link, 0) + 1
         for session in self._sessions:
@@ -144,7 +144,7 @@ class SimNetwork:
                         self._transmit(session, side, kind, payload)
 
     def reset(self) -> None:
-        """End every session, so that no process waits any more for messages that were lost."""
+        """End every session, so that processes stop waiting for lost messages."""
         for session in list(self._sessions):
             self._end(session, 0)
 

@@ -39,15 +39,15 @@ from tests.sim.tasks import Resume, Suspension, Task
 
 CLOCK_DRIFT_MAX_S = 15
 SPINS_MAX = 2_000  # limit on wake-ups per simulated second; more than this means a busy loop
-# After it starts, a node rebuilds the filters of its record index step by step. On every other start, it handles this
-# many events between two steps, so that it joins the network long before the filters are complete.
+# After it starts, a node rebuilds the filters of its record index step by step. The simulator slows this down on
+# every second start: the node then handles this many events per step, so it joins the network with incomplete filters.
 SLOW_WARM_EVENTS = 200
 EARLY_KEPT_MIN = 8  # a node must keep at least this many statements per sender for a future height
 LIMITS = MempoolLimits(transactions_max=500)
 
 
 def read_height(payload: bytes) -> int:
-    """The height in an encoded consensus message: [[step, height, …], …] in msgpack. Simulated heights are small."""
+    """Read the height from a consensus message, which is [[step, height, …], …] in msgpack. It must be below 65,536."""
     first = payload[3]
     return first if first < 0x80 else payload[4] if first == 0xCC else int.from_bytes(payload[4:6], "big")
 
@@ -93,7 +93,7 @@ class Machine:
         self.on_next_prepare_or_proposal: Callable[[], None] | None = (
             None  # called when the node next proposes or prepares
         )
-        self.old_guard: bytes | None = None  # the stale guard that was restored; reset at the node's next signature
+        self.old_guard: bytes | None = None  # a restored stale sign guard; cleared when the node next signs
         self.down_us = 500_000  # time until a process that has died is restarted
         self.crash_in = 0  # number of disk operations until the process crashes; 0 means never
         self.process: Process | None = None
@@ -114,7 +114,7 @@ class Machine:
         self.clock.skew_s = 0.0
 
     def kill(self, *, silently: bool = False) -> None:
-        """Kill the process. With `silently`, the machine loses power, so peers are not told."""
+        """Kill the process. If `silently` is set, its peers are not notified, as in a power loss."""
         if self.process is not None:
             process, self.process = self.process, None
             self.world.network.leave(process, silently=silently)
@@ -184,7 +184,7 @@ class Process:
         self._inbox.wake()
 
     def _open_guard(self) -> GuardState:
-        """Open the guard as `GuardFile` does: treat a missing file as a lost guard, cut off a torn tail, and sync."""
+        """Open the sign guard as `GuardFile` does: treat a missing file as lost, cut off a torn tail, and sync."""
         storage, domain = self.machine.storage, self._world.foundation.domain
         guard = storage.guard
         if guard is None:
@@ -237,7 +237,7 @@ class Process:
             return
 
     def describe(self) -> str:
-        """The engine's state, for the text of a failure."""
+        """Describe the engine's state, for use in a failure message."""
         status = self.runtime.engine.status()
         return (
             f"height {status.height} round {status.round} {status.step}, prepared {status.prepared_round}, "
@@ -297,7 +297,7 @@ class Process:
                 self._early.setdefault(message.statement.height, []).append((event.peer, message.statement))
 
     def _check_early(self) -> None:
-        """When a height begins, check that the engine kept the statements that validators sent for it in advance."""
+        """When the engine reaches a new height, check that it kept the validators' early statements for that height."""
         engine = self.runtime.engine
         for height in [height for height in self._early if height <= engine.height]:
             early = self._early.pop(height)
@@ -367,7 +367,7 @@ class Process:
         try:
             signer = message.signed.signer(self._world.foundation.domain, self._world.recover)
         except InvalidSignature:
-            return  # only a liar sends an invalid signature
+            return  # only a Byzantine node sends an invalid signature
         self._world.overhear(payload, signer, message)
         referee.said(signer, statement, message.attachments.block)
         if self.machine.old_guard is not None and signer == self.address:
@@ -385,10 +385,10 @@ class Process:
                 self.machine.on_next_prepare_or_proposal = None
 
     def _check_stale_guard(self, statement: Statement, old_guard: bytes) -> None:
-        """Check that a node with a stale guard signs only above the heights of the signatures that it has forgotten.
+        """Check that a node with a stale sign guard signs only at heights above those of its forgotten signatures.
 
-        Before it signs, the node hears from quorum - 1 peers. The check therefore applies only if so many validators
-        hold a forgotten signature that one of them must be among those peers.
+        Before it signs, the node hears from quorum - 1 peers. The check applies only if any such group of peers is
+        certain to include a validator that holds one of the forgotten signatures.
         """
         world, engine = self._world, self.runtime.engine
         validators = world.referee.set_model.at(statement.height)
@@ -403,7 +403,7 @@ class Process:
             raise Violation("an old guard is found out", f"{self.machine.name} signs {statement} after {unknown[0]}")
 
     def _noted_state(self) -> GuardState:
-        """The durable state of the guard: what a restart would find if the power failed now."""
+        """Return the sign guard's state as a restart would find it if the power failed now."""
         storage = self.machine.storage
         if self._noted_file != storage.guard_files:
             self._noted_file = storage.guard_files

@@ -17,7 +17,8 @@ from tests.sim.node import Machine
 from tests.sim.referee import Referee
 from tests.sim.scheduler import Scheduler
 
-PATIENCE_US = 4_000_000  # if no block is being prepared within this time, the quorum is destroyed anyway
+# How long to wait for a block to be in its PREPARE phase. After this time, the quorum is destroyed in any phase.
+PATIENCE_US = 4_000_000
 DRAWS = 30  # number of random survivor sets to draw; the one most vulnerable to a liar is used
 OLD_PREPARES_LIE = "clings to what the lost prepared"
 

@@ -63,7 +63,8 @@ class Referee:
         self._transactions: set[bytes] = set()
         self._said: dict[tuple[MessageKind, int, int, bytes | None], set[bytes]] = {}  # statement → its signers
         self._headers: dict[bytes, Header] = {}  # hash → header of each proposed block
-        self._stored: dict[bytes, bytes] = {}  # the first up-to-date database audited; the others must equal it
+        # The contents of the first up-to-date database that `audit` saw. All other up-to-date databases must match it.
+        self._stored: dict[bytes, bytes] = {}
         # For each state root, the next-height validator sets that `_compare` has already checked.
         self._agreed: dict[bytes, list[tuple[bytes, ...]]] = {}
 
@@ -119,7 +120,10 @@ class Referee:
             self._compare(name, ledger)
 
     def booted(self, name: str, ledger: Ledger, durable_height: int) -> None:
-        """Check an honest node at startup. It may be one block ahead, if it wrote that block just before a crash."""
+        """Check an honest node at startup.
+
+        The node may be one block ahead of the referee's chain, if it wrote that block just before a crash.
+        """
         height = ledger.head.number
         block, receipts, certificate = ledger.block(height), ledger.receipts(height), ledger.certificate(height)
         if height == self.height + 1 and block is not None and receipts is not None and certificate is not None:
@@ -163,7 +167,10 @@ class Referee:
                 self.election_model.cast(transaction.data)
 
     def _compare(self, name: str, ledger: Ledger) -> None:
-        """Compare the newest state with the recounts, once for each state root. `audit` checks every database later."""
+        """Compare the node's newest tally and validator sets with the referee's own models.
+
+        A state root is not checked again for the same validators; `audit` checks every node's database after the run.
+        """
         header = ledger.head
         if ledger.validators(header.number + 1) not in self._agreed.get(header.state_root, ()):
             self._compare_tally(name, ledger)
@@ -190,7 +197,7 @@ class Referee:
     # -- signatures ----------------------------------------------------------------------------------------------
 
     def said(self, signer: bytes, statement: Statement, block: Block | None) -> None:
-        """Record a statement that leaves any node, honest or not, and the block that it carries."""
+        """Record a statement sent by any node, honest or not, and the header of the attached block, if any."""
         what = None if statement.kind is MessageKind.ROUND_CHANGE else statement.block_hash
         if signer in self.set_model.at(statement.height):
             self._said.setdefault((statement.kind, statement.height, statement.round, what), set()).add(signer)
@@ -245,7 +252,10 @@ class Referee:
                 raise Violation("locked blocks", f"{name} signs {prepare}; another is final since round {of_round}")
 
     def signed(self, name: str, signer: bytes, statement: Statement, durable_height: int, *, is_noted: bool) -> None:
-        """Check a statement by an honest validator. `is_noted`: the guard on its disk contains the statement."""
+        """Check a statement that an honest validator has signed.
+
+        `is_noted` is True if the sign guard on the validator's disk contains the statement.
+        """
         if not is_noted:
             raise Violation("noted before signed", f"{name} signs {statement}, and its guard on disk does not know it")
         if durable_height < statement.height - 1:
@@ -257,7 +267,7 @@ class Referee:
         step = (statement.kind, statement.round)
         first = promise.steps.get(step)
         if first == statement:
-            # Repeating a statement is allowed even after the guard was lost, because a peer may have sent it back.
+            # A validator may repeat a statement even after losing its guard: a peer may have returned the statement.
             return
         if statement.height <= self._forgotten.get(signer, 0):
             raise Violation("guard: nothing where promises are forgotten", f"{name}, its guard lost, signs {statement}")
@@ -291,7 +301,7 @@ class Referee:
     # -- clients -------------------------------------------------------------------------------------------------
 
     def acknowledge(self, nullifier: bytes, content: bytes) -> None:
-        """Check a ballot that a client was told is final."""
+        """Check that a ballot is on the chain, after a client has been told that the ballot is final."""
         if self.election_model.ballots.get(nullifier, (b"", b""))[1] != content:
             raise Violation("acknowledged is on the chain", f"ballot 0x{nullifier.hex()} is acknowledged and not there")
         self.acknowledged[nullifier] = content

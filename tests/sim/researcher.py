@@ -24,7 +24,7 @@ def send_next(process: Process) -> None:
 
 
 def check(process: Process) -> int:
-    """Compare the counter with the number of calls, and return it. Raises Violation."""
+    """Check that the contract's counter equals the number of calls, and return the counter. Raises Violation."""
     state = process.ledger.state()
     nonce, counted = state.nonce(KEY.address), state.storage(CONTRACT, 0)
     if counted != max(0, nonce - 1):

@@ -38,7 +38,7 @@ class Result:
 
 
 def run_plan(plan: Plan) -> Result:
-    """Run one plan. Any exception from real code counts as a broken invariant, too."""
+    """Run one plan. An unexpected exception from the code under test is reported as a broken invariant."""
     logging.disable(logging.CRITICAL)
     world = World(plan)
     try:
@@ -133,7 +133,7 @@ def _fewest(plan: Plan, still_fails: Callable[[Plan], bool]) -> list[Fault]:
 
 
 def describe(plan: Plan, result: Result) -> str:
-    """The text for a failure: seed, invariant, and the remaining faults."""
+    """Describe a failed run: its seed, the broken invariant, and the faults in its plan."""
     lines = [f"seed {plan.seed}, {plan.nodes} nodes: {result.detail}", f"  {plan.link_quality}"]
     if any(plan.skews_s) or set(plan.rates) != {1.0}:
         lines.append(f"  clocks off by {[round(skew, 1) for skew in plan.skews_s]} s, rates {plan.rates}")
@@ -162,7 +162,10 @@ def trace(seed: int) -> str:
 
 
 def main(seeds: int, first: int = 0, nodes: int | None = None, twins: bool = False) -> int:
-    """Run `seeds` seeds from `first` on, and print progress and shrunk failures. Returns 1 if any failed, else 0."""
+    """Simulate `seeds` consecutive seeds, starting at `first`. Return 1 if any run fails, else 0.
+
+    Prints progress, and reports failures reduced to the fewest faults that still cause them.
+    """
     console = Console()
     failed: list[Result] = []
     heights = acknowledged = simulated_ms = 0

@@ -1,4 +1,7 @@
-"""Runs the node's coroutines without an event loop. Only simulated I/O can suspend them, and it may never finish."""
+"""Runs the node's coroutines without an event loop.
+
+A coroutine can wait only for simulated I/O, which may never complete.
+"""
 
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any, TypeAlias

@@ -26,7 +26,8 @@ GAS = 200_000_000
 WORK_US = 150_000
 OPTIONS = ["a", "b"]
 VOTERS = 3
-# How often the faulty trustee may lose its secrets. Each loss restarts the key ceremony; a fourth restart needs a vote.
+# How many times the faulty trustee may lose its secrets. Each loss restarts the key ceremony, and a fourth restart
+# would need a vote.
 LOSSES_MAX = 2
 DECRYPT = secrecy.ABI.encode_call("decrypt", ID, b"", b"")[:4]
 FALSE_COUNT = secrecy.ABI.encode_call("count", ID, [VOTERS + 1, 0])
@@ -46,7 +47,7 @@ class WorldView(Protocol):
 
 @dataclass
 class SimTrustee:
-    """A trustee with its node. `kept` is the trustee's file, which survives every crash."""
+    """A trustee and the machine that it uses. `kept` models its secrets file, which survives every crash."""
 
     key: SigningKey
     machine: Machine
@@ -124,7 +125,7 @@ class SecretElection:
         return None
 
     def _cheat(self, process: Process, found: BallotForm) -> None:
-        """Cast a false ballot, which gives the first option one vote more than its proofs allow."""
+        """Cast a forged ballot: its ciphertext gives the first option one more vote than its proofs allow."""
         ballot = bytearray(encrypt_and_pack(found, 77, [0], self._draw))
         ballot[64:96] = group.add(bytes(ballot[64:96]), group.GENERATOR)
         record = pack_record(bytes(ballot[:32]), self._random.randbytes(32), KIND_SECRET, bytes(ballot))

@@ -27,7 +27,7 @@ def _pairs(database: LevelDB | SimDatabase) -> dict[bytes, bytes]:
 
 
 class DiskModel(RuleBasedStateMachine):
-    """Writes every batch to both databases, and compares their contents, also after a crash."""
+    """Writes every batch to LevelDB and to the simulated database, and checks that they match, even after a crash."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -82,9 +82,10 @@ class DiskModel(RuleBasedStateMachine):
 
     @staticmethod
     def _synced_before(data: bytes) -> int:
-        """The start of a log's last record. All earlier records were synced, so a crash cannot remove them.
+        """Return the offset of the last record in a LevelDB log file.
 
-        A record is checksum (4) ‖ length (u16, little-endian) ‖ type (1) ‖ payload. Each batch here fits into one.
+        All earlier records were synced, so a crash cannot remove them. Each batch in this test fits into one record.
+        A record is checksum (4 bytes) ‖ length (u16, little-endian) ‖ type (1 byte) ‖ payload.
         """
         position = last = 0
         while position + 7 <= len(data):
@@ -118,7 +119,10 @@ def test_scan_includes_the_lower_bound_in_both_directions(tmp_path: Path) -> Non
 
 
 def test_the_guard_can_be_read_after_a_power_loss_during_any_sync(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Random faults rarely hit a sync that covers several signatures, so this test tries each sync on a copy."""
+    """At each sync of the guard, this test simulates a power loss on copies of the disk.
+
+    Random faults are not enough, because they rarely hit a sync that covers several signatures.
+    """
     begin, random = SimDisk._begin, Random(0)
 
     def lose_power_on_copies(disk: SimDisk, operation: Operation, resume: Resume) -> None:

@@ -1,4 +1,4 @@
-"""Even after a very long outage, a block becomes final within three base timeouts once all nodes have reconnected."""
+"""Even after a very long outage, a block must become final within three base timeouts of all nodes reconnecting."""
 
 import pytest
 

@@ -28,7 +28,7 @@ def test_seeds_hold_every_invariant(first: int) -> None:
 
 @pytest.mark.parametrize("seed", REGRESSIONS)
 def test_regression_seeds_hold_every_invariant(seed: int) -> None:
-    """These seeds failed before the simulator could change validators, so the test leaves such changes out."""
+    """These seeds found bugs when the simulator did not yet change validators, so the test omits validator changes."""
     plan = draw_plan(seed)
     faults = [fault for fault in plan.faults if fault.kind not in CHANGES and max(fault.nodes) < plan.nodes]
     result = run_plan(replace(plan, candidates=0, faults=faults))

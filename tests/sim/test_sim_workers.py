@@ -1,4 +1,4 @@
-"""Worker processes of the simulator and the mutation gate end with their parent, even if it is killed by SIGKILL."""
+"""The workers of the simulator and the mutation gate must exit when their parent dies, even from SIGKILL."""
 
 import os
 import subprocess
@@ -23,7 +23,7 @@ def children(pid: int) -> list[int]:
 
 
 def at_work(pid: int) -> list[int]:
-    """The pids of the workers that have started the thread that watches their parent."""
+    """Return the pids of the workers that are ready: each has started a thread to watch its parent."""
     found = []
     for child in children(pid):
         try:

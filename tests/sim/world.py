@@ -32,12 +32,12 @@ from tests.sim.referee import Referee, Violation
 from tests.sim.scheduler import Scheduler
 from tests.sim.tellers import SecretElection
 
-RECOVERY_US = 60_000_000  # time after the faults within which all heads must be equal and advancing
+RECOVERY_US = 60_000_000  # once the faults end, all heads must be equal and advancing within this time
 QUORUM_BACK_US = 8_000_000 + 3_500_000  # deadline for a block after reconnection: the longest timeout plus one round
 CONTRACT_CALL_US = 350_000  # time between two calls of a contract
 CHECK_INTERVAL_US = 50_000
-# The longest that a transaction may wait for a block: half the interval between empty blocks, plus the rounds whose
-# proposer is absent.
+# The longest time that a transaction may wait for a block: half the interval between empty blocks, plus the time
+# lost in rounds whose proposer is absent.
 WORK_WAITS_US = 2_500_000
 OVERHEARD_MAX = 200
 EVENTS_MAX = 600_000
@@ -86,7 +86,8 @@ class World:
         self.recover: Recover = recover
         self.senders: dict[bytes, bytes] = {}
         self.overheard: list[tuple[bytes, bytes]] = []  # (signer, payload), for liars that replay messages
-        self.round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]] = {}  # keys: (height, round), signer
+        # (height, round) → signer → its ROUND-CHANGE
+        self.round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]] = {}
         self.foundation: Foundation = foundation(plan.nodes, plan.candidates, is_secret=plan.is_secret)
         self.proposed: dict[bytes, Block] = {}
         self._has_replayer = "replay" in plan.liars.values()
@@ -106,7 +107,7 @@ class World:
         self.faults_ended = False
         self.secret_election = SecretElection(self) if plan.is_secret else None
         self.has_recovered = False
-        # The time and the chain's height at which every node began to hold an executable transaction.
+        # Set while every node holds an executable transaction: the time (µs) and the height at which that wait began.
         self._waits: tuple[int, int] | None = None
         self._all_sign = False
         self._faults_ended_us = 0
@@ -151,7 +152,7 @@ class World:
         return [machine.process for machine in self.machines if machine.honest and machine.process is not None]
 
     def wrap_peers(self, process: Process, peers: Peers) -> Peers:
-        """The port through which a process sends messages; a liar's port changes them."""
+        """Return the `Peers` object that a process sends messages through. A liar gets a wrapper that alters them."""
         lie = self.lies.get(process.machine.index)
         return peers if lie is None or "twin" in lie else Liar(self, process, peers, lie)
 

@@ -26,7 +26,7 @@ def number(text: str) -> int:
 
 
 def data(text: str) -> bytes:
-    """Decode a hex text with 0x."""
+    """Decode a hex string that starts with 0x."""
     return bytes.fromhex(text[2:])
 
 

@@ -1,4 +1,4 @@
-"""Writes EVM code from mnemonics, so that tests can say what a contract does."""
+"""Assembles EVM code from mnemonics, so that contracts in tests are readable."""
 
 from chain.evm.opcodes import INSTRUCTIONS
 

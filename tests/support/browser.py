@@ -1,4 +1,4 @@
-"""The browser for the pages' tests, and the time limit for its actions."""
+"""Finds the browser for tests of the web pages, and sets the time limit for browser actions."""
 
 import shutil
 from collections.abc import Callable

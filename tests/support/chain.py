@@ -34,7 +34,8 @@ GENESIS = Genesis(
 )
 ABIS: dict[bytes, Abi] = {address: contract.abi for address, contract in contracts_of(NEWEST).items()}
 ELECTIONS, ANCHORS, VALIDATORS_CONTRACT, TRUSTEES, SECRET_ELECTIONS, VOTER_CODES = ABIS
-WRITTEN = {keyspace.TRIE_NODE, keyspace.CODE, keyspace.RECORD, keyspace.BLOCK}  # what a block's execution may write
+# The key prefixes that executing a block may write to.
+WRITTEN = {keyspace.TRIE_NODE, keyspace.CODE, keyspace.RECORD, keyspace.BLOCK}
 
 
 class Chain:
@@ -132,7 +133,10 @@ class Chain:
         return values[0] if len(values) == 1 else values
 
     def refusal(self, key: SigningKey, to: bytes, name: str, *arguments: object) -> tuple[str, tuple[Any, ...]]:
-        """The named error of a call that must fail. As a transaction, the call must fail, too, and change nothing."""
+        """Check that a call fails, and return the name and arguments of its error.
+
+        The call is tried with eth_call and then sent as a transaction, which must leave the contracts unchanged.
+        """
         result = self.run(to, name, *arguments, sender=key.address)
         assert not result.succeeded
         roots = [self.state().account(address) for address in ABIS]

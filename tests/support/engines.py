@@ -1,4 +1,4 @@
-"""Keys, headers and blocks that need no execution, and a simulated network of engines with seeded faults."""
+"""Helpers for consensus tests: keys, dummy headers and blocks, and a network of engines with seeded faults."""
 
 import heapq
 import random
@@ -357,7 +357,7 @@ class Network:
                     self.meet(a, b)
 
     def watch(self, node: Node, message: Message) -> None:
-        """Check, independently of the guard, that a message conflicts with none that the node has ever signed."""
+        """Check, without using the guard, that a message does not conflict with any that the node signed earlier."""
         statement, address = message.statement, node.key.address
         step = (address, statement.kind, statement.height, statement.round)
         assert self.signed.setdefault(step, statement) == statement, "two statements at one step"

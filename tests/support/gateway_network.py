@@ -1,6 +1,7 @@
-"""A gateway over real HTTP, with three validators that can be dead, forgetful or lying, and a real chain.
+"""Runs a gateway over real HTTP against a real chain with three validators.
 
-The three validators are proxies for one node, with the real ledger, contracts, mempool, certificates and JSON-RPC.
+A test can make each validator stop answering, lose transactions, or lie. All three are proxies for a single node,
+which has the real ledger, contracts, mempool, certificates and JSON-RPC.
 """
 
 import asyncio
@@ -35,11 +36,11 @@ from serving.connections import stop_listening
 from tests.support.lone_node import GATEWAY_KEY, VALIDATOR_KEYS, LoneNode
 
 SECRET = bytes([5] * 32)
-Tamper = Callable[[str, Any], Any]  # (method, real result) → answered result
+Tamper = Callable[[str, Any], Any]  # (method, real result) → the result that the proxy returns
 
 
 class ValidatorProxy:
-    """A proxy that plays one validator's JSON-RPC, with faults."""
+    """A proxy that acts as one validator's JSON-RPC endpoint, and can inject faults."""
 
     def __init__(self, number: int, behind: str, client: httpx.AsyncClient) -> None:
         self.address = "0x" + VALIDATOR_KEYS[number].address.hex()

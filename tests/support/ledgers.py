@@ -1,4 +1,4 @@
-"""Known keys, signed transfers, and blocks and certificates for a ledger."""
+"""Helpers for ledger tests: fixed keys, signed transfers, blocks and certificates."""
 
 from collections.abc import Mapping
 from typing import Protocol

@@ -36,7 +36,7 @@ GATEWAY_KEY = SigningKey(bytes([8] * 32))
 ALICE = SigningKey(bytes([9] * 32))
 BOB = SigningKey(bytes([10] * 32))
 DEV_KEYS = derive(MNEMONIC, 3)
-SECRET = bytes([11] * 32)  # the key of operators' tokens
+SECRET = bytes([11] * 32)  # the secret that signs operators' JWTs
 ABIS = {contract.name: contract.abi for contract in contracts_of(1).values()}
 ADDRESSES = {contract.name: address for address, contract in contracts_of(1).items()}
 
@@ -71,7 +71,7 @@ class MemoryDatabase:
 
 
 class LoneNode:
-    """A `NodePort` that makes blocks when the test asks for them, or with `mines_at_once` after each submission."""
+    """A `NodePort` that makes blocks on request. If `mines_at_once` is set, it also makes one after each submission."""
 
     name = "validator-1"
     client_version = "psephos/test"

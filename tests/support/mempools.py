@@ -28,7 +28,7 @@ class Accounts:
         return self.balances.get(address, self.default)
 
     def storage(self, address: bytes, slot: int) -> int:
-        return 0  # every storage slot is 0, as in an open network
+        return 0  # every storage slot is 0, as on a network that lets any account send transactions
 
     def has_code(self, address: bytes) -> bool:
         return False

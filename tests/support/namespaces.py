@@ -12,7 +12,7 @@ from cluster.processes import ProcessTable
 
 TOOLS = ("ip", "iptables")
 SUBNET = f"10.213.{os.getpid() % 250}"
-TAG = f"ps{os.getpid() % 100_000}"  # short, since a device's name has at most 15 letters
+TAG = f"ps{os.getpid() % 100_000}"  # short, because a device name is limited to 15 characters
 HUB = f"{TAG}h"
 
 
@@ -57,19 +57,19 @@ def space(name: str) -> str:
 
 
 def cable(number: int) -> str:
-    """The name of the device at the bridge's end of the cable to process `number`."""
+    """The name of the bridge-side device of the veth pair (virtual cable) for process `number`."""
     return f"{TAG}v{number}"
 
 
 class Namespaces:
-    """One namespace per process, each linked to a bridge by a virtual cable. `addresses` maps process names to IPs."""
+    """One namespace per process, each linked to a bridge by a veth pair. `addresses` maps process names to IPs."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self.addresses = {name: f"{SUBNET}.{number}" for number, name in enumerate(names, 1)}
         self._made: list[str] = []
 
     def build(self) -> None:
-        """Create the bridge, the namespaces and the cables. Raises RuntimeError."""
+        """Create the bridge, the namespaces, and the veth pairs that connect them. Raises RuntimeError."""
         tool("ip", "link", "add", HUB, "type", "bridge")
         tool("ip", "addr", "add", f"{SUBNET}.254/24", "dev", HUB)
         tool("ip", "link", "set", HUB, "up")
@@ -87,7 +87,7 @@ class Namespaces:
         """Remove everything that `build` has created."""
         cables = [["link", "del", cable(number)] for number in range(1, len(self.addresses) + 1)]
         rooms = [["netns", "del", space(name)] for name in self._made]
-        # Delete the cables explicitly, because deleting a namespace removes its cable only after a delay.
+        # Delete the veth pairs explicitly, because deleting a namespace removes its pair only after a delay.
         for what in (*cables, *rooms, ["link", "del", HUB]):
             subprocess.run(["ip", *what], capture_output=True, timeout=30, check=False)
 

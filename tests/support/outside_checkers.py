@@ -19,8 +19,8 @@ ROOT = Path(__file__).resolve().parents[2]
 FOLDER = ROOT / "docs" / "verify"
 PAGES = ROOT / "gateway" / "web"
 
-# A checker's arguments: a receipt, the hash of block 0, and a checkpoint. The pages also accept a publication in the
-# checkpoint's place.
+# A checker's arguments: a receipt, the hash of block 0, and a checkpoint. The checker in the web pages also accepts
+# a publication instead of the checkpoint.
 Case = tuple[str, ...]
 Verdict = tuple[bool, str]  # (is valid, output)
 
@@ -46,7 +46,7 @@ print(JSON.stringify(answers))
 """
 
 
-# The pages' own checker, from the files that browsers load.
+# Runs the receipt checker of the web pages, using the same files that browsers load.
 PAGES_DRIVER = """
 import { readFileSync } from 'node:fs'
 const { readDocument } = await import(`${process.argv[1]}/form.js`)

@@ -49,7 +49,7 @@ async def until(condition: Callable[[], object], *, within_s: float = DEADLINE_S
 
 @dataclass
 class Node:
-    """A node's network and all events that it has reported."""
+    """A node's peer-to-peer layer, and all events that this layer has reported."""
 
     key: SigningKey
     network: PeerNetwork
@@ -135,7 +135,7 @@ class PeerGroup:
 
 
 def client_context(number: int, domain: Domain = DOMAIN) -> ssl.SSLContext:
-    """A TLS context with a valid certificate for key `number`, which accepts any server."""
+    """A TLS client context that presents a valid certificate for key `number` and accepts any server."""
     credentials = make_credentials(key_of(number), Ed25519PrivateKey.generate(), domain, now_s=int(time.time()))
     credentials.client.verify_mode = ssl.CERT_NONE  # accept any server, so that only the server can refuse
     return credentials.client
@@ -161,7 +161,7 @@ class HandMadePeer:
         self._tls = context.wrap_bio(self._in, self._out) if context else None
 
     def begin(self, data: bytes) -> None:
-        """Do the TLS handshake, and send `data` in the same write as its last message."""
+        """Do the TLS handshake, and send `data` in the same write as the last handshake message."""
         if self._tls is None:
             self._socket.sendall(data)
             return
@@ -190,7 +190,7 @@ class HandMadePeer:
             return said
 
     def read(self) -> bytes:
-        """Read the next bytes. Raises EOFError, ConnectionError or ssl.SSLError at the end."""
+        """Read the next bytes. Raises EOFError, ConnectionError or ssl.SSLError once the connection has ended."""
         if self._tls is None:
             data = self._socket.recv(65_536)
             if not data:

@@ -1,4 +1,4 @@
-"""Networks of real processes for tests, started by the command line on free ports."""
+"""Runs test networks of real processes on free ports, using the `psephos` command."""
 
 import json
 import os
@@ -71,7 +71,7 @@ class Cluster:
     def psephos(
         self, *arguments: str, check: bool = True, timeout_s: float = 120, typed: str = ""
     ) -> subprocess.CompletedProcess[str]:
-        """Run `psephos` with these arguments to its end, with `typed` as standard input."""
+        """Run `psephos` with these arguments, and wait for it to exit. `typed` is its standard input."""
         done = subprocess.run(
             command(*arguments),
             env=ENVIRONMENT,

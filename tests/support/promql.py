@@ -1,4 +1,4 @@
-"""Finds the metrics that alerts and dashboards in deploy/observability use."""
+"""Finds the metrics used by the alerts and dashboards in deploy/observability."""
 
 import json
 import re
@@ -28,7 +28,7 @@ TOKEN = re.compile(
 
 
 def tokens(expression: str) -> list[tuple[str, str]]:
-    """The kind and text of each token in a PromQL expression; fails at invalid text."""
+    """Return the kind and text of each token in a PromQL expression. Fails if any text is not a valid token."""
     found, at = [], 0
     while at < len(expression):
         match = TOKEN.match(expression, at)
@@ -40,7 +40,10 @@ def tokens(expression: str) -> list[tuple[str, str]]:
 
 
 def names_in(expression: str) -> tuple[set[str], set[str]]:
-    """The metrics and labels in a PromQL expression. Functions come before `(`, and labels in braces or after `by`."""
+    """Return the metric names and the label names in a PromQL expression.
+
+    A name followed by `(` is a function. A name inside braces, or in the list after `by`, is a label.
+    """
     metrics: set[str] = set()
     labels: set[str] = set()
     found = tokens(expression)

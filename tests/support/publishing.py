@@ -41,7 +41,7 @@ class PublisherHarness:
             await endpoints.close()
 
     async def look(self) -> Candidate:
-        """The last block of an invented network, at `height`."""
+        """Return the fake network's last block, whose height is `self.height`."""
         return Candidate(BlockName(*DOMAIN_FIELDS, self.height, keccak256(b"%d" % self.height)), f"logs {self.height}")
 
     async def step(self, now_s: float) -> str:

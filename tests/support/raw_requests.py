@@ -44,7 +44,7 @@ async def read_answer(reader: asyncio.StreamReader) -> tuple[str, dict[str, str]
 async def exchange(
     streams: tuple[asyncio.StreamReader, asyncio.StreamWriter], pieces: Iterable[bytes], question: bytes
 ) -> bytes:
-    """Send `pieces` one by one, and `question` after the first answer; return all bytes that come back."""
+    """Send `pieces` one by one, wait for the first answer, and then send `question`. Return all bytes received."""
     reader, writer = streams
     async with asyncio.timeout(10):
         for piece in pieces:

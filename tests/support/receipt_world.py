@@ -90,7 +90,7 @@ class World:
         return header
 
     def override(self, *validators: bytes) -> Override:
-        """Replace a lost quorum by these validators, with an override that each of them has signed."""
+        """Recover from a lost quorum: switch to these validators with an override that each of them has signed."""
         self.validators = tuple(sorted(validators))
         override = Override(self.domain, len(self.headers) - 1, self.headers[-1].hash, self.validators)
         for address in self.validators:

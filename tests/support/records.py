@@ -23,7 +23,7 @@ class PowerLoss(Exception):
 class _File:
     synced: bytes = b""
     written: bytes = b""
-    named: bool = False  # the folder entry is durable
+    named: bool = False  # whether the file's directory entry has been synced
 
 
 @dataclass

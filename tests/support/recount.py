@@ -38,7 +38,7 @@ Record = tuple[bytes, bytes, int, bytes]
 
 
 def header_hash(block: dict[str, Any]) -> str:
-    """keccak256(rlp(header)) of London's sixteen fields, from an answer of eth_getBlockByNumber."""
+    """Compute a block's hash from an eth_getBlockByNumber answer: keccak256(rlp(the sixteen London header fields))."""
     fields = []
     for name, is_number in HEADER_FIELDS:
         text = block[name]
@@ -89,8 +89,9 @@ def recount(
 ) -> tuple[dict[bytes, Record], list[int], list[str]]:
     """Recount an election from the transactions of all blocks; also check each header's hash and parent hash.
 
-    Returns the counted ballots by nullifier, the votes for each option, and the hash of each block. It reimplements
-    the rules independently: the first valid ballot of a nullifier counts, and a record id belongs to one nullifier.
+    Returns the counted ballots by nullifier, the votes for each option, and the hash of each block.
+    The counting rules are reimplemented here: only the first valid ballot with a given nullifier is counted, and a
+    record id can belong to only one nullifier.
     """
     by_nullifier: dict[bytes, Record] = {}
     record_ids: set[bytes] = set()

@@ -14,7 +14,7 @@ TYPED_DATA = {
 
 
 def examples(node: LoneNode) -> list[tuple[str, list[Any]]]:
-    """A call of every method; where possible, the answer is not empty."""
+    """Return example calls for every method, chosen to have a non-empty answer where possible."""
     arguments: tuple[object, ...] = (1, "Demo", ["yes", "no"], 3, 0, 0, 0, [], bytes(32))
     create = node.call_contract(GATEWAY_KEY, "Elections", "create", *arguments)
     ballot = bytes(64) + b"\0" + (1).to_bytes(4, "big") + b"\1"

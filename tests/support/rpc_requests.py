@@ -30,7 +30,7 @@ def poll(wait_ms: int, id_: Any = 1) -> bytes:
 
 
 def post(content: bytes = call(), more: str = "", *, line: str = "POST / HTTP/1.1", host: str = "localhost") -> bytes:
-    """A POST request with the headers in `more`; without a Host header if `host` is empty."""
+    """A POST request with the extra headers in `more`. If `host` is empty, the Host header is omitted."""
     head = f"{line}\r\n" + f"Host: {host}\r\n" * bool(host) + f"Content-Type: application/json\r\n{more}"
     return f"{head}Content-Length: {len(content)}\r\n\r\n".encode() + content
 

@@ -46,7 +46,7 @@ class MemoryDatabase:
 
 
 class Node:
-    """A node: the data that survive a restart, and the current runtime. It also plays the runtime's disk and peers."""
+    """A node's current runtime, and its data that survive a restart. Also acts as the runtime's disk and peers."""
 
     def __init__(self, network: "RuntimeNetwork", key: SigningKey) -> None:
         self.network, self.key, self.address = network, key, key.address
@@ -58,7 +58,7 @@ class Node:
         self.clock_error_s = 0
         self.inbox: deque[InboxEvent] = deque()
         self.signed: list[tuple[int, Step]] = []  # (height, step) of each signed statement
-        self.newest_rules = NEWEST  # the newest version that this node knows
+        self.newest_rules = NEWEST  # the newest version of the rules that this node knows
 
     def start(self) -> None:
         """Start the node with the disk's contents, and connect it to all running nodes."""
@@ -177,7 +177,7 @@ class RuntimeNetwork:
         return deadline is not None and deadline <= self.now_ms
 
     async def submit(self, key: SigningKey, name: str, *arguments: object) -> Transaction:
-        """Send a call of the Validators contract to every running node."""
+        """Sign a transaction that calls the Validators contract, and send it to every running node."""
         node = self.running()[0]
         assert node.runtime is not None
         nonce = node.runtime.mempool.pending_nonce(key.address, node.ledger.state().nonce(key.address))
@@ -198,7 +198,7 @@ class RuntimeNetwork:
         return lambda: all(node.height >= height for node in self.running())
 
     def check(self) -> None:
-        """Check that there is one chain, whose blocks are sealed by a quorum of the validators of their height."""
+        """Check that the nodes have not forked, and that a quorum of each block's validators has sealed that block."""
         longest = max(self.running(), key=lambda node: node.height)
         for node in self.running():
             for height in range(1, node.height + 1):

@@ -111,7 +111,7 @@ class SecretChain(Chain):
             assert self.send(key, SECRET_ELECTIONS, "delivered", id_).succeeded
 
     def part(self, place: int, id_: int = 1) -> tuple[bytes, bytes]:
-        """The partial decryption by the trustee at `place`."""
+        """The partial decryption by the trustee with index `place`."""
         found, state, share = self.election(id_), self.state(), self.shares[place]
         secret = secrecy.require_secret(state, id_)
         sums, public = secrecy.read_sums(state, secret), group.multiply_base(share)

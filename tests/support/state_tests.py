@@ -121,7 +121,7 @@ def _access_list(transaction: dict[str, Any], index: int) -> AccessList:
 
 
 def _transact(state: State, case: Case) -> ContractOutcome:
-    """Run the transaction, and charge its fees, which the ledger leaves to its caller. Raises Refused."""
+    """Run the transaction and charge its fees, which `execute` does not do. Raises Refused if it is invalid."""
     transaction, at, block = case.test["transaction"], case.expected["indexes"], _block(case.test["env"])
     sender, to = _data(transaction["sender"]), _data(transaction["to"] or "0x")
     fee_max = _number(transaction.get("gasPrice") or transaction["maxFeePerGas"])

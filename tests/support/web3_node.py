@@ -51,7 +51,7 @@ class QuietNode(LoneNode):
         return outcomes
 
     def prepare(self) -> dict[str, Any]:
-        """Make the blocks and contracts that the module tests need; return them by the names of the tests' fixtures."""
+        """Make the blocks and contracts that the module tests need. Return them in a dict keyed by fixture name."""
         empty = self.include().block
         # The module tests expect that the proposer of block 0 has received ether, and that transactions pay fees.
         genesis_miner = self.chain.header(0).miner  # type: ignore[union-attr]

@@ -19,8 +19,8 @@ READY_S = 60.0
 def admitted(address: bytes, network: Network, table: ProcessTable) -> Iterator[None]:
     """Restart the validators one after the other, so that they let `address` connect.
 
-    The permission is passed in an environment variable, so validators that start after the `with` block refuse
-    `address` again. Raises ClusterError if a validator does not become ready again.
+    The permission is passed in an environment variable, which is removed when the `with` block ends. Validators that
+    start after that refuse `address` again. Raises ClusterError if a validator does not become ready after its restart.
     """
     validators = network.of_kind("validator")
     known = {

@@ -22,7 +22,7 @@ ALARM_MARGIN_S = 5
 
 
 def _attack(name: str, target: AttackTarget, seconds: float, counts: Connection) -> None:
-    """The main function of an attacking process: attack and report the number of sent messages, until killed."""
+    """Run an attack until this process is killed, and regularly report how many messages have been sent."""
     signal.alarm(int(START_S_MAX + seconds) + ALARM_MARGIN_S)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the main process handles Ctrl-C
     logging.disable()  # otherwise, asyncio would log each connection that the network ends

@@ -46,7 +46,10 @@ ATTACKS: Mapping[str, Attack] = MappingProxyType(
 
 
 def parse_attacks(text: str) -> tuple[str, ...]:
-    """Parse a list of attacks such as `logs,gas`, or ALL or TOGETHER. Raises ClusterError for an unknown name."""
+    """Parse a list of attack names, such as `logs,gas`. Raises ClusterError for an unknown name.
+
+    The values ALL and TOGETHER both select every attack.
+    """
     names = tuple(dict.fromkeys(part.strip() for part in text.split(",") if part.strip()))
     if names in ((ALL,), (TOGETHER,)):
         return tuple(ATTACKS)

@@ -67,7 +67,7 @@ async def flood_as_observer(target: AttackTarget) -> None:
                 while not reading.done():
                     writer.write(_flood(target))
                     await writer.drain()
-                    await asyncio.sleep(0)  # lets other tasks run, since `drain` does not wait if the buffer has room
+                    await asyncio.sleep(0)  # let other tasks run: `drain` does not yield unless the buffer is full
             except OSError:
                 target.sent["closed by the network"] += 1
             finally:
@@ -79,6 +79,6 @@ async def flood_as_observer(target: AttackTarget) -> None:
 
 
 async def _discard(reader: asyncio.StreamReader) -> None:
-    """Read and discard everything, since a peer that reads nothing is disconnected after some seconds."""
+    """Read and discard all incoming data. Otherwise, the validator would disconnect us after a few seconds."""
     while await reader.read(1 << 20):
         pass

@@ -60,7 +60,7 @@ def _proof(number: int = 1) -> dict[str, object]:
 
 
 async def ask_for_proofs(target: AttackTarget) -> None:
-    """Call eth_getProof with the maximum number of slots, and ask the gateway to build trees with all their proofs."""
+    """Call eth_getProof with the maximum number of slots, and ask the gateway to build large Merkle trees."""
     tree = {"leaves": [os.urandom(16).hex() for _ in range(LEAVES)]}
     url = f"{target.gateway.url}/v1/merkle/build"
     both = _ask(target, orjson.dumps(_proof())), target.post((url,), lambda: orjson.dumps(tree), lanes=LANES)

@@ -56,10 +56,10 @@ def ballot_latencies(requests: Iterable[BallotRequest], from_s: float, to_s: flo
 
 @dataclass(slots=True)
 class AttackRunner:
-    """Runs the attacks `names` within `duration_s` seconds.
+    """Runs the attacks listed in `names` within `duration_s` seconds.
 
     If `alone` is set, each attack first runs by itself. In the last phase, all attacks run at once. Time spent waiting
-    for the network to recover is deducted from the remaining attacks.
+    for the network to recover shortens the remaining attacks.
     """
 
     attackers: Attackers

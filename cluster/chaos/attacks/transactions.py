@@ -1,6 +1,6 @@
 """Attacks with transactions that are cheap to send but costly to handle.
 
-They have a nonce gap, a new sender, large calldata, a huge gas limit, or a bad signature.
+Depending on the attack, each has a nonce gap, a new sender, large calldata, a huge gas limit, or a bad signature.
 """
 
 import os
@@ -45,12 +45,12 @@ def _transfer(target: AttackTarget, key: SigningKey, nonce: int, gas: int = TRAN
 
 
 async def send_future_nonces(target: AttackTarget) -> None:
-    """Transfers with nonce 1 from accounts that never send nonce 0."""
+    """Send transfers with nonce 1 from accounts that never send nonce 0."""
     await send_transactions(target, lambda: _transfer(target, SigningKey(os.urandom(32)), 1))
 
 
 async def send_from_new_accounts(target: AttackTarget) -> None:
-    """Valid transfers of 0 wei, each from a new account."""
+    """Send valid transfers of 0 wei, each from a new account."""
     await send_transactions(target, lambda: _transfer(target, SigningKey(os.urandom(32)), 0))
 
 
@@ -69,7 +69,7 @@ async def send_large_calldata(target: AttackTarget) -> None:
 
 
 async def send_greedy_gas(target: AttackTarget) -> None:
-    """Valid transfers that each ask for the gas of a whole block and use 21,000 of it."""
+    """Send valid transfers that each request a whole block's gas, but use only 21,000 gas."""
     gas = min(GREEDY_GAS, target.gas_max)
     state = [SigningKey(os.urandom(32)), 0]  # an account, and its next nonce
 

@@ -23,7 +23,7 @@ spec:
             - {name: configuration, mountPath: /network/bootnode/bootnode.toml, subPath: bootnode.toml}
             - {name: configuration, mountPath: /network/bootnode/genesis.json, subPath: genesis.json}
       volumes:
-        # The bootnode needs no persistent volume, since validators announce their records again.
+        # The bootnode needs no persistent volume: if it loses the peer records, the validators send them again.
         - {name: data, emptyDir: {sizeLimit: 64Mi}}
         {{- include "volumes" . | nindent 8 }}
 ---

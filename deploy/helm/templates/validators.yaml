@@ -14,7 +14,8 @@ spec:
   serviceName: validators
   replicas: {{ .count }}
   ordinals: {start: {{ .first }}}
-  # No validator is ready before a quorum runs, so all pods start at once. Updates still replace them one by one.
+  # All pods must start at once, because a validator becomes ready only when a quorum of validators is running.
+  # Updates still replace the pods one by one.
   podManagementPolicy: Parallel
   selector: {matchLabels: {{ include "labels" "node" }}}
   template:

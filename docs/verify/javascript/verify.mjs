@@ -3,8 +3,8 @@
 //
 //     npm ci && node verify.mjs receipt.json 0xGENESIS_HASH [0xCHECKPOINT_HASH]
 //
-// The file is the receipt of a ballot, an anchor or a product, or the head of a log. GENESIS_HASH is all that you trust:
-// take it from where the network's operators publish it, not from the receipt.
+// The file is the receipt of a ballot, an anchor or a product, or the head of a log. GENESIS_HASH is the only input
+// that you must trust. Get it from the network's operators, not from the receipt.
 //
 // One risk remains: a quorum of former validators could sign a forged chain. To guard against this, get a recent block
 // hash from another source, and pass it as the checkpoint. Blocks up to the checkpoint then cannot be forged.
@@ -74,7 +74,8 @@ function read(bytes) {
   return document
 }
 
-// Decode a block header (London format). Its hash covers all sixteen fields; extraData has the next validators' hash.
+// Decode a block header (London format). The block hash covers all sixteen fields.
+// extraData holds the hash of the next block's validator set.
 function decodeHeader(rlp) {
   const fields = decodeRlp(rlp)
   must(fields.length === 16, 'a header must have sixteen fields')
@@ -82,7 +83,7 @@ function decodeHeader(rlp) {
     extraData: fields[12] }
 }
 
-// Check that the block is final: a quorum of the validators of its height has signed its hash.
+// Check that the block is final: its hash must be signed by a quorum of the validator set at that height.
 function checkSeals(header, { round, seals }, validators, chainId) {
   const count = validators.length
   const statement = ['0x03', integer(chainId), genesisHash, integer(header.number), integer(round), header.hash]
@@ -123,7 +124,8 @@ function checkBlock(receipt) {
   return block
 }
 
-// The value of a key in a secure trie, '0x' if it is missing. Fails if the proof has nodes off the key's path.
+// Return the value of a key in a secure trie, or '0x' if the key is missing.
+// Fails if the proof contains nodes that are not on the path to the key.
 async function proven(root, key, proof) {
   proof.forEach((node, at) => must((proof[at - 1] ?? root).includes(keccak256(node).slice(2)), 'a proof node is out of order'))
   const get = (nodes) => verifyMerkleProof(getBytes(key), nodes.map((node) => getBytes(node)), { useKeyHashing: true, root: getBytes(root) })

@@ -5,8 +5,8 @@ It needs only eth-account (keccak, secp256k1), rlp, and trie (state proofs).
     pip install eth-account rlp trie
     python verify_receipt.py receipt.json 0xGENESIS_HASH [0xCHECKPOINT_HASH]
 
-The file is the receipt of a ballot, an anchor or a product, or the head of a log. GENESIS_HASH is all that you trust:
-take it from where the network's operators publish it, not from the receipt.
+The file is the receipt of a ballot, an anchor or a product, or the head of a log. GENESIS_HASH is the only input that
+you must trust. Get it from the network's operators, not from the receipt.
 
 One risk remains: a quorum of former validators could sign a forged chain. To guard against this, get a recent block
 hash from another source, and pass it as the checkpoint. Blocks up to the checkpoint then cannot be forged.
@@ -26,7 +26,8 @@ from trie import HexaryTrie
 
 Join = Callable[[bytes, bytes], bytes]  # hashes two nodes into their parent
 
-HALF_ORDER = 0x7FFFFFFFFFFFFFFFFFFFFFFFFFFFFFFF5D576E7357A4501DDFE92F46681B20A0  # the largest s of a seal (secp256k1)
+# A seal (a secp256k1 signature) is valid only if its s value does not exceed this limit.
+HALF_ORDER = 0x7FFFFFFFFFFFFFFFFFFFFFFFFFFFFFFF5D576E7357A4501DDFE92F46681B20A0
 
 # Document schemas, called forms here. Every field must occur exactly once, and unknown fields are refused.
 # Each value has only one valid encoding.
@@ -85,7 +86,7 @@ def word(value: int) -> bytes:
 
 
 def form_of(document: Any) -> Any:
-    """The expected form of the document. Exits if it is not a JSON object."""
+    """Return the form (schema) that the document must match. Exits if the document is not a JSON object."""
     must(isinstance(document, dict), "the document is not a JSON object")
     if document.get("format") == "psephos-tree-proof":
         return TREE_PROOF
@@ -129,7 +130,10 @@ def refuse_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def proven(root: bytes, key: bytes, proof: list[str]) -> bytes:
-    """The value of a key in a secure trie, b"" if it is missing. Exits if the proof has nodes off the key's path."""
+    """Return the value of a key in a secure trie, or b"" if the key is missing.
+
+    Exits if the proof contains nodes that are not on the path to the key.
+    """
     nodes = [raw(node) for node in proof]
     trie = HexaryTrie({keccak(node): node for node in nodes}, root)
     way = [rlp.encode(node) for node in trie.get_proof(keccak(key))]
@@ -138,7 +142,10 @@ def proven(root: bytes, key: bytes, proof: list[str]) -> bytes:
 
 
 class Header:
-    """A block's header (London format). Its hash covers all sixteen fields; extraData has the next validators' hash."""
+    """A block's header (London format).
+
+    The block hash covers all sixteen fields. extraData holds the hash of the next block's validator set.
+    """
 
     def __init__(self, encoded: str) -> None:
         fields = rlp.decode(raw(encoded))
@@ -150,7 +157,7 @@ class Header:
 def check_seals(
     header: Header, certificate: dict[str, Any], validators: list[bytes], chain_id: int, genesis: bytes
 ) -> None:
-    """Check that the block is final: a quorum of the validators of its height has signed its hash."""
+    """Check that the block is final: its hash must be signed by a quorum of the validator set at that height."""
     round_, count = certificate["round"], len(validators)
     statement = rlp.encode([3, chain_id, genesis, header.number, round_, header.hash])
     digest = keccak(b"\x19psephos" + statement)
@@ -244,7 +251,7 @@ def check_product(proof: dict[str, Any]) -> None:
     hash_leaf, join = TREES[name]
     leaf_hash = raw(proof["leaf_hash"])
     must(proof["leaf"] is None or hash_leaf(proof["leaf"].encode()) == leaf_hash, "the leaf's hash does not match")
-    if name not in (SAFE, "sha256-sorted-pairs"):  # other algorithms repeat a level's last node if it is alone
+    if name not in (SAFE, "sha256-sorted-pairs"):  # the others duplicate a level's last node if it has no sibling
         levels = (size - 1).bit_length()
         must(index < size and len(proof["proof"]) == levels, "the proof has the wrong length")
         size = 1 << levels
@@ -254,7 +261,7 @@ def check_product(proof: dict[str, Any]) -> None:
 
 
 def leaf(receipt: dict[str, Any]) -> bytes:
-    """The data of the record's leaf."""
+    """Encode the receipt's record as a leaf of the log."""
     log, record = receipt["log"], receipt["record"]
     if log["of"] == "anchors":
         text = record["algorithm"].encode()

@@ -241,7 +241,7 @@ def test_evm_settings_are_parsed_validated_and_change_the_genesis_hash() -> None
     for wrong in (True, {"gas": 5}, {"gas": 1 << 25}, {"deployer": []}, {"deployers": ["0x12"]}):
         with pytest.raises(GenesisError, match=r"evm|deployers"):
             parse_genesis(document | {"evm": wrong})
-    with pytest.raises(GenesisError, match="needs 'rules' 2"):
+    with pytest.raises(GenesisError, match="needs rules version 2"):
         parse_genesis(document | {"rules": 1, "evm": {}})
 
 

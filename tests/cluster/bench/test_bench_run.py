@@ -96,7 +96,7 @@ def test_medians_keep_the_shape_and_the_worst_verdict() -> None:
 
 # -- the generator ---------------------------------------------------------------------------------------------------
 
-Answer = Callable[[int, bytes], tuple[float, bytes]]  # number and body of a request → delay in s, answer
+Answer = Callable[[int, bytes], tuple[float, bytes]]  # (request number, body) → (delay in seconds, response)
 
 
 def http(body: bytes, status: int = 200) -> bytes:
@@ -319,8 +319,8 @@ def psephos(*arguments: str) -> "subprocess.CompletedProcess[str]":
         (["votes", "--count", "0"], "--count 0: must be from 1 to"),
         (["votes", "--kill-at", "1"], "--kill-at 1: must be from 0.01 to 0.99"),
         (["votes", "--hang"], "--hang needs --kill-at"),
-        (["votes", "--kill-at", "0.5", "--rpc", "http://x", "--gateway", "http://y"], "needs a network of its own"),
-        (["votes", "--rpc", "http://x"], "give its --gateway, and --rpc"),
+        (["votes", "--kill-at", "0.5", "--rpc", "http://x", "--gateway", "http://y"], "--kill-at works only on"),
+        (["votes", "--rpc", "http://x"], "pass --gateway and one --rpc"),
         (["growth", "--folder", "/nowhere/at/all"], "there is no such folder"),
         (["transactions", "--rpc", "http://127.0.0.1:1"], "eth_chainId"),
     ],
@@ -332,7 +332,7 @@ def test_bench_explains_invalid_options(arguments: list[str], told: str, capsys:
 
 @pytest.mark.e2e
 def test_vote_benchmark_starts_its_own_network_and_survives_a_kill(tmp_path: Path) -> None:
-    """The measurement goes on when a validator dies, and cleans up afterwards."""
+    """The benchmark keeps measuring when a validator dies, and it cleans up when it is done."""
     began_s = time.time()
     done = psephos(
         "votes", "--count", "600", "--clients", "40", "--rate", "300", "--kill-at", "0.5",

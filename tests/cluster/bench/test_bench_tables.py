@@ -151,7 +151,7 @@ def test_target_table_estimates_rates_at_full_core_speed() -> None:
     lines = targets.text_of({"one": targets.RowResults(runs[:2])}, [row], "", {}).splitlines()[2:4]
     cells = [[cell.strip() for cell in line.split("|")] for line in lines]
     # A fixed piece of work takes 1.5 ms at full speed, but took 2 and 3 ms in these runs. So the measured rates, 750
-    # and 500 a second, both stand for 1,000 a second at full speed.
+    # and 500 a second, both correspond to 1,000 a second at full speed.
     assert [line[6:8] for line in cells] == [["0.62", "1,000/s"], ["0.62", ""]]
     lines = targets.text_of({"one": targets.RowResults(runs)}, [row], "", {}).splitlines()[2:3]
     assert lines[0].split("|")[7].strip() == "", "a run that does not tell is not guessed at"
@@ -226,7 +226,7 @@ def test_run_that_times_out_or_fails_raises_with_the_reason(monkeypatch: pytest.
     monkeypatch.setattr(targets, "OUT", tmp_path)
     monkeypatch.setattr(targets, "RUN_WITHIN_S", 0.5)
     sleeps = targets.Row("sleeps", ("-c", "import time; time.sleep(60)"), ())
-    with pytest.raises(targets.FailedRun, match="not over after"):
+    with pytest.raises(targets.FailedRun, match="did not finish within"):
         targets.run_once(sleeps, 1)
     with pytest.raises(targets.FailedRun, match="exit code 3: what happened"):
         targets.run_once(targets.Row("falls", ("-c", "print('what  happened'); exit(3)"), (), plots=False), 1)

@@ -1,4 +1,4 @@
-"""The parts of `psephos chaos --attack` that need no network: its arguments, its clocks, and its verdicts."""
+"""Tests the parts of `psephos chaos --attack` that need no network: arguments, latency measurement and verdicts."""
 
 from dataclasses import replace
 from pathlib import Path

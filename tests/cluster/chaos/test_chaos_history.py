@@ -184,7 +184,7 @@ def _refused_after_final(run: Run) -> None:
 
 
 def _out_of_order(run: Run) -> None:
-    """`g` was sent only after `a` was confirmed in block 4, but is in block 3."""
+    """Put ballot `g` in block 3, although it was sent after ballot `a` had been confirmed in block 4."""
     run.ballots = [ballot("c", 2), ballot("g", 3, 2), ballot("a", 4), ballot("b", 4)]
     run.requests[0] = run.requests[4] = request("a", (0.0, 1.0), "ok", place(4, 2))
     run.requests[8:10] = [request("g", (2.5, 3.0), "pending", choice="2")]

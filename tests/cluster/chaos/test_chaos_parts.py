@@ -1,4 +1,4 @@
-"""The parts of `psephos chaos` that need no network: seeded plans, reading disks, the chart, the arguments."""
+"""Tests the parts of `psephos chaos` that need no network: fault plans, the disk reader, the chart, the arguments."""
 
 import io
 import subprocess
@@ -85,7 +85,8 @@ def test_read_disk_reports_each_problem(tmp_path: Path) -> None:
     chain.grow(sealers=1)
     locked = read_disk("validator-1", chain.folder, chain.genesis, ELECTION)
     assert "another process uses" in locked.problems[0]
-    # Damage two entries: a ballot's number within its block, and the height that belongs to the newest block's hash.
+    # Damage two database entries. The first holds a ballot's position in its block. The second maps the newest
+    # block's hash to its height.
     records = chain.database.scan(keyspace.RECORD, b"\xff")
     ((key, row),) = [pair for pair in records if pair[1].startswith(number(1) + number(11))]
     assert row[75] != 1
@@ -136,6 +137,6 @@ def test_chaos_explains_a_missing_network_and_invalid_options(tmp_path: Path) ->
     assert psephos("init").returncode == 0
     idle = psephos("chaos", "--duration", "5")
     assert idle.returncode == 1
-    assert "bootnode does not run: `psephos up --detach" in idle.stderr
+    assert "bootnode is not running: start the network with `psephos up --detach" in idle.stderr
     assert "--duration 1: must be at least 5" in psephos("chaos", "--duration", "1").stderr
     assert "--faults meteor: expected a comma-separated list" in psephos("chaos", "--faults", "meteor").stderr

@@ -1,4 +1,4 @@
-"""Tests waiting for records to become final: each wait ends on time, and its waiter is removed afterwards."""
+"""Tests how callers wait for records to become final. Each wait must end on time, and must remove its waiter."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Tests group commits, the fallback from the journal to the spool, and that acknowledged records are never lost."""
+"""Tests group commits and the fallback from the journal to the spool. No acknowledged record may ever be lost."""
 
 import asyncio
 import contextlib
@@ -111,7 +111,7 @@ async def test_outcomes_that_exceed_a_frame_are_split_into_several(monkeypatch: 
 
 
 async def test_a_group_is_not_encoded_as_a_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With a slow disk, one group may hold all pending records. Encoding it at once would double the memory use."""
+    """With a slow disk, one group may hold all pending records. Encoding them all at once would double memory use."""
     encode, write = encode_accepted, Journal.write
     counts, most = {"encoded": 0, "written": 0}, [0]
 
@@ -151,7 +151,7 @@ async def test_journal_failure_moves_pending_records_to_the_spool_and_back(
     kept += await accept(durability, range(10, 15))
     assert durability.storage is Storage.SPOOL
     assert len(kept) == 15
-    # Once the journal's disk is lost, only the spool holds all waiting records.
+    # Even if the journal's disk is lost, all pending records can be recovered from the spool.
     alone = FragileDisk(files={path: file for path, file in disk.files.items() if path.parent == SPOOL})
     assert {n for n, item in recovered(alone).items() if item.pending} == set(range(4, 15))
     failing = False
@@ -175,7 +175,7 @@ async def test_nothing_is_acknowledged_until_a_disk_is_writable_again(
     for number in range(3, 6):
         assert await accept(durability, [number]) == []
     assert durability.storage is Storage.NONE
-    assert caplog.text.count("no disk can be written") == 1, "a log that grows with each refusal fills a full disk"
+    assert caplog.text.count("refusing new records") == 1, "logging each refusal would use up more disk space"
     assert len(sent) == 3, "only durable records are sent"
     # If a record becomes final while both disks are down, its outcome is written as soon as one works again.
     first[0].outcome, first[0].place = Outcome.ACCEPTED, PLACE

@@ -121,7 +121,7 @@ def test_rotation_deletes_only_what_is_settled(tmp_path: Path) -> None:
         entry = encode_settled(Settled(PLACE, ((sequences[number], 0, number),)))
         journal.write([entry], accepted=0, settled=[sequences[number]])
 
-    settle(1)  # segments are deleted in order, so the second stays until the ballot in the first is settled
+    settle(1)  # segments are deleted in order, so segment 1 stays until the ballot in segment 0 is settled
     assert (tmp_path / segment_name(0)).exists()
     assert (tmp_path / segment_name(1)).exists()
     settle(0)
@@ -184,8 +184,8 @@ def test_damage_before_a_valid_frame_is_reported_as_corruption(tmp_path: Path) -
 
 
 def test_a_ballot_that_looks_like_a_frame_cannot_stop_the_gateway(tmp_path: Path) -> None:
-    """Checksums of frames depend on a salt that voters do not know. Without it, a torn write with this ballot would
-    look like damage in the middle of the file, which stops the gateway."""
+    """Checksums of frames depend on a salt that voters do not know. Without the salt, a torn write of this ballot
+    would look like damage in the middle of the file, and the gateway would refuse to start."""
     bait, _ = frame([encode_accepted(make_ballot(1), 1)], bytes(32), 0)
     journal = Journal(tmp_path, DOMAIN, disk=Disk(), salt=lambda: 0xABCDEF01)
     write_ballots(journal, range(2))
@@ -202,10 +202,10 @@ def test_missing_swapped_and_foreign_segments_are_refused(tmp_path: Path) -> Non
         replay_folder(tmp_path, Domain(1, bytes(32)), Disk())
     middle = files[3].read_bytes()
     files[3].unlink()
-    with pytest.raises(JournalCorrupt, match="follows a frame"):
+    with pytest.raises(JournalCorrupt, match="lacks the frame"):
         replay_folder(tmp_path, DOMAIN, Disk())
     files[3].write_bytes(files[4].read_bytes())
-    with pytest.raises(JournalCorrupt, match=r"says that it is number|follows a frame"):
+    with pytest.raises(JournalCorrupt, match=r"says that it is number|lacks the frame"):
         replay_folder(tmp_path, DOMAIN, Disk())
     files[3].write_bytes(middle)
     assert len(replay_folder(tmp_path, DOMAIN, Disk()).records) == 12

@@ -11,7 +11,10 @@ ERRORS_S = st.one_of(st.integers(-TOLERANCE_S, TOLERANCE_S), st.integers(-(10**6
 
 
 def clocks(errors_s: list[int], known: int) -> tuple[Clocks, tuple[bytes, ...]]:
-    """Return validator 0's `Clocks` after observing `known` others. Validator i's clock is off by `errors_s[i]`."""
+    """Return validator 0's `Clocks`, which has observed validators 1 to `known`, and all validators' addresses.
+
+    Validator i's clock is off by `errors_s[i]` seconds.
+    """
     validators = tuple(bytes([number]) * 20 for number in range(len(errors_s)))
     found = Clocks(validators[0], TOLERANCE_S)
     for number in range(1, known + 1):

@@ -79,7 +79,7 @@ class EngineHarness:
         return self.step(MessageReceived(message, self.signers.validators[who]))
 
     def wait(self, duration_ms: int) -> None:
-        """Let time pass, ticking whenever the engine asks for it."""
+        """Advance the clock by `duration_ms`, and send the engine a Tick at each of its deadlines."""
         end_ms = self.now_ms + duration_ms
         for _ in range(1_000):
             deadline_ms = self.engine.deadline_ms()

@@ -267,7 +267,10 @@ def test_lost_guard_signs_only_above_the_reported_heads_plus_two() -> None:
 
 
 def test_guard_floor_is_found_again_when_the_validator_set_changes() -> None:
-    """The floor comes from the heads that the validators report. If the validators change, it must be found again."""
+    """The guard signs nothing at or below a height called its floor.
+
+    The floor is derived from the heads that the validators report, so it must be derived again if the set changes.
+    """
     guard = replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0]
     engine, chain = engine_of(guard), list(heads(9))
     for i in (1, 2, 3):
@@ -303,7 +306,7 @@ def test_two_head_reports_do_not_recover_a_lost_guard_among_four_validators() ->
     guard = replay(create_records(SIGNERS.domain, ME, lost=True), SIGNERS.domain, ME)[0]
     engine = engine_of(guard)
     for _ in range(5):
-        for i in (0, 1, 2):  # validator 0 is this one: its own status does not count
+        for i in (0, 1, 2):  # validator 0 is the node under test, so its status does not count
             engine.step(PeerStatus(SIGNERS.validators[i], 0), now_ms=1)
     assert engine.status().guard_lost
 
@@ -397,7 +400,10 @@ def test_a_validator_with_a_stale_guard_rejoins_and_never_contradicts_itself() -
 def test_validator_signs_nothing_after_startup_until_peers_report_their_heads(
     count: int, at_once: int, later: int
 ) -> None:
-    """A validator first waits for all others. After one round timeout, a quorum (counting itself) is enough."""
+    """At first, a validator waits until all other validators have reported their heads.
+
+    After one round timeout, reports from a quorum are enough. The validator itself counts towards that quorum.
+    """
     signers = Signers(count)
     me, *others = signers.validators
     for needed, now_ms in ((at_once, 999), (later, 1_000)):
@@ -446,7 +452,7 @@ def test_a_restart_resumes_its_round_and_makes_the_same_promises() -> None:
 
 
 def test_guard_record_with_the_largest_block_is_not_read_as_torn() -> None:
-    """If this record were read as torn, its promise would be lost. Genesis allows blocks of up to 64 MiB."""
+    """If this record were read as torn, the guard would forget a COMMIT. Genesis allows blocks of up to 64 MiB."""
     key = SigningKey(b"\1" * 32)
     filler = sign_transaction(
         key, chain_id=1, nonce=0, to=bytes(20), gas_limit=1, data=bytes(TRANSACTION_BYTES_MAX - 200)

@@ -10,7 +10,7 @@ from tests.support.engines import Network, Node
 
 
 def chaos(network: Network, duration_ms: int) -> None:
-    """Random faults from the seed: loss, duplication, delay, partitions, and crashes at each durable point."""
+    """Inject seeded random faults: lost, duplicated and delayed messages, network partitions, and crashes."""
     draw = network.random
     network.loss = draw.choice([0.0, 0.02, 0.2])
     network.duplication = draw.choice([0.0, 0.1])
@@ -57,7 +57,8 @@ def test_chain_advances_quickly_with_the_most_crashes_that_it_tolerates(count: i
     alive = network.nodes[crash_tolerance(count) :]
     began_ms, height = network.now_ms, alive[0].head.number
     assert network.run(30_000, lambda: min(node.head.number for node in alive) >= height + 2 * count)
-    # Each turn of a dead proposer costs a short timer and a round change, but not the long timeout of a round.
+    # When a dead validator should propose, the others change round after `dead_proposer_timeout_ms`. They do not wait
+    # for the much longer round timeout.
     turns = 2 * crash_tolerance(count)
     assert network.now_ms - began_ms < 2 * count * 150 + turns * 2 * 120 + network.policy.round_timeout_ms
 

@@ -137,7 +137,7 @@ def test_override_block_must_be_empty_and_name_the_new_validators() -> None:
 
 
 def test_prepares_from_before_the_override_do_not_justify_a_round_change() -> None:
-    """After the override, two old PREPAREs are enough for a quorum. They must still not justify a ROUND-CHANGE."""
+    """The override lowers the quorum to two. Even so, two PREPAREs from before it must not justify a ROUND-CHANGE."""
     committee = Committee(OLD.domain, GENESIS, CHOSEN, RECOVER, OVERRIDE)
     block = Block(make_header(GENESIS, proposer(CHOSEN, 1, 0)))
     statement = Statement(MessageKind.ROUND_CHANGE, 1, 1, block.hash, 0)
@@ -152,7 +152,7 @@ def test_prepares_from_before_the_override_do_not_justify_a_round_change() -> No
 
 
 class EngineHarness:
-    """One engine with its guard; each message that it signs comes back to it."""
+    """Runs one engine with its guard, and delivers each message that the engine signs back to the engine."""
 
     def __init__(self, guard: GuardState, head: Head) -> None:
         self.engine = Engine(

@@ -26,7 +26,7 @@ def make_chain(signers: Signers, length: int) -> list[Item]:
 
 
 class Follower:
-    """Applies the blocks that the syncer hands out, and answers its fetches from the peers' chains."""
+    """Drives a syncer: serves its requests with blocks from the peers' chains, and applies the blocks it returns."""
 
     def __init__(self, signers: Signers, policy: SyncPolicy) -> None:
         self.signers = signers

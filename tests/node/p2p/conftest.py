@@ -1,4 +1,4 @@
-"""Networks of peers, on both event loops: asyncio's and uvloop's."""
+"""Provides a fixture for a group of peers, and runs each asynchronous test with both asyncio and uvloop."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping

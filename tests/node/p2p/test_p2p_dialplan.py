@@ -1,4 +1,4 @@
-"""Tests the plan for dialling peers: in any order of events, none is dialled twice at once, and none is forgotten."""
+"""Tests the plan for dialling peers. Whatever the order of events, no peer is forgotten or dialled twice at once."""
 
 from hypothesis import given
 from hypothesis import strategies as st

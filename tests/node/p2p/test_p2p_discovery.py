@@ -1,4 +1,4 @@
-"""How nodes find each other: through a bootnode, later without it, and in spite of a lying one."""
+"""Tests how nodes find each other through a bootnode, even if the bootnode lies or later goes down."""
 
 import asyncio
 import json
@@ -65,7 +65,7 @@ async def test_peers_connect_through_the_bootnode_and_reconnect_without_it(
 
 
 async def test_announcement_replaces_a_record_with_a_future_sequence(peer_group: PeerGroup, tmp_path: Path) -> None:
-    """Sequence numbers are timestamps. A new record must replace an old one even if that is dated in the future."""
+    """Sequence numbers are timestamps. Even if the old record is dated in the future, a new record must replace it."""
     bootnode, domain = real_bootnode(tmp_path)
     ahead = sign_record(
         key_of(1),
@@ -84,7 +84,10 @@ async def test_announcement_replaces_a_record_with_a_future_sequence(peer_group:
 async def test_record_is_signed_again_after_the_clock_is_set_back(
     peer_group: PeerGroup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A bootnode would refuse a record signed while the clock was 30 hours ahead, so the node signs a new record."""
+    """The node signs a record while its clock is 30 hours ahead. A bootnode would refuse that record.
+
+    Once the clock is corrected, the node therefore signs a new record.
+    """
     bootnode, domain = real_bootnode(tmp_path)
     real_time = time.time
     monkeypatch.setattr("node.p2p.discovery.time.time", lambda: real_time() + 30 * 3600)
@@ -167,7 +170,10 @@ async def test_forged_and_non_member_records_from_a_bootnode_are_ignored(peer_gr
 
 
 async def test_record_with_another_members_endpoint_opens_no_session(peer_group: PeerGroup) -> None:
-    """A member lists another member's endpoint as its own. The dialled node must prove that it is the expected one."""
+    """Member 3 lists member 2's endpoint as its own.
+
+    No session opens, because the node that answers there cannot prove that it is member 3.
+    """
     second = await peer_group.start(2)
     expiry_s = int(time.time()) + 600
     liar = sign_record(key_of(3), DOMAIN, endpoints=(second.network.endpoint,), sequence=1, expires_at_s=expiry_s)

@@ -79,7 +79,7 @@ takes = st.tuples(st.just("take"), st.integers(1, 70))
 
 @given(st.lists(pushes | takes, max_size=60))
 def test_outbox_sends_urgent_frames_before_bulk_frames(steps: list[tuple[str, bool, bytes] | tuple[str, int]]) -> None:
-    """The queue finishes a frame that has begun. Then urgent frames go before bulk, and each kind stays in order."""
+    """A partly sent frame is finished first. Urgent frames then precede bulk frames. Each kind keeps its order."""
     outbox = Outbox(lane_bytes_max=150, lane_frames_max=5)
     urgent: deque[bytes] = deque()
     bulk: deque[bytes] = deque()

@@ -141,13 +141,13 @@ async def test_malformed_frames_end_the_session(peer_group: PeerGroup, data: byt
 
 
 async def test_frozen_peer_is_dropped_after_the_silence_limit(peer_group: PeerGroup) -> None:
-    """As after SIGSTOP, the peer's socket stays open, but the peer neither reads nor answers."""
+    """The peer acts like a process frozen by SIGSTOP: its socket stays open, but it neither reads nor answers."""
     first = await peer_group.start(1)
     peer = await hand_made(peer_group, first)
     began = time.monotonic()
     await until(first.lost)
     assert "silent" in first.lost()[0]
-    assert 0.4 < time.monotonic() - began < 3  # the limit is 600 ms; ticks and a busy machine add to it
+    assert 0.4 < time.monotonic() - began < 3  # the limit is 600 ms, but the check may run late
     assert first.network.peers() == []
     peer.close()
 
@@ -198,7 +198,7 @@ async def test_a_peer_that_does_not_keep_up_with_consensus_is_dropped(peer_group
     assert sent[:3] == [True] * 3
     assert not all(sent)
     assert first.network.peers() == []
-    assert first.lost() == []  # the event comes later, never while the runtime calls `send`
+    assert first.lost() == []  # the Disconnected event is delivered later, never from inside `send`
     await until(first.lost)
     assert "send queue is full" in first.lost()[0]
     peer.close()
@@ -245,7 +245,10 @@ async def test_a_restarted_peer_replaces_its_old_connection(peer_group: PeerGrou
 
 
 async def test_second_process_with_the_same_key_is_refused_until_the_first_ends(peer_group: PeerGroup) -> None:
-    """Whichever side dialled, the second process is refused and reported. It takes over once the first has ended."""
+    """Two processes use the same node key. The second process is refused and reported, no matter which side dialled.
+
+    Once the first process has ended, the second process can connect.
+    """
     low, high = sorted((1, 2), key=lambda number: key_of(number).address)
     patient = replace(QUICK, dial=DialPolicy(first_ms=60_000, cap_ms=60_000))
     before = await peer_group.start(high, policy=patient, remembers=False)
@@ -302,7 +305,10 @@ async def test_certificate_renewal_keeps_existing_sessions(
 async def test_certificate_is_reissued_after_the_clock_is_set_back(
     peer_group: PeerGroup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Peers refuse the node's certificate as not yet valid. Once its clock is right, the node makes a new one."""
+    """The node issues a certificate while its clock is ahead. Peers would refuse that certificate as not yet valid.
+
+    Once the clock is corrected, the node issues a new certificate.
+    """
     first = await peer_group.start(1)
     real_time = time.time
     monkeypatch.setattr("node.p2p.network.time.time", lambda: real_time() + 30 * 3600)
@@ -355,7 +361,7 @@ async def test_stop_leaves_no_task_socket_or_event(peer_group: PeerGroup, caplog
     await peer_group.stop(first)
     others = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
     assert [task for task in others if "node/p2p" in str(task.get_coro())] == []
-    gc.collect()  # an unclosed socket would cause a warning here, which is an error
+    gc.collect()  # an unclosed socket would cause a warning here, and warnings fail the test
     assert not caplog.records
     with pytest.raises(ConnectionRefusedError):
         await asyncio.open_connection("127.0.0.1", port)

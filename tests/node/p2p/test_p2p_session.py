@@ -181,7 +181,7 @@ def test_frame_that_arrives_too_slowly_ends_the_session() -> None:
 
 
 def test_local_process_pause_does_not_count_as_peer_silence() -> None:
-    """After our own process was stopped and continued (SIGSTOP, SIGCONT), peers get another chance to be heard."""
+    """If our own process is paused and resumed (SIGSTOP, SIGCONT), peers get more time before they time out."""
     ours = opened()
     ours.tick(now_ms=250)
     assert ours.tick(now_ms=60_000)[4] == FrameKind.PING
@@ -197,7 +197,10 @@ def test_local_process_pause_does_not_count_as_peer_silence() -> None:
 
 @given(st.lists(st.tuples(st.integers(1, 500), st.integers(0, 200)), min_size=1, max_size=50))
 def test_pausing_for_wait_ms_enforces_the_rate_limit(bursts: list[tuple[int, int]]) -> None:
-    """Pausing for `wait_ms` keeps a peer within the rate limit. No pause is longer than the last burst requires."""
+    """Pausing for `wait_ms` keeps a peer within the rate limit.
+
+    A pause never exceeds the time that the latest burst would take at the permitted rate.
+    """
     ours = session(limits=SessionLimits(frames_per_s_max=100))
     ours.receive(session().opening(), now_ms=0)
     now_ms, frames_count = 0, 1

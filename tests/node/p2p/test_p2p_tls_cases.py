@@ -132,7 +132,10 @@ async def test_5_expired_certificate_is_refused(peer_group: PeerGroup, life_s: i
 
 
 async def test_5_certificate_reissued_with_a_later_expiry_is_refused(peer_group: PeerGroup) -> None:
-    """Anybody can reissue a certificate with a later expiry. It is refused, because the node key signs the expiry."""
+    """Anybody can reissue a certificate with a later expiry.
+
+    The reissued certificate is refused, because the node key's signature covers the original expiry.
+    """
     server = await peer_group.start(SERVER)
     session_key = Ed25519PrivateKey.generate()
     expired = x509.load_der_x509_certificate(good_leaf(session_key, life_s=-60))
@@ -200,7 +203,7 @@ async def test_10_peer_without_a_common_version_is_refused(peer_group: PeerGroup
 
 
 async def test_messages_are_ignored_unless_a_hello_comes_first(peer_group: PeerGroup) -> None:
-    """Messages of a member are ignored if its first message is not a hello."""
+    """If a member's first message is not a hello, all its messages are ignored."""
     server = await peer_group.start(SERVER)
     said = await asyncio.to_thread(attempt, server.port, client_context(MEMBER), MESSAGE + hello_frame())
     assert said[4:5] in (b"", bytes((FrameKind.HELLO,)))

@@ -63,7 +63,7 @@ async def operator(operators_url: str) -> AsyncIterator[Caller]:
 
 @pytest.fixture
 def fast_lane(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
-    """The bodies of calls that were taken in the fast lane, that is, without aiohttp."""
+    """A list that collects the body of each request that the fast lane handles instead of aiohttp."""
     bodies: list[bytes] = []
     begin = FastCallHandler.begin
 

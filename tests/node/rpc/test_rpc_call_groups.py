@@ -1,4 +1,4 @@
-"""Single transactions that arrive together are submitted together, and each caller gets its own answer."""
+"""Transactions from simultaneous requests are submitted as a group, and each caller gets its own answer."""
 
 import asyncio
 import contextlib

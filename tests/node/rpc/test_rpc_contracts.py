@@ -1,4 +1,4 @@
-"""Contracts over JSON-RPC: creation, calls with reasons for failures, estimates, overrides and traces."""
+"""Contracts over JSON-RPC: creation, calls and their revert reasons, gas estimates, state overrides and traces."""
 
 from itertools import pairwise
 from typing import Any

@@ -91,7 +91,7 @@ async def test_unknown_blocks_and_transactions_return_null(rpc: Caller) -> None:
 
 
 async def test_query_beyond_the_head_returns_an_error_not_an_empty_result(node: LoneNode, rpc: Caller) -> None:
-    """A node that is one block behind says so in each error, so that a caller behind a load balancer tries again."""
+    """A query for a block that the node does not have yet fails, so that a caller using a load balancer can retry."""
     nobody, block = "0x" + "ab" * 20, {"blockNumber": "0x2"}
     node.include()
     for method, params, code in (

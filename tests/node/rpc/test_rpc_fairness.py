@@ -1,4 +1,4 @@
-"""Long reads yield: while one caller's answer is made, other tasks on the event loop get their turns."""
+"""While the node builds a long answer for one caller, other tasks on the event loop can still run."""
 
 import asyncio
 import threading
@@ -21,7 +21,7 @@ from tests.support.lone_node import ALICE, ANCHOR_CALL, BOB, GATEWAY_KEY, LoneNo
 
 
 async def turns_during(work: asyncio.Task[object]) -> int:
-    """How often another task gets its turn before `work` is done."""
+    """Count how many times another task gets to run before `work` is done."""
     turns = 0
     while not work.done():
         await asyncio.sleep(0)
@@ -43,7 +43,7 @@ async def test_log_search_yields_to_the_event_loop(node: LoneNode) -> None:
 
 
 async def test_many_long_reads_take_turns_one_slice_each(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Other tasks wait for one slice of work at most, whichever reader does it, and each reader finishes."""
+    """However many readers are busy, other tasks wait for at most one time slice. Every reader finishes."""
     monkeypatch.setattr(pacing, "READ_SLICE_S", 0.0)
     turns, told = pacing.Turns(), list[str]()
 

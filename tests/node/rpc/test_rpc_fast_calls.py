@@ -187,7 +187,7 @@ async def test_call_completes_after_its_caller_disconnects(
 async def test_pending_call_is_answered_during_shutdown(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch, shutdown_s: float, wait_ms: int
 ) -> None:
-    """Like aiohttp, a stopping node waits up to SHUTDOWN_S for answers, and as long again for open connections."""
+    """Like aiohttp, a stopping node waits up to SHUTDOWN_S for answers, then up to SHUTDOWN_S for connections."""
     monkeypatch.setattr("node.rpc.listener.SHUTDOWN_S", shutdown_s)
     node = LoneNode()
     async with served(node=node) as server:

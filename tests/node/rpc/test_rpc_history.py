@@ -32,7 +32,7 @@ async def test_statistics_count_proposals_seals_turns_and_rounds(node: LoneNode,
             "validator": "0x" + address.hex(),
             "proposals": hex(turns.count(address)),
             "turns": hex(turns.count(address)),
-            "seals": hex(8 if address in addresses[:2] else 0),  # only the first two seal the test's blocks
+            "seals": hex(8 if address in addresses[:2] else 0),  # only the first two validators seal blocks here
         }
         for address in addresses
     ]

@@ -53,7 +53,7 @@ def test_token_issued_near_the_current_time_is_accepted(offset: int) -> None:
         ("Bearer a.b.c", "invalid token"),
         (token(), "missing issued-at"),
         (token(iat=True), "missing issued-at"),
-        (token(iat=math.nan), "missing issued-at"),  # no comparison with NaN is true, so it would never expire
+        (token(iat=math.nan), "missing issued-at"),  # comparisons with NaN are false: the token would never expire
         (token(iat=10**400), "missing issued-at"),
         (token(iat=NOW_S, exp=math.nan), "token is expired"),
         (token(iat=NOW_S - 61), "stale token"),
@@ -223,7 +223,7 @@ async def test_too_deeply_nested_message_is_refused(rpc: Caller) -> None:
     answer = (await rpc.post(deep)).json()
     assert answer["error"] == {
         "code": -32600,
-        "message": "nested too deeply: at most 64 levels of arrays and objects",
+        "message": "nested too deeply: the limit is 64 levels of arrays and objects",
     }
 
 
@@ -268,11 +268,11 @@ async def test_connections_are_limited_in_total_and_per_address(rpc: Caller, ser
     for _ in range(3):
         opened.append(await open_raw(server_url))
         opened[-1][1].write(begun)
-    fourth = await open_raw(server_url)  # the connection that has sent least is closed
+    fourth = await open_raw(server_url)  # exceeds the limit per address, so the longest-idle connection is closed
     assert await is_closed(opened[0][0])
     others = [await open_raw(server_url, "127.0.0.2") for _ in range(3)]
     fifth = await open_raw(server_url, "127.0.0.3")
-    # At most six connections are allowed in all: the one with the oldest request is closed, whatever its address.
+    # This exceeds the total limit of six. The node closes the longest-idle connection of the busiest addresses.
     assert await is_closed(opened[1][0])
     for _, writer in (*opened, fourth, *others, fifth):
         writer.close()

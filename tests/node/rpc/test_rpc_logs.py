@@ -1,4 +1,4 @@
-"""Event logs and filters: a search finds the same as a scan of all receipts, and a filter reports each event once."""
+"""A log search finds the same events as a scan of all receipts, and a filter reports each event once."""
 
 import asyncio
 from typing import Any
@@ -37,7 +37,7 @@ def create(node: LoneNode, election: int) -> Any:
 
 @pytest.fixture
 def busy(node: LoneNode) -> LoneNode:
-    """Six blocks: anchors 1 and 2 | empty | election 1, anchor 3 | a transfer | election 2 | anchor 4."""
+    """A node with six blocks. Four anchors and two elections emit events; blocks 2 and 4 have no events."""
     node.include(anchor(node, 1), anchor(node, 2))
     node.include()
     node.include(create(node, 1), anchor(node, 3))
@@ -128,7 +128,7 @@ async def test_logs_are_filtered_by_block_address_and_topic(rpc: Caller, busy: L
         ({"fromBlock": "0x7", "toBlock": "latest"}, -32602, "beyond current head block: requested 7, head 6"),
         ({"blockHash": "0x" + "12" * 32}, -32000, "unknown block"),
         ({"blockHash": "0x" + "12" * 32, "toBlock": "0x4"}, -32602, "cannot specify both BlockHash"),
-        ({"topics": [[], [], [], [], []]}, -32602, "field 'topics': too many items: 5, at most 4"),
+        ({"topics": [[], [], [], [], []]}, -32602, "field 'topics': too many items: 5; the limit is 4"),
         ({"topics": ["0x12"]}, -32602, "field 'topics'"),
         ({"address": ["0x12"]}, -32602, "field 'address'"),
         ("logs", -32602, "expected a filter object"),
@@ -149,7 +149,7 @@ class TestLimits:
         return Limits(log_blocks_max=4, logs_max=3, filters_max=2, filter_idle_s=0.3, filter_hashes_max=2)
 
     async def test_error_for_too_wide_a_query_suggests_an_allowed_range(self, rpc: Caller, busy: LoneNode) -> None:
-        with pytest.raises(RpcFailure, match="at most 4; try 0x0 to 0x3"):
+        with pytest.raises(RpcFailure, match="the limit is 4; try 0x0 to 0x3"):
             await rpc("eth_getLogs", {"fromBlock": "0x0", "toBlock": "0x4"})
         with pytest.raises(RpcFailure, match="more than 3 event logs; try 0x1 to 0x2"):
             await rpc("eth_getLogs", {"fromBlock": "0x1", "toBlock": "0x3"})
@@ -167,7 +167,7 @@ class TestLimits:
     async def test_filters_are_bounded_and_idle_ones_forgotten(self, rpc: Caller) -> None:
         first = await rpc("eth_newBlockFilter")
         await rpc("eth_newFilter", {})
-        with pytest.raises(RpcFailure, match="too many filters: at most 2"):
+        with pytest.raises(RpcFailure, match="too many filters: the limit is 2"):
             await rpc("eth_newPendingTransactionFilter")
         async with asyncio.timeout(5):
             while True:

@@ -1,4 +1,4 @@
-"""Merkle logs over JSON-RPC: at any block, a client can fetch a log's leaves and proofs, and they match its root."""
+"""Merkle logs over JSON-RPC: the leaves and proofs that a client fetches match the log's root at any block."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def raw(text: str) -> bytes:
 
 
 def packed(number: int) -> bytes:
-    """The packed open ballot `number`."""
+    """Return a packed open ballot whose nullifier and record id are derived from `number`."""
     return ballots.pack_record(number.to_bytes(32, "big"), (1000 + number).to_bytes(32, "big"), 0, b"\1")
 
 
@@ -37,7 +37,10 @@ def anchor(node: LoneNode, number: int) -> None:
 
 @pytest.fixture
 async def grown(node: LoneNode) -> dict[int, int]:
-    """Fill election 7 over several blocks, beyond one tile of hashes; return the log's size after each height."""
+    """Cast 200 ballots in election 7 over several blocks, so that the log needs more than one tile of hashes.
+
+    Returns a dict that maps each height to the log's size at that height.
+    """
     create(node, 5)
     create(node, 7)
     sizes = {2: 0}
@@ -151,7 +154,7 @@ async def test_anchors_are_a_log_of_their_own(rpc: Caller, node: LoneNode) -> No
     ("method", "params", "words"),
     [
         ("poa_getLog", [9], "there is no election 9"),
-        ("poa_getLog", [7, "0x1"], "there is no election 7 after block 1"),
+        ("poa_getLog", [7, "0x1"], "there is no election 7 as of block 1"),
         ("poa_getLogProof", [7, 200], "leaf 200 is not in a log of 200"),
         ("poa_getLogProof", [7, 1, 201], "'size' is 201, but may be at most 200"),
         ("poa_getLogProof", [7, 1, 2, "0x3"], "'size' is 2, but may be at most 1"),

@@ -1,4 +1,4 @@
-"""A greedy client cannot take other clients' share of connections, turns or time."""
+"""A greedy client cannot take other clients' share of the node's connections or processing time."""
 
 import asyncio
 import threading
@@ -71,7 +71,7 @@ async def test_few_long_responses_per_client_are_built_at_a_time() -> None:
         begun.remove(number)
 
     await asyncio.gather(*map(read, range(20)))
-    # One answer is being built, one has just been put back in the queue, and up to AHEAD_MAX are queued ahead of it.
+    # At most: the answer being built, an answer that was just requeued, and AHEAD_MAX answers queued before that one.
     assert max(counts) <= AHEAD_MAX + 2
 
 

@@ -1,4 +1,4 @@
-"""On loopback only, a node signs for callers with the mnemonic's keys. eth-account can recover the signatures."""
+"""A node uses the mnemonic's keys to sign for callers, but only on loopback. eth-account checks the signatures."""
 
 import json
 

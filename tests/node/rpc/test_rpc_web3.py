@@ -93,7 +93,7 @@ async def test_a_signed_transfer(server_url: str, live: LoneNode) -> None:
 
 async def test_contracts_by_their_abi(server_url: str, live: LoneNode) -> None:
     def send(w3: Any, function: Any) -> Any:
-        """Send a call of a contract, and let web3.py fill in all other fields: gas, fees, nonce, chain id."""
+        """Send a transaction that calls a contract function. web3.py fills in the gas, the fees and the chain id."""
         unsigned = function.build_transaction({"from": GATEWAY.address, "nonce": next_nonce(w3)})
         raw = GATEWAY.sign_transaction(unsigned).raw_transaction
         receipt = w3.eth.wait_for_transaction_receipt(w3.eth.send_raw_transaction(raw), timeout=5)

@@ -31,7 +31,7 @@ ENS = "web3.py 8.0 resolves names with a normaliser that fails on idna 3.20, bef
 TYPED = "web3.py 8.0 (web3._utils.abi, async_map_if_collection) fails on any mapping, before it sends anything"
 OTHER_CLASS = "expects eth-tester's class of exception; the same refusal is tested in test_rpc_signing.py"
 
-# Test names without the prefix `test_` or `test_async_`, for both blocking and asynchronous tests.
+# Maps each excluded test to the reason. Names omit the prefix `test_` or `test_async_`, so they match both variants.
 EXCLUDED = {
     **dict.fromkeys(("eth_create_access_list", "eth_simulate_v1"), METHOD),
     "sign_authorization_send_raw_and_send_set_code_transactions": TYPE_4,
@@ -74,7 +74,7 @@ def short(name: str) -> str:
 
 
 def runs(base: type) -> dict[str, Any]:
-    """Attributes for a test class that replace the excluded tests by None."""
+    """Return class attributes that disable the excluded tests by setting them to None."""
     excluded = EXCLUDED | EXCLUDED_ASYNC if base is AsyncEthModuleTest else EXCLUDED
     return {name: None for name in dir(base) if name.startswith("test_") and short(name) in excluded}
 

@@ -1,4 +1,4 @@
-"""WebSocket on the same port as HTTP: calls, ordered subscriptions, and readers that are too slow."""
+"""WebSocket on the same port as HTTP: calls, the order of notifications, and clients that read too slowly."""
 
 import asyncio
 import json
@@ -45,7 +45,7 @@ class Client:
         return str(answer["result"])
 
     async def told(self, subscription: str) -> Any:
-        """The next notification's result, which must be of `subscription`."""
+        """Return the result of the next notification, and check that it belongs to `subscription`."""
         message = self._notifications.pop(0) if self._notifications else await self._receive()
         assert message["method"] == "eth_subscription"
         assert message["params"]["subscription"] == subscription
@@ -214,7 +214,7 @@ async def test_client_that_does_not_read_is_disconnected(
     loop = asyncio.get_running_loop()
     await loop.sock_sendall(deaf, HANDSHAKE)
     assert b"101" in await loop.sock_recv(deaf, 1_000)
-    # A mask of zeros leaves the payload unchanged. Each answer has 200 kB, far more than the sockets hold.
+    # A mask of zeros leaves the payload unchanged. Each answer is 200 kB, which overfills the sockets.
     call = {"jsonrpc": "2.0", "id": 1, "method": "eth_getRawTransactionByHash", "params": ["0x" + big.hash.hex()]}
     payload = json.dumps(call).encode()
     frame = b"\x81" + bytes([0x80 | len(payload)]) + bytes(4) + payload

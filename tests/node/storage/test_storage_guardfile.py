@@ -111,7 +111,7 @@ def _identity(stat: os.stat_result) -> tuple[int, int]:
 def test_a_file_that_was_compacted_away_while_it_was_opened_is_refused(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The old file is not locked any more, since the other process has replaced it by a new file."""
+    """The old file is not locked any more, because the other process has replaced it with a new file."""
     other = GuardFile(path, DOMAIN, ADDRESS)
 
     def flock(descriptor: int, operation: int) -> None:

@@ -79,7 +79,7 @@ def test_state_cache_agrees_with_the_database(
     for nonce in range(4):
         extend(ledger, database, [transfer(nonce)])
         stored = State(ledger, ledger.head.state_root)
-        for state in (ledger.state(), ledger.state()):  # the first reads the database, the second a cache
+        for state in (ledger.state(), ledger.state()):  # only the first state reads the database
             assert [state.account(address) for address in addresses] == list(map(stored.account, addresses))
             assert current_validators(state) == current_validators(stored) == genesis.validators
     assert ledger.state().nonce(RICH_KEY.address) == 4
@@ -132,7 +132,7 @@ def test_a_batch_that_was_never_written_leaves_the_last_final_block(
     extend(ledger, database, [transfer(0)])
     final = ledger.head
     executed = ledger.build([transfer(1)], miner=genesis.validators[0], timestamp=final.timestamp).executed
-    # The writes are made but not stored, as if the process was killed in between.
+    # Prepare the block's writes but do not store them, as if the process had been killed before writing.
     ledger.prepare_writes(executed, certify(ledger.domain, 2, executed.block.hash))
     ledger = Ledger(open_database(), genesis)
     assert ledger.head == final
@@ -167,7 +167,7 @@ def test_database_of_the_previous_format_is_upgraded(open_database: OpenDatabase
     extend(Ledger(database, genesis), database, [transfer(0), transfer(1)])
     key = keyspace.META + b"format"
     pairs = dict(database.scan(b"", b"\xff")) | {key: (5).to_bytes(4, "big")}
-    for index in range(2):  # the old format used whole hashes as keys of transactions
+    for index in range(2):  # the old format stored each transaction's position under its full hash
         old = keyspace.TRANSACTION + transfer(index).hash
         del pairs[old[:21]]
         pairs[old] = (1).to_bytes(8, "big") + index.to_bytes(4, "big")

@@ -1,4 +1,4 @@
-"""Pruning: the kept states answer like an archive's, the chain goes on, and a crash at any step is harmless."""
+"""Pruning leaves the kept states unchanged and lets the chain continue. A crash at any step is harmless."""
 
 import contextlib
 from collections.abc import Iterable, Mapping
@@ -255,14 +255,15 @@ async def test_rpc_refuses_pruned_states_but_still_serves_their_blocks() -> None
 
 
 def test_references_are_found_in_embedded_trie_nodes_too() -> None:
-    """Compare the references in every node of a chain with those that the RLP library finds."""
+    """Every hash that `references` finds belongs to a stored trie node. It also finds values in embedded nodes."""
     node = LoneNode()
     grow(node, [1, 3, 4, 3, 1])
     database = dict(node.database.scan(NODE, b"o"))
     for data in database.values():
         hashes, _ = references(data)
         assert {NODE + node_hash for node_hash in hashes} <= set(database)
-    inside = rlp.encode([b"\x20" + bytes(3), b"ab"])  # a leaf inside a branch, since it is too short for a hash
+    # This leaf is shorter than 32 bytes, so the branch embeds it instead of referring to it by hash.
+    inside = rlp.encode([b"\x20" + bytes(3), b"ab"])
     branch = rlp.encode([rlp.decode(inside), bytes(range(32)), *[b""] * 14, b"value"])
     assert references(branch) == ([bytes(range(32))], [b"value", b"ab"])
     assert EMPTY_ROOT not in {key[1:] for key in database}

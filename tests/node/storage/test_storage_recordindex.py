@@ -1,4 +1,4 @@
-"""The index of record ids gives the same answers as a dictionary, across runs, restarts and lost blocks."""
+"""The index of record ids gives the same answers as a dict, even after restarts and lost block writes."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -187,7 +187,8 @@ def test_ids_that_end_alike_are_told_apart_by_their_entries() -> None:
     """A page stores only the last bytes of each id. An absent id must not be found just because those bytes match."""
     database = CountingDatabase()
     index = RecordIndex(database, run_keys=1)
-    # In a page, each id's last bytes are followed by its position. These ids end in bytes that look like positions.
+    # A page stores the last bytes of each id, followed by the id's position in the log.
+    # The ids below end in bytes that could be mistaken for such a position.
     ids = [bytes([number]) * 16 + bytes([number]) * 14 + b"\0\0" for number in range(1, 101)]
     ids += [bytes([number]) * 16 + b"the same end" + b"...." for number in range(101, 201)]
     expected = store(index, database, 1, ids)

@@ -17,7 +17,7 @@ BATCHES = 6
 
 
 def _value(number: int) -> bytes:
-    """A value of 50 bytes, or one of 40,050 bytes, which spans two blocks of the log."""
+    """Return a value of either 50 or 40,050 bytes. The larger size does not fit into one block of the log."""
     return b"abcdef"[number : number + 1] * (50 + (number % 3 == 2) * 40_000)
 
 
@@ -51,7 +51,7 @@ def test_any_damage_to_the_last_batch_is_cut_off(written: tuple[Path, list[int]]
         del torn[where:]
     found = find_torn_tail(bytes(torn))
     assert found in (None, begin)
-    if found is None:  # LevelDB itself accepts this: nothing changed, or the file merely ends early
+    if found is None:  # the log is either unchanged or merely truncated, and LevelDB accepts both
         assert ends_early or torn == log[:end]
 
 
@@ -97,7 +97,7 @@ def test_a_corrupt_middle_is_refused(written: tuple[Path, list[int]], tmp_path: 
 
 @pytest.fixture
 def flushed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Path, Path]:
-    """A database whose first log was moved into a table, and a copy of that log."""
+    """Return a LevelDB folder whose first log file was flushed into a table, and a copy of that log file."""
     monkeypatch.setattr("node.storage.leveldb.WRITE_BUFFER_BYTES", 1 << 16)
     database = LevelDB(tmp_path / "origin")
     (log,) = (tmp_path / "origin").glob("*.log")

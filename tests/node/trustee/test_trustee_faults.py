@@ -1,4 +1,4 @@
-"""Trustees who lie, stall and vanish, in seeded runs: every election is counted correctly, however long that takes."""
+"""Randomised tests in which a trustee lies, stalls or vanishes. Each election must still be counted correctly."""
 
 import random
 from pathlib import Path
@@ -52,7 +52,7 @@ class FaultyTrusteeScenario:
                 self.refused += not self.send(self.faulty, duty.to, bytes(data))
 
     def work(self) -> bool:
-        """Let one honest trustee take one step; return whether there was one to take."""
+        """Let one honest trustee carry out its next duty. Return False if no honest trustee has a duty."""
         for address in self.dice.sample(self.honest, 2):
             duty = self.network.duty(address)
             if duty is not None:
