@@ -172,8 +172,7 @@ def call_gas(calldata: bytes, byte_gas: int = 650) -> int:
 def anchor_call(anchor: Anchor) -> bytes:
     """Calldata of `anchor(bytes32,bytes32,uint64,string)`."""
     algorithm = anchor.algorithm.encode()
-    words = anchor.leaf_count, 4 * 32, len(algorithm)
-    packed = b"".join(word.to_bytes(32, "big") for word in words)
+    packed = anchor.leaf_count.to_bytes(32, "big") + (4 * 32).to_bytes(32, "big") + len(algorithm).to_bytes(32, "big")
     return _ANCHOR + anchor.batch_id + anchor.merkle_root + packed + algorithm + bytes(-len(algorithm) % 32)
 
 

@@ -4,6 +4,7 @@ import itertools
 import logging
 import re
 import uuid
+from binascii import unhexlify
 from collections.abc import Sequence
 from typing import Any
 
@@ -181,7 +182,7 @@ def hex_bytes(value: object) -> bytes:
     """Parse JSON-RPC data ("0x" and hex digits) as bytes. Raises RpcFailure."""
     if isinstance(value, str) and value.startswith("0x"):
         try:
-            return bytes.fromhex(value[2:])
+            return unhexlify(value[2:])
         except ValueError:
             pass
     raise RpcFailure(f"{str(value)[:80]!r} is not hex data")

@@ -8,7 +8,7 @@ Decoded: TypeAlias = "bytes | list[Decoded]"  # what `decode` returns
 
 DEPTH_MAX = 32
 
-_BYTES = [bytes((value,)) for value in range(256)]
+_TABLE_SIZE = 1024  # the prefixes of shorter payloads are precomputed
 
 
 class RlpError(ValueError):
@@ -21,14 +21,15 @@ def encode(item: Item) -> bytes:
         length = len(item)
         if length == 1 and item[0] < 0x80:
             return bytes(item)
-        return (_BYTES[0x80 + length] if length < 56 else _prefix(length, 0x80)) + item
+        return (_STRING_PREFIXES[length] if length < _TABLE_SIZE else _prefix(length, 0x80)) + item
     return encode_list([encode(part) for part in item])
 
 
 def encode_list(encoded_parts: Sequence[bytes]) -> bytes:
     """Encode a list whose parts are encoded already."""
     body = b"".join(encoded_parts)
-    return _prefix(len(body), 0xC0) + body
+    length = len(body)
+    return (_LIST_PREFIXES[length] if length < _TABLE_SIZE else _prefix(length, 0xC0)) + body
 
 
 def encode_int(value: int) -> bytes:
@@ -62,13 +63,13 @@ def decode(data: bytes, *, items_max: int = 1 << 20) -> Decoded:
 
 def _prefix(length: int, offset: int) -> bytes:
     if length < 56:
-        return _BYTES[offset + length]
-    if length < 256:
-        return bytes((offset + 56, length))
-    if length < 1 << 16:
-        return bytes((offset + 57, length >> 8, length & 0xFF))
+        return bytes((offset + length,))
     size = encode_int(length)
     return bytes((offset + 55 + len(size),)) + size
+
+
+_STRING_PREFIXES = [_prefix(length, 0x80) for length in range(_TABLE_SIZE)]
+_LIST_PREFIXES = [_prefix(length, 0xC0) for length in range(_TABLE_SIZE)]
 
 
 def _decode_at(data: bytes, start: int, end: int, depth: int, room: list[int]) -> tuple[Decoded, int]:
@@ -100,6 +101,9 @@ def _decode_at(data: bytes, start: int, end: int, depth: int, room: list[int]) -
             if after > stop:
                 raise RlpError(f"an item declares {first - 0x80} bytes, but the data has only {stop - begin - 1} left")
             parts.append(data[begin + 1 : after])
+        elif 0xB8 <= first < 0xC0:  # a long string needs no recursion either
+            begin, after = _payload(data, begin, stop, first - 0x80)
+            parts.append(data[begin:after])
         elif first == 0xC0 and depth + 1 < DEPTH_MAX:  # fast path for empty lists: most access lists are empty
             after = begin + 1
             parts.append([])
@@ -122,8 +126,8 @@ def _payload(data: bytes, start: int, end: int, code: int) -> tuple[int, int]:
         begin, length = start + 1, code
     else:
         begin = start + 1 + code - 55
-        size = data[start + 1 : min(begin, end)]
-        if len(size) < code - 55:
+        size = data[start + 1 : begin]
+        if begin > end:
             raise RlpError("the data ends inside a length prefix")
         length = int.from_bytes(size, "big")
         if size[0] == 0 or length < 56:

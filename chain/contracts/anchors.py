@@ -11,6 +11,7 @@ padded with zeros (64).
 """
 
 from hashlib import sha256
+from struct import Struct
 
 from chain.contracts import flatlog, validators
 from chain.contracts.addresses import ANCHORS
@@ -33,6 +34,7 @@ _VIEW_GAS = 5_000
 _ITEM_GAS = 2_000
 _ARGUMENTS = 4
 _OFFSET = (96).to_bytes(32, "big")  # offset of the `algorithm` string in the event's data (three words)
+_ENTRY = Struct(f">32s6s32sQB{ALGORITHM_BYTES_MAX}s")  # the batch id, then the body; `pack` pads the algorithm
 _BY_BATCH_ID = flatlog.id_prefix(ANCHORS_LOG)
 
 ABI = load_abi("Anchors")
@@ -105,12 +107,12 @@ def _anchor(call: Call) -> bytes:
         raise ABI.revert("AnchorExists", batch_id, entry[38:70])
     state.set_record(_BY_BATCH_ID + batch_id, index.to_bytes(flatlog.INDEX_BYTES, "big"))
     state.set_storage(ANCHORS, SIZE_SLOT, index + 1)
-    words = data[36:100] + _OFFSET + len(algorithm).to_bytes(32, "big")
-    padded = algorithm.ljust((len(algorithm) + 31) // 32 * 32, b"\0")
-    call.event_logs.append(EventLog(ANCHORS, (_TOPIC, batch_id, index.to_bytes(32, "big")), words + padded))
+    length = len(algorithm)
+    words = data[36:100] + _OFFSET + length.to_bytes(32, "big") + algorithm + bytes(-length % 32)
+    call.event_logs.append(EventLog(ANCHORS, (_TOPIC, batch_id, index.to_bytes(32, "big")), words))
     block.appended[ANCHORS_LOG] = appended
-    body = block.number.to_bytes(6, "big") + merkle_root + leaf_count.to_bytes(8, "big") + bytes((len(algorithm),))
-    appended.entries.append((batch_id + body + algorithm).ljust(flatlog.ANCHOR_ENTRY_BYTES, b"\0"))
+    number = block.number.to_bytes(6, "big")
+    appended.entries.append(_ENTRY.pack(batch_id, number, merkle_root, leaf_count, length, algorithm))
     record = leaf(block.domain, batch_id, merkle_root, leaf_count, algorithm)
     appended.leaf_hashes.append(sha256(b"\0" + record).digest())
     return b""

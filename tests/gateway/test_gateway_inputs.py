@@ -39,7 +39,7 @@ async def test_digit_string_is_an_index_if_no_option_has_a_numeric_name(network:
 
 
 async def test_text_choice_is_refused_while_the_option_names_are_unknown(network: Network) -> None:
-    """"1" may be an option's name. If the gateway read it as a number, the vote would go to the wrong option."""
+    """ "1" may be an option's name. If the gateway read it as a number, the vote would go to the wrong option."""
     async with network.gateway("one") as (_, api):
         election = {"election_id": 1, "title": "Which ward", "options": ["1", "2"]}
         assert (await api.post("/api/elections", election, Prefer="wait=20")).status_code == 201
