@@ -81,5 +81,5 @@ def rules_of(state: StorageReader) -> Rules:
 
 
 def set_version(state: Slots, version: int) -> None:
-    """Set the version of the rules for transactions in the next block and later ones."""
+    """Set the version of the rules. The new version applies from the next block on."""
     state.set_storage(VALIDATORS, VERSION_SLOT, 0 if version == 1 else version)

@@ -52,7 +52,9 @@ def draw(
     legend: Sequence[tuple[str, str]],
     ends_s: float,
 ) -> bytes:
-    """The picture as PNG; the time axis runs from 0 to `ends_s` seconds. `legend` names the bands' colours.
+    """Draw the chart as a PNG image. The time axis runs from 0 to `ends_s` seconds.
+
+    `legend` gives a label for each colour that marks a period of time.
 
     Raises ClusterError if the optional dependency matplotlib (`psephos[plot]`) is not installed.
     """

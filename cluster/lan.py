@@ -12,7 +12,7 @@ from gateway.access import hash_api_key, new_api_key
 from gateway.config import load_config
 from serving.files import write_atomically
 
-# This file in the gateway's folder holds the environment variables that make the gateway reachable from the LAN.
+# `lan.json`, in the gateway's folder, holds the environment variables that make the gateway reachable from the LAN.
 ENVIRONMENT_FILE = "lan.json"
 KEY_FILE = "admin.key"
 KEY_NAME = "lan"

@@ -283,7 +283,7 @@ def check_exposure(config: GatewayConfig) -> None:
     loopback = is_loopback(config.endpoint.host)
     if not (config.api_keys or config.allow_anonymous or loopback):
         raise ConfigError(
-            f"bind = {config.bind!r} lets other machines in and there are no api_keys: add one (run "
+            f"bind = {config.bind!r} is open to other machines, but api_keys is empty: add one (run "
             "`psephos api-key`), bind to 127.0.0.1, or set allow_anonymous (PSEPHOS_GATEWAY_ALLOW_ANONYMOUS=true)"
         )
 

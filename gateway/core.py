@@ -41,7 +41,7 @@ LEVELS = {
     1: "all validators",
     2: "a quorum of validators",
     3: "no quorum of validators: records wait in the journal",
-    4: "the journal's disk fails: records wait in the spool",
+    4: "the journal's disk has failed: records wait in the spool",
     5: "neither the journal nor the spool can be written: new records are refused",
 }
 

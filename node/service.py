@@ -55,7 +55,7 @@ from serving.version import VERSION
 
 log = logging.getLogger(__name__)
 
-JWT_SECRET_LABEL = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
+JWT_FILE_LABEL = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
 
 CLIENT_VERSION = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
 FILES_SPARE = 1_536  # file descriptors that JSON-RPC must leave free; LevelDB alone opens up to 1,000 files
@@ -220,7 +220,7 @@ class Service:
             dev_accounts=rpc.dev_accounts,
             calls=self._metrics.calls,
             stop=self._stop,
-            operators=Operators(parse_bind(operators.bind), read_or_make_secret(operators.jwt_secret, JWT_SECRET_LABEL))
+            operators=Operators(parse_bind(operators.bind), read_or_make_secret(operators.jwt_secret, JWT_FILE_LABEL))
             if operators.bind
             else None,
         )

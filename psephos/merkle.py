@@ -92,7 +92,8 @@ def build(options: argparse.Namespace) -> int:
     if not how.safe:
         if expected is None:
             raise ClusterError(
-                f"{how.name} is unsafe and only checks old roots: give --expect-root. Its weakness: {how.weakness}"
+                f"{how.name} is unsafe, and may only verify an existing root: give --expect-root. "
+                f"Its weakness: {how.weakness}"
             )
         if options.tree is not None or options.proofs is not None:
             raise ClusterError(f"{how.name} cannot make trees or proofs, because it is unsafe: {how.weakness}")

@@ -77,7 +77,7 @@ class Outcome(IntEnum):
     NULLIFIER_USED = 2  # the log has a different ballot with this nullifier
     RECORD_ID_TAKEN = 3  # the log has a ballot with this record id and another nullifier
     CHOICE_OUTSIDE = 4
-    NOT_ALLOWED = 5  # this kind of ballot is not allowed, or its content is too large or empty
+    NOT_ALLOWED = 5  # the ballot has a forbidden kind, empty or oversized content, or an ineligible credential
 
 
 class Tally(NamedTuple):

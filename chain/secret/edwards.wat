@@ -139,8 +139,8 @@
       (then (local.set $sum (local.get $to))))
     (br_if $next (local.tee $count (i32.sub (local.get $count) (i32.const 1))))))
 
-;; `left` and `right` are results of sum_by_bits. Multiply each sum for bit i by 2^i, and add up all the products.
-;; Returns whether the total is the identity.
+;; `left` and `right` are results of sum_by_bits: each is a list with one point for every bit position i.
+;; Multiply each point by 2^i, and add up all the products. Returns whether the total is the identity.
 (func (export "is_zero_sum") (param $left i32) (param $left_bits i32) (param $right i32) (param $right_bits i32) (result i32)
   (call $weigh (local.get $left) (global.get $point) (i32.const 32) (local.get $left_bits) (global.get $total))
   (call $weigh (local.get $right) (global.get $point) (i32.const 32) (local.get $right_bits) (global.get $other))

@@ -76,7 +76,7 @@ def show(console: Console, results: dict[str, Any]) -> None:
 
 
 def show_checks(console: Console, results: dict[str, Any]) -> None:
-    """Print the checks that failed, or that all passed."""
+    """Print each failed check. If no check failed, print a success message."""
     runs = results["runs"]
     for number, run in enumerate(runs, 1):
         for problem in run["problems"]:

@@ -339,7 +339,8 @@ def lines_of(row: Row, found: RowResults, before: Mapping[str, str], full_ms: fl
 def remarks_of(row: Row, found: RowResults) -> Iterator[str]:
     """Yield warnings about a row's figures, such as skipped runs, failed runs, or load from other programs."""
     if found.left_out:
-        yield f"{row.name}: {len(found.figures)} runs, {found.left_out} fewer than wanted: the time limit was reached."
+        planned = len(found.figures) + found.left_out
+        yield f"{row.name}: only {len(found.figures)} of {planned} runs fit into the time limit."
     yield from (f"{row.name}: {failure}" for failure in found.failures)
     limited = sum(bool(one.get("generator_was_limit")) for one in found.figures)
     if limited:

@@ -89,7 +89,7 @@ groups:
         expr: psephos_gateway_level >= 4
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is at level {{ $value }}: its journal's disk fails"
+          summary: "{{ $labels.instance }} is at level {{ $value }}: its journal's disk has failed"
       - alert: PsephosJournalOld
         expr: psephos_gateway_journal_age_seconds > 60 and psephos_gateway_level < 3
         for: 1m

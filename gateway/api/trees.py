@@ -71,7 +71,7 @@ class BuildBody(Body):
         if (self.leaves is None) == (self.leaf_hashes is None):
             raise ValueError("give either 'leaves' or 'leaf_hashes'")
         if not trees.algorithm(self.algorithm).safe and self.expected_root is None:
-            raise ValueError(f"{self.algorithm} is unsafe and only checks old roots: give 'expected_root'")
+            raise ValueError(f"{self.algorithm} is unsafe, and may only verify an existing root: give 'expected_root'")
         return self
 
 

@@ -41,11 +41,11 @@ function fit(value, form, name) {
   if (form.orNull) return value === null || fit(value, form.orNull, name)
   if (form === whole) return must(Number.isSafeInteger(value) && value >= 0, `${name} is not a whole number`)
   if (form instanceof RegExp) return must(typeof value === 'string' && form.test(value), `${name} is written in another form`)
-  must(value !== null && typeof value === 'object' && Array.isArray(value) === Array.isArray(form), `${name} has another form`)
+  must(value !== null && typeof value === 'object' && Array.isArray(value) === Array.isArray(form), `${name} has the wrong type`)
   if (Array.isArray(form)) return value.forEach((/** @type {any} */ item, /** @type {number} */ at) => fit(item, form[0], `${name}[${at}]`))
   for (const key of new Set([...Object.keys(form), ...Object.keys(value)])) {
     must(Object.hasOwn(value, key), `${name} lacks “${key}”`)
-    must(Object.hasOwn(form, key), `${name} has “${key.slice(0, 60)}”, which belongs to no such document`)
+    must(Object.hasOwn(form, key), `${name} has the unknown field “${key.slice(0, 60)}”`)
     fit(value[key], form[key], key)
   }
   if (Object.hasOwn(form, 'version')) must(value.version === 1, `${name} is of version ${value.version}, and this page reads version 1`)
@@ -71,7 +71,7 @@ export function readDocument(bytes) {
   let named = 0
   const bare = source.replace(strings, (_, colon) => (named += colon ? 1 : 0, ''))
   must(named === names(document), 'an object has the same name twice')
-  must(!/\d[.eE]/.test(bare), 'a number is not written as a whole one')
+  must(!/\d[.eE]/.test(bare), 'a number has a fraction or an exponent')
   fit(document, formOf(document), 'the file')
   return document
 }

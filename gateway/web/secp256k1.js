@@ -62,7 +62,7 @@ function combined(a, b, R) {
  * @param {Uint8Array} digest @param {Uint8Array} seal */
 export function signer(digest, seal) {
   const r = numberOf(seal.subarray(0, 32)), s = numberOf(seal.subarray(32, 64))
-  if (seal.length !== 65 || seal[64] > 1 || !r || r >= N || !s || s > N / 2n) throw new Error('a seal has another form')
+  if (seal.length !== 65 || seal[64] > 1 || !r || r >= N || !s || s > N / 2n) throw new Error('a seal is malformed')
   const square = mod(r ** 3n + 7n)
   const root = power(square, (P + 1n) / 4n)
   if ((root * root) % P !== square) throw new Error('a seal names no point of the curve')

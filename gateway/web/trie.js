@@ -17,7 +17,7 @@ function enter(node, path) {
     const next = node[/** @type {number} */ (path.shift())]
     return next.length ? { next } : { value: null }
   }
-  if (node.length !== 2) throw new Error('a node of a state proof has another form')
+  if (node.length !== 2) throw new Error('a node of a state proof is malformed')
   const [flags, ...rest] = nibbles(node[0])
   const part = flags & 1 ? rest : rest.slice(1)
   if (!part.every((digit, i) => digit === path[i])) return { value: null }

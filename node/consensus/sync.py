@@ -184,7 +184,8 @@ class Syncer:
         room = asked.count if asked and solicited else self._policy.range_blocks_max
         for offset, (block, certificate) in enumerate(items):
             if offset >= room or block.number != first + offset or certificate.height != block.number:
-                self._expel(peer, f"sent block {block.number}, expected {first + offset} (limit: {room} per answer)")
+                sent = f"sent block {block.number} with a certificate for height {certificate.height}"
+                self._expel(peer, f"{sent}, expected {first + offset} (limit: {room} per answer)")
                 return
             self._hold(peer, block, certificate)
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 _BLOCK_BYTES = 32_768
-_HEADER_BYTES = 7  # masked CRC-32C (u32) ‖ length (u16), both little-endian ‖ kind (u8)
+_HEADER_BYTES = 7  # masked CRC-32C (u32) ‖ length (u16) ‖ kind (u8). Integers are little-endian.
 _FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
 _COMPARATOR, _LOG_NUMBER = 1, 2  # tags of the first two fields of a version edit
 
@@ -39,15 +39,15 @@ def _masked_crc(data: bytes) -> int:
 
 
 def cut_torn_tail(path: Path) -> int:
-    """Cut off a half-written last batch of the log `path`. Returns the number of bytes cut (0 if none).
+    """Cut off a half-written last batch. `path` is one of LevelDB's write-ahead logs, or its MANIFEST.
 
-    The removed bytes are saved beside the log, in a file named `*.torn`. Raises OSError.
+    Returns the number of bytes cut (0 if none). These bytes are saved in a file named `*.torn`. Raises OSError.
 
     Nothing is cut if another batch follows the damage, since that is corruption and not a torn write.
 
-    A MANIFEST is also left alone if its intact part refers to a deleted log. LevelDB deletes a log only after it has
-    synced a MANIFEST batch that names the next log. The damaged batch must therefore have been written completely, and
-    corrupted later. Cutting it would silently lose data.
+    A MANIFEST is also left alone if its intact part refers to a deleted write-ahead log. LevelDB deletes such a log
+    only after it has synced the MANIFEST's next batch. So that batch was complete once, and was corrupted later.
+    Cutting it would silently lose data.
     """
     data = path.read_bytes()
     end = find_torn_tail(data)

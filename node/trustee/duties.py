@@ -172,7 +172,7 @@ def _count(
         words = b"".join(number.to_bytes(32, "big") for number in proof)
         text = compact_json(decryption_document(part)).encode()
         data = secrecy.ABI.encode_call("decrypt", secret.id, text, words)
-        return Duty(kept, f"decrypts its part of the sum of election {secret.id}", SECRET_ELECTIONS, data)
+        return Duty(kept, f"sends a partial decryption for election {secret.id}", SECRET_ELECTIONS, data)
     if len(said) < key.threshold:
         return None
     group = TrusteeGroup(key.threshold, key.key, trustees.share_keys(state, key))

@@ -108,7 +108,8 @@ class Publisher:
     async def _broadcast(self, signed: SignedPublication) -> str | None:
         """Send the transaction to every endpoint.
 
-        Returns None if some endpoint has the transaction, or if none refused it. Otherwise returns the first refusal.
+        Returns the first refusal, or None if there was no refusal. If any endpoint has the transaction, refusals by the
+        other endpoints are ignored.
         """
         answers = await self._endpoints.ask_all("eth_sendRawTransaction", signed.raw)
         refusals = [str(answer) for answer in answers if isinstance(answer, ValidatorRefusal)]

@@ -79,7 +79,7 @@ async def test_guarantees_hold_in_each_order_of_killing_gateway_and_validators(c
     """
     await asyncio.to_thread(cluster.up)
     network, table = require(cluster.data_dir), ProcessTable(cluster.data_dir)
-    orders = ORDERS if os.environ.get("PSEPHOS_LONG") else ORDERS[::2]
+    orders = ORDERS if os.environ.get("PSEPHOS_LONG") else [ORDERS[0], ORDERS[2], ORDERS[3]]
 
     async def disturb(injector: Injector, _: Load) -> None:
         for order in orders:

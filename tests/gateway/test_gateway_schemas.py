@@ -20,7 +20,7 @@ RULES_NOT_IN_SCHEMA = (  # JSON Schema cannot express these rules, so the field 
     "two that look alike",
     "is not after 'opens_at'",
     "from 0 to 2^256 - 1",
-    "is unsafe and only checks old roots",
+    "is unsafe, and may only verify an existing root",
 )
 ODD = st.sampled_from([None, True, 0, -1, 1.0, 5.5, 250.0, 1e300, "", "x", "1", [], {}, ["x"], {"hash": "x"}])
 

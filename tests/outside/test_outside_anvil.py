@@ -116,7 +116,7 @@ async def test_block_is_published_and_its_evidence_is_written(anvil: Anvil, begi
 async def test_publisher_raises_its_offer_and_waits_when_fees_exceed_the_cap(anvil: Anvil, begin: Begin) -> None:
     harness = begin(anvil.url)
     await harness.step(0)
-    harness.height = 1500  # when the transaction is replaced, the new one names this block
+    harness.height = 1500  # the replacement transaction will publish the hash of our block 1500
     assert await harness.step(50) == "waiting until a public block includes the hash of block 1000"
     assert (await harness.step(100)).startswith("sent block 1500")
     await anvil.mine(1, base_fee_gwei=200)

@@ -189,7 +189,7 @@ class TestMerkle:
             ("a.txt", "S\0N\0", (), "utf-16-le"),
             ("a.csv", "id\n1\n", ("--column", "name"), "no column 'name'"),
             ("a.txt", "id\n", ("--column", "name"), "only for CSV"),
-            ("a.txt", "id\n", ("--algorithm", "sha256-hex-pipe"), "only checks old roots"),
+            ("a.txt", "id\n", ("--algorithm", "sha256-hex-pipe"), "only verify an existing root"),
         ],
     )
     def test_invalid_input_is_explained_and_writes_no_tree(

@@ -158,7 +158,8 @@ def kind_text(schema: JsonSchema) -> str:
         if key in schema:
             return " or ".join(dict.fromkeys(kind_text(option) for option in schema[key]))
     if schema.get("type") == "array":
-        return f"array of {kind_text(schema.get('items', {}))}".removesuffix(" of anything")
+        items = kind_text(schema.get("items", {}))
+        return f"array of ({items})" if " or " in items else f"array of {items}".removesuffix(" of anything")
     kind = schema.get("type", "anything")
     return " or ".join(kind) if isinstance(kind, list) else str(kind)
 

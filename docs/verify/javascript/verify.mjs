@@ -69,7 +69,7 @@ function read(bytes) {
     : Object.values(value).reduce((sum, item) => sum + names(item), Array.isArray(value) ? 0 : Object.keys(value).length)
   const strings = /"(?:[^"\\]|\\.)*"(\s*:)?/g
   must([...source.matchAll(strings)].filter((found) => found[1]).length === names(document), 'an object has the same name twice')
-  must(!/\d[.eE]/.test(source.replace(strings, '')), 'a number is not written as a whole one')
+  must(!/\d[.eE]/.test(source.replace(strings, '')), 'a number has a fraction or an exponent')
   checkForm(document, formOf(document), 'the document')
   return document
 }

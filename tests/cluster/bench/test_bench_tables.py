@@ -218,7 +218,7 @@ def test_run_series_alternates_rows_records_failures_and_keeps_its_deadline(
     assert "| 2 on " in text.splitlines()[2]
     assert "| 3 on " in text.splitlines()[3]
     assert "- one: run 2: it fell over" in text
-    assert "- one: 2 runs, 1 fewer than wanted" in text
+    assert "- one: only 2 of 3 runs fit" in text
     assert targets.scaled(one, 0.25).command == ("--count", "250")
 
 

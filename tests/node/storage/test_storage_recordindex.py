@@ -143,7 +143,7 @@ def test_new_ids_are_hardly_ever_searched_for() -> None:
 def test_filters_stay_effective_for_blocks_larger_than_a_run(again: bool) -> None:
     database = CountingDatabase()
     index = RecordIndex(database, run_keys=100)
-    for height in range(1, 12):  # makes 10 runs of 2,000 keys (each id has two keys)
+    for height in range(1, 12):  # each block adds 2,000 keys, two for each id
         store(index, database, height, numbered(range(1_000 * height, 1_000 * height + 1_000)))
     if again:
         index = RecordIndex(database, run_keys=100)

@@ -44,7 +44,7 @@ def test_trustees_make_a_key_and_count_with_one_trustee_missing(network: Trustee
 def test_counting_needs_enough_trustees_and_enough_ballots(network: Trustees) -> None:
     network.work()
     network.vote(7, [0, 1, 1])
-    assert network.work(VALIDATORS[0]) == ["decrypts its part of the sum of election 7"]
+    assert network.work(VALIDATORS[0]) == ["sends a partial decryption for election 7"]
     network.vote(8, [0])
     assert network.work(VALIDATORS[0]) == []
     assert network.counts(7) is network.counts(8) is None
