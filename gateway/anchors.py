@@ -241,7 +241,7 @@ class AnchorService:
 
     def view(self, anchor: Anchor, item: Item | None, on_chain: ChainRecord | None) -> dict[str, Any]:
         """Format an anchor for the API, and add the fields from `_public_fields` if the anchor is final."""
-        shown = view(self._core.domain.chain_id, anchor, item, on_chain)
+        shown = format_anchor(self._core.domain.chain_id, anchor, item, on_chain)
         return shown if on_chain is None else shown | self._public_fields(on_chain.place)
 
     def _public_fields(self, place: Place | None) -> dict[str, Any]:
@@ -411,7 +411,7 @@ def _read_cursor(cursor: str | None) -> tuple[str, tuple[int, bytes] | None, int
     raise BadCursor(f"cursor {cursor[:64]!r} is not the `next_cursor` of any page")
 
 
-def view(chain_id: int, anchor: Anchor, item: Item | None, on_chain: ChainRecord | None) -> dict[str, Any]:
+def format_anchor(chain_id: int, anchor: Anchor, item: Item | None, on_chain: ChainRecord | None) -> dict[str, Any]:
     """Format an anchor for the API.
 
     `item` is None if the anchor is not in this gateway's memory. In that case, `retry_count` is null, and every time

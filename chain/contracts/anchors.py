@@ -40,8 +40,8 @@ _BY_BATCH_ID = flatlog.id_prefix(ANCHORS_LOG)
 ABI = load_abi("Anchors")
 _TOPIC = ABI.events["Anchored"].id
 
-Anchor = tuple[int, bytes, bytes, int, str, int]  # the fields of `struct Anchor` in the ABI
-NO_ANCHOR: Anchor = (0, bytes(32), bytes(32), 0, "", 0)
+StoredAnchor = tuple[int, bytes, bytes, int, str, int]  # the fields of `struct Anchor` in the ABI
+NO_ANCHOR: StoredAnchor = (0, bytes(32), bytes(32), 0, "", 0)
 
 
 def initialise(state: Slots) -> None:
@@ -68,18 +68,12 @@ def end_block(block: BlockContext) -> None:
         block.state.set_storage(ANCHORS, ROOT_SLOT, int.from_bytes(root, "big"))
 
 
-def anchor_of(state: State, batch_id: bytes) -> Anchor | None:
-    """The anchor of a batch as of `state`, or None."""
-    index = flatlog.index_of(state, ANCHORS_LOG, batch_id, state.storage(ANCHORS, SIZE_SLOT))
-    return None if index is None else anchor_at(state, index)
-
-
-def anchor_at(state: State, index: int) -> Anchor:
+def anchor_at(state: State, index: int) -> StoredAnchor:
     """Read the anchor at `index`, which must be less than the log's size. Raises LedgerError if it is missing."""
     return _decode(index, flatlog.entry_at(state, ANCHORS_LOG, index))
 
 
-def _decode(index: int, entry: bytes) -> Anchor:
+def _decode(index: int, entry: bytes) -> StoredAnchor:
     number, leaf_count = int.from_bytes(entry[32:38], "big"), int.from_bytes(entry[70:78], "big")
     return index, entry[:32], entry[38:70], leaf_count, entry[79 : 79 + entry[78]].decode(), number
 

@@ -38,7 +38,7 @@ IMPORTS = "<frozen importlib"
 # to the first part that matches. Unmatched frames (the standard library, keccak, dataclasses) are charged to their
 # caller's part.
 PARTS: tuple[tuple[str, tuple[str, ...]], ...] = (
-    ("signatures", ("/coincurve/", "chain/signing.py", "thread recover")),
+    ("signatures", ("/coincurve/", "chain/signing.py")),
     ("trie and log", ("merkle/patricia", "merkle/trienode", "merkle/log.py", "chain/contracts/flatlog.py")),
     (
         "store (LevelDB, guard, journal)",
@@ -46,7 +46,7 @@ PARTS: tuple[tuple[str, tuple[str, ...]], ...] = (
             "node/storage/store.py", "node/storage/leveldb.py", "node/storage/recordindex.py",
             "node/storage/filedisk.py", "node/storage/guardfile.py", "node/storage/pruning.py",
             "gateway/journal/segments.py", "gateway/journal/disk.py", "gateway/journal/durability.py",
-            "thread disk", "thread journal", "thread guard",
+            "thread disk", "thread journal",
         ),
     ),
     (

@@ -29,7 +29,10 @@ _OTHERS = ("tracer", "tracerConfig", "timeout", "reexec", "limit")
 
 @dataclass(frozen=True, slots=True)
 class TraceChoice:
-    """What to trace: inner calls if `calls` is set, else instructions. The other fields select the data per step."""
+    """The options of a trace. If `calls` is set, it lists inner calls. Otherwise, it lists instructions.
+
+    The other fields select the data that is shown for each instruction.
+    """
 
     calls: bool = False
     stack: bool = True

@@ -40,7 +40,7 @@ def test_a_profiles_rows_add_up() -> None:
         (30.0, ["/x/merkle/keccak.py:keccak256", "/x/merkle/patricia.py:_walk", "/x/chain/state.py:commit"]),
         (20.0, ["/x/node/storage/leveldb.py:LevelDB.get", "/x/merkle/patricia.py:_walk"]),
         (10.0, ["<native>", "/usr/asyncio/runners.py:Runner.run", "/x/node/service.py:run"]),
-        (5.0, ["thread recover"]),
+        (5.0, ["/x/chain/signing.py:recover"]),
         (1.0, ["/usr/json/decoder.py:x"]),
     ]
     whole = profile.parts_us(rows, 80.0)
