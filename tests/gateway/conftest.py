@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from chain.domain import Domain
-from gateway import core
+from gateway import casting, core
 from gateway.api import anchors
 from gateway.api.fast_records import FastRecords
 from gateway.elections import registry
@@ -49,6 +49,7 @@ def fast_lane(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     monkeypatch.setattr(FastRecords, "take", noted)
     monkeypatch.setattr(registry, "STALE_S", 60.0)  # votes skip the fast lane if the cached election is stale
+    monkeypatch.setattr(casting, "CREATE_S", 30.0)  # the first vote fills the caches only if it does not time out
     return voters
 
 
