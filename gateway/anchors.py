@@ -28,6 +28,7 @@ LOOKUPS_MAX = 250  # the maximum number of batch ids to look up in one RPC call
 # After an RPC call with n batch ids, pause for (n - 1) * LOOKUP_PAUSE_S, so that more lookups can join the next call.
 # The pause wastes no time, because the gateway needs more than LOOKUP_PAUSE_S to process each anchor.
 LOOKUP_PAUSE_S = 0.000_15
+LOOKUP_PAUSE_S_MAX = 0.015  # a longer pause could use up the time that the next caller is willing to wait
 
 
 class AnchorLookups:
@@ -74,7 +75,7 @@ class AnchorLookups:
             for future in futures:
                 if not future.done():  # the caller may have stopped waiting
                     future.set_result(anchored)
-            await asyncio.sleep(LOOKUP_PAUSE_S * (len(asked) - 1))
+            await asyncio.sleep(min(LOOKUP_PAUSE_S * (len(asked) - 1), LOOKUP_PAUSE_S_MAX))
 
     async def _query_validators(self, batch_ids: list[bytes]) -> set[bytes]:
         """Return the batch ids that have an anchor. The result is empty if no validator answers.

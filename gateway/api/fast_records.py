@@ -132,7 +132,6 @@ class PendingAnchor(PendingRecord):
         If `refusal` is set, raise it instead, so that the `problems` middleware turns it into the answer.
         """
         if self.refusal is None:
-            CALLER.set(self.caller)
             return answer(*await anchors.store(self.handler.records.gateway, self.anchor, self.is_reported))
         try:
             raise self.refusal
@@ -158,7 +157,7 @@ class AnchorGroups:
 
     async def _serve(self, group: list[PendingAnchor]) -> None:
         self._open = []
-        REQUEST_ID.set(group[0].request_id)
+        REQUEST_ID.set(group[0].request_id if len(group) == 1 else "")  # one caller's id must not label others' work
         try:
             for pending, item in await self._accept_new(group):
                 try:

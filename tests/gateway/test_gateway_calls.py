@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any, cast
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -70,6 +71,14 @@ async def test_concurrent_lookups_are_batched_and_each_gets_its_answer() -> None
     found = await asyncio.gather(*(lookups.find_anchored(group, PATIENCE_S) for group in groups))
     assert found == [set(group[::3]) for group in groups]
     assert pool.asked == [246, 246, 108], "each call is as full as LOOKUPS_MAX allows, and nothing is asked twice"
+
+
+async def test_pause_after_a_large_lookup_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gateway.anchors.LOOKUP_PAUSE_S", PATIENCE_S)
+    batches = [number.to_bytes(32, "big") for number in range(10)]
+    lookups = lookups_of(FakePool(set(batches)))
+    for asked in (batches[1:], batches[:1]):
+        assert await lookups.find_anchored(asked, PATIENCE_S) == set(asked)
 
 
 async def test_lookup_tries_the_next_validator_and_finds_nothing_if_all_fail() -> None:

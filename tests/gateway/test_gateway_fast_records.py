@@ -16,6 +16,7 @@ from gateway.api.fast_records import ANCHOR, SUBMIT, AnchorGroups, FastRecordHan
 from gateway.api.requests import parse_batch_id
 from gateway.config import ApiKeyConfig, LimitsConfig, RatesConfig
 from gateway.elections import registry
+from gateway.journal.book import Book
 from gateway.server import HttpServer, make_app
 from tests.support.gateway_network import Caller, Network, key_for, openapi_checker, until
 from tests.support.raw_requests import JSON, ROUTED, open_connection, post, read_answer, request
@@ -244,6 +245,16 @@ async def test_group_of_anchors_is_refused_if_it_cannot_be_stored_durably(
         assert await post_together(api, [fields("aa", batch) for batch in range(3)]) == [(503, "not-durable")] * 3
         assert (anchor_groups, gateway.book.pending_count) == ([["aa"] * 3], 0)
         disk.refuse = lambda operation, count, path: False
+
+
+async def test_full_quota_refuses_only_its_own_anchor_of_a_group(
+    network: Network, anchor_groups: list[list[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Book, "exceeds_quota", lambda _book, item, _capacity: item.record.merkle_root[0] == 0xBB)
+    async with network.gateway() as (_, api):
+        answers = await post_together(api, [fields("aa", 1), fields("bb", 2), fields("cc", 3)])
+        assert answers == [(202, "pending"), (503, "journal-full"), (202, "pending")]
+        assert list(map(len, anchor_groups)) == [3]
 
 
 async def test_groups_are_limited_and_each_anchor_counts_for_its_own_caller(
