@@ -41,49 +41,56 @@ class Gossip:
     A client's transaction is forwarded after GOSSIP_AFTER_S. A gateway's transaction is not forwarded, because the
     gateway sends it to every validator itself. If it is still pending after ANNOUNCE_AFTER_S, only its hash is
     announced. This saves each validator from receiving the same bytes from all the others.
+
+    All gateways share one queue of announcements, and each announcement has at most ANNOUNCE_MAX hashes. So one
+    gateway's backlog can delay another gateway's announcements. `Offers` still announces those after half a second.
+
+    Args:
+        is_gateway: says whether an address belongs to a gateway.
+        broadcast: sends a message to all peers.
+        call_later: calls a function after a delay in seconds.
     """
 
-    def __init__(self, mempool: MempoolView, is_gateway: Callable[[bytes], bool]) -> None:
-        """`is_gateway` says whether an address is that of a gateway."""
-        self._mempool = mempool
-        self._is_gateway = is_gateway
+    def __init__(
+        self,
+        mempool: MempoolView,
+        is_gateway: Callable[[bytes], bool],
+        broadcast: Callable[[FrameKind, bytes], object],
+        call_later: Callable[[float, Callable[[], None]], object],
+    ) -> None:
+        self._mempool, self._is_gateway = mempool, is_gateway
+        self._broadcast, self._call_later = broadcast, call_later
+        # Each of these queues has a running timer whenever it is not empty.
         self._to_send: list[Transaction] = []
         self._to_announce: deque[bytes] = deque()
 
-    def put(self, transactions: Iterable[Transaction]) -> tuple[bool, bool]:
-        """Queue transactions, and return two flags that tell the caller which timers to start.
-
-        If the first is true, call `send` after GOSSIP_AFTER_S. If the second is true, call `announce` after
-        ANNOUNCE_AFTER_S.
-        """
-        nothing_to_send, nothing_to_announce = not self._to_send, not self._to_announce
+    def put(self, transactions: Iterable[Transaction]) -> None:
+        """Queue transactions that a client or a gateway has submitted to this node."""
         for transaction in transactions:
             if self._is_gateway(transaction.sender):
+                if not self._to_announce:
+                    self._call_later(ANNOUNCE_AFTER_S, self._announce)
                 self._to_announce.append(transaction.hash)
             else:
+                if not self._to_send:
+                    self._call_later(GOSSIP_AFTER_S, self._send)
                 self._to_send.append(transaction)
-        return nothing_to_send and bool(self._to_send), nothing_to_announce and bool(self._to_announce)
 
-    def send(self) -> Messages:
-        """The messages that forward clients' transactions to peers now."""
-        transactions, self._to_send = self._to_send, []
-        return payloads.pack_gossip([each for each in transactions if self._mempool.should_announce(each.hash)])
+    def _send(self) -> None:
+        pending = [each for each in self._to_send if self._mempool.should_announce(each.hash)]
+        self._to_send = []
+        for kind, payload in payloads.pack_gossip(pending):
+            self._broadcast(kind, payload)
 
-    def announce(self) -> Messages:
-        """Return the announcements to send now. They list the oldest pending transactions from gateways.
-
-        If `has_unannounced` is true afterwards, call this again after ANNOUNCE_AFTER_S.
-        """
+    def _announce(self) -> None:
         hashes: list[bytes] = []
         while self._to_announce and len(hashes) < ANNOUNCE_MAX:
             if self._mempool.should_announce(digest := self._to_announce.popleft()):
                 hashes.append(digest)
-        return announcement(hashes)
-
-    @property
-    def has_unannounced(self) -> bool:
-        """Whether any transactions are queued for `announce`."""
-        return bool(self._to_announce)
+        if self._to_announce:
+            self._call_later(ANNOUNCE_AFTER_S, self._announce)
+        for kind, payload in announcement(hashes):
+            self._broadcast(kind, payload)
 
 
 class Offers:

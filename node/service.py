@@ -4,7 +4,7 @@ import asyncio
 import logging
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -25,7 +25,7 @@ from node.concerns import Concerns, describe_failed_round, list_concerns
 from node.config import NodeConfig, load_config, read_overrides
 from node.consensus import events as consensus
 from node.consensus.evidence import Evidence
-from node.gossip import ANNOUNCE_AFTER_S, GOSSIP_AFTER_S, Gossip, Messages
+from node.gossip import Gossip
 from node.inbox import GossipInbox, Inbox, InboxFull
 from node.intake import Recovery
 from node.membership import AdmittedPeers
@@ -153,7 +153,7 @@ class Service:
         self.mempool = self._runtime.mempool
         self._advanced = asyncio.Event()
         self._peer_transactions = GossipInbox()
-        self._gossip = Gossip(self.mempool, self._is_gateway)
+        self._gossip = Gossip(self.mempool, self._is_gateway, self._network.broadcast, _call_later)
         self._started_at_height = self.chain.head.number
         self._trustee = self._make_trustee(key)
         self._watchers: set[Watcher] = set()
@@ -390,23 +390,8 @@ class Service:
             self._inbox.wake()
         for watcher in self._watchers:
             watcher.transactions_added(transactions)
-        if not from_client:
-            return  # the peer that sent these transactions has announced them to everyone
-        loop = asyncio.get_running_loop()
-        is_to_send, is_to_announce = self._gossip.put(transactions)
-        if is_to_send:
-            loop.call_later(GOSSIP_AFTER_S, lambda: self._broadcast(self._gossip.send()))
-        if is_to_announce:
-            loop.call_later(ANNOUNCE_AFTER_S, self._announce)
-
-    def _announce(self) -> None:
-        self._broadcast(self._gossip.announce())
-        if self._gossip.has_unannounced:
-            asyncio.get_running_loop().call_later(ANNOUNCE_AFTER_S, self._announce)
-
-    def _broadcast(self, messages: Messages) -> None:
-        for kind, payload in messages:
-            self._network.broadcast(kind, payload)
+        if from_client:  # a peer that sent transactions has already announced them to everyone
+            self._gossip.put(transactions)
 
     def _is_pending_from_member(self, transaction: Transaction) -> bool:
         """Whether a validator or gateway signed this transaction, and its nonce is still unused.
@@ -484,6 +469,10 @@ class Service:
         """Count the next height's validators that are connected. This node counts as connected."""
         within_reach = {peer.address for peer in self.peers()} | {self.address}
         return len(within_reach.intersection(self.chain.next_validators))
+
+
+def _call_later(delay_s: float, callback: Callable[[], None]) -> None:
+    asyncio.get_running_loop().call_later(delay_s, callback)
 
 
 def _now_ms() -> int:

@@ -1,13 +1,16 @@
 """New transactions are announced to peers at once, and again later if they are still in the mempool."""
 
 import itertools
+from collections.abc import Callable
 
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from node.gossip import (
+    ANNOUNCE_AFTER_S,
     ANNOUNCE_MAX,
     ASK_AGAIN_MS,
     ASKED_MAX,
+    GOSSIP_AFTER_S,
     OFFER_EVERY_MS,
     OFFER_MAX,
     Gossip,
@@ -35,37 +38,57 @@ def make(key: SigningKey, nonce: int) -> Transaction:
     return sign_transaction(key, chain_id=7770, nonce=nonce, to=bytes(20), gas_limit=21_000)
 
 
+class Node:
+    """A `Gossip` with its mempool, its running timers, and the messages that it has sent."""
+
+    def __init__(self, pending: list[Transaction]) -> None:
+        self.mempool = Pool()
+        self.mempool.update(transaction.hash for transaction in pending)
+        self.timers: list[tuple[float, Callable[[], None]]] = []
+        self._sent: list[tuple[FrameKind, bytes]] = []
+        self.gossip = Gossip(
+            self.mempool,
+            is_gateway=GATEWAY.address.__eq__,
+            broadcast=lambda *message: self._sent.append(message),
+            call_later=lambda *timer: self.timers.append(timer),
+        )
+
+    def fire(self, delay_s: float) -> list[tuple[FrameKind, bytes]]:
+        """Fire the timer with this delay, and return the messages that it sends. There must be exactly one timer."""
+        [timer] = [timer for timer in self.timers if timer[0] == delay_s]
+        self.timers.remove(timer)
+        self._sent.clear()
+        timer[1]()
+        return self._sent
+
+
 def test_gateway_transactions_are_announced_later_and_only_if_still_pending() -> None:
-    mempool = Pool()
-    gossip = Gossip(mempool, is_gateway=GATEWAY.address.__eq__)
     theirs, own = [make(CLIENT, nonce) for nonce in range(3)], [make(GATEWAY, nonce) for nonce in range(3)]
-    mempool.update(transaction.hash for transaction in (*theirs, *own))
-    assert gossip.put([own[0], theirs[0]]) == (True, True)
-    assert gossip.put([theirs[1], own[1]]) == (False, False), "both are due already"
-    [(kind, payload)] = gossip.send()
+    node = Node([*theirs, *own])
+    node.gossip.put([own[0], theirs[0]])
+    node.gossip.put([theirs[1], own[1]])
+    [(kind, payload)] = node.fire(GOSSIP_AFTER_S)
     assert (kind, unpack_transactions(payload)) == (FrameKind.TRANSACTIONS, [theirs[0].raw, theirs[1].raw])
-    assert gossip.put([own[2]]) == (False, False)
-    assert gossip.put([theirs[2]]) == (True, False)
-    mempool.remove(own[1].hash)  # the transaction is final
-    [(kind, payload)] = gossip.announce()
+    node.gossip.put([own[2], theirs[2]])
+    node.mempool.remove(own[1].hash)  # the transaction is final
+    [(kind, payload)] = node.fire(ANNOUNCE_AFTER_S)
     assert (kind, unpack_hashes(payload)) == (FrameKind.TRANSACTION_HASHES, [own[0].hash, own[2].hash])
-    assert gossip.put([own[1]]) == (False, True)
-    assert list(gossip.announce()) == []
-    mempool.early.add(theirs[2].hash)
-    assert list(gossip.send()) == []
+    node.gossip.put([own[1]])
+    assert node.fire(ANNOUNCE_AFTER_S) == []
+    node.mempool.early.add(theirs[2].hash)
+    assert node.fire(GOSSIP_AFTER_S) == []
+    assert not node.timers
 
 
 def test_backlog_of_a_gateway_is_announced_in_portions_oldest_first() -> None:
-    mempool = Pool()
-    gossip = Gossip(mempool, is_gateway=GATEWAY.address.__eq__)
     transactions = [make(GATEWAY, nonce) for nonce in range(2 * ANNOUNCE_MAX + 8)]
-    pending = [transaction.hash for transaction in transactions[5:]]  # the first five are final already
-    mempool.update(pending)
-    assert gossip.put(transactions) == (False, True)
+    node = Node(transactions[5:])  # the first five are final already
+    node.gossip.put(transactions)
     portions = []
-    while gossip.has_unannounced:
-        [(_, payload)] = gossip.announce()
+    while node.timers:
+        [(_, payload)] = node.fire(ANNOUNCE_AFTER_S)
         portions.append(unpack_hashes(payload))
+    pending = [transaction.hash for transaction in transactions[5:]]
     assert portions == [pending[:ANNOUNCE_MAX], pending[ANNOUNCE_MAX:-3], pending[-3:]]
 
 

@@ -20,7 +20,7 @@ from node.consensus.codec import decode_message
 from node.consensus.evidence import Evidence
 from node.consensus.guard import GuardCorrupt, GuardState, create_records, replay
 from node.consensus.messages import Message, authenticate
-from node.gossip import ANNOUNCE_AFTER_S, GOSSIP_AFTER_S, Gossip, Messages
+from node.gossip import Gossip
 from node.inbox import WOKEN, Inbox, InboxFull
 from node.intake import GarbledTransaction
 from node.mempool import MempoolLimits
@@ -180,7 +180,12 @@ class Process:
             on_evidence=self._on_evidence,
         )
         runtime = self.runtime
-        self._gossip = Gossip(runtime.mempool, is_gateway=lambda address: is_gateway(runtime.intake.state(), address))
+        self._gossip = Gossip(
+            runtime.mempool,
+            is_gateway=lambda address: is_gateway(runtime.intake.state(), address),
+            broadcast=self._tell_peers,
+            call_later=lambda delay_s, callback: self._world.scheduler.after(int(delay_s * 1e6), callback),
+        )
         self._inbox.wake()
 
     def _open_guard(self) -> GuardState:
@@ -431,23 +436,12 @@ class Process:
         if not self.runtime.has_work:
             self._inbox.wake()
             self.wake()
-        if not from_client:
-            return
-        is_to_send, is_to_announce = self._gossip.put(transactions)
-        if is_to_send:
-            self._world.scheduler.after(int(GOSSIP_AFTER_S * 1e6), lambda: self._tell_peers(self._gossip.send()))
-        if is_to_announce:
-            self._world.scheduler.after(int(ANNOUNCE_AFTER_S * 1e6), self._announce)
+        if from_client:
+            self._gossip.put(transactions)
 
-    def _announce(self) -> None:
-        self._tell_peers(self._gossip.announce())
-        if self._gossip.has_unannounced:
-            self._world.scheduler.after(int(ANNOUNCE_AFTER_S * 1e6), self._announce)
-
-    def _tell_peers(self, messages: Messages) -> None:
+    def _tell_peers(self, kind: FrameKind, payload: bytes) -> None:
         if self.is_running:
-            for kind, payload in messages:
-                self._world.network.transmit(self, None, kind, payload)
+            self._world.network.transmit(self, None, kind, payload)
 
     async def _recover_senders(self, transactions: Sequence[Transaction]) -> None:
         """Recover the senders, using a cache that all nodes share. Sometimes add a delay, as a worker thread would."""
