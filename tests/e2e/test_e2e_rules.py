@@ -55,7 +55,8 @@ def test_a_network_of_0_1_0_changes_its_rules_and_loses_no_vote(cluster: Cluster
             restart(cluster, number)
         assert f"version {NEWEST} can be proposed" in cluster.verb("rules")
         assert "decided" in cluster.verb("rules", "propose", "--version", "2")
-        assert "version 2 is decided" in cluster.verb("rules")
+        shown = cluster.verb("rules")  # on a slow machine, the new rules may take effect before this command runs
+        assert "version 2 is decided" in shown or "version 2 of the rules is in force" in shown
         until(lambda: {version(cluster, number) for number in (1, 2, 3)} == {2}, 120, "version 2 is in force")
         until(lambda: submit_large(cluster).is_success, 30, "a large ballot is taken")
     finally:

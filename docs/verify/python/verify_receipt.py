@@ -130,10 +130,7 @@ def refuse_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def proven(root: bytes, key: bytes, proof: list[str]) -> bytes:
-    """Return the value of a key in a secure trie, or b"" if the key is missing.
-
-    Exits if the proof contains nodes that are not on the path to the key.
-    """
+    """Return a key's value in a secure trie, or b"" if the key is missing. Exits if the proof has unused nodes."""
     nodes = [raw(node) for node in proof]
     trie = HexaryTrie({keccak(node): node for node in nodes}, root)
     way = [rlp.encode(node) for node in trie.get_proof(keccak(key))]
@@ -142,10 +139,7 @@ def proven(root: bytes, key: bytes, proof: list[str]) -> bytes:
 
 
 class Header:
-    """A block's header (London format).
-
-    The block hash covers all sixteen fields. extraData holds the hash of the next block's validator set.
-    """
+    """A header in London's format. Its hash covers all 16 fields. extraData is the hash of the next validator set."""
 
     def __init__(self, encoded: str) -> None:
         fields = rlp.decode(raw(encoded))

@@ -193,7 +193,7 @@ async def test_subscriber_is_disconnected_when_its_transaction_queue_overflows(n
     await node.submit([node.sign(ALICE, BOB.address).raw for _ in range(4)])
     message = await asyncio.wait_for(client.socket.receive(), WITHIN_S)
     assert message.data == aiohttp.WSCloseCode.POLICY_VIOLATION
-    assert "more than 3 new transactions" in str(message.extra)
+    assert "more than 3 transactions are queued" in str(message.extra)
 
 
 HANDSHAKE = (
