@@ -109,7 +109,7 @@ class PendingRecord(PendingRequest):
 
 
 class PendingAnchor(PendingRecord):
-    """An anchor that is being looked up and made durable."""
+    """A submitted anchor that has no answer yet. The gateway checks for a duplicate, and then stores the anchor."""
 
     __slots__ = ("anchor", "caller", "handler", "is_reported", "refusal")
 

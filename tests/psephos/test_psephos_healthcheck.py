@@ -1,4 +1,4 @@
-"""The health check finds the process that belongs to its folder, and succeeds only if that process is alive."""
+"""The health check finds a process by its data folder, and succeeds only if that process is alive."""
 
 import threading
 from collections.abc import Iterator

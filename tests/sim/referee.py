@@ -59,7 +59,8 @@ class Referee:
         self.acknowledged: dict[bytes, bytes] = {}  # nullifier → content
         self.faulty: set[bytes] = set()  # validators that may behave arbitrarily
         self._promises: dict[bytes, dict[int, Promise]] = {}
-        self._forgotten: dict[bytes, int] = {}  # validator → highest height that it signed before losing its guard
+        # For each validator whose sign guard file was lost: the highest height that it had signed until then.
+        self._forgotten: dict[bytes, int] = {}
         self._transactions: set[bytes] = set()
         self._said: dict[tuple[MessageKind, int, int, bytes | None], set[bytes]] = {}  # statement → its signers
         self._headers: dict[bytes, Header] = {}  # hash → header of each proposed block

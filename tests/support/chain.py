@@ -39,7 +39,7 @@ WRITTEN = {keyspace.TRIE_NODE, keyspace.CODE, keyspace.RECORD, keyspace.BLOCK}
 
 
 class Chain:
-    """A chain in a dict. Each block is built by one proposer, and checked as another validator would."""
+    """A chain in a dict. One proposer builds each block. The block is then checked in the way that validators do it."""
 
     def __init__(self, genesis: Genesis = GENESIS) -> None:
         self.genesis = genesis

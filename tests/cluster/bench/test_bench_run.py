@@ -348,7 +348,7 @@ def test_vote_benchmark_starts_its_own_network_and_survives_a_kill(tmp_path: Pat
     assert set(median["processes"]) == {"generator", "bootnode", "validator-1", "validator-2", "validator-3", "gateway"}
     total = sum(count_accepted["us_a_record"] for count_accepted in median["processes"].values())
     assert median["cpu_us_a_record"] == pytest.approx(total)
-    assert median["death"]["ratio"] >= 0  # 0 if a slow machine's run ends before another record is final
+    assert median["death"]["ratio"] >= 0  # 0 if no record became final between the kill and the run's end
     assert set(median["bytes_a_record"]) == {"validator-1", "validator-2", "gateway"}
     assert (tmp_path / "run.png").read_bytes().startswith(b"\x89PNG")
     assert "checked afterwards" in done.stdout

@@ -206,8 +206,8 @@ def test_run_series_alternates_rows_records_failures_and_keeps_its_deadline(
     monkeypatch.setattr(time, "monotonic", lambda: now_s)
     session = targets.RunSeries([one, two], 3, 84.0, lambda: told.append(len(begun)))
     session.run()
-    # These five runs take 60 s, and the third run of `two` ends at 75 s. A retry of the failed run would end at 85 s,
-    # which is past the limit of 84 s.
+    # The five runs in `turns` take 60 s, and the third run of `two` ends at 75 s. The second run of `one` fails.
+    # Retrying it would take until 85 s, which is past the limit of 84 s.
     turns = [("one", 1), ("two", 1), ("one", 2), ("two", 2), ("one", 3)]
     assert begun == [*turns, ("two", 3)]
     assert told == list(range(1, 7))  # results are saved after each run, so that an interruption loses none
