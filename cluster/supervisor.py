@@ -21,8 +21,8 @@ from cluster.processes import STOP_GRACE_S, ProcessTable, State, identify
 
 NAME = "supervisor"
 DEMO_ELECTION = 1
-# The secret demo election has a large id. Users tend to try small ids, and a vote with an unknown election id creates
-# an open election with that id, which would clash with the demo.
+# A vote with an unknown election id creates an open election with that id, and users tend to try small ids.
+# The secret demo election has a large id, so that it does not clash with such an election.
 SECRET_ELECTION = 1_000
 SECRET_OPEN_S = 365 * 86_400
 TICK_S = 1.0

@@ -222,7 +222,7 @@ def test_non_member_senders_per_block_are_limited_and_the_rest_go_next() -> None
 
 
 def test_parked_transactions_become_evictable_and_finally_expire() -> None:
-    # A mempool of 200 has 10 slots for new accounts' transactions that wait for an earlier nonce.
+    # The mempool holds 200 transactions. Of these, 10 may come from new accounts and wait for an earlier nonce.
     accounts, mempool = Accounts(), pool(transactions_max=200)
     early = [make(key, 1) for key in strangers(12, accounts)]
     mempool.tick(5)
