@@ -204,17 +204,22 @@ def fields(root: str, batch: int = 1, **more: Any) -> dict[str, Any]:
     return {"batch_id": f"00000000-0000-4000-8000-{batch:012}", "merkle_root": root * 32, "product_count": 3} | more
 
 
-async def post_together(api: Caller, bodies: list[dict[str, Any]], keys: Sequence[str] = ()) -> list[tuple[int, str]]:
-    """Post anchors so that they arrive in one pass of the event loop.
-
-    Returns a pair for each answer: the HTTP status, and either the error code or the anchor's status.
-    """
+async def send_together(
+    api: Caller, bodies: list[dict[str, Any]], keys: Sequence[str] = ()
+) -> list[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+    """Send anchors so that they arrive in one pass of the event loop. Returns the connection of each anchor."""
     connections = [await open_connection(api) for _ in bodies]
     for reader, writer in connections:  # a first request shows that the gateway has accepted the connection
         writer.write(post(ANCHOR, b"{}"))
         await read_answer(reader)
     for (_, writer), body, key in zip_longest(connections, bodies, keys):
         writer.write(post(ANCHOR, orjson.dumps(body), f"X-API-Key: {key}\r\n" if key else ""))
+    return connections
+
+
+async def post_together(api: Caller, bodies: list[dict[str, Any]], keys: Sequence[str] = ()) -> list[tuple[int, str]]:
+    """Post anchors together. Returns the HTTP status of each answer, with its error code or the anchor's status."""
+    connections = await send_together(api, bodies, keys)
     answers = [await read_answer(reader) for reader, _ in connections]
     for _, writer in connections:
         writer.close()
@@ -245,6 +250,22 @@ async def test_group_of_anchors_is_refused_if_it_cannot_be_stored_durably(
         assert await post_together(api, [fields("aa", batch) for batch in range(3)]) == [(503, "not-durable")] * 3
         assert (anchor_groups, gateway.book.pending_count) == ([["aa"] * 3], 0)
         disk.refuse = lambda operation, count, path: False
+
+
+async def test_cancelled_group_closes_its_connections_and_acknowledges_nothing(
+    network: Network, anchor_groups: list[list[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def cancelled_lookup(*_: object) -> None:
+        raise asyncio.CancelledError
+
+    async with network.gateway() as (gateway, api):
+        monkeypatch.setattr("gateway.api.anchors.look_up", cancelled_lookup)
+        async with asyncio.timeout(10):
+            connections = await send_together(api, [fields("aa", batch) for batch in range(3)])
+            assert [await reader.read() for reader, _ in connections] == [b""] * 3
+        assert (anchor_groups, gateway.book.pending_count) == ([["aa"] * 3], 0)
+        for _, writer in connections:
+            writer.close()
 
 
 async def test_full_quota_refuses_only_its_own_anchor_of_a_group(

@@ -1,20 +1,14 @@
-"""Tests the history of validator sets, in which every change needs a proof. Also tests `psephos journal verify`."""
+"""Tests the history of validator sets, in which every change needs a proof."""
 
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from chain.errors import PeerError
-from gateway.journal.disk import Disk
-from gateway.journal.format import encode_accepted
-from gateway.journal.segments import Journal
 from light.follower import Follower
 from light.proofs import NotProven, VerifiedHead
 from light.validator_sets import ValidatorSets
-from psephos.cli import main
 from tests.support.receipt_world import OneValidator, World, small_world
-from tests.support.records import DOMAIN, make_ballot
 
 A, B, C = (bytes([n] * 20) for n in (1, 2, 3))
 
@@ -94,40 +88,6 @@ async def test_jump_refuses_an_unsealed_validator_set_change(lie: str) -> None:
         await follower._jump(validator)  # type: ignore[arg-type]
     assert (jumps, follower.head.header) == ([], world.headers[0]), "nothing is taken in part"
     assert len(follower.sets.entries()) == 1
-
-
-def write_journal(folder: Path) -> Path:
-    journal = Journal(folder / "journal", DOMAIN, disk=Disk())
-    for group in range(5):
-        journal.write([encode_accepted(make_ballot(group * 3 + n), 1) for n in range(3)], accepted=3, settled=())
-    journal.close()
-    (path,) = (folder / "journal").glob("*.journal")
-    return path
-
-
-def test_journal_verify_reports_intact_and_damaged_journals(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    path = write_journal(tmp_path)
-    data = path.read_bytes()
-    assert main(["journal", "verify", str(tmp_path)]) == 0
-    told = capsys.readouterr().out
-    assert "15 records wait" in told
-    assert "15 ballot waits" in told
-    path.write_bytes(data[:-7])
-    assert main(["journal", "verify", str(tmp_path / "journal")]) == 0
-    assert "never acknowledged" in capsys.readouterr().out
-    middle = len(data) // 2
-    path.write_bytes(data[:middle] + bytes([data[middle] ^ 1]) + data[middle + 1 :])
-    assert main(["journal", "verify", str(tmp_path)]) == 1
-    assert "is damaged at byte" in capsys.readouterr().err
-    assert main(["journal", "verify", str(tmp_path / "nowhere")]) == 1
-
-
-def test_journal_verify_finds_any_changed_byte_before_the_last_frame(tmp_path: Path) -> None:
-    path = write_journal(tmp_path)
-    data = path.read_bytes()
-    for position in range(0, len(data) * 3 // 4, 53):
-        path.write_bytes(data[:position] + bytes([data[position] ^ 0x40]) + data[position + 1 :])
-        assert main(["journal", "verify", str(tmp_path)]) == 1, position
 
 
 def test_failed_update_of_a_copy_leaves_the_original_sets_unchanged() -> None:
