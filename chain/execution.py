@@ -3,10 +3,8 @@
 from collections.abc import Callable, Iterable, Sequence
 
 from chain.block import DIFFICULTY, EMPTY_UNCLES_HASH, MIX_HASH, NONCE, Block, Header
-from chain.contracts import registry, upgrade
-from chain.contracts import validators as validators_contract
+from chain.contracts import members, registry, upgrade
 from chain.contracts.context import BlockContext
-from chain.contracts.members import is_closed
 from chain.contracts.upgrade import Upgrade
 from chain.domain import Domain
 from chain.errors import InvalidBlock, InvalidTransaction
@@ -22,16 +20,6 @@ from chain.state import Reader, State, StateValues
 from chain.stored import block_key, pack_stored
 from chain.transaction import Transaction, usable_gas
 from merkle.patricia import EMPTY_ROOT, ordered_root
-
-__all__ = [
-    "BuiltBlock",
-    "Executed",
-    "NeedsNewerRules",
-    "apply_block",
-    "build_block",
-    "check_header",
-    "replay",
-]
 
 # A transaction refused for one of these reasons stays in the mempool for a later block.
 _RETRY_REASONS = ("nonce too high", "gas limit reached")
@@ -248,7 +236,7 @@ def _start(
         miner,
         usable_gas(parent.gas_limit),
         rules.transaction_gas_max(parent.gas_limit),
-        is_closed(state),
+        members.is_closed(state),
         budget,
     )
 
@@ -262,7 +250,7 @@ def _finish(run: BlockRun, parent: Header, transactions_root: bytes, timestamp: 
     """Finish executing a block. Returns the header, and the execution results to pass to `_executed`."""
     context = run.context
     registry.end_block(context)
-    next_validators = validators_contract.next_validators(context.state)
+    next_validators = members.next_validators(context.state)
     state_root, writes = context.state.commit()
     header = Header(
         parent_hash=parent.hash,

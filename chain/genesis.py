@@ -12,9 +12,8 @@ from typing import Any
 
 from chain.address import parse_address
 from chain.block import Block, Header
-from chain.contracts import registry, secret_elections, trustees
-from chain.contracts import validators as validators_contract
-from chain.contracts.members import GATEWAYS_MAX as GATEWAYS_MAX
+from chain.contracts import members, registry, secret_elections, trustees
+from chain.contracts.members import GATEWAYS_MAX
 from chain.contracts.members import VALIDATORS_MAX as VALIDATORS_MAX
 from chain.contracts.secret_elections import BALLOTS_MIN
 from chain.domain import Domain
@@ -170,7 +169,7 @@ def build_genesis(genesis: Genesis) -> Executed:
     for address, wei in genesis.alloc.items():
         state.set_balance(address, wei)
     registry.place_contracts(state, 0, genesis.rules)
-    validators_contract.initialise(
+    members.initialise(
         state,
         validators=genesis.validators,
         gateways=genesis.gateways,
@@ -259,11 +258,11 @@ def _parse_secrecy(document: Mapping[str, object], rules: int) -> dict[str, Any]
         return {"ballots_min": ballots_min}
     if not isinstance(chosen, dict) or set(chosen) != {"members", "threshold"}:
         raise GenesisError(f"genesis field 'trustees' is {chosen!r:.100}; expected 'members' and 'threshold'")
-    members = _addresses(chosen, "members", trustees.MEMBERS_MAX, rules)
+    addresses = _addresses(chosen, "members", trustees.MEMBERS_MAX, rules)
     threshold = _number(chosen["threshold"], "trustees.threshold", 1, trustees.MEMBERS_MAX)
-    if fault := trustees.check_set(members, threshold):
+    if fault := trustees.check_set(addresses, threshold):
         raise GenesisError(f"genesis field 'trustees' is invalid: {fault}")
-    return {"trustees": members, "trustees_threshold": threshold, "ballots_min": ballots_min}
+    return {"trustees": addresses, "trustees_threshold": threshold, "ballots_min": ballots_min}
 
 
 def _evm(value: object, rules: int) -> EvmSettings:

@@ -1,5 +1,1 @@
 """Authenticated data structures: the RFC 6962 log, the Merkle-Patricia trie, and the RLP and keccak that they use."""
-
-from merkle.errors import InvalidProof
-
-__all__ = ["InvalidProof"]

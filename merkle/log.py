@@ -11,20 +11,6 @@ from typing import TypeAlias
 
 from merkle.errors import InvalidProof
 
-__all__ = [
-    "EMPTY_ROOT",
-    "Frontier",
-    "InvalidProof",
-    "consistency_proof",
-    "inclusion_proof",
-    "leaf_hash",
-    "node_hash",
-    "root",
-    "root_from_inclusion_proof",
-    "verify_consistency",
-    "verify_inclusion",
-]
-
 EMPTY_ROOT = sha256().digest()
 HASH_BYTES = 32
 SIZE_BYTES = 8

@@ -11,7 +11,7 @@ from rich.progress import Progress
 from rich.table import Table
 
 from chain.block import Block
-from chain.contracts import anchors, ballots, elections, validators
+from chain.contracts import anchors, ballots, elections, members
 from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.upgrade import without_markers
 from chain.domain import Domain
@@ -85,7 +85,7 @@ def summary(node: StoppedNode, bar: Progress | None = None) -> Document:
         "head": {"height": head.number, "hash": _hex(head.hash), "time": _time(head.timestamp)},
         "state_root": _hex(head.state_root),
         "next_validators": [_hex(address) for address in store.validators(head.number + 1)],
-        "gateways": [_hex(address) for address in without_markers(validators.gateways(state))],
+        "gateways": [_hex(address) for address in without_markers(members.gateways(state))],
         "anchors": state.storage(ANCHORS, anchors.SIZE_SLOT),
         "elections": [election_document(node, id_, state) for id_ in election_ids(state)],
         "entries": _entries(node, bar),

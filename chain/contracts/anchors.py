@@ -13,7 +13,7 @@ padded with zeros (64).
 from hashlib import sha256
 from struct import Struct
 
-from chain.contracts import flatlog, validators
+from chain.contracts import flatlog, members
 from chain.contracts.addresses import ANCHORS
 from chain.contracts.context import Appended, BlockContext, Call
 from chain.contracts.contract import NativeContract, load_abi
@@ -83,7 +83,7 @@ def _anchor(call: Call) -> bytes:
     block, data = call.block, call.data
     state = block.state
     begin, end = ABI.tail_bytes(data, _ARGUMENTS)
-    if not validators.is_gateway(state, call.sender):
+    if not members.is_gateway(state, call.sender):
         raise ABI.revert("NotGateway", call.sender)
     batch_id, merkle_root = data[4:36], data[36:68]
     leaf_count = int.from_bytes(data[68:100], "big")

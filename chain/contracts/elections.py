@@ -26,7 +26,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import IntEnum
 
-from chain.contracts import validators
+from chain.contracts import members
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.context import Call
 from chain.contracts.contract import load_abi
@@ -157,7 +157,7 @@ def options_count(state: State, election: Election) -> int:
 def may_cast(state: State, election: Election, sender: bytes) -> bool:
     """Whether `sender` may cast ballots. The sender must be a registrar, or a gateway if there are no registrars."""
     if state.storage(ELECTIONS, election.base + _REGISTRARS) == 0:
-        return validators.is_gateway(state, sender)
+        return members.is_gateway(state, sender)
     slot = mapping_slot(int.from_bytes(sender, "big"), election.base + _REGISTRAR)
     return state.storage(ELECTIONS, slot) != 0
 
@@ -347,9 +347,9 @@ def _require_changeable(call: Call, id_: int, states: tuple[ElectionState, ...])
 
 def _may_create(state: State, sender: bytes) -> bool:
     return (
-        validators.is_gateway(state, sender)
-        or validators.anyone_creates_elections(state)
-        or validators.is_validator(state, sender)
+        members.is_gateway(state, sender)
+        or members.anyone_creates_elections(state)
+        or members.is_validator(state, sender)
     )
 
 

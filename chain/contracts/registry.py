@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from chain import rules
-from chain.contracts import anchors, ballots, secret_elections, trustees, upgrade, validators, voter_codes
+from chain.contracts import anchors, ballots, members, secret_elections, trustees, upgrade, validators, voter_codes
 from chain.contracts.context import BlockContext
 from chain.contracts.contract import NativeContract
 from chain.contracts.upgrade import Upgrade
@@ -54,9 +54,9 @@ def begin_block(block: BlockContext, override: Sequence[bytes] | None, upgraded:
     If `upgraded` is given, also activate that rules upgrade. The new rules apply from the next block on.
     """
     if override is None:
-        validators.begin_block(block.state)
+        members.begin_block(block.state)
     else:
-        validators.override_validators(block.state, override)
+        members.override_validators(block.state, override)
     if upgraded is not None:
         place_contracts(block.state, block.rules.version, upgraded.version)
         upgrade.clear_markers(block.state, upgraded.version)

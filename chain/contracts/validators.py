@@ -9,35 +9,10 @@ from chain.contracts import addresses, members, proposals
 from chain.contracts.addresses import VALIDATORS
 from chain.contracts.context import Call
 from chain.contracts.contract import NativeContract, load_abi
-from chain.contracts.members import (
-    Role,
-    anyone_creates_elections,
-    begin_block,
-    current_validators,
-    gateways,
-    initialise,
-    is_gateway,
-    is_validator,
-    next_validators,
-    override_validators,
-)
+from chain.contracts.members import Role
 from chain.contracts.proposals import NOBODY, Proposal, ProposalKind, ProposalStatus
 from chain.rules import rules_of
 from chain.state import State
-
-__all__ = [
-    "ABI",
-    "CONTRACT",
-    "anyone_creates_elections",
-    "begin_block",
-    "current_validators",
-    "gateways",
-    "initialise",
-    "is_gateway",
-    "is_validator",
-    "next_validators",
-    "override_validators",
-]
 
 PAGE_MAX = 100  # the most proposals that one view call returns
 _VIEW_GAS = 5_000
@@ -157,23 +132,23 @@ def _emit(call: Call, name: str, *arguments: object) -> None:
 
 
 def _validators(call: Call) -> tuple[object, ...]:
-    return (current_validators(call.block.state),)
+    return (members.current_validators(call.block.state),)
 
 
 def _next_validators(call: Call) -> tuple[object, ...]:
-    return (next_validators(call.block.state),)
+    return (members.next_validators(call.block.state),)
 
 
 def _gateways(call: Call) -> tuple[object, ...]:
-    return (gateways(call.block.state),)
+    return (members.gateways(call.block.state),)
 
 
 def _is_validator(call: Call, address: bytes) -> tuple[object, ...]:
-    return (address in current_validators(call.block.state),)
+    return (address in members.current_validators(call.block.state),)
 
 
 def _is_gateway(call: Call, address: bytes) -> tuple[object, ...]:
-    return (is_gateway(call.block.state, address),)
+    return (members.is_gateway(call.block.state, address),)
 
 
 def _chain_id(call: Call) -> tuple[object, ...]:

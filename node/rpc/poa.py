@@ -1,7 +1,6 @@
 """The `poa_` methods that return validators, certificates, native contracts, this node's state, and encoded blocks."""
 
-from chain.contracts import anchors, elections
-from chain.contracts import validators as validators_contract
+from chain.contracts import anchors, elections, members
 from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.layout import data_slot
 from chain.contracts.registry import contracts_of
@@ -93,7 +92,7 @@ class PoaMethods:
     def validators(self, ref: BlockRef) -> View:
         """The validators and quorum size at a block, and the validators and gateways for the next block."""
         header = self._blocks.state_header(ref)
-        gateways = without_markers(validators_contract.gateways(State(self._chain, header.state_root)))
+        gateways = without_markers(members.gateways(State(self._chain, header.state_root)))
         return {
             "height": quantity(header.number),
             "validators": [data(address) for address in self._chain.validators(header.number)],

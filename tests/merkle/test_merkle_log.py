@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from merkle import InvalidProof, log
+from merkle import log
+from merkle.errors import InvalidProof
 
 # Leaves and roots of certificate-transparency's own tests (merkle_tree_test in google/certificate-transparency).
 KNOWN_LEAVES = [

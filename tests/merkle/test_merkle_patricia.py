@@ -5,7 +5,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from trie.hexary import HexaryTrie
 
-from merkle import InvalidProof, patricia, rlp
+from merkle import patricia, rlp
+from merkle.errors import InvalidProof
 from merkle.keccak import keccak256
 
 # Short keys with few different digits lead to tries of every shape: extensions that split, branches that collapse, and

@@ -163,7 +163,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         ),
     ),
     "the set in force is not noted in the state": (
-        Change("chain.contracts.registry:begin_block", "validators.begin_block(block.state)", "pass"),
+        Change("chain.contracts.registry:begin_block", "members.begin_block(block.state)", "pass"),
     ),
     "half of the validators decide a change": (
         Change(
