@@ -106,12 +106,13 @@ class Abi:
         self,
         name: str,
         gas: int,
-        function: Callable[..., tuple[object, ...]],
+        function: Callable[..., tuple[object, ...] | None],
         check: Callable[[bytes], None] = lambda _: None,
     ) -> Handler:
         """A handler that charges `gas`, decodes the arguments, calls `function` and encodes what it returns.
 
-        `check` validates the raw calldata before it is decoded.
+        `function` returns a tuple of results, or None if it has none. `check` validates the raw calldata before it is
+        decoded.
 
         The handler reverts if a transaction calls a view function. Nobody would see the result of such a call, and a
         large read would take much time while costing little gas.
@@ -129,9 +130,13 @@ class Abi:
                 arguments = _decode(signature.inputs, call.data[4:])
             except ValueError:
                 raise self.revert("InvalidCalldata", f"not the ABI encoding of {name}'s arguments") from None
-            return encode(signature.outputs, function(call, *arguments))
+            return encode(signature.outputs, function(call, *arguments) or ())
 
         return handler
+
+    def bind_getter(self, name: str, gas: int, read: Callable[..., object]) -> Handler:
+        """Like `bind`, for a view whose only result is `read(state, *arguments)`."""
+        return self.bind(name, gas, lambda call, *arguments: (read(call.block.state, *arguments),))
 
     def tail_bytes(self, data: bytes, words: int) -> tuple[int, int]:
         """Locate the last argument, a bytes or string value, in calldata. Returns its start and end offsets.

@@ -235,7 +235,7 @@ def create(
     key_check: bytes,
     *,
     is_secret: bool = False,
-) -> tuple[object, ...]:
+) -> None:
     """Create an election with the id `id_`. Only the SecretElections contract may pass `is_secret`."""
     state, sender, now = call.block.state, call.sender, call.block.timestamp
     call.charge(CREATE_WORD_GAS * (len(call.data) // 32))
@@ -266,10 +266,9 @@ def create(
     for position, registrar in enumerate(registrars, 1):
         state.set_storage(ELECTIONS, mapping_slot(int.from_bytes(registrar, "big"), base + _REGISTRAR), position)
     call.event_logs.append(ABI.encode_event(ELECTIONS, "ElectionCreated", id_, sender, title))
-    return ()
 
 
-def close(call: Call, id_: int) -> tuple[object, ...]:
+def close(call: Call, id_: int) -> None:
     """Close an election now. Registrars may still deliver earlier ballots until the grace period ends."""
     election = _require_changeable(call, id_, (ElectionState.SCHEDULED, ElectionState.OPEN))
     slot = election.base + _SCHEDULE
@@ -277,17 +276,15 @@ def close(call: Call, id_: int) -> tuple[object, ...]:
     # A closing time of 0 would mean "never closes", so store 1 if the block's timestamp is 0.
     call.block.state.set_storage(ELECTIONS, slot, schedule | max(call.block.timestamp, 1) << 64)
     call.event_logs.append(ABI.encode_event(ELECTIONS, "ElectionClosed", id_))
-    return ()
 
 
-def cancel(call: Call, id_: int) -> tuple[object, ...]:
+def cancel(call: Call, id_: int) -> None:
     """Cancel an election whose tally is not final. Its ballots stay in the log; nothing can be cast any more."""
     states = (ElectionState.SCHEDULED, ElectionState.OPEN, ElectionState.DELIVERING)
     election = _require_changeable(call, id_, states)
     slot = election.base + _SCHEDULE
     call.block.state.set_storage(ELECTIONS, slot, call.block.state.storage(ELECTIONS, slot) | 1 << 168)
     call.event_logs.append(ABI.encode_event(ELECTIONS, "ElectionCancelled", id_))
-    return ()
 
 
 def election_view(call: Call, id_: int) -> tuple[object, ...]:

@@ -91,7 +91,7 @@ def _create(
     delivery_grace: int,
     registrars: tuple[bytes, ...],
     key_check: bytes,
-) -> tuple[object, ...]:
+) -> None:
     state = call.block.state
     least = state.storage(SECRET_ELECTIONS, BALLOTS_MIN_SLOT)
     if not 0 <= min_ <= max_ <= len(options) or not max_:
@@ -110,10 +110,9 @@ def _create(
     state.set_storage(SECRET_ELECTIONS, data_slot(IDS_SLOT) + number, id_)
     identity = int.from_bytes(IDENTITY, "big")
     write_words(state, base + SUMS, [identity] * (2 * (len(options) + blank)))
-    return ()
 
 
-def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> tuple[object, ...]:
+def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> None:
     """Add public credentials, which must be sorted by hex encoding. The election can open once the list is complete."""
     state = call.block.state
     secret = require_secret(state, id_)
@@ -147,13 +146,12 @@ def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> tupl
     flags = secret.flags | (Flag.LISTED if is_last else 0)
     write_secret(state, replace(secret, flags=flags, credential_count=secret.credential_count + count))
     _emit(call, "CredentialsAdded", id_, secret.credential_count + count, is_last)
-    return ()
 
 
 # --- counting ----------------------------------------------------------------------------------------------------
 
 
-def _delivered(call: Call, id_: int) -> tuple[object, ...]:
+def _delivered(call: Call, id_: int) -> None:
     """Record that a registrar has delivered all its ballots. Counting can begin once every registrar has delivered."""
     state, sender = call.block.state, call.sender
     secret, found = require_secret(state, id_), elections.require_election(state, id_)
@@ -167,7 +165,6 @@ def _delivered(call: Call, id_: int) -> tuple[object, ...]:
     if is_last:
         write_secret(state, replace(secret, flags=secret.flags | Flag.DELIVERED))
     _emit(call, "Delivered", id_, sender, is_last)
-    return ()
 
 
 def _delivered_slot(secret: SecretElectionInfo, registrar: bytes) -> int:
@@ -188,7 +185,7 @@ def _require_decryptable(call: Call, id_: int) -> tuple[SecretElectionInfo, Cere
     return secret, key, found
 
 
-def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> tuple[object, ...]:
+def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> None:
     """Check and store a trustee's partial decryption.
 
     The extra `proof` is required because a trustee could forge the Belenios proofs that `decryption` contains.
@@ -214,7 +211,6 @@ def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> tuple[obj
     decrypted_bits |= 1 << place
     state.set_storage(SECRET_ELECTIONS, secret.base + DECRYPTED, decrypted_bits)
     _emit(call, "Decrypted", id_, call.sender, decrypted_bits.bit_count(), key.threshold)
-    return ()
 
 
 def _read_proof(data: bytes) -> Proof:
@@ -224,7 +220,7 @@ def _read_proof(data: bytes) -> Proof:
     return Proof(*scalars)
 
 
-def _count(call: Call, id_: int, counts: tuple[int, ...]) -> tuple[object, ...]:
+def _count(call: Call, id_: int, counts: tuple[int, ...]) -> None:
     """Store the final counts if they match the decrypted sums. Any account may submit the counts."""
     state = call.block.state
     secret, key, _ = _require_decryptable(call, id_)
@@ -238,7 +234,6 @@ def _count(call: Call, id_: int, counts: tuple[int, ...]) -> tuple[object, ...]:
         raise ABI.revert("InvalidDecryption", "the counts do not match the decrypted sums")
     write_words(state, secret.base + COUNTS, counts)
     _emit(call, "Counted", id_, counts)
-    return ()
 
 
 def _emit(call: Call, name: str, *arguments: object) -> None:

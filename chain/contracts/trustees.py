@@ -271,17 +271,16 @@ def _mark_sent(call: Call, found: Ceremony, place: int) -> bool:
     return is_last
 
 
-def _commit(call: Call, number: int, certificate: bytes, committed: bytes) -> tuple[object, ...]:
+def _commit(call: Call, number: int, certificate: bytes, committed: bytes) -> None:
     found, place = _require_awaited_sender(call, number, Phase.COMMIT)
     _check(ceremony.check_certificate, _text(certificate), place + 1, len(found.members), found.threshold)
     _store_part(call, found, place, _CERTIFICATES, certificate)
     slot = data_slot(_base(number) + _COMMITMENTS) + place
     call.block.state.set_storage(TRUSTEES, slot, int.from_bytes(committed, "big"))
     _mark_sent(call, found, place)
-    return ()
 
 
-def _deal(call: Call, number: int, points: bytes, shares: bytes) -> tuple[object, ...]:
+def _deal(call: Call, number: int, points: bytes, shares: bytes) -> None:
     state = call.block.state
     found, place = _require_awaited_sender(call, number, Phase.DEAL)
     committed = commitment(state, found, place)
@@ -291,10 +290,9 @@ def _deal(call: Call, number: int, points: bytes, shares: bytes) -> tuple[object
     _store_part(call, found, place, _POINTS, points)
     _store_part(call, found, place, _SHARES, shares)
     _mark_sent(call, found, place)
-    return ()
 
 
-def _confirm(call: Call, number: int, confirmation: bytes) -> tuple[object, ...]:
+def _confirm(call: Call, number: int, confirmation: bytes) -> None:
     """Store a trustee's confirmation. Once all trustees have confirmed, activate the new key."""
     state = call.block.state
     found, place = _require_awaited_sender(call, number, Phase.CONFIRM)
@@ -310,10 +308,9 @@ def _confirm(call: Call, number: int, confirmation: bytes) -> tuple[object, ...]
         if not first_key(state):
             state.set_storage(TRUSTEES, _FIRST, number)
         _emit(call, "KeyConfirmed", number, key)
-    return ()
 
 
-def _complain(call: Call, number: int, dealer: int) -> tuple[object, ...]:
+def _complain(call: Call, number: int, dealer: int) -> None:
     """Restart the ceremony because of a trustee's complaint.
 
     A trustee complains if it has lost its secrets, or if its share does not match the dealer's points.
@@ -339,7 +336,6 @@ def _complain(call: Call, number: int, dealer: int) -> tuple[object, ...]:
     counters += sum(count << 4 * at for at, count in enumerate(received, MEMBERS_MAX))
     _emit(call, "ShareRejected", number, call.sender, found.members[dealer - 1])
     _start_ceremony(call, found.members, found.threshold, counters)
-    return ()
 
 
 def _text(data: bytes) -> str:
@@ -361,14 +357,6 @@ def _emit(call: Call, name: str, *arguments: object) -> None:
 
 
 # --- views -------------------------------------------------------------------------------------------------------
-
-
-def _ceremony_count(call: Call) -> tuple[object, ...]:
-    return (newest(call.block.state),)
-
-
-def _key_in_force(call: Call) -> tuple[object, ...]:
-    return (key_in_force(call.block.state),)
 
 
 def _ceremony(call: Call, number: int) -> tuple[object, ...]:
@@ -399,8 +387,8 @@ CONTRACT = NativeContract(
         "deal": ABI.bind("deal", _MESSAGE_GAS, _deal),
         "confirm": ABI.bind("confirm", _MESSAGE_GAS, _confirm),
         "complain": ABI.bind("complain", _MESSAGE_GAS, _complain),
-        "ceremonyCount": ABI.bind("ceremonyCount", _VIEW_GAS, _ceremony_count),
-        "keyInForce": ABI.bind("keyInForce", _VIEW_GAS, _key_in_force),
+        "ceremonyCount": ABI.bind_getter("ceremonyCount", _VIEW_GAS, newest),
+        "keyInForce": ABI.bind_getter("keyInForce", _VIEW_GAS, key_in_force),
         "ceremony": ABI.bind("ceremony", _VIEW_GAS, _ceremony),
         "complaints": ABI.bind("complaints", _VIEW_GAS, _complaints),
         "document": ABI.bind("document", _VIEW_GAS, _document),

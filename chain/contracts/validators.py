@@ -45,7 +45,7 @@ def _propose(call: Call, number: int, account: bytes, replacement: bytes) -> tup
     return (proposal.index,)
 
 
-def _vote(call: Call, index: int) -> tuple[object, ...]:
+def _vote(call: Call, index: int) -> None:
     state = call.block.state
     _require_validator(call)
     proposal = proposals.read(state, index)
@@ -55,7 +55,6 @@ def _vote(call: Call, index: int) -> tuple[object, ...]:
     if status is not ProposalStatus.OPEN:
         raise ABI.revert("ProposalClosed", index, int(status))
     _cast(call, proposal)
-    return ()
 
 
 def _cast(call: Call, proposal: Proposal) -> None:
@@ -131,32 +130,8 @@ def _emit(call: Call, name: str, *arguments: object) -> None:
 # --- views -------------------------------------------------------------------------------------------------------
 
 
-def _validators(call: Call) -> tuple[object, ...]:
-    return (members.current_validators(call.block.state),)
-
-
-def _next_validators(call: Call) -> tuple[object, ...]:
-    return (members.next_validators(call.block.state),)
-
-
-def _gateways(call: Call) -> tuple[object, ...]:
-    return (members.gateways(call.block.state),)
-
-
 def _is_validator(call: Call, address: bytes) -> tuple[object, ...]:
     return (address in members.current_validators(call.block.state),)
-
-
-def _is_gateway(call: Call, address: bytes) -> tuple[object, ...]:
-    return (members.is_gateway(call.block.state, address),)
-
-
-def _chain_id(call: Call) -> tuple[object, ...]:
-    return (members.chain_id(call.block.state),)
-
-
-def _proposal_count(call: Call) -> tuple[object, ...]:
-    return (proposals.proposal_count(call.block.state),)
 
 
 def _proposals(call: Call, first: int, count: int) -> tuple[object, ...]:
@@ -196,13 +171,13 @@ CONTRACT = NativeContract(
     {
         "propose": ABI.bind("propose", _PROPOSE_GAS, _propose),
         "vote": ABI.bind("vote", _VOTE_GAS, _vote),
-        "validators": ABI.bind("validators", _VIEW_GAS, _validators),
-        "nextValidators": ABI.bind("nextValidators", _VIEW_GAS, _next_validators),
-        "gateways": ABI.bind("gateways", _VIEW_GAS, _gateways),
+        "validators": ABI.bind_getter("validators", _VIEW_GAS, members.current_validators),
+        "nextValidators": ABI.bind_getter("nextValidators", _VIEW_GAS, members.next_validators),
+        "gateways": ABI.bind_getter("gateways", _VIEW_GAS, members.gateways),
         "isValidator": ABI.bind("isValidator", _VIEW_GAS, _is_validator),
-        "isGateway": ABI.bind("isGateway", _VIEW_GAS, _is_gateway),
-        "chainId": ABI.bind("chainId", _VIEW_GAS, _chain_id),
-        "proposalCount": ABI.bind("proposalCount", _VIEW_GAS, _proposal_count),
+        "isGateway": ABI.bind_getter("isGateway", _VIEW_GAS, members.is_gateway),
+        "chainId": ABI.bind_getter("chainId", _VIEW_GAS, members.chain_id),
+        "proposalCount": ABI.bind_getter("proposalCount", _VIEW_GAS, proposals.proposal_count),
         "proposals": ABI.bind("proposals", _VIEW_GAS, _proposals),
         "votes": ABI.bind("votes", _VIEW_GAS, _votes),
     },

@@ -34,7 +34,7 @@ def texts(state: StorageReader, election: int) -> str:
     return read_string(state, VOTER_CODES, mapping_slot(election, _TEXTS_SLOT))
 
 
-def _create(call: Call, texts: str, creation: bytes) -> tuple[object, ...]:
+def _create(call: Call, texts: str, creation: bytes) -> None:
     """Create an election and store its texts for voters.
 
     `creation` is the calldata of a call to `Elections.create` or `SecretElections.create`.
@@ -50,10 +50,9 @@ def _create(call: Call, texts: str, creation: bytes) -> tuple[object, ...]:
     maker.call(inner)
     call.gas_used = inner.gas_used
     write_string(call.block.state, VOTER_CODES, mapping_slot(int.from_bytes(creation[4:36], "big"), _TEXTS_SLOT), texts)
-    return ()
 
 
-def _issue(call: Call, id_: int, first: int, count: int) -> tuple[object, ...]:
+def _issue(call: Call, id_: int, first: int, count: int) -> None:
     """Issue `count` codes, numbered from `first`. Reverts unless `first` is the next unused number."""
     state = call.block.state
     election = elections.read_election(state, id_)
@@ -74,11 +73,6 @@ def _issue(call: Call, id_: int, first: int, count: int) -> tuple[object, ...]:
         raise ABI.revert("NotNow", id_, f"cannot issue {count} more codes; expected 1 to {CODES_MAX - before}")
     state.set_storage(VOTER_CODES, mapping_slot(id_, _ISSUED_SLOT), before + count)
     call.event_logs.append(ABI.encode_event(VOTER_CODES, "CodesIssued", id_, first, count))
-    return ()
-
-
-def _issued(call: Call, id_: int) -> tuple[object, ...]:
-    return (issued(call.block.state, id_),)
 
 
 CONTRACT = NativeContract(
@@ -87,6 +81,6 @@ CONTRACT = NativeContract(
     {
         "create": ABI.bind("create", 0, _create),
         "issue": ABI.bind("issue", _ISSUE_GAS, _issue),
-        "issued": ABI.bind("issued", _VIEW_GAS, _issued),
+        "issued": ABI.bind_getter("issued", _VIEW_GAS, issued),
     },
 )
