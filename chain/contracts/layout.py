@@ -1,5 +1,6 @@
 """Solidity's storage layout: where mappings, dynamic arrays and strings lie in the slots of a contract."""
 
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import Protocol
 
@@ -64,17 +65,27 @@ def write_string(state: Slots, contract: bytes, slot: int, text: str) -> None:
     write_bytes(state, contract, slot, text.encode())
 
 
-def read_addresses(state: StorageReader, contract: bytes, slot: int) -> tuple[bytes, ...]:
-    """The address[] at `slot`. As in Solidity, each address has a slot of its own."""
+def read_array(state: StorageReader, contract: bytes, slot: int) -> list[int]:
+    """The dynamic array at `slot`. Each item has a slot of its own."""
     count, first = state.storage(contract, slot), data_slot(slot)
-    return tuple(state.storage(contract, first + i).to_bytes(32, "big")[12:] for i in range(count))
+    return [state.storage(contract, first + i) for i in range(count)]
+
+
+def write_array(state: Slots, contract: bytes, slot: int, words: Sequence[int]) -> None:
+    """Store a dynamic array at `slot`. If it replaces a longer array, clear the rest of that array."""
+    first = data_slot(slot)
+    for i in range(len(words), state.storage(contract, slot)):
+        state.set_storage(contract, first + i, 0)
+    state.set_storage(contract, slot, len(words))
+    for i, word in enumerate(words):
+        state.set_storage(contract, first + i, word)
+
+
+def read_addresses(state: StorageReader, contract: bytes, slot: int) -> tuple[bytes, ...]:
+    """The address[] at `slot`."""
+    return tuple(word.to_bytes(32, "big")[12:] for word in read_array(state, contract, slot))
 
 
 def write_addresses(state: Slots, contract: bytes, slot: int, addresses: tuple[bytes, ...]) -> None:
-    """Store an address[] at `slot`. If it replaces a longer array, clear the rest of that array."""
-    first = data_slot(slot)
-    for i in range(len(addresses), state.storage(contract, slot)):
-        state.set_storage(contract, first + i, 0)
-    state.set_storage(contract, slot, len(addresses))
-    for i, address in enumerate(addresses):
-        state.set_storage(contract, first + i, int.from_bytes(address, "big"))
+    """Store an address[] at `slot`, as `write_array` does."""
+    write_array(state, contract, slot, [int.from_bytes(address, "big") for address in addresses])

@@ -21,7 +21,7 @@ from enum import IntEnum
 
 from chain.contracts import members
 from chain.contracts.addresses import VALIDATORS
-from chain.contracts.layout import Slots, data_slot, mapping_slot
+from chain.contracts.layout import Slots, data_slot, mapping_slot, read_array
 from chain.contracts.members import Role
 from merkle.keccak import keccak256
 
@@ -165,9 +165,7 @@ def open_proposal(
 
 def votes(state: Slots, index: int) -> list[ProposalVote]:
     """Every vote cast on a proposal, in order."""
-    length_slot = _slot(index) + 3
-    first = data_slot(length_slot)
-    values = (state.storage(VALIDATORS, first + i) for i in range(state.storage(VALIDATORS, length_slot)))
+    values = read_array(state, VALIDATORS, _slot(index) + 3)
     return [ProposalVote(_address(value), value >> 160) for value in values]
 
 

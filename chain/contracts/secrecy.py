@@ -20,7 +20,7 @@ Storage of the SecretElections contract, in Solidity's layout:
     }
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import IntFlag
 from functools import lru_cache
@@ -30,7 +30,7 @@ from chain.contracts import elections, flatlog, trustees
 from chain.contracts.addresses import SECRET_ELECTIONS
 from chain.contracts.contract import load_abi
 from chain.contracts.elections import ElectionState
-from chain.contracts.layout import Slots, data_slot, mapping_slot, read_string
+from chain.contracts.layout import Slots, data_slot, mapping_slot, read_array, read_string, write_array
 from chain.domain import Domain
 from chain.secret.ballot import BallotForm, Ciphertext, read_election
 from chain.secret.batch import add_to_sums
@@ -212,38 +212,21 @@ def split_words(words: bytes) -> list[bytes]:
 
 def read_sums(state: Slots, secret: SecretElectionInfo) -> list[Ciphertext]:
     """The encrypted totals that the trustees decrypt: the element-wise sum of all ballots' ciphertexts."""
-    points = _read_words(state, secret.base + SUMS)
+    points = [word.to_bytes(32, "big") for word in read_array(state, SECRET_ELECTIONS, secret.base + SUMS)]
     return [Ciphertext(*points[at : at + 2]) for at in range(0, len(points), 2)]
 
 
 def read_decryptions(state: Slots, secret: SecretElectionInfo) -> dict[int, str]:
     """Map each trustee's number (from 1) to its partial decryption, in the text format of archives."""
-    decrypted_bits, first = (
-        state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED),
-        data_slot(secret.base + DECRYPTIONS),
-    )
+    decrypted_bits = state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED)
+    first = data_slot(secret.base + DECRYPTIONS)
     places = [place for place in range(decrypted_bits.bit_length()) if decrypted_bits >> place & 1]
     return {place + 1: read_string(state, SECRET_ELECTIONS, first + place) for place in places}
 
 
 def read_counts(state: Slots, secret: SecretElectionInfo) -> tuple[int, ...] | None:
     """The final counts; None until they are known. If blank ballots are allowed, their count comes first."""
-    slot = secret.base + COUNTS
-    size = state.storage(SECRET_ELECTIONS, slot)
-    first = data_slot(slot)
-    return tuple(state.storage(SECRET_ELECTIONS, first + place) for place in range(size)) if size else None
-
-
-def _read_words(state: Slots, slot: int) -> list[bytes]:
-    first = data_slot(slot)
-    size = state.storage(SECRET_ELECTIONS, slot)
-    return [state.storage(SECRET_ELECTIONS, first + place).to_bytes(32, "big") for place in range(size)]
-
-
-def write_words(state: Slots, slot: int, words: Sequence[int]) -> None:
-    state.set_storage(SECRET_ELECTIONS, slot, len(words))
-    for place, word in enumerate(words):
-        state.set_storage(SECRET_ELECTIONS, data_slot(slot) + place, word)
+    return tuple(read_array(state, SECRET_ELECTIONS, secret.base + COUNTS)) or None
 
 
 def is_open(secret: SecretElectionInfo) -> bool:
@@ -293,4 +276,5 @@ def add_ballots(state: State, id_: int, contents: Iterable[bytes]) -> None:
     secret = require_secret(state, id_)
     sums = read_sums(state, secret)
     sums = add_to_sums(sums, [content[32 : 32 + 64 * len(sums)] for content in contents])
-    write_words(state, secret.base + SUMS, [int.from_bytes(point, "big") for one in sums for point in one])
+    words = [int.from_bytes(point, "big") for one in sums for point in one]
+    write_array(state, SECRET_ELECTIONS, secret.base + SUMS, words)

@@ -14,7 +14,7 @@ from chain.contracts.addresses import SECRET_ELECTIONS
 from chain.contracts.context import Call
 from chain.contracts.contract import NativeContract
 from chain.contracts.elections import KIND_SECRET, ElectionState
-from chain.contracts.layout import Slots, data_slot, mapping_slot, write_string
+from chain.contracts.layout import Slots, data_slot, mapping_slot, write_array, write_string
 from chain.contracts.secrecy import (
     ABI,
     BALLOTS_MIN_SLOT,
@@ -42,7 +42,6 @@ from chain.contracts.secrecy import (
     require_secret,
     split_words,
     write_secret,
-    write_words,
 )
 from chain.contracts.trustees import Ceremony
 from chain.secret.ballot import BallotForm
@@ -109,7 +108,7 @@ def _create(
     state.set_storage(SECRET_ELECTIONS, IDS_SLOT, number + 1)
     state.set_storage(SECRET_ELECTIONS, data_slot(IDS_SLOT) + number, id_)
     identity = int.from_bytes(IDENTITY, "big")
-    write_words(state, base + SUMS, [identity] * (2 * (len(options) + blank)))
+    write_array(state, SECRET_ELECTIONS, base + SUMS, [identity] * (2 * (len(options) + blank)))
 
 
 def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> None:
@@ -232,7 +231,7 @@ def _count(call: Call, id_: int, counts: tuple[int, ...]) -> None:
         raise ABI.revert("NotNow", id_, str(error)) from None
     if [multiply_base(count) for count in counts] != opened:
         raise ABI.revert("InvalidDecryption", "the counts do not match the decrypted sums")
-    write_words(state, secret.base + COUNTS, counts)
+    write_array(state, SECRET_ELECTIONS, secret.base + COUNTS, counts)
     _emit(call, "Counted", id_, counts)
 
 
