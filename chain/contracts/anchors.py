@@ -49,15 +49,12 @@ def initialise(state: Slots) -> None:
     state.set_storage(ANCHORS, ROOT_SLOT, int.from_bytes(EMPTY_ROOT, "big"))
 
 
-def leaf_prefix(domain: Domain) -> bytes:
-    """The first bytes of every leaf in the log of anchors: version, network, kind of log."""
-    return b"\x01" + domain.chain_id.to_bytes(8, "big") + domain.genesis_hash + b"\x02"
-
-
 def leaf(domain: Domain, batch_id: bytes, merkle_root: bytes, leaf_count: int, algorithm: bytes) -> bytes:
     """The data of an anchor's leaf in the log. `merkle.log.leaf_hash` turns it into the leaf's hash."""
+    # The leaf begins with the version, the network and the kind of log.
+    prefix = b"\x01" + domain.chain_id.to_bytes(8, "big") + domain.genesis_hash + b"\x02"
     tail = leaf_count.to_bytes(8, "big") + len(algorithm).to_bytes(4, "big") + algorithm
-    return leaf_prefix(domain) + batch_id + merkle_root + tail
+    return prefix + batch_id + merkle_root + tail
 
 
 def end_block(block: BlockContext) -> None:

@@ -194,7 +194,7 @@ class _BallotBox:
         state = call.block.state
         self._state = state
         self._call = call
-        self.election = self._election = election
+        self.election = election
         self._options = options_count(state, election)
         self._open_allowed = bool(election.kinds & 1)
         self._closed_kind = KIND_SEALED
@@ -274,7 +274,7 @@ class _BallotBox:
 
     def accept_only_secret(self, bytes_count: int) -> None:
         """Accept only secret ballots of `bytes_count` bytes from now on. Their nullifiers are public credentials."""
-        self._secret = require_secret(self._state, self._election.id)
+        self._secret = require_secret(self._state, self.election.id)
         self._closed_kind, self._closed_sizes = KIND_SECRET, range(bytes_count, bytes_count + 1)
 
     def _is_entitled(self, data: bytes, begin: int) -> bool:
@@ -296,38 +296,35 @@ class _BallotBox:
 
     def _read_existing_entry(self) -> tuple[bytes, bytes]:
         """Read the log entry and leaf hash at `existing_index`, from this call, this block or the database."""
-        index, log = self.existing_index, self._election.number
+        index, log = self.existing_index, self.election.number
         if index >= self._first:
             return self._entries[index - self._first], self._leaf_hashes[index - self._first]
         appended = self._call.block.appended.get(log)
         if appended is not None and index >= appended.first_index:
             here = index - appended.first_index
             return appended.entries[here], appended.leaf_hashes[here]
-        return (
-            flatlog.entry_at(self._state, log, index),
-            flatlog.node_reader(self._state, log)(0, index),
-        )
+        return flatlog.entry_at(self._state, log, index), flatlog.node_reader(self._state, log)(0, index)
 
     def flush(self, outcomes: bytes) -> None:
         """Add the accepted ballots to the tally and to the block, and emit the event.
 
         The contract call must not fail after this, because additions to the block cannot be rolled back.
         """
-        state, base, count = self._state, self._election.base, len(self._entries)
+        state, base, count = self._state, self.election.base, len(self._entries)
         if count:
             state.set_storage(ELECTIONS, base + LOG_SIZE, self._first + count)
             first_count = data_slot(base + COUNTS)
             for choice, ballots in Counter(self._choices).items():
                 slot = base + SEALED if choice < 0 else first_count + choice
                 state.set_storage(ELECTIONS, slot, state.storage(ELECTIONS, slot) + ballots)
-            number, appended = self._election.number, self._call.block.appended
+            number, appended = self.election.number, self._call.block.appended
             if number not in appended:
                 appended[number] = Appended(self._first)
             appended[number].entries += self._entries
             appended[number].leaf_hashes += self._leaf_hashes
         words = b"".join(word.to_bytes(32, "big") for word in (self._first, count, 96, len(outcomes)))
         padded = outcomes.ljust((len(outcomes) + 31) // 32 * 32, b"\0")
-        topics = (_TOPIC, self._election.id.to_bytes(32, "big"))
+        topics = (_TOPIC, self.election.id.to_bytes(32, "big"))
         self._call.event_logs.append(EventLog(ELECTIONS, topics, words + padded))
 
 
@@ -368,7 +365,7 @@ def _cast_batch(call: Call) -> bytes:
 def _cast(call: Call) -> bytes:
     call.charge(CAST_GAS + RECORD_GAS)
     data = call.data
-    ABI.tail_bytes(data, _CAST_ARGUMENTS)
+    ABI.tail_bytes(data, _CAST_ARGUMENTS)  # malformed calldata reverts before the election is checked
     box = _open_box(call)
     record = _cast_record(data)
     nullifier, record_id, kind, content = record[:32], record[32:64], record[64], record[RECORD_HEAD_BYTES:]
@@ -378,16 +375,14 @@ def _cast(call: Call) -> bytes:
     if outcome == Outcome.RECORD_ID_TAKEN:
         raise ABI.revert("RecordIdTaken", record_id, box.existing_index)
     if outcome == Outcome.CHOICE_OUTSIDE:
-        election = require_election(call.block.state, int.from_bytes(data[4:36], "big"))
-        raise ABI.revert("InvalidChoice", content[0], options_count(call.block.state, election))
+        raise ABI.revert("InvalidChoice", content[0], options_count(call.block.state, box.election))
     if outcome == Outcome.NOT_ALLOWED:
-        raise _not_allowed(call, kind)
+        raise _not_allowed(call, box.election, kind)
     box.flush(b"\0")
     return b""
 
 
-def _not_allowed(call: Call, kind: int) -> Exception:
-    election = require_election(call.block.state, int.from_bytes(call.data[4:36], "big"))
+def _not_allowed(call: Call, election: Election, kind: int) -> Exception:
     if kind not in (KIND_OPEN, KIND_SEALED) or not election.kinds >> kind & 1:
         return ABI.revert("KindNotAllowed", kind)
     if kind == KIND_OPEN:

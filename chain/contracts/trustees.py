@@ -28,7 +28,6 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import TypeVar
 
-from chain.contracts import members as validators
 from chain.contracts.addresses import TRUSTEES
 from chain.contracts.context import Call
 from chain.contracts.contract import NativeContract, load_abi
@@ -42,16 +41,16 @@ from chain.contracts.layout import (
     write_addresses,
     write_bytes,
 )
-from chain.contracts.members import Role
+from chain.contracts.members import is_validator
+from chain.contracts.proposals import votes_needed
 from chain.secret import ceremony
 from chain.secret.ceremony import SHARE_BYTES, Dealing
 from chain.secret.trustees import InvalidTrustees
 from merkle.keccak import keccak256
 
 _COUNT, _IN_FORCE, _FIRST, _VOTES, _CEREMONIES = range(5)
-_HEAD, _MEMBERS, _KEY, _CERTIFICATES, _COMMITMENTS, _POINTS, _SHARES, _CONFIRMATIONS, _SHARE_KEYS, _COMPLAINTS = range(
-    10
-)
+_HEAD, _MEMBERS, _KEY, _CERTIFICATES, _COMMITMENTS = range(5)
+_POINTS, _SHARES, _CONFIRMATIONS, _SHARE_KEYS, _COMPLAINTS = range(5, 10)
 MEMBERS_MAX = 32
 COMPLAINTS_MAX = 3  # complaints allowed per trustee; the count is reset when validators elect trustees
 # A trustee may connect and send transactions if it belongs to one of the last RECENT_CEREMONIES ceremonies.
@@ -215,7 +214,7 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
     A vote counts only for the next ceremony.
     """
     state = call.block.state
-    if not validators.is_validator(state, call.sender):
+    if not is_validator(state, call.sender):
         raise ABI.revert("NotValidator", call.sender)
     if fault := check_set(members, threshold):
         raise ABI.revert("InvalidSet", fault)
@@ -224,8 +223,8 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
     digest = keccak256(number.to_bytes(32, "big") + bytes((threshold,)) + b"".join(chosen))
     slot = mapping_slot(int.from_bytes(digest, "big"), _VOTES)
     voters = dict.fromkeys((*read_addresses(state, TRUSTEES, slot), call.sender))
-    counted = tuple(voter for voter in voters if validators.is_validator(state, voter))
-    needed = len(validators.members(state, Role.VALIDATOR)) // 2 + 1
+    counted = tuple(voter for voter in voters if is_validator(state, voter))
+    needed = votes_needed(state)
     write_addresses(state, TRUSTEES, slot, counted)
     _emit(call, "Proposed", call.sender, chosen, threshold, len(counted), needed)
     if len(counted) < needed:

@@ -55,9 +55,7 @@ def _create(call: Call, texts: str, creation: bytes) -> None:
 def _issue(call: Call, id_: int, first: int, count: int) -> None:
     """Issue `count` codes, numbered from `first`. Reverts unless `first` is the next unused number."""
     state = call.block.state
-    election = elections.read_election(state, id_)
-    if election is None:
-        raise ABI.revert("UnknownElection", id_)
+    election = elections.require_election(state, id_)
     if not elections.may_cast(state, election, call.sender):
         raise ABI.revert("NotRegistrar", call.sender)
     if election.kinds >> KIND_SECRET & 1:
