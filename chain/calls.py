@@ -4,21 +4,21 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from chain.block import Header
-from chain.contracts.context import BlockContext
+from chain.contracts import registry
+from chain.contracts.context import BlockContext, Call
 from chain.domain import Domain
 from chain.errors import InvalidTransaction, PeerError
+from chain.evm.access import STIPEND
 from chain.evm.budget import create_evm_budget, runs_evm_code
 from chain.evm.frame import Tracer
-from chain.evm.transaction import GAS_LIMIT_MAX
+from chain.evm.transaction import GAS_LIMIT_MAX, ContractMessage
 from chain.outcome import CallResult
-from chain.processing import CREATION_REFUSED, NO_EVM, run_message
+from chain.processing import CREATION_REFUSED, NO_EVM, call_native
 from chain.rules import rules_of
 from chain.state import Reader, State
 from chain.transaction import AccessList, intrinsic_gas_of, usable_gas
 
 CODE_GAS_MAX = 50_000_000  # the most gas that a call may spend on EVM code
-# The extra gas that a callee gets when a call transfers value. The gas limit must cover it, even if it stays unused.
-_STIPEND = 2_300
 _ESTIMATE_PRECISION = 64  # an estimate may be up to 1/64 too high
 
 
@@ -110,7 +110,8 @@ def estimate_gas(
     # The limit cannot be derived from the gas used: contracts pass on at most 63/64 of their gas (EIP-150), and can
     # read how much gas is left. So find the limit by binary search.
     high, low = min(high, GAS_LIMIT_MAX), result.gas_used - 1
-    guess = (result.gas_needed + _STIPEND) * 64 // 63
+    # The limit must also cover the stipend that a callee gets with a value, even if the stipend stays unused.
+    guess = (result.gas_needed + STIPEND) * 64 // 63
     while high - low > 1 and (high - low) * _ESTIMATE_PRECISION > high:
         middle = guess if low < guess < high else (low + high) // 2
         guess = 0
@@ -131,7 +132,7 @@ def _simulate(
     in_transaction: bool,
     tracer: Tracer | None = None,
 ) -> CallResult:
-    sender, to, value, gas = message.sender, message.to, message.value, message.gas
+    sender, to, value, data, gas = message.sender, message.to, message.value, message.data, message.gas
     state = State(reader, header.state_root)
     context = BlockContext(state, header.number, header.timestamp, domain, rules_of(state))
     budget = create_evm_budget(context, header.miner, header.gas_limit, on_tick)
@@ -146,21 +147,23 @@ def _simulate(
             budget.gas_max = CODE_GAS_MAX
     else:
         budget = None
-    if gas < message.intrinsic_gas:
-        raise InvalidTransaction("intrinsic gas too low", f"gas {gas}, minimum needed {message.intrinsic_gas}")
+    intrinsic_gas = message.intrinsic_gas
+    if gas < intrinsic_gas:
+        raise InvalidTransaction("intrinsic gas too low", f"gas {gas}, minimum needed {intrinsic_gas}")
     if value and state.balance(sender) < value:
         raise InvalidTransaction("insufficient funds for transfer", f"balance {state.balance(sender)}, value {value}")
-    return run_message(
-        context,
-        sender=sender,
-        to=to,
-        value=value,
-        data=message.data,
-        gas_limit=gas,
-        intrinsic_gas=message.intrinsic_gas,
-        in_transaction=in_transaction,
-        evm_budget=budget,
-    )
+    contract = registry.contracts_of(context.rules.version).get(to)
+    if contract is not None:
+        outcome = call_native(contract, Call(context, sender, value, data, gas, in_transaction, intrinsic_gas))
+        return CallResult(outcome.succeeded, outcome.output, outcome.gas_used)
+    if budget is not None:
+        nonce = state.nonce(sender)
+        state.set_nonce(sender, nonce + 1)
+        found = budget.execute(state, ContractMessage(sender, nonce, to, value, data, gas, intrinsic_gas))
+        return CallResult(found.succeeded, found.output, found.gas_used, found.gas_needed, found.reason, ran_code=True)
+    if value:
+        state.transfer(sender, to, value)
+    return CallResult(True, b"", intrinsic_gas)
 
 
 def _apply(state: State, address: bytes, override: AccountOverride) -> None:

@@ -4,7 +4,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from chain.contracts import registry
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.ballotproofs import check_secret_ballots
 from chain.contracts.context import BlockContext, Call, OutOfGas, Revert
@@ -14,10 +13,8 @@ from chain.contracts.members import may_send
 from chain.contracts.trustees import is_trustee
 from chain.errors import InvalidTransaction
 from chain.evm.budget import EvmBudget, runs_evm_code
-from chain.evm.transaction import ContractMessage
-from chain.outcome import CallResult
 from chain.receipt import BLOOM_BYTES, EMPTY_BLOOM, EventLog, TransactionReceipt, logs_bits
-from chain.state import Account, State
+from chain.state import Account
 from chain.transaction import Transaction
 from merkle import rlp
 
@@ -151,16 +148,14 @@ def run_transaction(run: BlockRun, transaction: Transaction) -> None:
     elif contract is not None:
         context.position = len(run.receipts)
         call = Call(context, sender, value, transaction.data, min(gas_limit, gas_left), True, gas)
-        succeeded, _, gas, event_logs = _call_native(contract, call)
+        succeeded, _, gas, event_logs = call_native(contract, call)
         if gas_left < gas_limit and call.gas_used > gas_left:  # the call needs more gas than the block has left
             state.set_account(sender, account)
             raise _block_gas_error(run)
     elif paid:
         state.add_balance(to, paid)
     if transaction.max_priority_fee_per_gas and (tip := transaction.effective_tip(0)):
-        fee = tip * gas
-        state.set_balance(sender, state.balance(sender) - fee)
-        state.set_balance(run.miner, state.balance(run.miner) + fee)
+        state.transfer(sender, run.miner, tip * gas)
     run.gas_used += gas
     _keep_receipt(run, transaction.type, succeeded, event_logs)
 
@@ -183,43 +178,12 @@ def _block_gas_error(run: BlockRun) -> InvalidTransaction:
     return InvalidTransaction(reason, f"the transaction uses more than the {run.gas_max - run.gas_used} gas left")
 
 
-def run_message(
-    context: BlockContext,
-    *,
-    sender: bytes,
-    to: bytes,
-    value: int,
-    data: bytes,
-    gas_limit: int,
-    intrinsic_gas: int,
-    in_transaction: bool,
-    evm_budget: EvmBudget | None = None,
-) -> CallResult:
-    """Transfer `value` and call `to`. The sender must own `value`, and `gas_limit` must cover `intrinsic_gas`.
-
-    Pass `evm_budget`, the block's gas budget for EVM code, if the call runs in the EVM. Otherwise, pass None.
-    """
-    contract = registry.contracts_of(context.rules.version).get(to)
-    if contract is not None:
-        call = Call(context, sender, value, data, gas_limit, in_transaction, intrinsic_gas)
-        return CallResult(*_call_native(contract, call)[:3])
-    state = context.state
-    if evm_budget is not None:
-        nonce = state.nonce(sender)
-        state.set_nonce(sender, nonce + 1)
-        found = evm_budget.execute(state, ContractMessage(sender, nonce, to, value, data, gas_limit, intrinsic_gas))
-        return CallResult(found.succeeded, found.output, found.gas_used, found.gas_needed, found.reason, ran_code=True)
-    if value:
-        _transfer(state, sender, to, value)
-    return CallResult(True, b"", intrinsic_gas)
-
-
-def _call_native(contract: NativeContract, call: Call) -> MessageOutcome:
+def call_native(contract: NativeContract, call: Call) -> MessageOutcome:
     """Transfer the call's value and run the call. If the contract refuses, undo all changes of the state."""
     state = call.block.state
     snapshot = state.snapshot()
     if call.value:
-        _transfer(state, call.sender, contract.address, call.value)
+        state.transfer(call.sender, contract.address, call.value)
     try:
         return MessageOutcome(True, contract.call(call), call.gas_used, call.event_logs)
     except Revert as refusal:
@@ -250,8 +214,3 @@ def encode_receipt(receipt: TransactionReceipt) -> bytes:
 def _encode_log(log: EventLog) -> bytes:
     address, topics, data = log
     return rlp.encode_list((b"\x94", address, _TOPICS_HEADS[len(topics)], b"\xa0".join(topics), rlp.encode(data)))
-
-
-def _transfer(state: State, sender: bytes, to: bytes, value: int) -> None:
-    state.set_balance(sender, state.balance(sender) - value)
-    state.set_balance(to, state.balance(to) + value)

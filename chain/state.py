@@ -154,6 +154,11 @@ class State:
             raise LedgerError(f"a balance of {balance} wei was set for 0x{address.hex()}; expected 0 to 2^256 - 1")
         self.change(self._accounts, address, Account(old.nonce, balance, old.storage_root, old.code_hash))
 
+    def transfer(self, sender: bytes, to: bytes, wei: int) -> None:
+        """Move `wei` from one account to another. Raises LedgerError as `add_balance` does."""
+        self.add_balance(sender, -wei)
+        self.add_balance(to, wei)
+
     def set_code(self, address: bytes, code: bytes) -> None:
         """Set the account's code, which is stored by its hash."""
         old = self.account(address)

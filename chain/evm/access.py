@@ -112,8 +112,7 @@ def selfdestruct(f: Frame, s: Stack, _a: object) -> None:
     if wei and not state.exists(to):
         f.charge(25_000)
     if to != f.address:
-        state.add_balance(f.address, -wei)
-        state.add_balance(to, wei)
+        state.transfer(f.address, to, wei)
     if f.address in execution.created:
         state.set_balance(f.address, 0)
         state.change(execution.destroyed, f.address, True)

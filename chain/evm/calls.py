@@ -71,8 +71,7 @@ def call(f: Frame, s: Stack, kind: str) -> None:
         return_area=(to, return_size),
     )
     if value and address != f.address:
-        state.add_balance(f.address, -value)
-        state.add_balance(address, value)
+        state.transfer(f.address, address, value)
     _wait_for(f, child)
 
 
@@ -136,8 +135,7 @@ def begin_creation(
     state.set_account(address, Account(1, existing.balance, existing.storage_root, existing.code_hash))
     state.change(execution.created, address, True)
     if value:
-        state.add_balance(creator, -value)
-        state.add_balance(address, value)
+        state.transfer(creator, address, value)
     return frame
 
 

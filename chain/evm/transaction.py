@@ -142,6 +142,5 @@ def _first_frame(execution: Execution, message: ContractMessage, gas: int) -> Fr
         gas=gas,
     )
     if value and to != sender:
-        state.add_balance(sender, -value)
-        state.add_balance(to, value)
+        state.transfer(sender, to, value)
     return frame
