@@ -1,6 +1,7 @@
 """Builds new blocks, and checks received blocks by executing them."""
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 
 from chain.block import DIFFICULTY, EMPTY_UNCLES_HASH, MIX_HASH, NONCE, Block, Header
 from chain.contracts import members, registry, upgrade
@@ -101,16 +102,17 @@ def apply_block(
         due = _due_upgrade(State(reader, parent.state_root, known), header.number)
     if due is not None and due.version <= NEWEST:
         run = _start(State(reader, parent.state_root, known), parent, header.timestamp, header.miner, domain, None, due)
-        right, executed = _finish(run, parent, block.transactions_root, header.timestamp)
-        if right.hash == header.hash:
-            return _executed(block, executed)
+        executed = _finish(run, parent, block.transactions, block.transactions_root)
+        if executed.block.hash == header.hash:
+            return replace(executed, block=block)
     run = _start(State(reader, parent.state_root, known), parent, header.timestamp, header.miner, domain, override)
     for position, transaction in enumerate(block.transactions):
         try:
             run_transaction(run, transaction)
         except InvalidTransaction as error:
             raise InvalidBlock(f"block {header.number}: transaction {position}: {error}") from None
-    right, executed = _finish(run, parent, block.transactions_root, header.timestamp)
+    executed = _finish(run, parent, block.transactions, block.transactions_root)
+    right = executed.block.header
     if right.hash != header.hash:
         # Only an empty block can activate new rules. Check the header for emptiness too: a certificate does not cover
         # the body, so a peer could strip the transactions from an ordinary block.
@@ -120,7 +122,7 @@ def apply_block(
             if getattr(right, name) != getattr(header, name):
                 raise _mismatch(header, name, getattr(header, name), getattr(right, name))
         raise InvalidBlock(f"block {header.number}: its header does not match the result of its transactions")
-    return _executed(block, executed)
+    return replace(executed, block=block)  # the given block has its root and size cached
 
 
 def build_block(
@@ -177,8 +179,7 @@ def build_block(
         if skipped > _SKIPPED_MAX:
             break
     transactions_root = ordered_root([transaction.raw for transaction in taken])
-    header, executed = _finish(run, parent, transactions_root, run.context.timestamp)
-    return BuiltBlock(_executed(Block(header, tuple(taken)), executed), dropped)
+    return BuiltBlock(_finish(run, parent, tuple(taken), transactions_root), dropped)
 
 
 def replay(
@@ -241,13 +242,8 @@ def _start(
     )
 
 
-_Consequences = tuple[
-    tuple[TransactionReceipt, ...], tuple[bytes, ...], dict[bytes, bytes], tuple[bytes, ...], StateValues
-]
-
-
-def _finish(run: BlockRun, parent: Header, transactions_root: bytes, timestamp: int) -> tuple[Header, _Consequences]:
-    """Finish executing a block. Returns the header, and the execution results to pass to `_executed`."""
+def _finish(run: BlockRun, parent: Header, transactions: tuple[Transaction, ...], transactions_root: bytes) -> Executed:
+    """Finish executing a block's transactions, and build the header that follows from them."""
     context = run.context
     registry.end_block(context)
     next_validators = members.next_validators(context.state)
@@ -262,21 +258,14 @@ def _finish(run: BlockRun, parent: Header, transactions_root: bytes, timestamp: 
         number=context.number,
         gas_limit=parent.gas_limit,
         gas_used=run.gas_used,
-        timestamp=timestamp,
+        timestamp=context.timestamp,
         extra_data=validators_hash(next_validators),
     )
+    # The block itself is written too, because its transactions hold the only copy of the ballots' contents.
+    writes[block_key(header.number)] = pack_stored(header.encoded, transactions)
     receipts, encoded_receipts = tuple(run.receipts), tuple(run.encoded_receipts)
-    return header, (receipts, encoded_receipts, writes, next_validators, context.state.changed)
-
-
-def _executed(block: Block, consequences: _Consequences) -> Executed:
-    """Assemble the result of executing `block`.
-
-    The block itself is added to `writes`, because its transactions hold the only copy of the ballots' contents.
-    """
-    receipts, encoded_receipts, writes, next_validators, changed = consequences
-    writes[block_key(block.number)] = pack_stored(block.header.encoded, block.transactions)
-    return Executed(block, receipts, encoded_receipts, writes, next_validators, changed)
+    block = Block(header, transactions)
+    return Executed(block, receipts, encoded_receipts, writes, next_validators, context.state.changed)
 
 
 def _mismatch(header: Header, name: str, value: object, right: object) -> InvalidBlock:
