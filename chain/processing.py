@@ -13,21 +13,14 @@ from chain.contracts.members import may_send
 from chain.contracts.trustees import is_trustee
 from chain.errors import InvalidTransaction
 from chain.evm.budget import EvmBudget, runs_evm_code
-from chain.receipt import BLOOM_BYTES, EMPTY_BLOOM, EventLog, TransactionReceipt, logs_bits
+from chain.receipt import BLOOM_BYTES, EventLog, TransactionReceipt, logs_bits
 from chain.state import Account
 from chain.transaction import Transaction
-from merkle import rlp
 
 CREATION_REFUSED = "contract creation is not supported"
 NO_EVM = "this network has no EVM; to run Solidity contracts, create a network with `psephos up --evm`"
 NONCE_MAX = (1 << 64) - 2  # EIP-2681
 _NO_LOGS: Sequence[EventLog] = ()
-_BLOOM_PREFIX = b"\xb9\x01\x00"
-_EMPTY_TAIL = _BLOOM_PREFIX + EMPTY_BLOOM + b"\xc0"
-_BYTES = [bytes((value,)) for value in range(64)]
-_LENGTHS = [bytes((0x80 + size,)) for size in range(33)]  # RLP prefixes of strings of 0 to 32 bytes
-# The RLP bytes that precede an event log's first topic, indexed by the number of topics (0 to 4).
-_TOPICS_HEADS = [b"\xc0"] + [rlp.encode([bytes(32)] * count)[: 1 - 33 * count] for count in range(1, 5)]
 
 
 class MessageOutcome(NamedTuple):
@@ -169,7 +162,7 @@ def _keep_receipt(run: BlockRun, type_: int, succeeded: bool, event_logs: Sequen
     else:
         receipt = TransactionReceipt(type_, succeeded, run.gas_used)
     run.receipts.append(receipt)
-    run.encoded_receipts.append(encode_receipt(receipt))
+    run.encoded_receipts.append(receipt.encoded())
 
 
 def _block_gas_error(run: BlockRun) -> InvalidTransaction:
@@ -192,25 +185,3 @@ def call_native(contract: NativeContract, call: Call) -> MessageOutcome:
     except OutOfGas:
         state.revert(snapshot)
         return MessageOutcome(False, b"", call.gas_limit, _NO_LOGS)
-
-
-def encode_receipt(receipt: TransactionReceipt) -> bytes:
-    """Same result as `TransactionReceipt.encoded`, but three times as fast, because it uses precomputed prefixes."""
-    type_, succeeded, gas, event_logs, bloom = receipt
-    size = (gas.bit_length() + 7) >> 3
-    number = gas.to_bytes(size, "big")
-    if not 0 < gas < 0x80:
-        number = _LENGTHS[size] + number
-    status = b"\x01" if succeeded else b"\x80"
-    if event_logs:
-        logs = rlp.encode_list([_encode_log(log) for log in event_logs])
-        encoded = rlp.encode_list((status, number, _BLOOM_PREFIX, bloom, logs))
-    else:
-        # The RLP list starts with 0xf9 and then the payload's length in two bytes. That length is 0x105 + len(number).
-        encoded = b"\xf9\x01" + _BYTES[len(number) + 5] + status + number + _EMPTY_TAIL
-    return _BYTES[type_] + encoded if type_ else encoded
-
-
-def _encode_log(log: EventLog) -> bytes:
-    address, topics, data = log
-    return rlp.encode_list((b"\x94", address, _TOPICS_HEADS[len(topics)], b"\xa0".join(topics), rlp.encode(data)))

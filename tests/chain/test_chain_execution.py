@@ -15,8 +15,7 @@ from chain.calls import CallMessage, CallRefused, call, estimate_gas
 from chain.contracts import anchors, registry
 from chain.errors import InvalidBlock, InvalidTransaction
 from chain.execution import apply_block
-from chain.processing import encode_receipt
-from chain.receipt import EventLog, TransactionReceipt, logs_bloom, make_receipt
+from chain.receipt import TransactionReceipt, logs_bloom
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from merkle.keccak import keccak256
@@ -387,27 +386,6 @@ def test_native_contracts_have_placeholder_code_and_its_hash() -> None:
         assert code == b"\xfe" + f"psephos:{contract.name}:1".encode()
         assert chain.state().account(address).code_hash == keccak256(code)
         assert chain.state().nonce(address) == 1
-
-
-event_logs = st.builds(
-    EventLog,
-    st.binary(min_size=20, max_size=20),
-    st.lists(st.binary(min_size=32, max_size=32), max_size=4).map(tuple),
-    st.binary(max_size=300),
-)
-
-
-@given(
-    st.sampled_from([0, 1, 2]),
-    st.booleans(),
-    st.integers(0, 2**64 - 1) | st.integers(0, 300),
-    st.lists(event_logs, max_size=3),
-)
-def test_fast_receipt_encoding_matches_the_plain_encoding(
-    type_: int, succeeded: bool, gas: int, logs: list[EventLog]
-) -> None:
-    receipt = make_receipt(type_, succeeded, gas, logs)
-    assert encode_receipt(receipt) == receipt.encoded()
 
 
 calldata: st.SearchStrategy[Callable[[bytes], bytes]] = st.builds(

@@ -24,7 +24,7 @@ event_logs = st.lists(
         EventLog,
         address=st.binary(min_size=20, max_size=20),
         topics=st.lists(st.binary(min_size=32, max_size=32), max_size=4).map(tuple),
-        data=st.binary(max_size=100),
+        data=st.binary(max_size=300),
     ),
     max_size=4,
 )
@@ -32,7 +32,7 @@ receipts = st.builds(
     make_receipt,
     type_=st.sampled_from([0, 1, 2]),
     succeeded=st.booleans(),
-    cumulative_gas_used=st.integers(0, (1 << 64) - 1),
+    cumulative_gas_used=st.integers(0, (1 << 64) - 1) | st.integers(0, 300),
     event_logs=event_logs,
 )
 
