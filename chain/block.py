@@ -1,7 +1,7 @@
 """Blocks and their headers, in the format of Ethereum's London upgrade. A block's hash is keccak256(rlp(header))."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cached_property
 from typing import TypeAlias
 
@@ -104,7 +104,7 @@ class Block:
     """A header and its transactions. A Block is not necessarily valid or final."""
 
     header: Header
-    transactions: tuple[Transaction, ...] = field(default=())
+    transactions: tuple[Transaction, ...] = ()
 
     @property
     def hash(self) -> bytes:

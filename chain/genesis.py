@@ -6,10 +6,12 @@ timestamp and the validators; its state root covers the chain id, the block size
 
 from collections import Counter
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
 
+from chain import hexes
 from chain.address import parse_address
 from chain.block import Block, Header
 from chain.contracts import members, registry, secret_elections, trustees
@@ -58,11 +60,6 @@ _FIELDS = (
 
 class GenesisError(ValueError):
     """A genesis document is not valid; the text names the field, its value and what was expected."""
-
-
-class _NoDatabase:
-    def get(self, key: bytes) -> bytes | None:
-        return None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -137,18 +134,18 @@ def genesis_document(genesis: Genesis) -> dict[str, object]:
         "timestamp": genesis.timestamp,
         "gasLimit": genesis.gas_limit,
         "blockBytesMax": genesis.block_bytes_max,
-        "validators": [_hex(address) for address in genesis.validators],
-        "gateways": [_hex(address) for address in genesis.gateways],
-        "alloc": {_hex(address): {"balance": hex(wei)} for address, wei in sorted(genesis.alloc.items())},
+        "validators": [hexes.data(address) for address in genesis.validators],
+        "gateways": [hexes.data(address) for address in genesis.gateways],
+        "alloc": {hexes.data(address): {"balance": hex(wei)} for address, wei in sorted(genesis.alloc.items())},
         "anyoneCreatesElections": genesis.anyone_creates_elections,
     }
     if genesis.accounts is not None:
-        document["accounts"] = [_hex(address) for address in genesis.accounts]
+        document["accounts"] = [hexes.data(address) for address in genesis.accounts]
     if genesis.rules > 1:  # omitted for version 1, since psephos 0.1.0 does not know this field
         document["rules"] = genesis.rules
     if genesis.trustees:
         document["trustees"] = {
-            "members": [_hex(address) for address in genesis.trustees],
+            "members": [hexes.data(address) for address in genesis.trustees],
             "threshold": genesis.trustees_threshold,
         }
     if genesis.ballots_min != BALLOTS_MIN:
@@ -156,16 +153,16 @@ def genesis_document(genesis: Genesis) -> dict[str, object]:
     if genesis.evm is not None:
         deployers = genesis.evm.deployers
         document["evm"] = {"gas": genesis.evm.gas} | (
-            {} if deployers is None else {"deployers": [_hex(address) for address in deployers]}
+            {} if deployers is None else {"deployers": [hexes.data(address) for address in deployers]}
         )
     if genesis.names:
-        document["names"] = {_hex(address): name for address, name in sorted(genesis.names.items())}
+        document["names"] = {hexes.data(address): name for address, name in sorted(genesis.names.items())}
     return document
 
 
 def build_genesis(genesis: Genesis) -> Executed:
     """Build block 0. The result includes the data to write to the database."""
-    state = State(_NoDatabase(), EMPTY_ROOT)
+    state = State({}, EMPTY_ROOT)
     for address, wei in genesis.alloc.items():
         state.set_balance(address, wei)
     registry.place_contracts(state, 0, genesis.rules)
@@ -214,19 +211,13 @@ def validators_hash(validators: tuple[bytes, ...]) -> bytes:
     return keccak256(b"".join(validators))
 
 
-def _hex(data: bytes) -> str:
-    return "0x" + data.hex()
-
-
 def _number(value: object, name: str, low: int, high: int) -> int:
     number: int | None = None
     if isinstance(value, int) and not isinstance(value, bool):
         number = value
     elif isinstance(value, str) and len(value) <= 80 and value.isascii() and "_" not in value:
-        try:
+        with suppress(ValueError):
             number = int(value, 16 if value[:2] in ("0x", "0X") else 10)
-        except ValueError:
-            number = None
     if number is None or not low <= number <= high:
         raise GenesisError(f"genesis field '{name}' is {value!r}; expected a number from {low} to {high}")
     return number
@@ -287,9 +278,11 @@ def _addresses(document: Mapping[str, object], name: str, count_max: int, rules:
     counts = Counter(addresses)
     for address in addresses:
         if counts[address] > 1:
-            raise GenesisError(f"genesis field '{name}' has {_hex(address)} more than once; expected each address once")
+            raise GenesisError(
+                f"genesis field '{name}' has 0x{address.hex()} more than once; expected each address once"
+            )
         if address in registry.contracts_of(rules):
-            raise GenesisError(f"genesis field '{name}' has {_hex(address)}, a native contract; expected an account")
+            raise GenesisError(f"genesis field '{name}' has 0x{address.hex()}, a native contract; expected an account")
     return tuple(sorted(addresses))
 
 

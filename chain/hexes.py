@@ -4,7 +4,6 @@ These are the types `uint` and `bytes` of the execution API specification. The e
 """
 
 import re
-from binascii import Error as HexDigitsError
 from binascii import unhexlify
 
 _QUANTITY = re.compile(r"0x(?:0|[1-9a-fA-F][0-9a-fA-F]*)", re.ASCII)
@@ -51,7 +50,7 @@ def parse_data(text: object, *, length: int | None = None) -> bytes:
         raise HexError("hex string of odd length")
     try:
         value = unhexlify(digits)
-    except (HexDigitsError, ValueError):  # ValueError: the text is not ASCII
+    except ValueError:
         raise HexError("invalid hex string") from None
     if length is not None and len(value) != length:
         raise HexError(f"hex string has length {len(digits)}, want {2 * length}")

@@ -12,11 +12,11 @@ import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from chain import signing
+from chain import hexes, signing
 from chain.block import Header
 from chain.domain import Domain
 from chain.errors import InvalidSignature, OperatorError
-from chain.finality import HEIGHT_MAX, Recover
+from chain.finality import HEIGHT_MAX
 from chain.genesis import VALIDATORS_MAX, validators_hash
 from merkle import rlp
 from merkle.keccak import keccak256
@@ -46,14 +46,9 @@ class Override:
     @property
     def digest(self) -> bytes:
         """The 32-byte hash that each of the new validators signs."""
-        fields = (
-            rlp.encode(rlp.encode_int(self.domain.chain_id)),
-            rlp.encode(self.domain.genesis_hash),
-            rlp.encode(rlp.encode_int(self.height)),
-            rlp.encode(self.parent_hash),
-            rlp.encode_list([rlp.encode(address) for address in self.validators]),
-        )
-        return keccak256(PREFIX + rlp.encode_list(fields))
+        chain_id, height = rlp.encode_int(self.domain.chain_id), rlp.encode_int(self.height)
+        fields: rlp.Item = [chain_id, self.domain.genesis_hash, height, self.parent_hash, self.validators]
+        return keccak256(PREFIX + rlp.encode(fields))
 
     @property
     def committed(self) -> bytes:
@@ -71,17 +66,17 @@ class Override:
             return self
         return replace(self, signatures=(*self.signatures, signature))
 
-    def signers(self, recover: Recover = signing.recover) -> tuple[bytes, ...]:
+    def signers(self) -> tuple[bytes, ...]:
         """The addresses that have signed the override. Raises OverrideError for an invalid signature."""
         try:
-            return tuple(recover(self.digest, signature) for signature in self.signatures)
+            return tuple(signing.recover(self.digest, signature) for signature in self.signatures)
         except InvalidSignature as error:
             raise OverrideError(f"the override of height {self.height} has an invalid signature: {error}") from None
 
 
-def verify_override(override: Override, recover: Recover = signing.recover) -> None:
+def verify_override(override: Override) -> None:
     """Raise OverrideError unless the signers are exactly the validators that the override names."""
-    signers = override.signers(recover)
+    signers = override.signers()
     missing = [address for address in override.validators if address not in signers]
     strangers = [address for address in signers if address not in override.validators]
     if missing:
@@ -102,11 +97,11 @@ def override_document(override: Override) -> dict[str, object]:
     """The JSON object that `parse_override` reads back."""
     return {
         "chainId": override.domain.chain_id,
-        "genesisHash": _hex(override.domain.genesis_hash),
+        "genesisHash": hexes.data(override.domain.genesis_hash),
         "height": override.height,
-        "parentHash": _hex(override.parent_hash),
-        "validators": [_hex(address) for address in override.validators],
-        "signatures": [_hex(signature) for signature in override.signatures],
+        "parentHash": hexes.data(override.parent_hash),
+        "validators": [hexes.data(address) for address in override.validators],
+        "signatures": [hexes.data(signature) for signature in override.signatures],
     }
 
 
@@ -145,10 +140,6 @@ def parse_overrides(text: bytes) -> tuple[Override, ...]:
     return overrides
 
 
-def _hex(data: bytes) -> str:
-    return "0x" + data.hex()
-
-
 def _number(document: Mapping[object, object], name: str) -> int:
     value = document[name]
     if type(value) is not int or not 0 <= value <= HEIGHT_MAX:
@@ -157,14 +148,12 @@ def _number(document: Mapping[object, object], name: str) -> int:
 
 
 def _data(value: object, name: str, length: int) -> bytes:
-    if isinstance(value, str) and len(value) == 2 + 2 * length and value[:2] == "0x":
-        try:
-            data = bytes.fromhex(value[2:])
-        except ValueError:
-            data = b""
-        if len(data) == length:  # check the length again, since fromhex skips spaces
-            return data
-    raise OverrideError(f"override field '{name}' has {value!r:.160}; expected 0x and {2 * length} hex digits")
+    try:
+        return hexes.parse_data(value, length=length)
+    except hexes.HexError:
+        raise OverrideError(
+            f"override field '{name}' has {value!r:.160}; expected 0x and {2 * length} hex digits"
+        ) from None
 
 
 def _data_list(document: Mapping[object, object], name: str, length: int) -> tuple[bytes, ...]:

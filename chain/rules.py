@@ -23,7 +23,6 @@ class UnknownRules(LedgerError):
             f"this network uses version {version} of the rules, but this program only knows versions 1 to {NEWEST}: "
             f"run a newer psephos that knows version {version}"
         )
-        self.version = version
 
 
 @dataclass(frozen=True, slots=True)

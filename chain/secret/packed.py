@@ -12,7 +12,6 @@ can be recomputed by hashing, so unpacking restores Belenios' exact text.
 """
 
 import base64
-import binascii
 import struct
 from collections.abc import Sequence
 from functools import lru_cache
@@ -146,7 +145,7 @@ def decode_packed(election: BallotForm, text: str) -> bytes | None:
         return None
     try:
         packed = base64.b64decode(text.strip(), validate=True)
-    except (binascii.Error, ValueError):
+    except ValueError:
         raise InvalidBallot("expected a ballot in Belenios' JSON, or a packed ballot in Base64") from None
     _check_length(election, packed)
     return packed
