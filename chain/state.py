@@ -281,7 +281,7 @@ class State:
             else:
                 changes[keccak256(address)] = b""
         self.changed = StateValues(accounts, self._storage)
-        root, nodes = patricia.update(self._node, self._root, changes)
+        root, nodes = patricia.update(self.trie_node, self._root, changes)
         for node_hash, node in nodes.items():
             writes[keyspace.TRIE_NODE + node_hash] = node
         return root, writes
@@ -295,19 +295,20 @@ class State:
         accounts = {}
         for address, slots in changed.items():
             old = self.account(address)
-            root, nodes = patricia.update(self._node, old.storage_root, slots)
+            root, nodes = patricia.update(self.trie_node, old.storage_root, slots)
             for node_hash, node in nodes.items():
                 writes[keyspace.TRIE_NODE + node_hash] = node
             accounts[address] = Account(old.nonce, old.balance, root, old.code_hash)
         return accounts
 
-    def _node(self, node_hash: bytes) -> bytes | None:
+    def trie_node(self, node_hash: bytes) -> bytes | None:
+        """The stored trie node with this hash, or None."""
         return self._reader.get(keyspace.TRIE_NODE + node_hash)
 
     def _account_read(self, address: bytes) -> Account:
         account = self._accounts_read.get(address)
         if account is None:
-            data = patricia.get(self._node, self._root, keccak256(address))
+            data = patricia.get(self.trie_node, self._root, keccak256(address))
             account = EMPTY_ACCOUNT if data is None else decode_account(data)
             self._accounts_read[address] = account
         return account
@@ -317,7 +318,7 @@ class State:
         if value is None:
             address, slot = key
             root = self._account_read(address).storage_root
-            data = None if root == patricia.EMPTY_ROOT else patricia.get(self._node, root, slot_key(slot))
+            data = None if root == patricia.EMPTY_ROOT else patricia.get(self.trie_node, root, slot_key(slot))
             value = 0 if data is None else rlp.decode_int(rlp.decode(data))
             self._storage_read[key] = value
         return value
@@ -341,12 +342,8 @@ class AccountProof(NamedTuple):
 
 def prove_account(reader: Reader, root: bytes, address: bytes, slots: Sequence[int]) -> AccountProof:
     """Build Merkle proofs for an account and its `slots` under the state root `root`. The account need not exist."""
-
-    def nodes(node_hash: bytes) -> bytes | None:
-        return reader.get(keyspace.TRIE_NODE + node_hash)
-
     state = State(reader, root)
-    account = state.account(address)
+    account, nodes = state.account(address), state.trie_node
     storage = [
         ProvenSlot(slot, state.storage(address, slot), patricia.prove(nodes, account.storage_root, slot_key(slot)))
         for slot in slots

@@ -6,7 +6,7 @@ hash, and stores what `update` returns. Keys are used as they are; Ethereum's "s
 
 from bisect import insort
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from operator import itemgetter
 from typing import TypeAlias, TypeVar
 
@@ -54,7 +54,6 @@ class MissingNode(RuntimeError):
 
     def __init__(self, node_hash: bytes) -> None:
         super().__init__(f"trie node 0x{node_hash.hex()} is not stored")
-        self.node_hash = node_hash
 
 
 def ordered_root(values: Sequence[bytes]) -> bytes:
@@ -97,14 +96,7 @@ def update(nodes: Nodes, root: bytes, changes: Mapping[bytes, bytes]) -> tuple[b
 
 def get(nodes: Nodes, root: bytes, key: bytes) -> bytes | None:
     """The value of `key` in the trie under `root`, or None. Raises MissingNode."""
-
-    def fetch(node_hash: bytes) -> bytes:
-        data = nodes(node_hash)
-        if data is None:
-            raise MissingNode(node_hash)
-        return data
-
-    return _walk(fetch, root, key)
+    return _walk(partial(_fetch, nodes), root, key)
 
 
 def prove(nodes: Nodes, root: bytes, key: bytes) -> list[bytes]:
@@ -115,11 +107,8 @@ def prove(nodes: Nodes, root: bytes, key: bytes) -> list[bytes]:
     proof: list[bytes] = []
 
     def fetch(node_hash: bytes) -> bytes:
-        data = nodes(node_hash)
-        if data is None:
-            raise MissingNode(node_hash)
-        proof.append(data)
-        return data
+        proof.append(_fetch(nodes, node_hash))
+        return proof[-1]
 
     _walk(fetch, root, key)
     return proof
@@ -173,6 +162,13 @@ def verify(root: bytes, key: bytes, proof: Sequence[bytes]) -> bytes | None:
     if used != len(proof):
         raise InvalidProof(f"the proof has {len(proof)} nodes, but only {used} lead to the key")
     return value
+
+
+def _fetch(nodes: Nodes, node_hash: bytes) -> bytes:
+    data = nodes(node_hash)
+    if data is None:
+        raise MissingNode(node_hash)
+    return data
 
 
 def _index_path(index: int) -> str:
@@ -261,9 +257,7 @@ def _build(entries: list[_Entry], depth: int, sink: dict[bytes, bytes] | None) -
             branch[index] = make_ref(Short(path[below:], True, value), sink)
         else:
             branch[index] = make_ref(_build(group, below, sink), sink)
-    if fork == depth:
-        return branch
-    return Short(first[depth:fork], False, make_ref(branch, sink))
+    return _prepend_path(first[depth:fork], branch, sink)
 
 
 def _join(parts: list[_Part], depth: int) -> Node:
@@ -309,12 +303,7 @@ class _Batch:
             return child
         if child == EMPTY:
             return None
-        if child[0] != 0xA0:
-            return decode(child)
-        data = self.nodes(child[1:])
-        if data is None:
-            raise MissingNode(child[1:])
-        return decode(data)
+        return decode(_fetch(self.nodes, child[1:]) if child[0] == 0xA0 else child)
 
     def apply(self, node: Node | None, entries: list[_Entry], depth: int) -> Node | None:
         """Apply sorted changes (at least one) to `node`, which is `depth` nibbles below the root."""
