@@ -125,7 +125,7 @@ def _events(
     while packed := contents.read(size):
         yield Event("Ballot", (ballot_text(encryption, unpack_ballot(encryption, packed)),))
     yield Event("EndBallots")
-    yield tally_event(sums, ballots)
+    yield tally_event(sums, ballots, total_weight=ballots)
     for trustee, text in sorted(decryptions.items()):
         yield decryption_event(trustee, text)
     if secret.counts is not None:

@@ -53,16 +53,11 @@ def setup_event(election: str, trustees: str, credentials: Iterable[bytes]) -> E
     return Event("Setup", (*texts, compact_json(names)))
 
 
-def tally_event(sums: Iterable[Ciphertext], ballots: int) -> Event:
-    """The event with the encrypted sum of the ballots. Each ballot has the weight 1."""
-    text = tally_text(sums)
-    summary = {"num_tallied": ballots, "total_weight": ballots, "encrypted_tally": text_hash(text)}
+def tally_event(sums: Iterable[Ciphertext], ballots: int, total_weight: int) -> Event:
+    """The event with the encrypted sum of the ballots. `total_weight` is the sum of their weights."""
+    text = compact_json([[{"alpha": point_text(one.alpha), "beta": point_text(one.beta)} for one in sums]])
+    summary = {"num_tallied": ballots, "total_weight": total_weight, "encrypted_tally": text_hash(text)}
     return Event("EncryptedTally", (text, compact_json(summary)))
-
-
-def tally_text(sums: Iterable[Ciphertext]) -> str:
-    """Encode the encrypted sums in the JSON format that an archive uses."""
-    return compact_json([[{"alpha": point_text(one.alpha), "beta": point_text(one.beta)} for one in sums]])
 
 
 def decryption_event(trustee: int, text: str) -> Event:

@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
-from chain.secret.archive import KINDS, Event, InvalidArchive, tally_text, text_hash
+from chain.secret.archive import KINDS, Event, InvalidArchive, decryption_event, tally_event, text_hash
 from chain.secret.ballot import (
     BallotForm,
     Ciphertext,
@@ -85,7 +85,8 @@ def _audit(events: Sequence[Event], check: CheckBallots) -> AuditResult:
     by_kind = {event.kind: event for event in events}
     if "EncryptedTally" in by_kind:
         total_weight = sum(weights[credential] for credential in counted)
-        _check_tally(by_kind["EncryptedTally"], sums, len(counted), total_weight)
+        if by_kind["EncryptedTally"] != tally_event(sums, len(counted), total_weight):
+            raise InvalidArchive(f"the encrypted tally is not the sum of the {len(counted)} counted ballots")
     if "Result" not in by_kind:
         return AuditResult(election, len(ballots), len(counted), None)
     opened = _decrypt_sums(election, groups, sums, [event for event in events if event.kind == "PartialDecryption"])
@@ -99,7 +100,7 @@ def _check_order(kinds: Sequence[str]) -> None:
     """Check that the events follow the order of KINDS. Only ballots and decryptions may occur more than once."""
     places = [KINDS.index(kind) if kind in KINDS else -1 for kind in kinds]
     once = [kind for kind in kinds if kind not in ("Ballot", "PartialDecryption")]
-    complete = all(kind in kinds for kind in KINDS[: max(places, default=-1)] if kind not in ("Ballot",))
+    complete = all(kind in kinds for kind in KINDS[: max(places, default=-1)] if kind != "Ballot")
     if places[:1] != [0] or places != sorted(places) or len(once) != len(set(once)) or not complete:
         raise InvalidArchive(f"the events are out of order, or one is missing: expected {', '.join(KINDS)}")
 
@@ -160,13 +161,6 @@ def _add_ballots(
     return sums
 
 
-def _check_tally(event: Event, sums: Sequence[Ciphertext], counted: int, total_weight: int) -> None:
-    text = tally_text(sums)
-    summary = {"num_tallied": counted, "total_weight": total_weight, "encrypted_tally": text_hash(text)}
-    if event.texts != (text, compact_json(summary)):
-        raise InvalidArchive(f"the encrypted tally is not the sum of the {counted} counted ballots")
-
-
 def _decrypt_sums(
     election: BallotForm, groups: Sequence[TrusteeGroup], sums: Sequence[Ciphertext], events: Sequence[Event]
 ) -> list[bytes]:
@@ -175,7 +169,7 @@ def _decrypt_sums(
     for event in events:
         text, payload = event.texts
         owner = json.loads(payload)["owner"]
-        if payload != compact_json({"owner": owner, "payload": text_hash(text)}):
+        if payload != decryption_event(owner, text).texts[-1]:
             raise InvalidArchive("a decryption does not match the hash in its event")
         if type(owner) is not int or not 1 <= owner <= len(shares) or owner in decryptions:
             raise InvalidArchive(

@@ -182,18 +182,14 @@ def _bound_statements(election: BallotForm, credential: bytes, ciphertexts: Sequ
 # --- making a ballot ---------------------------------------------------------------------------------------------
 
 
-def encrypt_ballot(election: BallotForm, credential: int, choices: Sequence[int], draw: Draw) -> EncryptedBallot:
-    """Encrypt the choice of the voter with this secret credential. `choices` has the numbers of the chosen options.
-
-    An empty choice is a blank ballot if the question allows one. Raises ValueError for a forbidden choice.
-    """
-    return encrypt_with_commitments(election, credential, choices, draw)[0]
-
-
 def encrypt_with_commitments(
     election: BallotForm, credential: int, choices: Sequence[int], draw: Draw
 ) -> tuple[EncryptedBallot, list[bytes]]:
-    """Like `encrypt_ballot`, but also return the proofs' commitments, which are needed to pack the ballot."""
+    """Encrypt the choice of the voter with this secret credential. `choices` has the numbers of the chosen options.
+
+    Returns the ballot and its proofs' commitments, which are needed to pack the ballot.
+    An empty choice is a blank ballot if the question allows one. Raises ValueError for a forbidden choice.
+    """
     question = election.question
     chosen = set(choices)
     if len(chosen) != len(choices) or not chosen <= set(range(len(question.options))):

@@ -22,7 +22,6 @@ from chain.secret.ballot import (
     check_proofs,
     check_signature,
     derive_credential,
-    encrypt_ballot,
     read_ballot,
     read_ballot_leniently,
     read_election,
@@ -46,7 +45,7 @@ from chain.secret.trustees import (
     read_trustees,
     share_key,
 )
-from tests.support.ballots import SECRETS, draws, election
+from tests.support.ballots import SECRETS, draws, election, encrypt_ballot
 
 DATA = Path(__file__).parent.parent / "data" / "belenios"
 CASES: dict[str, Any] = json.loads((DATA / "cases" / "cases.json").read_text())["archives"]

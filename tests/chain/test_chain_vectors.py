@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 
-from chain.secret.ballot import ballot_text, derive_credential, encrypt_ballot, read_ballot, read_election
+from chain.secret.ballot import ballot_text, derive_credential, read_ballot, read_election
 from chain.secret.codes import read_code
 from chain.secret.group import multiply_base, point_text
 from chain.secret.packed import check_and_pack, check_packed
+from tests.support.ballots import encrypt_ballot
 
 VECTORS = json.loads((Path(__file__).parent.parent / "data" / "ballot-vectors.json").read_text(encoding="utf-8"))
 

@@ -1,9 +1,10 @@
 """Elections and random numbers for tests of encrypted ballots."""
 
 import random
+from collections.abc import Sequence
 
 from chain.secret import group
-from chain.secret.ballot import BallotForm, Question
+from chain.secret.ballot import BallotForm, EncryptedBallot, Question, encrypt_with_commitments
 
 SECRETS = (1234567, 7654321)  # coefficients of the secret polynomial; two of three trustees can decrypt
 
@@ -17,3 +18,7 @@ def draws(seed: int) -> group.Draw:
 def election(*, low: int = 1, high: int = 1, blank: bool = False, options: int = 3) -> BallotForm:
     question = Question("Which?", tuple(map(str, range(options))), low, high, blank)
     return BallotForm("P1ws6xpXWNbhWB", "fingerprint", group.multiply_base(SECRETS[0]), question)
+
+
+def encrypt_ballot(form: BallotForm, credential: int, choices: Sequence[int], draw: group.Draw) -> EncryptedBallot:
+    return encrypt_with_commitments(form, credential, choices, draw)[0]

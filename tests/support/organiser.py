@@ -6,8 +6,9 @@ from typing import Any
 
 import httpx
 
-from chain.secret.ballot import ballot_text, derive_credential, encrypt_ballot, read_election
+from chain.secret.ballot import ballot_text, derive_credential, read_election
 from chain.secret.group import ORDER
+from tests.support.ballots import encrypt_ballot
 from tests.support.processes import Cluster, until
 
 COUNTED_S = 60

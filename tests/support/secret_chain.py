@@ -12,11 +12,12 @@ from chain.outcome import CallResult
 from chain.receipt import TransactionReceipt
 from chain.rules import NEWEST
 from chain.secret import ceremony, group
-from chain.secret.ballot import BallotForm, EncryptedBallot, encrypt_ballot
+from chain.secret.ballot import BallotForm, EncryptedBallot
 from chain.secret.packed import check_and_pack
 from chain.secret.trustees import decrypt, decryption_document, prove_factors
 from chain.signing import SigningKey
 from chain.state import State
+from tests.support.ballots import encrypt_ballot
 from tests.support.chain import (
     ABIS,
     ELECTIONS,

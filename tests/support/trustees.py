@@ -8,10 +8,10 @@ from chain.contracts import secrecy
 from chain.contracts.ballots import pack_record
 from chain.rules import NEWEST
 from chain.secret import group
-from chain.secret.ballot import encrypt_ballot
 from chain.secret.packed import check_and_pack
 from node.trustee.duties import Duty, TrusteeSecrets, next_duty
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
+from tests.support.ballots import encrypt_ballot
 from tests.support.chain import (
     ABIS,
     ELECTIONS,
