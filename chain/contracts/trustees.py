@@ -28,7 +28,6 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import TypeVar
 
-from chain.contracts import members as validators
 from chain.contracts.addresses import TRUSTEES
 from chain.contracts.context import Call
 from chain.contracts.contract import NativeContract, load_abi
@@ -42,16 +41,16 @@ from chain.contracts.layout import (
     write_addresses,
     write_bytes,
 )
-from chain.contracts.members import Role
+from chain.contracts.members import is_validator
+from chain.contracts.proposals import votes_needed
 from chain.secret import ceremony
 from chain.secret.ceremony import SHARE_BYTES, Dealing
 from chain.secret.trustees import InvalidTrustees
 from merkle.keccak import keccak256
 
 _COUNT, _IN_FORCE, _FIRST, _VOTES, _CEREMONIES = range(5)
-_HEAD, _MEMBERS, _KEY, _CERTIFICATES, _COMMITMENTS, _POINTS, _SHARES, _CONFIRMATIONS, _SHARE_KEYS, _COMPLAINTS = range(
-    10
-)
+_HEAD, _MEMBERS, _KEY, _CERTIFICATES, _COMMITMENTS = range(5)
+_POINTS, _SHARES, _CONFIRMATIONS, _SHARE_KEYS, _COMPLAINTS = range(5, 10)
 MEMBERS_MAX = 32
 COMPLAINTS_MAX = 3  # complaints allowed per trustee; the count is reset when validators elect trustees
 # A trustee may connect and send transactions if it belongs to one of the last RECENT_CEREMONIES ceremonies.
@@ -215,7 +214,7 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
     A vote counts only for the next ceremony.
     """
     state = call.block.state
-    if not validators.is_validator(state, call.sender):
+    if not is_validator(state, call.sender):
         raise ABI.revert("NotValidator", call.sender)
     if fault := check_set(members, threshold):
         raise ABI.revert("InvalidSet", fault)
@@ -224,8 +223,8 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
     digest = keccak256(number.to_bytes(32, "big") + bytes((threshold,)) + b"".join(chosen))
     slot = mapping_slot(int.from_bytes(digest, "big"), _VOTES)
     voters = dict.fromkeys((*read_addresses(state, TRUSTEES, slot), call.sender))
-    counted = tuple(voter for voter in voters if validators.is_validator(state, voter))
-    needed = len(validators.members(state, Role.VALIDATOR)) // 2 + 1
+    counted = tuple(voter for voter in voters if is_validator(state, voter))
+    needed = votes_needed(state)
     write_addresses(state, TRUSTEES, slot, counted)
     _emit(call, "Proposed", call.sender, chosen, threshold, len(counted), needed)
     if len(counted) < needed:
@@ -271,17 +270,16 @@ def _mark_sent(call: Call, found: Ceremony, place: int) -> bool:
     return is_last
 
 
-def _commit(call: Call, number: int, certificate: bytes, committed: bytes) -> tuple[object, ...]:
+def _commit(call: Call, number: int, certificate: bytes, committed: bytes) -> None:
     found, place = _require_awaited_sender(call, number, Phase.COMMIT)
     _check(ceremony.check_certificate, _text(certificate), place + 1, len(found.members), found.threshold)
     _store_part(call, found, place, _CERTIFICATES, certificate)
     slot = data_slot(_base(number) + _COMMITMENTS) + place
     call.block.state.set_storage(TRUSTEES, slot, int.from_bytes(committed, "big"))
     _mark_sent(call, found, place)
-    return ()
 
 
-def _deal(call: Call, number: int, points: bytes, shares: bytes) -> tuple[object, ...]:
+def _deal(call: Call, number: int, points: bytes, shares: bytes) -> None:
     state = call.block.state
     found, place = _require_awaited_sender(call, number, Phase.DEAL)
     committed = commitment(state, found, place)
@@ -291,10 +289,9 @@ def _deal(call: Call, number: int, points: bytes, shares: bytes) -> tuple[object
     _store_part(call, found, place, _POINTS, points)
     _store_part(call, found, place, _SHARES, shares)
     _mark_sent(call, found, place)
-    return ()
 
 
-def _confirm(call: Call, number: int, confirmation: bytes) -> tuple[object, ...]:
+def _confirm(call: Call, number: int, confirmation: bytes) -> None:
     """Store a trustee's confirmation. Once all trustees have confirmed, activate the new key."""
     state = call.block.state
     found, place = _require_awaited_sender(call, number, Phase.CONFIRM)
@@ -310,10 +307,9 @@ def _confirm(call: Call, number: int, confirmation: bytes) -> tuple[object, ...]
         if not first_key(state):
             state.set_storage(TRUSTEES, _FIRST, number)
         _emit(call, "KeyConfirmed", number, key)
-    return ()
 
 
-def _complain(call: Call, number: int, dealer: int) -> tuple[object, ...]:
+def _complain(call: Call, number: int, dealer: int) -> None:
     """Restart the ceremony because of a trustee's complaint.
 
     A trustee complains if it has lost its secrets, or if its share does not match the dealer's points.
@@ -339,7 +335,6 @@ def _complain(call: Call, number: int, dealer: int) -> tuple[object, ...]:
     counters += sum(count << 4 * at for at, count in enumerate(received, MEMBERS_MAX))
     _emit(call, "ShareRejected", number, call.sender, found.members[dealer - 1])
     _start_ceremony(call, found.members, found.threshold, counters)
-    return ()
 
 
 def _text(data: bytes) -> str:
@@ -361,14 +356,6 @@ def _emit(call: Call, name: str, *arguments: object) -> None:
 
 
 # --- views -------------------------------------------------------------------------------------------------------
-
-
-def _ceremony_count(call: Call) -> tuple[object, ...]:
-    return (newest(call.block.state),)
-
-
-def _key_in_force(call: Call) -> tuple[object, ...]:
-    return (key_in_force(call.block.state),)
 
 
 def _ceremony(call: Call, number: int) -> tuple[object, ...]:
@@ -399,8 +386,8 @@ CONTRACT = NativeContract(
         "deal": ABI.bind("deal", _MESSAGE_GAS, _deal),
         "confirm": ABI.bind("confirm", _MESSAGE_GAS, _confirm),
         "complain": ABI.bind("complain", _MESSAGE_GAS, _complain),
-        "ceremonyCount": ABI.bind("ceremonyCount", _VIEW_GAS, _ceremony_count),
-        "keyInForce": ABI.bind("keyInForce", _VIEW_GAS, _key_in_force),
+        "ceremonyCount": ABI.bind_getter("ceremonyCount", _VIEW_GAS, newest),
+        "keyInForce": ABI.bind_getter("keyInForce", _VIEW_GAS, key_in_force),
         "ceremony": ABI.bind("ceremony", _VIEW_GAS, _ceremony),
         "complaints": ABI.bind("complaints", _VIEW_GAS, _complaints),
         "document": ABI.bind("document", _VIEW_GAS, _document),
