@@ -41,13 +41,13 @@ class Api:
         self._limits = limits
         self._blocks = Blocks(node.chain, limits)
         blocks = self._blocks
-        self._state = state = StateMethods(node, blocks, limits)
+        state = StateMethods(node, blocks, limits)
         groups = (
             NodeMethods(node),
             BlockMethods(node, blocks),
             RawMethods(node, blocks),
             state,
-            TraceMethods(node, blocks, limits, state),
+            TraceMethods(node, blocks, limits),
             TransactionMethods(node),
             SigningMethods(node, accounts, state),
             LogMethods(node, blocks, limits),
@@ -78,7 +78,6 @@ class Api:
     def close(self) -> None:
         """Wait until all running reads have finished."""
         self._blocks.close()
-        self._state.code_thread.close()
 
 
 def _refuse_subscription(*_arguments: Any) -> None:

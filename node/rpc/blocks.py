@@ -1,7 +1,9 @@
 """Reads and caches final blocks, along with the data that RPC results need: receipts, gas and event log indexes."""
 
+import time
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate
@@ -13,7 +15,7 @@ from chain.receipt import EventLog, TransactionReceipt
 from merkle.keccak import keccak256
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError, invalid_params
 from node.rpc.limits import Limits
-from node.rpc.pacing import SingleThread, Turns
+from node.rpc.pacing import OnTick, Turns, make_gil_yielder
 from node.rpc.params import BlockRef
 from node.storage.ledger import Ledger
 from serving.shares import Budget
@@ -52,7 +54,11 @@ class FoundLogs(NamedTuple):
 
 
 class Blocks:
-    """Looks up final blocks by height, block hash, tag or transaction hash, and caches recently read blocks."""
+    """Looks up final blocks by height, block hash, tag or transaction hash, and caches recently read blocks.
+
+    It also runs the reads that cannot pause, in two threads: one for EVM code and one for all other reads. More threads
+    would only compete with the event loop for the interpreter lock (GIL).
+    """
 
     def __init__(self, chain: Ledger, limits: Limits) -> None:
         self._chain = chain
@@ -61,11 +67,14 @@ class Blocks:
         self._cached_bytes = 0
         self.budget = Budget(limits.reading_share)  # limits the time spent on long reads and notifications
         self.turns = Turns(self.budget)  # for long reads
-        self._thread = SingleThread("rpc-read", self.budget)
+        self._read_thread = ThreadPoolExecutor(1, thread_name_prefix="rpc-read")
+        self._code_thread = ThreadPoolExecutor(1, thread_name_prefix="rpc-code")
+        self._code_budget = Budget(limits.reading_share)
 
     def close(self) -> None:
-        """Wait until the current read has ended."""
-        self._thread.close()
+        """Wait until the running reads have ended, and stop the threads."""
+        self._read_thread.shutdown()
+        self._code_thread.shutdown()
 
     @property
     def head_height(self) -> int:
@@ -154,7 +163,12 @@ class Blocks:
 
     async def read_in_thread(self, read: Callable[[], T]) -> T:
         """Run a blocking `read` in a thread. Its time is charged to the budget for long reads."""
-        return await self._thread.run(read)
+        return await self.budget.run(read, self._read_thread)
+
+    async def run_code(self, run: Callable[[OnTick], T]) -> T:
+        """Run EVM code in a thread. `run` must call its argument often, which raises TimeoutError at the time limit."""
+        on_tick = make_gil_yielder(time.monotonic() + self._limits.code_timeout_s)
+        return await self._code_budget.run(partial(run, on_tick), self._code_thread)
 
     async def load(self, height: int) -> LoadedBlock:
         """Load the final block at `height`, in a thread if it is large. Raises LedgerError if it is not stored."""
@@ -166,7 +180,7 @@ class Blocks:
         if header is not None and header.gas_used <= INLINE_GAS_MAX:
             loaded = self._read(height)
         else:
-            loaded = await self._thread.run(partial(self._read, height))
+            loaded = await self.read_in_thread(partial(self._read, height))
         if height not in self._cache:  # another caller may have read it meanwhile
             self._add_to_cache(height, loaded)
         return loaded

@@ -1,6 +1,5 @@
 """`eth_` methods that read state, at the head or at any unpruned height: accounts, storage, proofs, calls, fees."""
 
-import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -22,7 +21,7 @@ from node.rpc.blocks import Blocks
 from node.rpc.jsonrpc import REVERTED, SERVER_ERROR, RpcError
 from node.rpc.limits import Limits
 from node.rpc.methods import JsonType, Param, optional, rpc
-from node.rpc.pacing import Pace, SingleThread, encoded, make_gil_yielder
+from node.rpc.pacing import OnTick, Pace, encoded
 from node.rpc.params import (
     ADDRESS,
     BLOCK,
@@ -44,7 +43,6 @@ from node.rpc.params import (
 from node.rpc.ports import NodePort
 from node.rpc.results import list_of, record
 from node.rpc.views import View
-from serving.shares import Budget
 
 PROOF_SLOTS_MAX = 1_024
 # Calls within these limits take up to about 2 ms, and run on the event loop. Larger calls can take over 40 ms, so they
@@ -54,7 +52,6 @@ INLINE_CALL_BYTES_MAX = 16 << 10
 INLINE_PROOF_SLOTS_MAX = 16
 
 T = TypeVar("T")
-OnTick = Callable[[], None]
 Overrides = Mapping[bytes, AccountOverride]
 
 _ADDRESS = Param("address", ADDRESS, "The account.")
@@ -89,7 +86,6 @@ class StateMethods:
         self._chain = node.chain
         self._blocks = blocks
         self._limits = limits
-        self.code_thread = SingleThread("rpc-code", Budget(limits.reading_share))
 
     @rpc("eth_getBalance", _ADDRESS, _BLOCK, result=QUANTITY)
     def balance(self, address: bytes, ref: BlockRef) -> str:
@@ -172,12 +168,11 @@ class StateMethods:
     async def _simulate(self, simulate: Callable[[CallMessage, OnTick], T], header: Header, message: CallMessage) -> T:
         """Run `simulate` for a call. Cheap calls run on the event loop, expensive ones in a thread. Raises RpcError.
 
-        Calls that execute EVM code always run in a dedicated thread, `code_thread`, and have a time limit.
+        Calls that execute EVM code always run in a dedicated thread, and have a time limit.
         """
         try:
             if self._chain.genesis.evm is not None and self._runs_evm_code(header, message):
-                on_tick = make_gil_yielder(time.monotonic() + self._limits.code_timeout_s)
-                return await self.code_thread.run(partial(simulate, message, on_tick))
+                return await self._blocks.run_code(partial(simulate, message))
             inline_gas = message.intrinsic_gas + INLINE_CALL_GAS_MAX
             if len(message.data) <= INLINE_CALL_BYTES_MAX:
                 try:

@@ -3,7 +3,6 @@
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
@@ -20,6 +19,7 @@ IMMEDIATE_SLICE_S = 0.0005  # how long a read may run before it must queue for a
 SMALL_BATCH_MAX = 16  # a batch up to this size is checked without queueing, because that takes only about 1 ms
 
 T = TypeVar("T")
+OnTick = Callable[[], None]
 
 
 class Pace:
@@ -37,26 +37,7 @@ class Pace:
             self._resume_s = time.monotonic()
 
 
-class SingleThread:
-    """A thread for blocking work. It runs one job at a time within a time budget, and serves clients round-robin.
-
-    More threads would only compete with the event loop for the interpreter lock (GIL).
-    """
-
-    def __init__(self, name: str, budget: Budget) -> None:
-        self._budget = budget
-        self._executor = ThreadPoolExecutor(1, thread_name_prefix=name)
-
-    async def run(self, work: Callable[[], T]) -> T:
-        """Run `work`. Returns its result, or raises its exception."""
-        return await self._budget.run(work, self._executor)
-
-    def close(self) -> None:
-        """Wait for the running job to finish, and stop the thread."""
-        self._executor.shutdown()
-
-
-def make_gil_yielder(deadline_s: float) -> Callable[[], None]:
+def make_gil_yielder(deadline_s: float) -> OnTick:
     """Return a function that briefly releases the GIL to the event loop. Worker threads should call it often.
 
     The function raises TimeoutError once `time.monotonic()` has passed `deadline_s`.

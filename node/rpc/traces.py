@@ -1,6 +1,5 @@
 """`debug_traceTransaction` and `debug_traceCall`, which list the instructions or the inner calls of an execution."""
 
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -13,11 +12,11 @@ from chain.execution import replay
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
 from node.rpc.blocks import Blocks
-from node.rpc.eth_state import OnTick, StateMethods, message_of
+from node.rpc.eth_state import message_of
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.limits import Limits
 from node.rpc.methods import BadValue, JsonSchema, JsonType, Param, optional, rpc, short_repr
-from node.rpc.pacing import make_gil_yielder
+from node.rpc.pacing import OnTick
 from node.rpc.params import BLOCK, CALL, HASH, LATEST, BlockRef, CallRequest
 from node.rpc.ports import NodePort
 from node.rpc.views import View
@@ -66,11 +65,10 @@ _TRACE = JsonType({"type": "object", "title": "trace"})
 class TraceMethods:
     """Executes transactions and calls again, with a tracer that records each step."""
 
-    def __init__(self, node: NodePort, blocks: Blocks, limits: Limits, state: StateMethods) -> None:
+    def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
         self._chain = node.chain
         self._blocks = blocks
         self._limits = limits
-        self._state = state
 
     @rpc("debug_traceTransaction", Param("transactionHash", HASH, "A final transaction."), _CONFIG, result=_TRACE)
     async def transaction(self, transaction_hash: bytes, choice: TraceChoice) -> View:
@@ -115,9 +113,8 @@ class TraceMethods:
             if choice.calls
             else StepTracer(with_stack=choice.stack, with_memory=choice.memory, with_storage=choice.storage)
         )
-        on_tick = make_gil_yielder(time.monotonic() + self._limits.code_timeout_s)
         try:
-            succeeded, gas_used = await self._state.code_thread.run(partial(run, tracer, on_tick))
+            succeeded, gas_used = await self._blocks.run_code(partial(run, tracer))
         except TraceTooLong:
             raise RpcError(
                 SERVER_ERROR, "the trace is too long: set disableStack and disableStorage, or use callTracer"
