@@ -25,6 +25,20 @@ from node.rpc.traces import TraceMethods
 
 OPERATORS_GROUPS = ("admin", "debug", "txpool")  # methods with these prefixes are only for operators
 SIGNERS_GROUP = "personal"
+_CLASSES = (
+    NodeMethods,
+    BlockMethods,
+    RawMethods,
+    StateMethods,
+    TraceMethods,
+    TransactionMethods,
+    LogMethods,
+    PoaMethods,
+    HistoryMethods,
+    ProofMethods,
+    MempoolMethods,
+    AdminMethods,
+)
 
 
 class Api:
@@ -40,24 +54,9 @@ class Api:
         self._node = node
         self._limits = limits
         self._blocks = Blocks(node.chain, limits)
-        blocks = self._blocks
-        state = StateMethods(node, blocks, limits)
-        groups = (
-            NodeMethods(node),
-            BlockMethods(node, blocks),
-            RawMethods(node, blocks),
-            state,
-            TraceMethods(node, blocks, limits),
-            TransactionMethods(node),
-            SigningMethods(node, accounts, state),
-            LogMethods(node, blocks, limits),
-            PoaMethods(node, blocks, limits),
-            HistoryMethods(node, blocks, limits),
-            ProofMethods(node, blocks),
-            MempoolMethods(node),
-            AdminMethods(node),
-        )
-        found = registry(groups)
+        groups = [group(node, self._blocks, limits) for group in _CLASSES]
+        signing = SigningMethods(node, accounts, StateMethods(node, self._blocks, limits))
+        found = registry([*groups, signing])
         for name, method in methods_of(self.subscriptions()).items():
             found[name] = replace(method, handler=_refuse_subscription)
         if not list(accounts):

@@ -4,11 +4,11 @@ import time
 
 from chain.execution import build_block
 from chain.hexes import data, quantity
-from node.rpc.blocks import Blocks, LoadedBlock
+from node.rpc.blocks import LoadedBlock
+from node.rpc.group import MethodGroup
 from node.rpc.methods import Param, optional, rpc
 from node.rpc.pacing import encoded
 from node.rpc.params import BLOCK, BLOCK_NUMBER, BOOLEAN, HASH, INDEX, QUANTITY, BlockRef
-from node.rpc.ports import NodePort
 from node.rpc.results import BLOCK_VIEW, RECEIPT, TRANSACTION, list_of, nullable
 from node.rpc.views import View, block_view, receipt_view, transaction_view
 
@@ -19,13 +19,8 @@ _INDEX = Param("index", INDEX, "Position in the block, from 0.")
 _FULL = optional("full", BOOLEAN, "Whether to return whole transactions, not only hashes.", False)
 
 
-class BlockMethods:
+class BlockMethods(MethodGroup):
     """Methods that return final blocks, their transactions and their receipts."""
-
-    def __init__(self, node: NodePort, blocks: Blocks) -> None:
-        self._node = node
-        self._chain = node.chain
-        self._blocks = blocks
 
     @rpc("eth_blockNumber", result=QUANTITY)
     def block_number(self) -> str:

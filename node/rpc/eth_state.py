@@ -17,9 +17,8 @@ from chain.evm.reasons import solidity_reason
 from chain.hexes import data, quantity
 from chain.rules import NEWEST
 from chain.state import State, prove_account
-from node.rpc.blocks import Blocks
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import REVERTED, SERVER_ERROR, RpcError
-from node.rpc.limits import Limits
 from node.rpc.methods import JsonType, Param, optional, rpc
 from node.rpc.pacing import OnTick, Pace, encoded
 from node.rpc.params import (
@@ -40,7 +39,6 @@ from node.rpc.params import (
     Slot,
     array_of,
 )
-from node.rpc.ports import NodePort
 from node.rpc.results import list_of, record
 from node.rpc.views import View
 
@@ -78,14 +76,8 @@ _FEES = record(
 )
 
 
-class StateMethods:
+class StateMethods(MethodGroup):
     """Methods on the state after a block. `pending` means the head, except that nonces include waiting transactions."""
-
-    def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
-        self._node = node
-        self._chain = node.chain
-        self._blocks = blocks
-        self._limits = limits
 
     @rpc("eth_getBalance", _ADDRESS, _BLOCK, result=QUANTITY)
     def balance(self, address: bytes, ref: BlockRef) -> str:

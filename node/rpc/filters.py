@@ -16,6 +16,7 @@ from orjson import Fragment
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
 from node.rpc.blocks import Blocks
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, invalid_params
 from node.rpc.limits import Limits
 from node.rpc.logs import LogMatcher, LogSearch
@@ -67,14 +68,11 @@ class Arrivals:
         return list(islice(self._hashes, max(0, kept - (self.count - count)), kept))
 
 
-class LogMethods:
+class LogMethods(MethodGroup):
     """Methods that return event logs, in one answer or by polling."""
 
     def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
-        self._node = node
-        self._chain = node.chain
-        self._blocks = blocks
-        self._limits = limits
+        super().__init__(node, blocks, limits)
         self._search = LogSearch(blocks, limits)
         self._filters: dict[int, Filter] = {}
         self._filter_slots = FairSlots(limits.filters_max)

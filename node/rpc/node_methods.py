@@ -1,25 +1,21 @@
 """Methods about the node itself: `web3_`, `net_`, `admin_`, `txpool_`, `eth_chainId` and `eth_syncing`."""
 
 from collections.abc import Iterator
-from typing import Any
 
 from chain.hexes import data, quantity
 from chain.state import State
 from chain.transaction import Transaction
 from merkle.keccak import keccak256
+from node.rpc.group import MethodGroup
 from node.rpc.methods import JsonType, Param, rpc
 from node.rpc.pacing import Pace
 from node.rpc.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
-from node.rpc.ports import NodePort
 from node.rpc.results import PROGRESS, STRING, TRANSACTION, list_of, record
-from node.rpc.views import View, transaction_view
+from node.rpc.views import View, syncing_view, transaction_view
 
 
-class NodeMethods:
+class NodeMethods(MethodGroup):
     """Methods about this node: its identity, its network, and how far it has caught up."""
-
-    def __init__(self, node: NodePort) -> None:
-        self._node = node
 
     @rpc("web3_clientVersion", result=STRING)
     def client_version(self) -> str:
@@ -34,7 +30,7 @@ class NodeMethods:
     @rpc("net_version", result=STRING)
     def network_id(self) -> str:
         """The network id, in decimal; the same number as the chain id."""
-        return str(self._node.chain.domain.chain_id)
+        return str(self._chain.domain.chain_id)
 
     @rpc("net_listening", result=BOOLEAN)
     def listening(self) -> bool:
@@ -49,19 +45,12 @@ class NodeMethods:
     @rpc("eth_chainId", result=QUANTITY)
     def chain_id(self) -> str:
         """The chain id that transactions are signed for (EIP-155)."""
-        return quantity(self._node.chain.domain.chain_id)
+        return quantity(self._chain.domain.chain_id)
 
     @rpc("eth_syncing", result=JsonType({"oneOf": [{"const": False}, PROGRESS.schema]}))
-    def syncing(self) -> Any:
+    def syncing(self) -> View | bool:
         """The progress of syncing, or false if this node has reached the highest block that it knows of."""
-        progress = self._node.syncing()
-        if progress is None:
-            return False
-        return {
-            "startingBlock": quantity(progress.starting),
-            "currentBlock": quantity(progress.current),
-            "highestBlock": quantity(progress.highest),
-        }
+        return syncing_view(self._node.syncing())
 
 
 _NUMBER = JsonType({"type": "integer", "minimum": 0})
@@ -70,16 +59,13 @@ _NODE = record("node", id=ADDRESS, name=STRING, moniker=STRING, protocols=record
 _PEER = record("peer", id=ADDRESS, name=STRING, network=record("connection", remoteAddress=STRING))
 
 
-class AdminMethods:
+class AdminMethods(MethodGroup):
     """Methods for the operator of a running node. They only read."""
-
-    def __init__(self, node: NodePort) -> None:
-        self._node = node
 
     @rpc("admin_nodeInfo", result=_NODE)
     def node_info(self) -> View:
         """This node: its address, its software, its name, and the chain that it is on."""
-        chain = self._node.chain
+        chain = self._chain
         network = {
             "network": chain.domain.chain_id,
             "genesis": data(chain.domain.genesis_hash),
@@ -108,11 +94,8 @@ _TEXTS = JsonType({"type": "object", "additionalProperties": {"type": "object"}}
 ClassifiedTransaction = tuple[str, Transaction]  # "pending" or "queued", and the transaction
 
 
-class MempoolMethods:
+class MempoolMethods(MethodGroup):
     """Waiting transactions: `pending` ones could be in the next block, `queued` ones wait for an earlier nonce."""
-
-    def __init__(self, node: NodePort) -> None:
-        self._node = node
 
     @rpc("txpool_status", result=record("counts", pending=QUANTITY, queued=QUANTITY))
     def status(self) -> View:
@@ -160,7 +143,7 @@ class MempoolMethods:
 
     def _classify_transactions(self) -> Iterator[ClassifiedTransaction]:
         """Yield each transaction with its group. Iterates over a copy, since the mempool may change between items."""
-        chain, mempool = self._node.chain, self._node.mempool
+        chain, mempool = self._chain, self._node.mempool
         state = State(chain, chain.head.state_root)
         next_nonces: dict[bytes, int] = {}
         for transaction in list(mempool):

@@ -12,15 +12,15 @@ from chain.receipt import EMPTY_BLOOM
 from chain.rules import NEWEST
 from chain.state import State
 from node.rpc.blocks import Blocks
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.limits import Limits
 from node.rpc.methods import JsonType, Param, optional, rpc
-from node.rpc.node_methods import NodeMethods
 from node.rpc.pacing import Pace
 from node.rpc.params import ADDRESS, BLOCK, BOOLEAN, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef
 from node.rpc.ports import NodePort
 from node.rpc.results import CERTIFICATE, STRING, list_of, nullable, record
-from node.rpc.views import View, certificate_view
+from node.rpc.views import View, certificate_view, syncing_view
 from node.storage.ledger import Ledger
 from serving.shares import CLIENT, FairSlots
 
@@ -76,14 +76,11 @@ _ENCODED_BLOCK = record(
 )
 
 
-class PoaMethods:
+class PoaMethods(MethodGroup):
     """The `poa_` methods, which are specific to Psephos."""
 
     def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
-        self._node = node
-        self._chain = node.chain
-        self._blocks = blocks
-        self._limits = limits
+        super().__init__(node, blocks, limits)
         self._counts = RecordCounts(node.chain)
         self._waiting = FairSlots(limits.polls_waiting_max)
 
@@ -157,7 +154,7 @@ class PoaMethods:
                 "newest": quantity(NEWEST),
                 "decided": chain.upgrade and {name: quantity(each) for name, each in chain.upgrade._asdict().items()},
             },
-            "syncing": NodeMethods(self._node).syncing(),
+            "syncing": syncing_view(self._node.syncing()),
             "validator": self._node.address in chain.validators(head.number + 1),
         }
 

@@ -10,12 +10,10 @@ from chain.finality import sealers
 from chain.hexes import data, quantity
 from node.consensus.evidence import Evidence
 from node.consensus.messages import SignedStatement
-from node.rpc.blocks import Blocks
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError
-from node.rpc.limits import Limits
 from node.rpc.methods import JsonType, Param, optional, rpc
 from node.rpc.params import ADDRESS, BLOCK_NUMBER, BOOLEAN, COUNT, DATA, HASH, QUANTITY, BlockRef
-from node.rpc.ports import NodePort
 from node.rpc.results import STRING, list_of, nullable, record
 from node.rpc.views import View
 
@@ -61,14 +59,8 @@ _CONSENSUS = record(
 )
 
 
-class HistoryMethods:
+class HistoryMethods(MethodGroup):
     """Methods that report on past consensus decisions and on the current state of consensus."""
-
-    def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
-        self._node = node
-        self._chain = node.chain
-        self._blocks = blocks
-        self._limits = limits
 
     @rpc(
         "poa_getProposer",

@@ -13,11 +13,10 @@ from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.hexes import data, quantity
 from chain.state import State
 from merkle.log import consistency_proof, inclusion_proof
-from node.rpc.blocks import Blocks
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, short_repr
 from node.rpc.params import BLOCK, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef, array_of
-from node.rpc.ports import NodePort
 from node.rpc.results import CERTIFICATE, STRING, list_of, nullable, record
 from node.rpc.views import View, certificate_view
 
@@ -69,12 +68,8 @@ class OpenLog:
     leaf: Callable[[int], tuple[int, bytes]]
 
 
-class ProofMethods:
+class ProofMethods(MethodGroup):
     """Methods that read a Merkle log as it was at a given block. Leaves that were added later cannot be requested."""
-
-    def __init__(self, node: NodePort, blocks: Blocks) -> None:
-        self._chain = node.chain
-        self._blocks = blocks
 
     @rpc("poa_getLog", _LOG, _BLOCK, result=_HEAD)
     def head(self, name: LogName, ref: BlockRef) -> View:

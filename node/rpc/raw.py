@@ -2,10 +2,9 @@
 
 from chain.hexes import data
 from merkle import rlp
-from node.rpc.blocks import Blocks
+from node.rpc.group import MethodGroup
 from node.rpc.methods import Param, rpc
 from node.rpc.params import BLOCK, BLOCK_NUMBER, DATA, HASH, INDEX, BlockRef
-from node.rpc.ports import NodePort
 from node.rpc.results import list_of, nullable
 
 _BLOCK = Param("block", BLOCK, "The block.")
@@ -13,13 +12,8 @@ _TRANSACTION = Param("transactionHash", HASH, "The transaction's hash.")
 _INDEX = Param("index", INDEX, "Position in the block, from 0.")
 
 
-class RawMethods:
+class RawMethods(MethodGroup):
     """Methods that return encodings exactly as they are hashed; null if the block or transaction does not exist."""
-
-    def __init__(self, node: NodePort, blocks: Blocks) -> None:
-        self._node = node
-        self._chain = node.chain
-        self._blocks = blocks
 
     @rpc("debug_getRawHeader", _BLOCK, result=nullable(DATA))
     def header(self, ref: BlockRef) -> str | None:

@@ -14,6 +14,7 @@ from merkle import rlp
 from merkle.keccak import keccak256
 from node.rpc.dev_accounts import DevAccounts
 from node.rpc.eth_state import StateMethods
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError, invalid_params
 from node.rpc.methods import JsonType, Param, rpc
 from node.rpc.params import ADDRESS, CALL, DATA, HASH, LATEST, QUANTITY, CallRequest, read_field
@@ -163,11 +164,8 @@ def _sign_legacy(
     return decode_transaction(rlp.encode([*fields, *map(rlp.encode_int, (v, r, s))]))
 
 
-class TransactionMethods:
+class TransactionMethods(MethodGroup):
     """Methods that take transactions signed by their senders."""
-
-    def __init__(self, node: NodePort) -> None:
-        self._node = node
 
     @rpc("eth_sendRawTransaction", Param("transaction", DATA, "The signed bytes."), result=HASH, bulk="send_many")
     async def send(self, raw: bytes) -> object:

@@ -13,6 +13,7 @@ from typing import Protocol
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
 from node.rpc.blocks import Blocks
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, invalid_params
 from node.rpc.limits import Limits
 from node.rpc.logs import LogMatcher, LogSearch
@@ -20,7 +21,7 @@ from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, short_rep
 from node.rpc.params import BOOLEAN, HASH, LOG_FILTER, QUANTITY, BlockRef, LogQuery
 from node.rpc.ports import NodePort
 from node.rpc.results import EVENT_LOG, HEADER, PROGRESS, TRANSACTION, record
-from node.rpc.views import header_view, transaction_view
+from node.rpc.views import header_view, syncing_view, transaction_view
 
 SendResult = Callable[[object], Awaitable[None]]
 Notify = Callable[[str, object], Awaitable[int]]  # takes a subscription's id and one result; returns the bytes sent
@@ -146,18 +147,10 @@ class SyncingChanges:
     async def pump(self, send: SendResult) -> bool:
         """Send a notification if the node has started or stopped syncing."""
         progress = self._node.syncing()
-        if (progress is not None) == self._was_syncing:
-            return False
-        self._was_syncing = progress is not None
-        if progress is None:
-            await send(False)
-            return False
-        status = {
-            "startingBlock": quantity(progress.starting),
-            "currentBlock": quantity(progress.current),
-            "highestBlock": quantity(progress.highest),
-        }
-        await send({"syncing": True, "status": status})
+        is_syncing = progress is not None
+        if is_syncing != self._was_syncing:
+            self._was_syncing = is_syncing
+            await send({"syncing": True, "status": syncing_view(progress)} if is_syncing else False)
         return False
 
 
@@ -178,16 +171,14 @@ _KIND = JsonType({"type": "string", "enum": list(KINDS)}, _parse_kind)
 _OPTION = JsonType({"oneOf": [LOG_FILTER.schema, BOOLEAN.schema], "title": "filter or boolean"}, _parse_option)
 
 
-class Subscriptions:
+class Subscriptions(MethodGroup):
     """The subscriptions of one connection, and the methods that make and end them.
 
     A new subscription is inactive until `start` is called, so that the client gets the id before any notification.
     """
 
     def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
-        self._node = node
-        self._blocks = blocks
-        self._limits = limits
+        super().__init__(node, blocks, limits)
         self._running: dict[str, Subscription] = {}
         self._unstarted: dict[str, tuple[Subscription, object]] = {}  # maps an id to (subscription, creating task)
         self._wakeup = asyncio.Event()

@@ -11,14 +11,12 @@ from chain.evm.tracers import CallTracer, StepTracer, TracedCall, TracedStep, Tr
 from chain.execution import replay
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
-from node.rpc.blocks import Blocks
 from node.rpc.eth_state import message_of
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
-from node.rpc.limits import Limits
 from node.rpc.methods import BadValue, JsonSchema, JsonType, Param, optional, rpc, short_repr
 from node.rpc.pacing import OnTick
 from node.rpc.params import BLOCK, CALL, HASH, LATEST, BlockRef, CallRequest
-from node.rpc.ports import NodePort
 from node.rpc.views import View
 
 Traced = Callable[[StepTracer | CallTracer, OnTick], tuple[bool, int]]  # returns (success, gas used)
@@ -62,13 +60,8 @@ _CONFIG = optional("config", JsonType(_SCHEMA, _choice), "Selects the tracer and
 _TRACE = JsonType({"type": "object", "title": "trace"})
 
 
-class TraceMethods:
+class TraceMethods(MethodGroup):
     """Executes transactions and calls again, with a tracer that records each step."""
-
-    def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
-        self._chain = node.chain
-        self._blocks = blocks
-        self._limits = limits
 
     @rpc("debug_traceTransaction", Param("transactionHash", HASH, "A final transaction."), _CONFIG, result=_TRACE)
     async def transaction(self, transaction_hash: bytes, choice: TraceChoice) -> View:

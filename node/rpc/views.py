@@ -10,6 +10,7 @@ from chain.receipt import EventLog
 from chain.transaction import Transaction
 from merkle import rlp
 from node.rpc.blocks import LoadedBlock
+from node.rpc.ports import Syncing
 
 View = dict[str, Any]
 
@@ -135,6 +136,17 @@ def certificate_view(certificate: Certificate) -> View:
         "round": quantity(certificate.round),
         "blockHash": data(certificate.block_hash),
         "seals": [data(seal) for seal in certificate.seals],
+    }
+
+
+def syncing_view(progress: Syncing | None) -> View | bool:
+    """The progress of syncing, or False if the node is not syncing."""
+    if progress is None:
+        return False
+    return {
+        "startingBlock": quantity(progress.starting),
+        "currentBlock": quantity(progress.current),
+        "highestBlock": quantity(progress.highest),
     }
 
 

@@ -8,6 +8,7 @@ import jsonschema_rs
 import pytest
 
 from node.rpc.api import Api
+from node.rpc.blocks import Blocks
 from node.rpc.dev_accounts import dev_accounts
 from node.rpc.limits import Limits
 from node.rpc.methods import Method, registry
@@ -49,8 +50,9 @@ def test_every_method_is_described(methods: dict[str, Method]) -> None:
 
 
 def test_duplicate_method_name_is_an_error(node: LoneNode) -> None:
+    group = NodeMethods(node, Blocks(node.chain, Limits()), Limits())
     with pytest.raises(ValueError, match="two methods are named"):
-        registry([NodeMethods(node), NodeMethods(node)])
+        registry([group, group])
 
 
 async def test_every_answer_fits_its_schema(operator: Caller, node: LoneNode, methods: dict[str, Method]) -> None:
