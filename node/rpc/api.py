@@ -6,7 +6,7 @@ from typing import Any
 
 from node.rpc.blocks import Blocks
 from node.rpc.dev_accounts import DevAccounts
-from node.rpc.eth_blocks import BlockMethods
+from node.rpc.eth_blocks import BlockMethods, RawMethods
 from node.rpc.eth_state import StateMethods
 from node.rpc.filters import LogMethods
 from node.rpc.jsonrpc import METHOD_NOT_FOUND, RpcError
@@ -18,7 +18,6 @@ from node.rpc.poa import PoaMethods
 from node.rpc.poa_history import HistoryMethods
 from node.rpc.poa_logs import ProofMethods
 from node.rpc.ports import NodePort
-from node.rpc.raw import RawMethods
 from node.rpc.signing import SigningMethods, TransactionMethods
 from node.rpc.subscriptions import Subscriptions
 from node.rpc.traces import TraceMethods

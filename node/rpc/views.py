@@ -1,5 +1,6 @@
 """Blocks, transactions, receipts and event logs as the execution API specification and geth show them."""
 
+from collections.abc import Iterable
 from typing import Any
 
 from chain.block import Block, Header
@@ -41,7 +42,7 @@ def header_view(header: Header) -> View:
 def block_view(block: Block, transactions: list[Any]) -> View:
     """A block in JSON form. `transactions` lists its transactions, either as hashes or in JSON form."""
     view = header_view(block.header)
-    view["size"] = quantity(len(encode_block(block)))
+    view["size"] = quantity(len(encode_block(block.header.encoded, [each.raw for each in block.transactions])))
     view["transactions"] = transactions
     view["uncles"] = []
     return view
@@ -150,9 +151,8 @@ def syncing_view(progress: Syncing | None) -> View | bool:
     }
 
 
-def encode_block(block: Block) -> bytes:
+def encode_block(header: bytes, raw_transactions: Iterable[bytes]) -> bytes:
     """The RLP of a block: header, transactions and an empty list of uncles."""
     # In a block, a legacy transaction is an RLP list, and a typed one is a byte string (EIP-2718).
-    transactions = [transaction.raw if transaction.type == 0 else rlp.encode(transaction.raw)
-                    for transaction in block.transactions]  # fmt: skip
-    return rlp.encode_list([block.header.encoded, rlp.encode_list(transactions), rlp.encode([])])
+    transactions = [raw if raw[0] >= 0xC0 else rlp.encode(raw) for raw in raw_transactions]
+    return rlp.encode_list([header, rlp.encode_list(transactions), rlp.encode([])])
