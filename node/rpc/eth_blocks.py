@@ -2,6 +2,8 @@
 
 import time
 
+from orjson import Fragment
+
 from chain.execution import build_block
 from chain.hexes import data, quantity
 from node.rpc.blocks import LoadedBlock
@@ -45,11 +47,10 @@ class BlockMethods(MethodGroup):
         block = loaded.block
         if not full:
             return block_view(block, [data(transaction.hash) for transaction in block.transactions])
-        views: list[object] = []
-        async with self._blocks.turns.take() as turn:
-            for index, transaction in enumerate(block.transactions):
-                views.append(encoded(transaction_view(transaction, block.header, index)))
-                await turn.yield_to_loop()
+        views = await self._blocks.turns.map(
+            lambda index: encoded(transaction_view(block.transactions[index], block.header, index)),
+            range(len(block.transactions)),
+        )
         return block_view(block, views)
 
     def _pending_block(self) -> View:
@@ -131,17 +132,13 @@ class BlockMethods(MethodGroup):
         return None if place is None else receipt_view(await self._blocks.load(place[0]), place[1])
 
     @rpc("eth_getBlockReceipts", _BLOCK, result=nullable(list_of(RECEIPT)))
-    async def block_receipts(self, ref: BlockRef) -> list[object] | None:
+    async def block_receipts(self, ref: BlockRef) -> list[Fragment] | None:
         """The receipts of all transactions of a block."""
         loaded = await self._load(ref)
         if loaded is None:
             return None
-        views: list[object] = []
-        async with self._blocks.turns.take() as turn:
-            for index in range(len(loaded.receipts)):
-                views.append(encoded(receipt_view(loaded, index)))
-                await turn.yield_to_loop()
-        return views
+        indexes = range(len(loaded.receipts))
+        return await self._blocks.turns.map(lambda index: encoded(receipt_view(loaded, index)), indexes)
 
     async def _load(self, ref: BlockRef) -> LoadedBlock | None:
         height = self._blocks.height_of(ref)

@@ -223,11 +223,8 @@ class StateMethods(MethodGroup):
                 SERVER_ERROR, f"request beyond head block: requested {newest}, head {self._chain.head.number}"
             )
         first = last + 1 - min(count, last + 1, self._limits.fee_history_blocks_max)
-        headers = []
-        async with self._blocks.turns.take(immediate=True) as turn:
-            for height in range(first, last + 1):
-                headers.append(self._blocks.known_header(BlockRef(height=height)))
-                await turn.yield_to_loop()
+        refs = (BlockRef(height=height) for height in range(first, last + 1))
+        headers = await self._blocks.turns.map(self._blocks.known_header, refs, immediate=True)
         history: View = {
             "oldestBlock": quantity(first),
             # This list has one entry per block, plus a last entry for the block that follows the range.

@@ -146,12 +146,11 @@ class LogMethods(MethodGroup):
         return found
 
     async def _block_changes(self, filter_: Filter) -> list[str]:
-        first, hashes_max = filter_.next_height, self._limits.filter_hashes_max
-        hashes = []
-        async with self._blocks.turns.take(immediate=True) as turn:
-            for height in range(first, min(self._chain.head.number + 1, first + hashes_max)):
-                hashes.append(data(self._blocks.known_header(BlockRef(height=height)).hash))
-                await turn.yield_to_loop()
+        first = filter_.next_height
+        heights = range(first, min(self._chain.head.number + 1, first + self._limits.filter_hashes_max))
+        hashes = await self._blocks.turns.map(
+            lambda height: data(self._blocks.known_header(BlockRef(height=height)).hash), heights, immediate=True
+        )
         filter_.next_height += len(hashes)
         return hashes
 

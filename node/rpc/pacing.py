@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
@@ -19,6 +19,7 @@ IMMEDIATE_SLICE_S = 0.0005  # how long a read may run before it must queue for a
 SMALL_BATCH_MAX = 16  # a batch up to this size is checked without queueing, because that takes only about 1 ms
 
 T = TypeVar("T")
+Item = TypeVar("Item")
 OnTick = Callable[[], None]
 
 
@@ -128,6 +129,15 @@ class Turns:
             yield turn
         finally:
             turn.end()
+
+    async def map(self, read: Callable[[Item], T], items: Iterable[Item], *, immediate: bool = False) -> list[T]:
+        """Return `read(item)` for each item, working one time slice at a time. For `immediate`, see `take`."""
+        results = []
+        async with self.take(immediate=immediate) as turn:
+            for item in items:
+                results.append(read(item))
+                await turn.yield_to_loop()
+        return results
 
 
 def encoded(view: object) -> orjson.Fragment:

@@ -5,6 +5,7 @@ With `eth_getProof`, these methods suffice to verify receipts and to monitor the
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple
 
 from chain.block import Header
@@ -155,13 +156,9 @@ class ProofMethods(MethodGroup):
     async def indexes(self, name: LogName, ids: list[bytes], ref: BlockRef) -> list[str | None]:
         """The indexes of entries in a log, in the order of the given ids; null for ids that are not in the log."""
         log = self._open(name, ref)
-        found: list[str | None] = []
-        async with self._blocks.turns.take(immediate=True) as turn:
-            for id_ in ids:
-                index = flatlog.index_of(log.state, log.number, id_, log.size)
-                found.append(None if index is None else quantity(index))
-                await turn.yield_to_loop()
-        return found
+        find = partial(flatlog.index_of, log.state, log.number, size=log.size)
+        found = await self._blocks.turns.map(find, ids, immediate=True)
+        return [None if index is None else quantity(index) for index in found]
 
     @rpc(
         "poa_getValidatorChanges",
@@ -174,12 +171,7 @@ class ProofMethods(MethodGroup):
         last = self._blocks.known_header(ref).number
         _bounded("from", first, last + 1)
         heights = self._chain.validator_changes(max(first, 1), last)[:CHANGES_MAX]
-        changes = []
-        async with self._blocks.turns.take(immediate=True) as turn:
-            for height in heights:
-                changes.append(self._change(height))
-                await turn.yield_to_loop()
-        return changes
+        return await self._blocks.turns.map(self._change, heights, immediate=True)
 
     def _change(self, height: int) -> View:
         header, certificate = self._blocks.known_header(BlockRef(height=height)), self._chain.certificate(height)
