@@ -44,7 +44,7 @@ class Dispatcher:
         turns: Turns | None = None,
     ) -> None:
         self._methods = methods
-        self._bulk_names = [name.encode() for name, method in methods.items() if method.bulk is not None]
+        self._bulk_names = [name.encode() for name, method in methods.items() if method.bulk]
         self._limits = limits
         self._operator_only = operator_only
         self._calls = calls or Calls()
@@ -68,7 +68,7 @@ class Dispatcher:
         return await self._answer_batch(message.items, deadline_s, is_connected)
 
     def read_bulk_call(self, body: bytes) -> Request | None:
-        """Return the request in `body` if its method has a bulk handler.
+        """Return the request in `body` if it calls a bulk method.
 
         Returns None for batches and for all other messages.
         """
@@ -95,7 +95,11 @@ class Dispatcher:
     async def _answer_one(self, item: Request | Invalid, bytes_max: int, deadline_s: float) -> bytes | None:
         if isinstance(item, Invalid):
             return jsonrpc.write_error(item.id, item.error)
-        return _write(item, await self._outcome(item, deadline_s), bytes_max)
+        began_s = time.perf_counter()
+        outcome = await self._call(item, deadline_s)
+        name = item.method if item.method in self._methods else UNKNOWN
+        self._record_metrics(name, began_s, int(isinstance(outcome, RpcError)), 1)
+        return _write(item, outcome, bytes_max)
 
     async def _answer_batch(
         self, items: Sequence[Request | Invalid], deadline_s: float, is_connected: Callable[[], bool]
@@ -119,14 +123,6 @@ class Dispatcher:
                 resumed_s = time.monotonic()
         return jsonrpc.write_batch(responses) if responses else None
 
-    async def _outcome(self, request: Request, deadline_s: float) -> object:
-        """The result of a request, or the RpcError with which it failed."""
-        began_s = time.perf_counter()
-        outcome = await self._call(request, deadline_s)
-        name = request.method if request.method in self._methods else UNKNOWN
-        self._record_metrics(name, began_s, int(isinstance(outcome, RpcError)), 1)
-        return outcome
-
     def _record_metrics(self, name: str, began_s: float, failures: int, count: int, is_batch: bool = False) -> None:
         seconds = time.perf_counter() - began_s
         self._calls.note(name, seconds, failures=failures, times=1 if is_batch else count)
@@ -134,9 +130,11 @@ class Dispatcher:
             logger.debug("%d × %s in %.1f ms, %d failed", count, name, seconds * 1000, failures)
 
     async def _call(self, request: Request, deadline_s: float) -> object:
+        """The result of a request, or the RpcError with which it failed."""
         try:
-            method, arguments = self._resolve(request)
-            if method.bulk is not None:
+            method = self._find(request.method)
+            arguments = method.arguments(request.params)
+            if method.bulk:
                 return (await self._call_bulk(method, [arguments], deadline_s))[0]
             # Check the deadline here, because a timeout cannot interrupt a handler that never awaits.
             if asyncio.get_running_loop().time() >= deadline_s:
@@ -149,7 +147,7 @@ class Dispatcher:
     async def _bulk_outcomes(
         self, items: Sequence[Request | Invalid], deadline_s: float, *, is_batch: bool
     ) -> dict[int, object]:
-        """Group the requests by method, and call each method's bulk handler once. Skip methods that have none.
+        """Group the requests of bulk methods by method, and call each handler once. Skip all other requests.
 
         Returns a dict that maps each request's index to its result or error. If `is_batch` is true, the metrics count
         each group as one call. Otherwise they count every request.
@@ -157,10 +155,7 @@ class Dispatcher:
         outcomes: dict[int, object] = {}
         groups: dict[str, list[tuple[int, list[object]]]] = {}
         for position, item in enumerate(items):
-            if isinstance(item, Invalid) or item.method not in self._methods:
-                continue
-            method = self._methods[item.method]
-            if method.bulk is None:
+            if isinstance(item, Invalid) or (method := self._methods.get(item.method)) is None or not method.bulk:
                 continue
             try:
                 arguments = method.arguments(item.params)
@@ -184,21 +179,16 @@ class Dispatcher:
     async def _call_bulk(
         self, method: Method, calls: Sequence[Sequence[object]], deadline_s: float
     ) -> Sequence[object]:
-        assert method.bulk is not None
-        results = await run_until(deadline_s, method.bulk(calls))
+        results = await run_until(deadline_s, method.handler(calls))
         return [_as_rpc_error(result, method.name) if isinstance(result, Exception) else result for result in results]
 
-    def _resolve(self, request: Request) -> tuple[Method, list[object]]:
-        method = self._methods.get(request.method)
-        if method is None:
-            name = request.method[:80]
-            if request.method in self._operator_only:
-                raise RpcError(
-                    jsonrpc.METHOD_NOT_FOUND,
-                    f"the method {name} is for operators: call it at the address set in [rpc.operators], with a token",
-                )
-            raise RpcError(jsonrpc.METHOD_NOT_FOUND, f"the method {name} does not exist/is not available")
-        return method, method.arguments(request.params)
+    def _find(self, name: str) -> Method:
+        if name in self._methods:
+            return self._methods[name]
+        problem = "does not exist/is not available"
+        if name in self._operator_only:
+            problem = "is for operators: call it at the address set in [rpc.operators], with a token"
+        raise RpcError(jsonrpc.METHOD_NOT_FOUND, f"the method {name[:80]} {problem}")
 
 
 def _write(request: Request, outcome: object, bytes_max: int) -> bytes | None:

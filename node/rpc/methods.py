@@ -1,15 +1,14 @@
 """Definitions of JSON-RPC methods (name, parameters, descriptions, handler), used for dispatch and documentation."""
 
 import inspect
-from collections.abc import Callable, Coroutine, Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar
 
 from node.rpc.jsonrpc import Params, invalid_params
 
 JsonSchema = dict[str, Any]
 Handler = Callable[..., Any]  # plain or async; gets the parsed parameters in their order
-BulkHandler = Callable[[Sequence[Sequence[Any]]], Coroutine[Any, Any, Sequence[object]]]
 F = TypeVar("F", bound=Handler)
 
 _ATTRIBUTE: Final = "__rpc_method__"
@@ -47,7 +46,8 @@ def optional(name: str, kind: JsonType, description: str, default: Any = None) -
 class Method:
     """A JSON-RPC method.
 
-    `bulk` is an optional second handler. If a batch calls the method many times, `bulk` gets all these calls at once.
+    If `bulk` is true, the handler is async, and gets all the calls that arrive together: a list with the arguments of
+    each call. It returns a list with the result or the exception of each call.
     """
 
     name: str
@@ -55,7 +55,7 @@ class Method:
     params: tuple[Param, ...]
     result: JsonType
     handler: Handler
-    bulk: BulkHandler | None = None
+    bulk: bool
 
     def arguments(self, params: Params) -> list[Any]:
         """The parsed arguments. Raises RpcError -32602, which names the parameter and what was expected."""
@@ -85,25 +85,15 @@ class Method:
         return [params.get(name) for name in names]
 
 
-@dataclass(frozen=True, slots=True)
-class _Description:
-    name: str
-    params: tuple[Param, ...]
-    result: JsonType
-    summary: str
-    bulk: str
-
-
-def rpc(name: str, *params: Param, result: JsonType, bulk: str = "") -> Callable[[F], F]:
+def rpc(name: str, *params: Param, result: JsonType, bulk: bool = False) -> Callable[[F], F]:
     """Decorator that exposes a Python method as the JSON-RPC method `name`.
 
-    The first line of the method's docstring becomes its summary. `bulk` is the name of a `BulkHandler` in the same
-    class, if there is one.
+    The first line of the method's docstring becomes its summary. For `bulk`, see `Method`.
     """
 
     def mark(function: F) -> F:
         summary = (inspect.getdoc(function) or "").partition("\n")[0]
-        setattr(function, _ATTRIBUTE, _Description(name, params, result, summary, bulk))
+        setattr(function, _ATTRIBUTE, Method(name, summary, params, result, function, bulk))
         return function
 
     return mark
@@ -113,16 +103,8 @@ def methods_of(group: object) -> dict[str, Method]:
     """Find an object's methods that have the `rpc` decorator. Returns a dict keyed by JSON-RPC method name."""
     found: dict[str, Method] = {}
     for attribute, function in inspect.getmembers(type(group), callable):
-        description = getattr(function, _ATTRIBUTE, None)
-        if isinstance(description, _Description):
-            found[description.name] = Method(
-                name=description.name,
-                summary=description.summary,
-                params=description.params,
-                result=description.result,
-                handler=getattr(group, attribute),
-                bulk=getattr(group, description.bulk) if description.bulk else None,
-            )
+        if (method := getattr(function, _ATTRIBUTE, None)) is not None:
+            found[method.name] = replace(method, handler=getattr(group, attribute))
     return found
 
 

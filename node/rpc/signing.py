@@ -167,12 +167,11 @@ def _sign_legacy(
 class TransactionMethods(MethodGroup):
     """Methods that take transactions signed by their senders."""
 
-    @rpc("eth_sendRawTransaction", Param("transaction", DATA, "The signed bytes."), result=HASH, bulk="send_many")
-    async def send(self, raw: bytes) -> object:
-        """Add a signed transaction to the mempool. Returns its hash."""
-        return (await self.send_many([[raw]]))[0]
+    @rpc("eth_sendRawTransaction", Param("transaction", DATA, "The signed bytes."), result=HASH, bulk=True)
+    async def send(self, calls: Sequence[Sequence[bytes]]) -> list[str | InvalidTransaction]:
+        """Add a signed transaction to the mempool. Returns its hash.
 
-    async def send_many(self, calls: Sequence[Sequence[bytes]]) -> list[str | InvalidTransaction]:
-        """Submit all transactions of a batch as one list, so that their signatures are recovered together."""
+        All transactions of a batch are submitted as one list, so that their signatures are recovered together.
+        """
         outcomes = await self._node.submit([raw for (raw,) in calls])
         return [data(outcome) if isinstance(outcome, bytes) else outcome for outcome in outcomes]
