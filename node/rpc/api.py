@@ -58,7 +58,7 @@ class Api:
         found = registry([*groups, signing])
         for name, method in methods_of(self.subscriptions()).items():
             found[name] = replace(method, handler=_refuse_subscription)
-        if not list(accounts):
+        if not accounts:
             found = {name: method for name, method in found.items() if group_of(name) != SIGNERS_GROUP}
         public = {name: method for name, method in found.items() if group_of(name) not in OPERATORS_GROUPS}
         self.methods: dict[str, Method] = public | methods_of(MethodList(public, node.client_version))

@@ -6,7 +6,7 @@ mnemonic is public, so these accounts are worthless outside development.
 
 import hashlib
 import hmac
-from collections.abc import Iterable, Iterator
+from collections.abc import Mapping
 
 from chain.genesis import Genesis
 from chain.signing import ORDER, SigningKey
@@ -16,24 +16,12 @@ COUNT = 64
 _HARDENED = 1 << 31
 _PATH = (44 + _HARDENED, 60 + _HARDENED, _HARDENED, 0)
 
-
-class DevAccounts:
-    """Maps each test account's address to its key, in derivation order."""
-
-    def __init__(self, keys: Iterable[SigningKey] = ()) -> None:
-        self._keys = {key.address: key for key in keys}
-
-    def __iter__(self) -> Iterator[bytes]:
-        return iter(self._keys)
-
-    def get(self, address: bytes) -> SigningKey | None:
-        """The key of an account, or None if it is not one of the test accounts."""
-        return self._keys.get(address)
+DevAccounts = Mapping[bytes, SigningKey]  # each test account's key by its address, in derivation order
 
 
 def dev_accounts(genesis: Genesis) -> DevAccounts:
     """The mnemonic's accounts that have a balance in `genesis`. Empty if the network funds none of them."""
-    return DevAccounts(key for key in derive(MNEMONIC, COUNT) if genesis.alloc.get(key.address))
+    return {key.address: key for key in derive(MNEMONIC, COUNT) if genesis.alloc.get(key.address)}
 
 
 def derive(mnemonic: str, count: int) -> list[SigningKey]:

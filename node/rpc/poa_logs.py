@@ -6,7 +6,7 @@ With `eth_getProof`, these methods suffice to verify receipts and to monitor the
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from chain.block import Header
 from chain.contracts import anchors, ballots, elections, flatlog
@@ -28,17 +28,12 @@ CHANGES_MAX = 256
 ANCHORS_NAME: Final = "anchors"
 
 
-class LogName(NamedTuple):
-    """The log that a caller names. `election` is an election's id, or None for the log of anchors."""
-
-    election: int | None
-
-
-def _log(value: object) -> LogName:
+def _log(value: object) -> int | None:
+    """Parse the name of a log. Returns an election's id, or None for the log of anchors."""
     if value == ANCHORS_NAME:
-        return LogName(None)
+        return None
     try:
-        return LogName(COUNT.parse(value) if isinstance(value, int) else QUANTITY.parse(value))
+        return int(COUNT.parse(value) if isinstance(value, int) else QUANTITY.parse(value))
     except ValueError as error:
         raise BadValue(f"{error}; expected '{ANCHORS_NAME}' or an election's id, not {short_repr(value)}") from None
 
@@ -73,11 +68,11 @@ class ProofMethods(MethodGroup):
     """Methods that read a Merkle log as it was at a given block. Leaves that were added later cannot be requested."""
 
     @rpc("poa_getLog", _LOG, _BLOCK, result=_HEAD)
-    def head(self, name: LogName, ref: BlockRef) -> View:
+    def head(self, election_id: int | None, ref: BlockRef) -> View:
         """The size and Merkle root of a log at a given block. Both can be verified with `eth_getProof`."""
-        log = self._open(name, ref)
+        log = self._open(election_id, ref)
         return {
-            "log": ANCHORS_NAME if name.election is None else quantity(name.election),
+            "log": ANCHORS_NAME if election_id is None else quantity(election_id),
             "size": quantity(log.size),
             "root": data(log.root),
             "blockNumber": quantity(log.header.number),
@@ -92,9 +87,9 @@ class ProofMethods(MethodGroup):
         _BLOCK,
         result=_INCLUSION,
     )
-    def inclusion(self, name: LogName, index: int, size: int | None, ref: BlockRef) -> View:
+    def inclusion(self, election_id: int | None, index: int, size: int | None, ref: BlockRef) -> View:
         """The proof that a leaf is in a log of the given size (RFC 9162, 2.1.3)."""
-        log = self._open(name, ref)
+        log = self._open(election_id, ref)
         size = _bounded("size", log.size if size is None else size, log.size)
         if index >= size:
             raise RpcError(SERVER_ERROR, f"leaf {index} is not in a log of {size} leaves")
@@ -114,9 +109,9 @@ class ProofMethods(MethodGroup):
         _BLOCK,
         result=_CONSISTENCY,
     )
-    def consistency(self, name: LogName, old_size: int, new_size: int | None, ref: BlockRef) -> View:
+    def consistency(self, election_id: int | None, old_size: int, new_size: int | None, ref: BlockRef) -> View:
         """The proof that the log at its old size is a prefix of the log at its new size (RFC 9162, 2.1.4)."""
-        log = self._open(name, ref)
+        log = self._open(election_id, ref)
         new_size = _bounded("to", log.size if new_size is None else new_size, log.size)
         _bounded("from", old_size, new_size)
         proof = consistency_proof(old_size, new_size, flatlog.node_reader(log.state, log.number))
@@ -130,9 +125,9 @@ class ProofMethods(MethodGroup):
         _BLOCK,
         result=list_of(_LEAF),
     )
-    async def leaves(self, name: LogName, first: int, count: int, ref: BlockRef) -> list[View]:
+    async def leaves(self, election_id: int | None, first: int, count: int, ref: BlockRef) -> list[View]:
         """One page of a log's leaves, with their data. For the next page, start after the last index returned."""
-        log = self._open(name, ref)
+        log = self._open(election_id, ref)
         _bounded("from", first, log.size)
         page: list[View] = []
         bytes_count = 0
@@ -153,9 +148,9 @@ class ProofMethods(MethodGroup):
         _BLOCK,
         result=list_of(nullable(QUANTITY)),
     )
-    async def indexes(self, name: LogName, ids: list[bytes], ref: BlockRef) -> list[str | None]:
+    async def indexes(self, election_id: int | None, ids: list[bytes], ref: BlockRef) -> list[str | None]:
         """The indexes of entries in a log, in the order of the given ids; null for ids that are not in the log."""
-        log = self._open(name, ref)
+        log = self._open(election_id, ref)
         find = partial(flatlog.index_of, log.state, log.number, size=log.size)
         found = await self._blocks.turns.map(find, ids, immediate=True)
         return [None if index is None else quantity(index) for index in found]
@@ -183,11 +178,11 @@ class ProofMethods(MethodGroup):
             "validators": [data(address) for address in self._chain.validators(height + 1)],
         }
 
-    def _open(self, name: LogName, ref: BlockRef) -> OpenLog:
+    def _open(self, election_id: int | None, ref: BlockRef) -> OpenLog:
         header = self._blocks.state_header(ref)
         state = State(self._chain, header.state_root)
         domain = self._chain.domain
-        if name.election is None:
+        if election_id is None:
             root = state.storage(ANCHORS, anchors.ROOT_SLOT).to_bytes(32, "big")
 
             def anchor(index: int) -> tuple[int, bytes]:
@@ -196,9 +191,9 @@ class ProofMethods(MethodGroup):
 
             size = state.storage(ANCHORS, anchors.SIZE_SLOT)
             return OpenLog(flatlog.ANCHORS_LOG, size, root, header, state, anchor)
-        election = elections.read_election(state, name.election)
+        election = elections.read_election(state, election_id)
         if election is None:
-            raise RpcError(SERVER_ERROR, f"there is no election {name.election} as of block {header.number}")
+            raise RpcError(SERVER_ERROR, f"there is no election {election_id} as of block {header.number}")
 
         def ballot(index: int) -> tuple[int, bytes]:
             _, nullifier, record_id, kind, content, number = ballots.ballot_at(state, election, index)

@@ -59,7 +59,7 @@ class RpcServer:
         self._node = node
         self._bind = bind
         limits = limits or Limits()
-        self._api = api = Api(node, limits, _accounts(node, bind, operators) if dev_accounts else DevAccounts())
+        self._api = api = Api(node, limits, _accounts(node, bind, operators) if dev_accounts else {})
         operator_only = api.operators.keys() - api.methods.keys()
         calls = calls or Calls()
         self._public = RpcListener(
@@ -126,4 +126,4 @@ def _accounts(node: NodePort, bind: tuple[str, int], operators: Operators | None
         "eth_accounts stays empty: JSON-RPC is bound to %s, but signing for callers requires a loopback address",
         non_loopback[0],
     )
-    return DevAccounts()
+    return {}

@@ -20,7 +20,7 @@ from node.rpc.methods import JsonType, Param, rpc
 from node.rpc.params import ADDRESS, CALL, DATA, HASH, LATEST, QUANTITY, CallRequest, read_field
 from node.rpc.ports import NodePort
 from node.rpc.results import TRANSACTION, list_of, record
-from node.rpc.typed_data import TYPED_DATA, TypedData
+from node.rpc.typed_data import TYPED_DATA
 from node.rpc.views import View, transaction_view
 
 
@@ -110,14 +110,14 @@ class SigningMethods:
         return self.sign_message(address, message)
 
     @rpc("eth_signTypedData", _ADDRESS, Param("typedData", TYPED_DATA, "Types, domain and message."), result=DATA)
-    def sign_typed_data(self, address: bytes, typed_data: TypedData) -> str:
+    def sign_typed_data(self, address: bytes, digest: bytes) -> str:
         """Sign structured data with one of the node's accounts (EIP-712)."""
-        return self._signature(address, typed_data.digest)
+        return self._signature(address, digest)
 
     @rpc("eth_signTypedData_v4", _ADDRESS, Param("typedData", TYPED_DATA, "An object, or its JSON text."), result=DATA)
-    def sign_typed_data_v4(self, address: bytes, typed_data: TypedData) -> str:
+    def sign_typed_data_v4(self, address: bytes, digest: bytes) -> str:
         """Sign structured data (EIP-712). This is the name that wallets use for eth_signTypedData."""
-        return self._signature(address, typed_data.digest)
+        return self._signature(address, digest)
 
     def _signature(self, address: bytes, digest: bytes) -> str:
         signature = self._key(address).sign(digest)
@@ -159,8 +159,8 @@ def _sign_legacy(
     """Sign a legacy transaction (from before EIP-2718), bound to the chain by EIP-155."""
     fields: list[rlp.Item] = [*map(rlp.encode_int, (nonce, gas_price, gas_limit)), to, rlp.encode_int(value), data]
     signature = key.sign(keccak256(rlp.encode([*fields, rlp.encode_int(chain_id), b"", b""])))
-    numbers = (35 + 2 * chain_id + signature[64], signature[:32], signature[32:64])
-    v, r, s = (number if isinstance(number, int) else int.from_bytes(number, "big") for number in numbers)
+    v = 35 + 2 * chain_id + signature[64]
+    r, s = int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")
     return decode_transaction(rlp.encode([*fields, *map(rlp.encode_int, (v, r, s))]))
 
 

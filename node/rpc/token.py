@@ -8,7 +8,6 @@ import math
 import jwt
 
 SCHEME = "Bearer "
-SECRET_BYTES = 32
 AGE_MAX_S = 60  # maximum difference between a token's `iat` and the current time, in either direction
 
 

@@ -4,13 +4,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from chain.block import Header
-from chain.calls import CallMessage, call
+from chain.calls import call
 from chain.evm.reasons import solidity_reason
 from chain.evm.tracers import CallTracer, StepTracer, TracedCall, TracedStep, TraceTooLong
 from chain.execution import replay
 from chain.hexes import data, quantity
-from chain.transaction import Transaction
 from node.rpc.eth_state import message_of
 from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError
@@ -79,7 +77,10 @@ class TraceMethods(MethodGroup):
             receipt = replay(self._chain, parent, loaded.block, position, domain=domain, tracer=tracer, on_tick=on_tick)
             return receipt.succeeded, gas
 
-        return await self._trace(choice, run, _message_of(transaction))
+        outer = TracedCall(
+            "CALL", transaction.sender, transaction.to, transaction.value, transaction.gas_limit, transaction.data
+        )
+        return await self._trace(choice, run, outer)
 
     @rpc(
         "debug_traceCall",
@@ -90,17 +91,21 @@ class TraceMethods(MethodGroup):
     )
     async def call(self, request: CallRequest, ref: BlockRef, choice: TraceChoice) -> View:
         """Trace a call on the state after a block, as geth's `structLog` or `callTracer` does."""
-        header: Header = self._blocks.state_header(ref)
+        header = self._blocks.state_header(ref)
         message = message_of(request, request.gas or header.gas_limit, {})
 
         def run(tracer: StepTracer | CallTracer, on_tick: OnTick) -> tuple[bool, int]:
             result = call(self._chain, header, message, self._chain.domain, on_tick, tracer)
             return result.succeeded, result.gas_used
 
-        return await self._trace(choice, run, message)
+        outer = TracedCall("CALL", message.sender, message.to, message.value, message.gas, message.data)
+        return await self._trace(choice, run, outer)
 
-    async def _trace(self, choice: TraceChoice, run: Traced, message: CallMessage) -> View:
-        """Run a trace in a thread, and return the tracer's record. Raises RpcError."""
+    async def _trace(self, choice: TraceChoice, run: Traced, outer: TracedCall) -> View:
+        """Run a trace in a thread, and return the tracer's record. Raises RpcError.
+
+        `outer` describes the outermost call. It is shown if the tracer records no call.
+        """
         tracer = (
             CallTracer()
             if choice.calls
@@ -113,8 +118,8 @@ class TraceMethods(MethodGroup):
                 SERVER_ERROR, "the trace is too long: set disableStack and disableStorage, or use callTracer"
             ) from None
         if isinstance(tracer, CallTracer):
-            top = tracer.top or TracedCall("CALL", message.sender, message.to, message.value, message.gas, message.data)
-            top.gas, top.gas_used = message.gas, gas_used
+            top = tracer.top or outer
+            top.gas, top.gas_used = outer.gas, gas_used
             if not succeeded and not top.error:
                 top.error = "execution reverted"
             return _call_view(top)
@@ -124,16 +129,6 @@ class TraceMethods(MethodGroup):
             "returnValue": data(tracer.output),
             "structLogs": [_step_view(step, choice) for step in tracer.steps],
         }
-
-
-def _message_of(transaction: Transaction) -> CallMessage:
-    return CallMessage(
-        sender=transaction.sender,
-        to=transaction.to,
-        data=transaction.data,
-        value=transaction.value,
-        gas=transaction.gas_limit,
-    )
 
 
 def _call_view(traced: TracedCall) -> View:

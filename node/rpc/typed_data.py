@@ -1,7 +1,6 @@
 """EIP-712: the digest of structured data, as eth_signTypedData signs it."""
 
 import re
-from dataclasses import dataclass
 from typing import Final
 
 import orjson
@@ -9,6 +8,7 @@ import orjson
 from chain import hexes
 from merkle.keccak import keccak256
 from node.rpc.methods import BadValue, JsonType, short_repr
+from node.rpc.params import BOOLEAN
 
 _ARRAY = re.compile(r"(.+)\[(\d*)\]", re.ASCII)
 _INTEGER = re.compile(r"(u?)int(\d*)", re.ASCII)
@@ -18,15 +18,8 @@ _DEPTH_MAX = 32  # levels of nested structures and arrays
 Members = list[tuple[str, str]]  # name and type
 
 
-@dataclass(frozen=True, slots=True)
-class TypedData:
-    """Structured data, parsed and hashed. `digest` is the 32 bytes to sign."""
-
-    digest: bytes
-
-
-def parse_typed_data(value: object) -> TypedData:
-    """Parse and hash an EIP-712 document, given as an object or as JSON text. Raises BadValue."""
+def parse_typed_data(value: object) -> bytes:
+    """Return the 32 bytes to sign for an EIP-712 document, given as an object or as JSON text. Raises BadValue."""
     if isinstance(value, str):
         try:
             value = orjson.loads(value)
@@ -39,7 +32,7 @@ def parse_typed_data(value: object) -> TypedData:
     digest = encoder.hash_struct("EIP712Domain", value["domain"], "domain", 0)
     if primary != "EIP712Domain":
         digest += encoder.hash_struct(primary, value["message"], "message", 0)
-    return TypedData(keccak256(b"\x19\x01" + digest))
+    return keccak256(b"\x19\x01" + digest)
 
 
 def _types(document: object) -> dict[str, Members]:
@@ -127,9 +120,7 @@ def _encode_atom(kind: str, value: object) -> bytes:
     if kind == "bytes":
         return keccak256(hexes.parse_data(value))
     if kind == "bool":
-        if not isinstance(value, bool):
-            raise BadValue(f"expected true or false, not {short_repr(value)}")
-        return int(value).to_bytes(32, "big")
+        return int(BOOLEAN.parse(value)).to_bytes(32, "big")
     if kind == "address":
         return hexes.parse_data(value, length=20).rjust(32, b"\x00")
     if (fixed := _FIXED.fullmatch(kind)) and 1 <= int(fixed[1]) <= 32:

@@ -11,7 +11,6 @@ import orjson
 
 from chain.transaction import sign_transaction
 from node.rpc.api import Api
-from node.rpc.dev_accounts import DevAccounts
 from node.rpc.dispatch import Dispatcher
 from node.rpc.jsonrpc import INTERNAL_ERROR
 from node.rpc.limits import Limits
@@ -41,7 +40,7 @@ class World:
         await node.submit([transfer.raw])
         node.mine()
         node.mine()
-        return Api(node, Limits(filters_max=8), DevAccounts())
+        return Api(node, Limits(filters_max=8), {})
 
 
 @cache
