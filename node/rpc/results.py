@@ -75,7 +75,7 @@ RECEIPT: Final = record(
     logsBloom=DATA,
     logs=list_of(EVENT_LOG),
 )
-_HEADER: Final = {
+HEADER_FIELDS: Final = {
     "hash": nullable(HASH),
     "parentHash": HASH,
     "sha3Uncles": HASH,
@@ -94,10 +94,9 @@ _HEADER: Final = {
     "nonce": nullable(DATA),
     "baseFeePerGas": QUANTITY,
 }
-HEADER: Final = record("header", **_HEADER)
 BLOCK_VIEW: Final = record(
     "block",
-    **_HEADER,
+    **HEADER_FIELDS,
     size=QUANTITY,
     transactions=JsonType({"type": "array", "items": {"oneOf": [HASH.schema, TRANSACTION.schema]}}),
     uncles=HASHES,

@@ -6,9 +6,9 @@ node's memory.
 
 import asyncio
 import secrets
+from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Protocol
+from collections.abc import Awaitable, Callable, Sequence
 
 from chain.hexes import data, quantity
 from chain.transaction import Transaction
@@ -18,9 +18,8 @@ from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, invalid_params
 from node.rpc.limits import Limits
 from node.rpc.logs import LogMatcher, LogSearch
 from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, short_repr
-from node.rpc.params import BOOLEAN, HASH, LOG_FILTER, QUANTITY, BlockRef, LogQuery
+from node.rpc.params import BOOLEAN, LATEST, LOG_FILTER, QUANTITY, BlockRef, LogQuery
 from node.rpc.ports import NodePort
-from node.rpc.results import EVENT_LOG, HEADER, PROGRESS, TRANSACTION, record
 from node.rpc.views import header_view, syncing_view, transaction_view
 
 SendResult = Callable[[object], Awaitable[None]]
@@ -30,34 +29,26 @@ NOTIFICATION_COST_S = 0.000_05  # estimated seconds to send one notification
 BYTE_COST_S = 3e-9  # estimated extra seconds per byte, which adds up to milliseconds for a large transaction
 NOTIFICATIONS_PER_TURN = 20
 KINDS = ("newHeads", "logs", "newPendingTransactions", "syncing")
-EVERY_LOG = LogQuery(BlockRef(tag="latest"), BlockRef(tag="latest"), frozenset(), ())
-
-
-# The schema of each kind of notification.
-NOTIFICATIONS: Mapping[str, JsonType] = {
-    "newHeads": HEADER,
-    "logs": EVENT_LOG,
-    "newPendingTransactions": JsonType({"oneOf": [HASH.schema, TRANSACTION.schema]}),
-    "syncing": JsonType({"oneOf": [{"const": False}, record("change", syncing=BOOLEAN, status=PROGRESS).schema]}),
-}
+EVERY_LOG = LogQuery(LATEST, LATEST, frozenset(), ())
 
 
 class TooSlow(Exception):
     """A subscriber has fallen too far behind. Its connection is closed, with this error's message as the reason."""
 
 
-class Subscription(Protocol):
+class Subscription(ABC):
     """A stream of notifications that a client has subscribed to."""
 
+    @abstractmethod
     async def pump(self, send: SendResult) -> bool:
         """Send some new results, in order. Returns whether more are waiting. Raises TooSlow if too many pile up."""
 
-    def transactions_added(self, transactions: Sequence[Transaction]) -> None:
-        """Called with the transactions that have just entered the mempool."""
+    def transactions_added(self, transactions: Sequence[Transaction]) -> None:  # noqa: B027 - optional to override
+        """Called with the transactions that have just entered the mempool. By default, it ignores them."""
 
 
-class _Follower:
-    """A subscription that follows blocks. It needs no queue: it remembers the height of the next block to send."""
+class NewHeads(Subscription):
+    """Headers of final blocks, each once and in order. It needs no queue: it remembers the next height to send."""
 
     def __init__(self, blocks: Blocks, limits: Limits, next_height: int) -> None:
         self._blocks = blocks
@@ -84,16 +75,9 @@ class _Follower:
             await send(header_view(header))
         return height + 1
 
-    def transactions_added(self, transactions: Sequence[Transaction]) -> None:
-        """Do nothing: this subscription follows blocks, not the mempool."""
 
-
-class NewHeads(_Follower):
-    """Headers of final blocks, each once and in order."""
-
-
-class NewLogs(_Follower):
-    """Matching event logs of final blocks."""
+class NewLogs(NewHeads):
+    """Follows final blocks like `NewHeads`, but sends their matching event logs."""
 
     def __init__(self, blocks: Blocks, limits: Limits, next_height: int, query: LogQuery) -> None:
         super().__init__(blocks, limits, next_height)
@@ -107,7 +91,7 @@ class NewLogs(_Follower):
         return next_height
 
 
-class NewTransactions:
+class NewTransactions(Subscription):
     """Transactions that enter the mempool, as hashes or in full."""
 
     def __init__(self, limits: Limits, *, whole: bool) -> None:
@@ -134,15 +118,12 @@ class NewTransactions:
         return False
 
 
-class SyncingChanges:
+class SyncingChanges(Subscription):
     """Sends a notification in geth's format when this node starts or stops catching up."""
 
     def __init__(self, node: NodePort) -> None:
         self._node = node
         self._was_syncing = node.syncing() is not None
-
-    def transactions_added(self, transactions: Sequence[Transaction]) -> None:
-        """Do nothing: this subscription does not follow the mempool."""
 
     async def pump(self, send: SendResult) -> bool:
         """Send a notification if the node has started or stopped syncing."""

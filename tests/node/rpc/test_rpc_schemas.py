@@ -11,10 +11,12 @@ from node.rpc.api import Api
 from node.rpc.blocks import Blocks
 from node.rpc.dev_accounts import dev_accounts
 from node.rpc.limits import Limits
-from node.rpc.methods import Method, registry
+from node.rpc.methods import JsonType, Method, registry
 from node.rpc.node_methods import NodeMethods
+from node.rpc.params import BOOLEAN, HASH
 from node.rpc.ports import Syncing
-from node.rpc.subscriptions import KINDS, NOTIFICATIONS
+from node.rpc.results import EVENT_LOG, HEADER_FIELDS, PROGRESS, TRANSACTION, record
+from node.rpc.subscriptions import KINDS
 from tests.support.lone_node import ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode
 from tests.support.rpc_examples import examples
 
@@ -25,6 +27,13 @@ DUE = {
     *("eth_getTransactionCount", "eth_getBalance", "eth_getCode", "eth_call", "eth_estimateGas", "eth_gasPrice"),
     *("eth_maxPriorityFeePerGas", "eth_feeHistory", "eth_sendRawTransaction", "eth_getLogs", "eth_getProof"),
     *("poa_getValidators", "poa_getCertificate", "poa_getContracts", "poa_status", "poa_getBlocks"),
+}
+# The schema of each kind of notification.
+NOTIFICATIONS = {
+    "newHeads": record("header", **HEADER_FIELDS),
+    "logs": EVENT_LOG,
+    "newPendingTransactions": JsonType({"oneOf": [HASH.schema, TRANSACTION.schema]}),
+    "syncing": JsonType({"oneOf": [{"const": False}, record("change", syncing=BOOLEAN, status=PROGRESS).schema]}),
 }
 
 
