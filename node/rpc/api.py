@@ -13,7 +13,6 @@ from node.rpc.jsonrpc import METHOD_NOT_FOUND, RpcError
 from node.rpc.limits import Limits
 from node.rpc.methods import JsonType, Method, Param, methods_of, registry, rpc
 from node.rpc.node_methods import AdminMethods, MempoolMethods, NodeMethods
-from node.rpc.pacing import Turns
 from node.rpc.poa import PoaMethods
 from node.rpc.poa_history import HistoryMethods
 from node.rpc.poa_logs import ProofMethods
@@ -52,9 +51,9 @@ class Api:
     def __init__(self, node: NodePort, limits: Limits, accounts: DevAccounts) -> None:
         self._node = node
         self._limits = limits
-        self._blocks = Blocks(node.chain, limits)
-        groups = [group(node, self._blocks, limits) for group in _CLASSES]
-        signing = SigningMethods(node, accounts, StateMethods(node, self._blocks, limits))
+        self.blocks = Blocks(node.chain, limits)
+        groups = [group(node, self.blocks, limits) for group in _CLASSES]
+        signing = SigningMethods(node, accounts, StateMethods(node, self.blocks, limits))
         found = registry([*groups, signing])
         for name, method in methods_of(self.subscriptions()).items():
             found[name] = replace(method, handler=_refuse_subscription)
@@ -64,18 +63,9 @@ class Api:
         self.methods: dict[str, Method] = public | methods_of(MethodList(public, node.client_version))
         self.operators: dict[str, Method] = found | methods_of(MethodList(found, node.client_version))
 
-    @property
-    def turns(self) -> Turns:
-        """The scheduler that lets long reads take turns."""
-        return self._blocks.turns
-
     def subscriptions(self) -> Subscriptions:
         """Create the subscriptions object of a new connection."""
-        return Subscriptions(self._node, self._blocks, self._limits)
-
-    def close(self) -> None:
-        """Wait until all running reads have finished."""
-        self._blocks.close()
+        return Subscriptions(self._node, self.blocks, self._limits)
 
 
 def _refuse_subscription(*_arguments: Any) -> None:
@@ -91,13 +81,10 @@ def group_of(name: str) -> str:
     return name.partition("_")[0].partition(".")[0]
 
 
-def _content(name: str, description: str, kind: JsonType, required: bool) -> dict[str, Any]:
-    content: dict[str, Any] = {"name": name, "required": required, "schema": kind.schema}
-    return content | ({"description": description} if description else {})
-
-
-def _parameter(param: Param) -> dict[str, Any]:
-    return _content(param.name, param.description, param.kind, param.required)
+def _content(param: Param) -> dict[str, Any]:
+    """OpenRPC's content descriptor, which describes a parameter or a result."""
+    content = {"name": param.name, "required": param.required, "schema": param.kind.schema}
+    return content | ({"description": param.description} if param.description else {})
 
 
 def openrpc_document(methods: Mapping[str, Method], version: str) -> dict[str, Any]:
@@ -111,8 +98,8 @@ def openrpc_document(methods: Mapping[str, Method], version: str) -> dict[str, A
                 "summary": method.summary,
                 "tags": [{"name": group_of(method.name)}],
                 "paramStructure": "either",
-                "params": [_parameter(param) for param in method.params],
-                "result": _content("result", "", method.result, required=True),
+                "params": [_content(param) for param in method.params],
+                "result": _content(Param("result", method.result, "")),
             }
             for _, method in sorted(methods.items())
         ],
@@ -123,9 +110,8 @@ class MethodList:
     """Lists the methods that can be called."""
 
     def __init__(self, methods: Mapping[str, Method], version: str) -> None:
-        self._methods = dict(methods)
+        self._methods = {**methods, **methods_of(self)}
         self._version = version
-        self._methods |= methods_of(self)
 
     @rpc("rpc.discover", result=OPENRPC)
     def discover(self) -> dict[str, Any]:

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 
 import orjson
@@ -14,7 +14,7 @@ from node.rpc.dispatch import Dispatcher
 from node.rpc.fast_calls import CallGroups, FastCallHandler
 from node.rpc.jsonrpc import RpcError
 from node.rpc.limits import Limits
-from node.rpc.methods import Method, methods_of
+from node.rpc.methods import methods_of
 from node.rpc.ports import NodePort
 from node.rpc.statuspage import HEADERS, status_page
 from node.rpc.token import SCHEME, BadToken, check_token
@@ -46,12 +46,10 @@ class RpcListener:
     """An HTTP and WebSocket server for a set of JSON-RPC methods.
 
     Args:
-        api: creates the subscriptions of each WebSocket connection.
-        methods: the methods that this listener serves.
+        api: the node's methods. Only a listener with a `secret` serves those that are for operators.
         hosts: host names that requests may use, besides IP addresses and localhost; "*" for any.
         origins: the origins whose web pages may open a WebSocket. Non-browser clients are not restricted.
         secret: the key that verifies the token in each request, or None if requests need no token.
-        operator_only: methods that only the node's other listener serves. Used for a more helpful error message.
         calls: the metrics object that records how long each call took.
         stop: after this signal, each connection is closed after its next response.
     """
@@ -60,26 +58,26 @@ class RpcListener:
         self,
         node: NodePort,
         api: Api,
-        methods: Mapping[str, Method],
         limits: Limits,
         *,
-        hosts: Collection[str] = (),
-        origins: Collection[str] = (),
+        hosts: Collection[str],
+        origins: Collection[str],
+        calls: Calls,
         secret: bytes | None = None,
-        operator_only: Collection[str] = (),
-        calls: Calls | None = None,
         stop: StopSignal | None = None,
     ) -> None:
         self._node = node
         self._api = api
-        self._methods = methods
+        self._methods = api.methods if secret is None else api.operators
         self._limits = limits
         self._hosts = Hosts(hosts)
         self._origins = frozenset(origins)
         self._secret = secret
-        self._operator_only = frozenset(operator_only)
-        self._calls = calls or Calls()
-        self._dispatcher = Dispatcher(methods, limits, self._operator_only, self._calls, api.turns)
+        operator_only = api.operators.keys() - self._methods.keys()
+        self._make_dispatcher = partial(
+            Dispatcher, limits=limits, operator_only=operator_only, calls=calls, turns=api.blocks.turns
+        )
+        self._dispatcher = self._make_dispatcher(self._methods)
         self._connections: set[WebSocketCaller] = set()
         self._websockets = FairSlots(limits.websockets_max)
         self._guard = ConnectionGuard(
@@ -205,8 +203,7 @@ class RpcListener:
     async def _serve_websocket(self, request: web.Request) -> web.StreamResponse:
         self._guard.mark_websocket(request)
         subscriptions = self._api.subscriptions()
-        methods = dict(self._methods) | methods_of(subscriptions)
-        dispatcher = Dispatcher(methods, self._limits, self._operator_only, self._calls, self._api.turns)
+        dispatcher = self._make_dispatcher(self._methods | methods_of(subscriptions))
         connection = WebSocketCaller(dispatcher, subscriptions, self._limits)
         self._connections.add(connection)
         self._node.watch(subscriptions)
@@ -219,11 +216,6 @@ class RpcListener:
     async def _end_connections(self, _app: web.Application) -> None:
         for connection in self._connections:
             connection.end(WSCloseCode.GOING_AWAY, "the node is stopping")
-
-
-def json_response(status: int, document: dict[str, object]) -> web.Response:
-    """A response with a JSON document as its body."""
-    return web.Response(status=status, body=orjson.dumps(document), content_type=JSON)
 
 
 def refusal(status: int, message: str) -> web.Response:

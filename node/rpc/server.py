@@ -3,14 +3,16 @@
 import logging
 from collections.abc import Collection
 from dataclasses import dataclass
+from functools import partial
 
+import orjson
 from aiohttp import web
 
 from chain.hexes import data
 from node.rpc.api import Api
 from node.rpc.dev_accounts import DevAccounts, dev_accounts
 from node.rpc.limits import Limits
-from node.rpc.listener import RpcListener, json_response
+from node.rpc.listener import JSON, RpcListener
 from node.rpc.ports import NodePort
 from serving.distribution import Calls
 from serving.hosts import is_loopback
@@ -60,28 +62,11 @@ class RpcServer:
         self._bind = bind
         limits = limits or Limits()
         self._api = api = Api(node, limits, _accounts(node, bind, operators) if dev_accounts else {})
-        operator_only = api.operators.keys() - api.methods.keys()
-        calls = calls or Calls()
-        self._public = RpcListener(
-            node,
-            api,
-            api.methods,
-            limits,
-            hosts=hosts,
-            origins=origins,
-            operator_only=operator_only,
-            calls=calls,
-            stop=stop,
-        )
+        listener = partial(RpcListener, node, api, limits, hosts=hosts, origins=origins, calls=calls or Calls())
+        self._public = listener(stop=stop)
         self._public.routes += [web.get("/health", self._health), web.get("/ready", self._ready)]
         self._operators = operators
-        self._private = (
-            RpcListener(
-                node, api, api.operators, limits, hosts=hosts, origins=origins, secret=operators.secret, calls=calls
-            )
-            if operators
-            else None
-        )
+        self._private = listener(secret=operators.secret) if operators else None
         self.address: tuple[str, int] | None = None  # set by `start`
         self.operators_address: tuple[str, int] | None = None
 
@@ -101,19 +86,23 @@ class RpcServer:
         if self._private is not None:
             await self._private.stop()
         await self._public.stop()
-        self._api.close()
+        self._api.blocks.close()
 
     async def _health(self, _request: web.Request) -> web.Response:
         """Show that the process is alive and its event loop runs."""
         head = self._node.chain.head
         name = self._node.name
-        return json_response(200, {"status": "ok", "name": name, "height": head.number, "head": data(head.hash)})
+        return _json_response(200, {"status": "ok", "name": name, "height": head.number, "head": data(head.hash)})
 
     async def _ready(self, _request: web.Request) -> web.Response:
         """Whether this node can serve."""
         ready, reason = self._node.ready()
         answer = {"ready": ready, "reason": reason, "concerns": self._node.concerns()}
-        return json_response(200 if ready else 503, answer)
+        return _json_response(200 if ready else 503, answer)
+
+
+def _json_response(status: int, document: dict[str, object]) -> web.Response:
+    return web.Response(status=status, body=orjson.dumps(document), content_type=JSON)
 
 
 def _accounts(node: NodePort, bind: tuple[str, int], operators: Operators | None) -> DevAccounts:
