@@ -1,6 +1,7 @@
 """Methods about the node itself: `web3_`, `net_`, `admin_`, `txpool_`, `eth_chainId` and `eth_syncing`."""
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
 
 from chain.hexes import data, quantity
 from chain.state import State
@@ -100,21 +101,13 @@ class MempoolMethods(MethodGroup):
     @rpc("txpool_status", result=record("counts", pending=QUANTITY, queued=QUANTITY))
     def status(self) -> View:
         """The number of transactions in the mempool."""
-        counts = {"pending": 0, "queued": 0}
-        for group, _ in self._classify_transactions():
-            counts[group] += 1
-        return {group: quantity(count) for group, count in counts.items()}
+        counts = Counter(group for group, _ in self._classify_transactions())
+        return {"pending": quantity(counts["pending"]), "queued": quantity(counts["queued"])}
 
     @rpc("txpool_content", result=record("content", pending=_BY_SENDER, queued=_BY_SENDER))
     async def content(self) -> View:
         """All waiting transactions, by sender and nonce."""
-        pace = Pace()
-        content: View = {"pending": {}, "queued": {}}
-        for group, transaction in self._classify_transactions():
-            of_sender = content[group].setdefault(data(transaction.sender), {})
-            of_sender[str(transaction.nonce)] = transaction_view(transaction)
-            await pace.yield_to_loop()
-        return content
+        return await self._by_sender(transaction_view)
 
     @rpc(
         "txpool_contentFrom",
@@ -132,14 +125,16 @@ class MempoolMethods(MethodGroup):
     @rpc("txpool_inspect", result=record("texts", pending=_TEXTS, queued=_TEXTS))
     async def inspect(self) -> View:
         """One line of text about each waiting transaction, by sender and nonce, in geth's format."""
+        return await self._by_sender(_summary)
+
+    async def _by_sender(self, show: Callable[[Transaction], object]) -> View:
         pace = Pace()
-        texts: View = {"pending": {}, "queued": {}}
+        content: View = {"pending": {}, "queued": {}}
         for group, transaction in self._classify_transactions():
-            to = data(transaction.to) if transaction.to else "contract creation"
-            line = f"{to}: {transaction.value} wei + {transaction.gas_limit} gas × {transaction.max_fee_per_gas} wei"
-            texts[group].setdefault(data(transaction.sender), {})[str(transaction.nonce)] = line
+            of_sender = content[group].setdefault(data(transaction.sender), {})
+            of_sender[str(transaction.nonce)] = show(transaction)
             await pace.yield_to_loop()
-        return texts
+        return content
 
     def _classify_transactions(self) -> Iterator[ClassifiedTransaction]:
         """Yield each transaction with its group. Iterates over a copy, since the mempool may change between items."""
@@ -151,3 +146,8 @@ class MempoolMethods(MethodGroup):
             if sender not in next_nonces:
                 next_nonces[sender] = mempool.pending_nonce(sender, state.nonce(sender))
             yield "pending" if transaction.nonce < next_nonces[sender] else "queued", transaction
+
+
+def _summary(transaction: Transaction) -> str:
+    to = data(transaction.to) if transaction.to else "contract creation"
+    return f"{to}: {transaction.value} wei + {transaction.gas_limit} gas × {transaction.max_fee_per_gas} wei"

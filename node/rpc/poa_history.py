@@ -3,7 +3,6 @@
 import time
 from collections import Counter
 from functools import partial
-from typing import Any
 
 from chain.domain import Domain
 from chain.finality import sealers
@@ -132,7 +131,7 @@ class HistoryMethods(MethodGroup):
         """This node's consensus state: height, round, step, sign guard, and when it last heard from each validator."""
         status = self._node.consensus()
         now_ms = time.monotonic_ns() // 1_000_000
-        view: dict[str, Any] = {
+        return {
             "height": quantity(status.height),
             "round": quantity(status.round),
             "step": status.step,
@@ -150,7 +149,6 @@ class HistoryMethods(MethodGroup):
             "guardFloor": quantity(status.guard_floor),
             "deadlineMs": None if status.deadline_ms is None else status.deadline_ms - now_ms,
         }
-        return view
 
     def _span(self, first_ref: BlockRef, last_ref: BlockRef) -> range:
         span, at_most = self._blocks.span(first_ref, last_ref), self._limits.statistics_blocks_max
