@@ -9,6 +9,7 @@ import asyncio
 import time
 from abc import abstractmethod
 from collections.abc import Collection
+from email.utils import formatdate
 from functools import lru_cache
 from typing import Any
 
@@ -179,8 +180,4 @@ def _body_stream(raw: bytes, handler: FastHandler) -> StreamReader:
 @lru_cache(maxsize=2)
 def _final_headers(now_s: int) -> str:
     """The Date and Server headers and the closing blank line. Cached, since the date changes only once a second."""
-    moment = time.gmtime(now_s)
-    day = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")[moment.tm_wday]
-    month = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")[moment.tm_mon - 1]
-    date = f"{day}, {moment.tm_mday:02d} {month} {moment.tm_year} {time.strftime('%H:%M:%S', moment)} GMT"
-    return f"Date: {date}\r\nServer: {SERVER_SOFTWARE}\r\n\r\n"
+    return f"Date: {formatdate(now_s, usegmt=True)}\r\nServer: {SERVER_SOFTWARE}\r\n\r\n"

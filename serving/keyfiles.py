@@ -14,6 +14,7 @@ from pathlib import Path
 
 from chain.errors import OperatorError
 from chain.signing import SigningKey
+from serving.files import sync_folder
 from serving.keystore import (
     KEYSTORE_BYTES_MAX,
     KeystoreError,
@@ -112,11 +113,7 @@ def write_private(path: Path, content: str) -> None:
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
-        folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)
+        sync_folder(path.parent)
     except OSError:
         path.unlink(missing_ok=True)
         raise

@@ -96,11 +96,7 @@ def configure(name: str, level: str, format_: Format) -> None:
     """Send everything that this process logs to standard error, in this format."""
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(JsonFormatter(name) if format_ == "json" else TextFormatter(name))
-    root = logging.getLogger()
-    for old in list(root.handlers):
-        root.removeHandler(old)
-    root.addHandler(handler)
-    root.setLevel(level)
+    logging.basicConfig(level=level, handlers=[handler], force=True)
     logging.getLogger("aiohttp.server").addFilter(_is_a_failure)
 
 

@@ -6,7 +6,7 @@ scrapes, metrics need no further computation, locks or allocations.
 
 import asyncio
 import logging
-import os
+import shutil
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +19,7 @@ from prometheus_client.registry import Collector
 
 from serving.connections import stop_listening
 from serving.distribution import Distribution
+from serving.endpoint import Endpoint
 
 log = logging.getLogger(__name__)
 
@@ -107,8 +108,7 @@ COMMON = (INFO, LOOP_LAG, DISK_FREE)
 
 def disk_free_bytes(folder: Path) -> int:
     """The bytes that this process may still write to the disk that holds `folder`. Raises OSError."""
-    disk = os.statvfs(folder)
-    return disk.f_bavail * disk.f_frsize
+    return shutil.disk_usage(folder).free
 
 
 Fill = Callable[[Page], Awaitable[None]]
@@ -147,7 +147,7 @@ class MetricsServer:
         self._server = await asyncio.start_server(self._serve, host, port, limit=REQUEST_BYTES_MAX)
         self._watching = asyncio.create_task(self._measure_loop_lag(), name="lag")
         port = self._server.sockets[0].getsockname()[1]
-        self.url = f"http://[{host}]:{port}/metrics" if ":" in host else f"http://{host}:{port}/metrics"
+        self.url = f"http://{Endpoint(host, port)}/metrics"
         if self._url_file is not None:
             self._url_file.write_text(self.url + "\n")
         log.info("metrics on %s", self.url)
