@@ -10,7 +10,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
-from typing import Any, cast
+from typing import cast
 
 from aiohttp import web
 
@@ -139,7 +139,7 @@ class ConnectionGuard:
         self.received_bytes = 0
         self._connections: dict[GuardedConnection, None] = {}
         self._counts: Counter[str] = Counter()  # by address
-        self._by_transport: dict[asyncio.BaseTransport, GuardedConnection] = {}
+        self._by_transport: dict[asyncio.BaseTransport | None, GuardedConnection] = {}
         self._task: asyncio.Task[None] | None = None
         self._is_stopped = False
 
@@ -186,8 +186,7 @@ class ConnectionGuard:
             return False
         self._connections[connection] = None
         self._counts[connection.address] += 1
-        if connection.transport is not None:
-            self._by_transport[connection.transport] = connection
+        self._by_transport[connection.transport] = connection
         return True
 
     def _evict_idle(self, connections: Iterable[GuardedConnection]) -> bool:
@@ -208,8 +207,7 @@ class ConnectionGuard:
 
     def release(self, connection: GuardedConnection) -> bool:
         """Forget a connection. Returns whether it had been admitted."""
-        if connection.transport is not None:
-            self._by_transport.pop(connection.transport, None)
+        self._by_transport.pop(connection.transport, None)
         self.reset_received(connection)
         if connection not in self._connections:
             return False
@@ -225,7 +223,7 @@ class ConnectionGuard:
 
     def begin_request_on(self, transport: asyncio.BaseTransport | None) -> GuardedConnection | None:
         """Like `begin_request`, but finds the connection by its transport."""
-        connection = self._by_transport.get(transport) if transport is not None else None
+        connection = self._by_transport.get(transport)
         if connection is not None:
             connection.requests += 1
         return connection
@@ -244,12 +242,12 @@ class ConnectionGuard:
 
     def body_timeout_s(self, request: web.Request) -> float:
         """The seconds left for the request's body to arrive. Headers and body share one time limit."""
-        connection = self._by_transport.get(request.transport) if request.transport is not None else None
+        connection = self._by_transport.get(request.transport)
         return self._sender_s - (time.monotonic() - connection.since if connection is not None else 0)
 
     def mark_websocket(self, request: web.Request) -> None:
         """Treat the connection as a WebSocket from now on. Each message has the same timeout as a request."""
-        connection = self._by_transport.get(request.transport) if request.transport is not None else None
+        connection = self._by_transport.get(request.transport)
         if connection is not None:
             # aiohttp keeps the bytes that arrived right after the upgrade request in `_message_tail`.
             connection.upgrade(getattr(request.protocol, "_message_tail", b""))
@@ -308,5 +306,5 @@ def raise_file_limit() -> int:
     if soft != hard:
         with contextlib.suppress(ValueError, OSError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    limit: Any = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    return int(limit) if limit != resource.RLIM_INFINITY else 1 << 20
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return limit if limit != resource.RLIM_INFINITY else 1 << 20
