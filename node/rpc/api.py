@@ -23,7 +23,7 @@ from node.rpc.traces import TraceMethods
 
 OPERATORS_GROUPS = ("admin", "debug", "txpool")  # methods with these prefixes are only for operators
 SIGNERS_GROUP = "personal"
-_CLASSES = (
+_METHOD_CLASSES = (  # all except SigningMethods, which also needs the accounts
     NodeMethods,
     BlockMethods,
     RawMethods,
@@ -52,7 +52,7 @@ class Api:
         self._node = node
         self._limits = limits
         self.blocks = Blocks(node.chain, limits)
-        groups = [group(node, self.blocks, limits) for group in _CLASSES]
+        groups = [make(node, self.blocks, limits) for make in _METHOD_CLASSES]
         signing = SigningMethods(node, accounts, StateMethods(node, self.blocks, limits))
         found = registry([*groups, signing])
         for name, method in methods_of(self.subscriptions()).items():

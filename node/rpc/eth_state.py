@@ -1,8 +1,10 @@
 """`eth_` methods that read state, at the head or at any unpruned height: accounts, storage, proofs, calls, fees."""
 
+from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import accumulate
 from typing import TypeVar
 
 from orjson import Fragment
@@ -247,13 +249,11 @@ class StateMethods(MethodGroup):
             (transaction.effective_tip(header.base_fee_per_gas), loaded.gas_used(index))
             for index, transaction in enumerate(loaded.block.transactions)
         )
-        rewards, position, gas = [], 0, tips[0][1] if tips else 0
-        for percentile in percentiles:
-            while position + 1 < len(tips) and gas < header.gas_used * percentile / 100:
-                position += 1
-                gas += tips[position][1]
-            rewards.append(quantity(tips[position][0]) if tips else "0x0")
-        return rewards
+        if not tips:
+            return ["0x0"] * len(percentiles)
+        gas_sums = list(accumulate(gas for _, gas in tips))
+        positions = [bisect_left(gas_sums, header.gas_used * each / 100, hi=len(tips) - 1) for each in percentiles]
+        return [quantity(tips[position][0]) for position in positions]
 
     def _state(self, ref: BlockRef) -> State:
         return State(self._chain, self._blocks.state_header(ref).state_root)
@@ -294,4 +294,4 @@ def describe_revert(output: bytes, abi: Abi | None) -> str:
 
 
 def _format_argument(value: object) -> str:
-    return "0x" + value.hex() if isinstance(value, bytes) else str(value)
+    return data(value) if isinstance(value, bytes) else str(value)

@@ -342,8 +342,7 @@ OVERRIDES: Final = JsonType(
 
 
 def _one_or_more_schema(kind: JsonType) -> JsonSchema:
-    many = {"type": "array", "items": kind.schema, "maxItems": ALTERNATIVES_MAX}
-    return {"oneOf": [kind.schema, many, {"type": "null"}]}
+    return {"oneOf": [kind.schema, array_of(kind, ALTERNATIVES_MAX).schema, {"type": "null"}]}
 
 
 LOG_FILTER: Final = JsonType(

@@ -6,7 +6,6 @@ from node.rpc.methods import JsonSchema, JsonType
 from node.rpc.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
 
 STRING: Final = JsonType({"type": "string"})
-HASHES: Final = JsonType({"type": "array", "items": HASH.schema})
 
 
 def nullable(kind: JsonType) -> JsonType:
@@ -25,6 +24,7 @@ def record(title: str, **fields: JsonType) -> JsonType:
     return JsonType({"type": "object", "title": title, "required": list(fields), "properties": properties})
 
 
+HASHES: Final = list_of(HASH)
 EVENT_LOG: Final = record(
     "event log",
     address=ADDRESS,
