@@ -6,25 +6,37 @@ from typing import Any
 
 from node.rpc.blocks import Blocks
 from node.rpc.dev_accounts import DevAccounts
-from node.rpc.eth_blocks import BlockMethods
+from node.rpc.eth_blocks import BlockMethods, RawMethods
 from node.rpc.eth_state import StateMethods
 from node.rpc.filters import LogMethods
 from node.rpc.jsonrpc import METHOD_NOT_FOUND, RpcError
 from node.rpc.limits import Limits
 from node.rpc.methods import JsonType, Method, Param, methods_of, registry, rpc
 from node.rpc.node_methods import AdminMethods, MempoolMethods, NodeMethods
-from node.rpc.pacing import Turns
 from node.rpc.poa import PoaMethods
 from node.rpc.poa_history import HistoryMethods
 from node.rpc.poa_logs import ProofMethods
 from node.rpc.ports import NodePort
-from node.rpc.raw import RawMethods
 from node.rpc.signing import SigningMethods, TransactionMethods
 from node.rpc.subscriptions import Subscriptions
 from node.rpc.traces import TraceMethods
 
 OPERATORS_GROUPS = ("admin", "debug", "txpool")  # methods with these prefixes are only for operators
 SIGNERS_GROUP = "personal"
+_METHOD_CLASSES = (  # all except SigningMethods, which also needs the accounts
+    NodeMethods,
+    BlockMethods,
+    RawMethods,
+    StateMethods,
+    TraceMethods,
+    TransactionMethods,
+    LogMethods,
+    PoaMethods,
+    HistoryMethods,
+    ProofMethods,
+    MempoolMethods,
+    AdminMethods,
+)
 
 
 class Api:
@@ -39,46 +51,21 @@ class Api:
     def __init__(self, node: NodePort, limits: Limits, accounts: DevAccounts) -> None:
         self._node = node
         self._limits = limits
-        self._blocks = Blocks(node.chain, limits)
-        blocks = self._blocks
-        self._state = state = StateMethods(node, blocks, limits)
-        groups = (
-            NodeMethods(node),
-            BlockMethods(node, blocks),
-            RawMethods(node, blocks),
-            state,
-            TraceMethods(node, blocks, limits, state),
-            TransactionMethods(node),
-            SigningMethods(node, accounts, state),
-            LogMethods(node, blocks, limits),
-            PoaMethods(node, blocks, limits),
-            HistoryMethods(node, blocks, limits),
-            ProofMethods(node, blocks),
-            MempoolMethods(node),
-            AdminMethods(node),
-        )
-        found = registry(groups)
+        self.blocks = Blocks(node.chain, limits)
+        groups = [make(node, self.blocks, limits) for make in _METHOD_CLASSES]
+        signing = SigningMethods(node, accounts, StateMethods(node, self.blocks, limits))
+        found = registry([*groups, signing])
         for name, method in methods_of(self.subscriptions()).items():
             found[name] = replace(method, handler=_refuse_subscription)
-        if not list(accounts):
+        if not accounts:
             found = {name: method for name, method in found.items() if group_of(name) != SIGNERS_GROUP}
         public = {name: method for name, method in found.items() if group_of(name) not in OPERATORS_GROUPS}
         self.methods: dict[str, Method] = public | methods_of(MethodList(public, node.client_version))
         self.operators: dict[str, Method] = found | methods_of(MethodList(found, node.client_version))
 
-    @property
-    def turns(self) -> Turns:
-        """The scheduler that lets long reads take turns."""
-        return self._blocks.turns
-
     def subscriptions(self) -> Subscriptions:
         """Create the subscriptions object of a new connection."""
-        return Subscriptions(self._node, self._blocks, self._limits)
-
-    def close(self) -> None:
-        """Wait until all running reads have finished."""
-        self._blocks.close()
-        self._state.code_thread.close()
+        return Subscriptions(self._node, self.blocks, self._limits)
 
 
 def _refuse_subscription(*_arguments: Any) -> None:
@@ -94,13 +81,10 @@ def group_of(name: str) -> str:
     return name.partition("_")[0].partition(".")[0]
 
 
-def _content(name: str, description: str, kind: JsonType, required: bool) -> dict[str, Any]:
-    content: dict[str, Any] = {"name": name, "required": required, "schema": kind.schema}
-    return content | ({"description": description} if description else {})
-
-
-def _parameter(param: Param) -> dict[str, Any]:
-    return _content(param.name, param.description, param.kind, param.required)
+def _content(param: Param) -> dict[str, Any]:
+    """OpenRPC's content descriptor, which describes a parameter or a result."""
+    content = {"name": param.name, "required": param.required, "schema": param.kind.schema}
+    return content | ({"description": param.description} if param.description else {})
 
 
 def openrpc_document(methods: Mapping[str, Method], version: str) -> dict[str, Any]:
@@ -114,8 +98,8 @@ def openrpc_document(methods: Mapping[str, Method], version: str) -> dict[str, A
                 "summary": method.summary,
                 "tags": [{"name": group_of(method.name)}],
                 "paramStructure": "either",
-                "params": [_parameter(param) for param in method.params],
-                "result": _content("result", "", method.result, required=True),
+                "params": [_content(param) for param in method.params],
+                "result": _content(Param("result", method.result, "")),
             }
             for _, method in sorted(methods.items())
         ],
@@ -126,9 +110,8 @@ class MethodList:
     """Lists the methods that can be called."""
 
     def __init__(self, methods: Mapping[str, Method], version: str) -> None:
-        self._methods = dict(methods)
+        self._methods = {**methods, **methods_of(self)}
         self._version = version
-        self._methods |= methods_of(self)
 
     @rpc("rpc.discover", result=OPENRPC)
     def discover(self) -> dict[str, Any]:

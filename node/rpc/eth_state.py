@@ -1,9 +1,10 @@
 """`eth_` methods that read state, at the head or at any unpruned height: accounts, storage, proofs, calls, fees."""
 
-import time
+from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import accumulate
 from typing import TypeVar
 
 from orjson import Fragment
@@ -18,11 +19,10 @@ from chain.evm.reasons import solidity_reason
 from chain.hexes import data, quantity
 from chain.rules import NEWEST
 from chain.state import State, prove_account
-from node.rpc.blocks import Blocks
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import REVERTED, SERVER_ERROR, RpcError
-from node.rpc.limits import Limits
 from node.rpc.methods import JsonType, Param, optional, rpc
-from node.rpc.pacing import Pace, SingleThread, encoded, make_gil_yielder
+from node.rpc.pacing import OnTick, Pace, encoded
 from node.rpc.params import (
     ADDRESS,
     BLOCK,
@@ -41,10 +41,8 @@ from node.rpc.params import (
     Slot,
     array_of,
 )
-from node.rpc.ports import NodePort
 from node.rpc.results import list_of, record
 from node.rpc.views import View
-from serving.shares import Budget
 
 PROOF_SLOTS_MAX = 1_024
 # Calls within these limits take up to about 2 ms, and run on the event loop. Larger calls can take over 40 ms, so they
@@ -54,7 +52,6 @@ INLINE_CALL_BYTES_MAX = 16 << 10
 INLINE_PROOF_SLOTS_MAX = 16
 
 T = TypeVar("T")
-OnTick = Callable[[], None]
 Overrides = Mapping[bytes, AccountOverride]
 
 _ADDRESS = Param("address", ADDRESS, "The account.")
@@ -81,15 +78,8 @@ _FEES = record(
 )
 
 
-class StateMethods:
+class StateMethods(MethodGroup):
     """Methods on the state after a block. `pending` means the head, except that nonces include waiting transactions."""
-
-    def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
-        self._node = node
-        self._chain = node.chain
-        self._blocks = blocks
-        self._limits = limits
-        self.code_thread = SingleThread("rpc-code", Budget(limits.reading_share))
 
     @rpc("eth_getBalance", _ADDRESS, _BLOCK, result=QUANTITY)
     def balance(self, address: bytes, ref: BlockRef) -> str:
@@ -172,12 +162,11 @@ class StateMethods:
     async def _simulate(self, simulate: Callable[[CallMessage, OnTick], T], header: Header, message: CallMessage) -> T:
         """Run `simulate` for a call. Cheap calls run on the event loop, expensive ones in a thread. Raises RpcError.
 
-        Calls that execute EVM code always run in a dedicated thread, `code_thread`, and have a time limit.
+        Calls that execute EVM code always run in a dedicated thread, and have a time limit.
         """
         try:
             if self._chain.genesis.evm is not None and self._runs_evm_code(header, message):
-                on_tick = make_gil_yielder(time.monotonic() + self._limits.code_timeout_s)
-                return await self.code_thread.run(partial(simulate, message, on_tick))
+                return await self._blocks.run_code(partial(simulate, message))
             inline_gas = message.intrinsic_gas + INLINE_CALL_GAS_MAX
             if len(message.data) <= INLINE_CALL_BYTES_MAX:
                 try:
@@ -236,11 +225,8 @@ class StateMethods:
                 SERVER_ERROR, f"request beyond head block: requested {newest}, head {self._chain.head.number}"
             )
         first = last + 1 - min(count, last + 1, self._limits.fee_history_blocks_max)
-        headers = []
-        async with self._blocks.turns.take(immediate=True) as turn:
-            for height in range(first, last + 1):
-                headers.append(self._blocks.known_header(BlockRef(height=height)))
-                await turn.yield_to_loop()
+        refs = (BlockRef(height=height) for height in range(first, last + 1))
+        headers = await self._blocks.turns.map(self._blocks.known_header, refs, immediate=True)
         history: View = {
             "oldestBlock": quantity(first),
             # This list has one entry per block, plus a last entry for the block that follows the range.
@@ -263,13 +249,11 @@ class StateMethods:
             (transaction.effective_tip(header.base_fee_per_gas), loaded.gas_used(index))
             for index, transaction in enumerate(loaded.block.transactions)
         )
-        rewards, position, gas = [], 0, tips[0][1] if tips else 0
-        for percentile in percentiles:
-            while position + 1 < len(tips) and gas < header.gas_used * percentile / 100:
-                position += 1
-                gas += tips[position][1]
-            rewards.append(quantity(tips[position][0]) if tips else "0x0")
-        return rewards
+        if not tips:
+            return ["0x0"] * len(percentiles)
+        gas_sums = list(accumulate(gas for _, gas in tips))
+        positions = [bisect_left(gas_sums, header.gas_used * each / 100, hi=len(tips) - 1) for each in percentiles]
+        return [quantity(tips[position][0]) for position in positions]
 
     def _state(self, ref: BlockRef) -> State:
         return State(self._chain, self._blocks.state_header(ref).state_root)
@@ -310,4 +294,4 @@ def describe_revert(output: bytes, abi: Abi | None) -> str:
 
 
 def _format_argument(value: object) -> str:
-    return "0x" + value.hex() if isinstance(value, bytes) else str(value)
+    return data(value) if isinstance(value, bytes) else str(value)

@@ -1,25 +1,22 @@
 """Methods about the node itself: `web3_`, `net_`, `admin_`, `txpool_`, `eth_chainId` and `eth_syncing`."""
 
-from collections.abc import Iterator
-from typing import Any
+from collections import Counter
+from collections.abc import Callable, Iterator
 
 from chain.hexes import data, quantity
 from chain.state import State
 from chain.transaction import Transaction
 from merkle.keccak import keccak256
+from node.rpc.group import MethodGroup
 from node.rpc.methods import JsonType, Param, rpc
 from node.rpc.pacing import Pace
 from node.rpc.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
-from node.rpc.ports import NodePort
 from node.rpc.results import PROGRESS, STRING, TRANSACTION, list_of, record
-from node.rpc.views import View, transaction_view
+from node.rpc.views import View, syncing_view, transaction_view
 
 
-class NodeMethods:
+class NodeMethods(MethodGroup):
     """Methods about this node: its identity, its network, and how far it has caught up."""
-
-    def __init__(self, node: NodePort) -> None:
-        self._node = node
 
     @rpc("web3_clientVersion", result=STRING)
     def client_version(self) -> str:
@@ -34,7 +31,7 @@ class NodeMethods:
     @rpc("net_version", result=STRING)
     def network_id(self) -> str:
         """The network id, in decimal; the same number as the chain id."""
-        return str(self._node.chain.domain.chain_id)
+        return str(self._chain.domain.chain_id)
 
     @rpc("net_listening", result=BOOLEAN)
     def listening(self) -> bool:
@@ -49,19 +46,12 @@ class NodeMethods:
     @rpc("eth_chainId", result=QUANTITY)
     def chain_id(self) -> str:
         """The chain id that transactions are signed for (EIP-155)."""
-        return quantity(self._node.chain.domain.chain_id)
+        return quantity(self._chain.domain.chain_id)
 
     @rpc("eth_syncing", result=JsonType({"oneOf": [{"const": False}, PROGRESS.schema]}))
-    def syncing(self) -> Any:
+    def syncing(self) -> View | bool:
         """The progress of syncing, or false if this node has reached the highest block that it knows of."""
-        progress = self._node.syncing()
-        if progress is None:
-            return False
-        return {
-            "startingBlock": quantity(progress.starting),
-            "currentBlock": quantity(progress.current),
-            "highestBlock": quantity(progress.highest),
-        }
+        return syncing_view(self._node.syncing())
 
 
 _NUMBER = JsonType({"type": "integer", "minimum": 0})
@@ -70,16 +60,13 @@ _NODE = record("node", id=ADDRESS, name=STRING, moniker=STRING, protocols=record
 _PEER = record("peer", id=ADDRESS, name=STRING, network=record("connection", remoteAddress=STRING))
 
 
-class AdminMethods:
+class AdminMethods(MethodGroup):
     """Methods for the operator of a running node. They only read."""
-
-    def __init__(self, node: NodePort) -> None:
-        self._node = node
 
     @rpc("admin_nodeInfo", result=_NODE)
     def node_info(self) -> View:
         """This node: its address, its software, its name, and the chain that it is on."""
-        chain = self._node.chain
+        chain = self._chain
         network = {
             "network": chain.domain.chain_id,
             "genesis": data(chain.domain.genesis_hash),
@@ -108,30 +95,19 @@ _TEXTS = JsonType({"type": "object", "additionalProperties": {"type": "object"}}
 ClassifiedTransaction = tuple[str, Transaction]  # "pending" or "queued", and the transaction
 
 
-class MempoolMethods:
+class MempoolMethods(MethodGroup):
     """Waiting transactions: `pending` ones could be in the next block, `queued` ones wait for an earlier nonce."""
-
-    def __init__(self, node: NodePort) -> None:
-        self._node = node
 
     @rpc("txpool_status", result=record("counts", pending=QUANTITY, queued=QUANTITY))
     def status(self) -> View:
         """The number of transactions in the mempool."""
-        counts = {"pending": 0, "queued": 0}
-        for group, _ in self._classify_transactions():
-            counts[group] += 1
-        return {group: quantity(count) for group, count in counts.items()}
+        counts = Counter(group for group, _ in self._classify_transactions())
+        return {"pending": quantity(counts["pending"]), "queued": quantity(counts["queued"])}
 
     @rpc("txpool_content", result=record("content", pending=_BY_SENDER, queued=_BY_SENDER))
     async def content(self) -> View:
         """All waiting transactions, by sender and nonce."""
-        pace = Pace()
-        content: View = {"pending": {}, "queued": {}}
-        for group, transaction in self._classify_transactions():
-            of_sender = content[group].setdefault(data(transaction.sender), {})
-            of_sender[str(transaction.nonce)] = transaction_view(transaction)
-            await pace.yield_to_loop()
-        return content
+        return await self._by_sender(transaction_view)
 
     @rpc(
         "txpool_contentFrom",
@@ -149,18 +125,20 @@ class MempoolMethods:
     @rpc("txpool_inspect", result=record("texts", pending=_TEXTS, queued=_TEXTS))
     async def inspect(self) -> View:
         """One line of text about each waiting transaction, by sender and nonce, in geth's format."""
+        return await self._by_sender(_summary)
+
+    async def _by_sender(self, show: Callable[[Transaction], object]) -> View:
         pace = Pace()
-        texts: View = {"pending": {}, "queued": {}}
+        content: View = {"pending": {}, "queued": {}}
         for group, transaction in self._classify_transactions():
-            to = data(transaction.to) if transaction.to else "contract creation"
-            line = f"{to}: {transaction.value} wei + {transaction.gas_limit} gas × {transaction.max_fee_per_gas} wei"
-            texts[group].setdefault(data(transaction.sender), {})[str(transaction.nonce)] = line
+            of_sender = content[group].setdefault(data(transaction.sender), {})
+            of_sender[str(transaction.nonce)] = show(transaction)
             await pace.yield_to_loop()
-        return texts
+        return content
 
     def _classify_transactions(self) -> Iterator[ClassifiedTransaction]:
         """Yield each transaction with its group. Iterates over a copy, since the mempool may change between items."""
-        chain, mempool = self._node.chain, self._node.mempool
+        chain, mempool = self._chain, self._node.mempool
         state = State(chain, chain.head.state_root)
         next_nonces: dict[bytes, int] = {}
         for transaction in list(mempool):
@@ -168,3 +146,8 @@ class MempoolMethods:
             if sender not in next_nonces:
                 next_nonces[sender] = mempool.pending_nonce(sender, state.nonce(sender))
             yield "pending" if transaction.nonce < next_nonces[sender] else "queued", transaction
+
+
+def _summary(transaction: Transaction) -> str:
+    to = data(transaction.to) if transaction.to else "contract creation"
+    return f"{to}: {transaction.value} wei + {transaction.gas_limit} gas × {transaction.max_fee_per_gas} wei"

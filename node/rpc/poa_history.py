@@ -3,19 +3,16 @@
 import time
 from collections import Counter
 from functools import partial
-from typing import Any
 
 from chain.domain import Domain
 from chain.finality import sealers
 from chain.hexes import data, quantity
 from node.consensus.evidence import Evidence
 from node.consensus.messages import SignedStatement
-from node.rpc.blocks import Blocks
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError
-from node.rpc.limits import Limits
 from node.rpc.methods import JsonType, Param, optional, rpc
 from node.rpc.params import ADDRESS, BLOCK_NUMBER, BOOLEAN, COUNT, DATA, HASH, QUANTITY, BlockRef
-from node.rpc.ports import NodePort
 from node.rpc.results import STRING, list_of, nullable, record
 from node.rpc.views import View
 
@@ -61,14 +58,8 @@ _CONSENSUS = record(
 )
 
 
-class HistoryMethods:
+class HistoryMethods(MethodGroup):
     """Methods that report on past consensus decisions and on the current state of consensus."""
-
-    def __init__(self, node: NodePort, blocks: Blocks, limits: Limits) -> None:
-        self._node = node
-        self._chain = node.chain
-        self._blocks = blocks
-        self._limits = limits
 
     @rpc(
         "poa_getProposer",
@@ -140,7 +131,7 @@ class HistoryMethods:
         """This node's consensus state: height, round, step, sign guard, and when it last heard from each validator."""
         status = self._node.consensus()
         now_ms = time.monotonic_ns() // 1_000_000
-        view: dict[str, Any] = {
+        return {
             "height": quantity(status.height),
             "round": quantity(status.round),
             "step": status.step,
@@ -158,7 +149,6 @@ class HistoryMethods:
             "guardFloor": quantity(status.guard_floor),
             "deadlineMs": None if status.deadline_ms is None else status.deadline_ms - now_ms,
         }
-        return view
 
     def _span(self, first_ref: BlockRef, last_ref: BlockRef) -> range:
         span, at_most = self._blocks.span(first_ref, last_ref), self._limits.statistics_blocks_max

@@ -6,7 +6,6 @@ from node.rpc.methods import JsonSchema, JsonType
 from node.rpc.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
 
 STRING: Final = JsonType({"type": "string"})
-HASHES: Final = JsonType({"type": "array", "items": HASH.schema})
 
 
 def nullable(kind: JsonType) -> JsonType:
@@ -25,6 +24,7 @@ def record(title: str, **fields: JsonType) -> JsonType:
     return JsonType({"type": "object", "title": title, "required": list(fields), "properties": properties})
 
 
+HASHES: Final = list_of(HASH)
 EVENT_LOG: Final = record(
     "event log",
     address=ADDRESS,
@@ -75,7 +75,7 @@ RECEIPT: Final = record(
     logsBloom=DATA,
     logs=list_of(EVENT_LOG),
 )
-_HEADER: Final = {
+HEADER_FIELDS: Final = {
     "hash": nullable(HASH),
     "parentHash": HASH,
     "sha3Uncles": HASH,
@@ -94,10 +94,9 @@ _HEADER: Final = {
     "nonce": nullable(DATA),
     "baseFeePerGas": QUANTITY,
 }
-HEADER: Final = record("header", **_HEADER)
 BLOCK_VIEW: Final = record(
     "block",
-    **_HEADER,
+    **HEADER_FIELDS,
     size=QUANTITY,
     transactions=JsonType({"type": "array", "items": {"oneOf": [HASH.schema, TRANSACTION.schema]}}),
     uncles=HASHES,

@@ -14,12 +14,13 @@ from merkle import rlp
 from merkle.keccak import keccak256
 from node.rpc.dev_accounts import DevAccounts
 from node.rpc.eth_state import StateMethods
+from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import SERVER_ERROR, RpcError, invalid_params
 from node.rpc.methods import JsonType, Param, rpc
 from node.rpc.params import ADDRESS, CALL, DATA, HASH, LATEST, QUANTITY, CallRequest, read_field
 from node.rpc.ports import NodePort
 from node.rpc.results import TRANSACTION, list_of, record
-from node.rpc.typed_data import TYPED_DATA, TypedData
+from node.rpc.typed_data import TYPED_DATA
 from node.rpc.views import View, transaction_view
 
 
@@ -109,14 +110,14 @@ class SigningMethods:
         return self.sign_message(address, message)
 
     @rpc("eth_signTypedData", _ADDRESS, Param("typedData", TYPED_DATA, "Types, domain and message."), result=DATA)
-    def sign_typed_data(self, address: bytes, typed_data: TypedData) -> str:
+    def sign_typed_data(self, address: bytes, digest: bytes) -> str:
         """Sign structured data with one of the node's accounts (EIP-712)."""
-        return self._signature(address, typed_data.digest)
+        return self._signature(address, digest)
 
     @rpc("eth_signTypedData_v4", _ADDRESS, Param("typedData", TYPED_DATA, "An object, or its JSON text."), result=DATA)
-    def sign_typed_data_v4(self, address: bytes, typed_data: TypedData) -> str:
+    def sign_typed_data_v4(self, address: bytes, digest: bytes) -> str:
         """Sign structured data (EIP-712). This is the name that wallets use for eth_signTypedData."""
-        return self._signature(address, typed_data.digest)
+        return self._signature(address, digest)
 
     def _signature(self, address: bytes, digest: bytes) -> str:
         signature = self._key(address).sign(digest)
@@ -158,23 +159,19 @@ def _sign_legacy(
     """Sign a legacy transaction (from before EIP-2718), bound to the chain by EIP-155."""
     fields: list[rlp.Item] = [*map(rlp.encode_int, (nonce, gas_price, gas_limit)), to, rlp.encode_int(value), data]
     signature = key.sign(keccak256(rlp.encode([*fields, rlp.encode_int(chain_id), b"", b""])))
-    numbers = (35 + 2 * chain_id + signature[64], signature[:32], signature[32:64])
-    v, r, s = (number if isinstance(number, int) else int.from_bytes(number, "big") for number in numbers)
+    v = 35 + 2 * chain_id + signature[64]
+    r, s = int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")
     return decode_transaction(rlp.encode([*fields, *map(rlp.encode_int, (v, r, s))]))
 
 
-class TransactionMethods:
+class TransactionMethods(MethodGroup):
     """Methods that take transactions signed by their senders."""
 
-    def __init__(self, node: NodePort) -> None:
-        self._node = node
+    @rpc("eth_sendRawTransaction", Param("transaction", DATA, "The signed bytes."), result=HASH, bulk=True)
+    async def send(self, calls: Sequence[Sequence[bytes]]) -> list[str | InvalidTransaction]:
+        """Add a signed transaction to the mempool. Returns its hash.
 
-    @rpc("eth_sendRawTransaction", Param("transaction", DATA, "The signed bytes."), result=HASH, bulk="send_many")
-    async def send(self, raw: bytes) -> object:
-        """Add a signed transaction to the mempool. Returns its hash."""
-        return (await self.send_many([[raw]]))[0]
-
-    async def send_many(self, calls: Sequence[Sequence[bytes]]) -> list[str | InvalidTransaction]:
-        """Submit all transactions of a batch as one list, so that their signatures are recovered together."""
+        All transactions of a batch are submitted as one list, so that their signatures are recovered together.
+        """
         outcomes = await self._node.submit([raw for (raw,) in calls])
         return [data(outcome) if isinstance(outcome, bytes) else outcome for outcome in outcomes]

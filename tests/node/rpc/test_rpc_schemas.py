@@ -8,12 +8,15 @@ import jsonschema_rs
 import pytest
 
 from node.rpc.api import Api
+from node.rpc.blocks import Blocks
 from node.rpc.dev_accounts import dev_accounts
 from node.rpc.limits import Limits
-from node.rpc.methods import Method, registry
+from node.rpc.methods import JsonType, Method, registry
 from node.rpc.node_methods import NodeMethods
+from node.rpc.params import BOOLEAN, HASH
 from node.rpc.ports import Syncing
-from node.rpc.subscriptions import KINDS, NOTIFICATIONS
+from node.rpc.results import EVENT_LOG, HEADER_FIELDS, PROGRESS, TRANSACTION, record
+from node.rpc.subscriptions import KINDS
 from tests.support.lone_node import ANCHOR_CALL, GATEWAY_KEY, Caller, LoneNode
 from tests.support.rpc_examples import examples
 
@@ -24,6 +27,13 @@ DUE = {
     *("eth_getTransactionCount", "eth_getBalance", "eth_getCode", "eth_call", "eth_estimateGas", "eth_gasPrice"),
     *("eth_maxPriorityFeePerGas", "eth_feeHistory", "eth_sendRawTransaction", "eth_getLogs", "eth_getProof"),
     *("poa_getValidators", "poa_getCertificate", "poa_getContracts", "poa_status", "poa_getBlocks"),
+}
+# The schema of each kind of notification.
+NOTIFICATIONS = {
+    "newHeads": record("header", **HEADER_FIELDS),
+    "logs": EVENT_LOG,
+    "newPendingTransactions": JsonType({"oneOf": [HASH.schema, TRANSACTION.schema]}),
+    "syncing": JsonType({"oneOf": [{"const": False}, record("change", syncing=BOOLEAN, status=PROGRESS).schema]}),
 }
 
 
@@ -49,8 +59,9 @@ def test_every_method_is_described(methods: dict[str, Method]) -> None:
 
 
 def test_duplicate_method_name_is_an_error(node: LoneNode) -> None:
+    group = NodeMethods(node, Blocks(node.chain, Limits()), Limits())
     with pytest.raises(ValueError, match="two methods are named"):
-        registry([NodeMethods(node), NodeMethods(node)])
+        registry([group, group])
 
 
 async def test_every_answer_fits_its_schema(operator: Caller, node: LoneNode, methods: dict[str, Method]) -> None:
