@@ -13,11 +13,10 @@ from chain.finality import Certificate, proposer, quorum
 from chain.genesis import Genesis, build_genesis
 from chain.outcome import BuiltBlock, Executed
 from chain.override import Override, OverrideError, override_after, verify_override
-from chain.receipt import EventLog, TransactionReceipt
+from chain.receipt import TransactionReceipt
 from chain.rules import Rules, rules_of
 from chain.state import State, StateValues
 from chain.transaction import Transaction
-from node.consensus.evidence import Evidence
 from node.storage.pruning import oldest_state
 from node.storage.recordindex import RUN_KEYS, RecordIndex
 from node.storage.store import Database, Store, block_writes
@@ -30,8 +29,10 @@ RECENT_MAX = 64  # number of recent blocks that are cached in decoded form, for 
 RECENT_BYTES_MAX = 8 << 20
 
 
-class Ledger:
+class Ledger(Store):
     """Final blocks and the state after them. A block becomes visible to readers only once it is on disk.
+
+    It extends `Store` with the head, the state, the execution of blocks, and a cache of recent blocks.
 
     Args:
         database: where the blocks are stored; if it is empty, block 0 is written.
@@ -52,15 +53,15 @@ class Ledger:
         *,
         run_keys: int = RUN_KEYS,
     ) -> None:
+        super().__init__(database)
         self.genesis = genesis
-        self._store = Store(database)
         self._recent: OrderedDict[int, tuple[Block, tuple[TransactionReceipt, ...]]] = OrderedDict()
         self._recent_bytes = 0
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
         self._state_cache = StateValues({}, {})  # cached values of the state after the head; a new object for each head
         first = build_genesis(genesis)
         self.domain = Domain(genesis.chain_id, first.block.hash)
-        found = self._store.genesis_hash()
+        found = self.genesis_hash()
         self._index = RecordIndex(database, run_keys=run_keys)
         self.get = self._index.get
         if found is None:
@@ -70,7 +71,7 @@ class Ledger:
                 f"the database belongs to another network: it begins with block 0x{found.hex()}, "
                 f"but the genesis file gives block 0x{first.block.hash.hex()}"
             )
-        head = self.header(self._store.head_height())
+        head = self.header(self.head_height())
         if head is None:
             raise LedgerError("the database lacks the block that it names as its head")
         self.oldest_state = oldest_state(database)  # the first height whose state is kept
@@ -81,7 +82,7 @@ class Ledger:
         # The operator override that sets the validators of the next height, if there is one.
         self.override: Override | None = None
         self.next_validators: tuple[bytes, ...] = ()
-        self._choose_next(self._store.validators(head.number + 1))
+        self._choose_next(super().validators(head.number + 1))
         self._changes = -1  # the value of `members.changes` when the rules were last read
         self.rules: Rules  # the rules for the next block's transactions
         self.upgrade: Upgrade | None  # an upgrade that the validators have agreed on but that is not in force yet
@@ -208,10 +209,6 @@ class Ledger:
             _, (oldest, _) = self._recent.popitem(last=False)
             self._recent_bytes -= oldest.bytes_count
 
-    def keep_evidence(self, evidence: Evidence) -> None:
-        """Store evidence of an equivocation. Duplicates are ignored."""
-        self._store.put_evidence(evidence)
-
     # -- reading -------------------------------------------------------------------------------------------------
 
     def state(self) -> State:
@@ -230,42 +227,22 @@ class Ledger:
     def header(self, height: int) -> Header | None:
         """The final header at `height`."""
         recent = self._recent.get(height)
-        return recent[0].header if recent else self._store.header(height)
+        return recent[0].header if recent else super().header(height)
 
     def block(self, height: int) -> Block | None:
         """The final block at `height`."""
         recent = self._recent.get(height)
-        return recent[0] if recent else self._store.block(height)
+        return recent[0] if recent else super().block(height)
 
     def receipts(self, height: int) -> tuple[TransactionReceipt, ...] | None:
         """The receipts of the final block at `height`."""
         recent = self._recent.get(height)
-        return recent[1] if recent else self._store.receipts(height)
+        return recent[1] if recent else super().receipts(height)
 
-    def encoded_block(self, height: int) -> tuple[bytes, list[bytes]] | None:
-        """The final block at `height` as header RLP and raw transactions."""
-        return self._store.encoded_block(height)
-
-    def encoded_receipts(self, height: int) -> list[bytes] | None:
-        """The consensus encodings of the receipts of the block at `height`."""
+    def encoded_receipts(self, height: int, blooms: Sequence[bytes] | None = None) -> list[bytes] | None:
+        """The consensus encodings of the receipts of the block at `height`. Reuses a recent block's blooms."""
         recent = self._recent.get(height)
-        return self._store.encoded_receipts(height, [receipt.bloom for receipt in recent[1]] if recent else None)
-
-    def event_logs(self, height: int) -> Iterator[tuple[bytes, tuple[EventLog, ...]]]:
-        """Each raw transaction of the block at `height` with its event logs, decoded lazily."""
-        return self._store.event_logs(height)
-
-    def certificate(self, height: int) -> Certificate | None:
-        """The certificate of the final block at `height`; block 0 has none."""
-        return self._store.certificate(height)
-
-    def height_of(self, block_hash: bytes) -> int | None:
-        """The height of the final block with this hash."""
-        return self._store.height_of(block_hash)
-
-    def locate(self, transaction_hash: bytes) -> tuple[int, int] | None:
-        """(height, index) of a final transaction."""
-        return self._store.locate(transaction_hash)
+        return super().encoded_receipts(height, [receipt.bloom for receipt in recent[1]] if recent else blooms)
 
     def quorum(self, height: int) -> int:
         """How many seals the certificate of `height` needs."""
@@ -275,14 +252,10 @@ class Ledger:
         """The proposer at this height and round."""
         return proposer(self.validators(height), height, round_)
 
-    def evidence(self, first: int, last: int) -> list[Evidence]:
-        """The stored evidence of double signing at the heights `first` to `last` (inclusive), in order."""
-        return self._store.evidence(first, last)
-
     def validators(self, height: int) -> tuple[bytes, ...]:
         """The validators for the block at `height`, sorted."""
-        return self.next_validators if height > self.head.number else self._store.validators(height)
+        return self.next_validators if height > self.head.number else super().validators(height)
 
     def validator_changes(self, first: int, last: int) -> list[int]:
         """The heights of the blocks from `first` to `last` that change the validator set, in ascending order."""
-        return self._store.validator_changes(first, min(last, self.head.number))
+        return super().validator_changes(first, min(last, self.head.number))

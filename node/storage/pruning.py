@@ -15,11 +15,10 @@ from collections.abc import Iterable, Iterator
 from typing import Protocol
 
 from chain import keyspace
-from chain.block import Header
 from chain.errors import LedgerError
 from chain.state import Reader, decode_account
 from merkle.patricia import EMPTY_ROOT, MissingNode, references
-from node.storage.store import Database
+from node.storage.store import Database, Store
 
 log = logging.getLogger(__name__)
 
@@ -39,33 +38,24 @@ class PrunableDatabase(Database, Protocol):
         """Delete keys in one batch."""
 
 
-class Chain(Protocol):
-    """The chain whose states are pruned."""
-
-    @property
-    def head(self) -> Header: ...
-
-    def header(self, height: int) -> Header | None: ...
-
-
 def oldest_state(database: Reader) -> int:
     """The first height whose state is kept; 0 if the database was never pruned."""
     return int.from_bytes(database.get(_OLDEST) or b"", "big")
 
 
-def kept_nodes(database: Reader, chain: Chain) -> int:
+def kept_nodes(database: Reader, chain: Store) -> int:
     """How many trie nodes the kept states have. Raises LedgerError when one of these states is incomplete."""
     return len(_reachable_nodes(database, _roots(chain, oldest_state(database))))
 
 
-def prune(database: PrunableDatabase, chain: Chain, keep_states: int) -> int:
+def prune(database: PrunableDatabase, chain: Store, keep_states: int) -> int:
     """Keep only the states of the newest `keep_states` blocks. If `keep_states` is 0, keep all remaining states.
 
     Returns the lowest height that still has a state.
     Raises LedgerError, and deletes nothing, when a state that must be kept is incomplete.
     """
     before = oldest_state(database)
-    oldest = max(before, chain.head.number + 1 - keep_states) if keep_states else before
+    oldest = max(before, chain.head_height() + 1 - keep_states) if keep_states else before
     if oldest == before and not database.get(_SWEEPING):
         return before
     kept = _reachable_nodes(database, _roots(chain, oldest))
@@ -76,15 +66,15 @@ def prune(database: PrunableDatabase, chain: Chain, keep_states: int) -> int:
     return oldest
 
 
-def _roots(chain: Chain, oldest: int) -> Iterator[bytes]:
-    logged_s = time.monotonic()
-    for height in range(oldest, chain.head.number + 1):
+def _roots(chain: Store, oldest: int) -> Iterator[bytes]:
+    head, logged_s = chain.head_height(), time.monotonic()
+    for height in range(oldest, head + 1):
         header = chain.header(height)
         if header is None:
             raise LedgerError(f"the database lacks block {height}, which lies below its head")
         if time.monotonic() - logged_s > LOG_EVERY_S:
             logged_s = time.monotonic()
-            log.info("pruning: marking the state of block %d (the head is block %d)", height, chain.head.number)
+            log.info("pruning: marking the state of block %d (the head is block %d)", height, head)
         yield header.state_root
 
 
@@ -92,8 +82,7 @@ def _reachable_nodes(database: Reader, roots: Iterable[bytes]) -> set[bytes]:
     """The hashes of all nodes of the state tries under `roots`, and of the storage tries of their accounts."""
     reached: set[bytes] = set()
     for root in roots:
-        storages = _walk(database, root, reached)
-        for account in storages:
+        for account in _walk(database, root, reached):
             _walk(database, decode_account(account).storage_root, reached)
     return reached
 
@@ -106,7 +95,7 @@ def _walk(database: Reader, root: bytes, reached: set[bytes]) -> list[bytes]:
     of a state trie are RLP lists, while those of a storage trie are RLP strings.
     """
     values: list[bytes] = []
-    waiting = [] if root == EMPTY_ROOT or root in reached else [root]
+    waiting = [] if root == EMPTY_ROOT else [root]
     while waiting:
         node_hash = waiting.pop()
         if node_hash in reached:

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
 import msgpack
 
@@ -52,8 +52,6 @@ FORMAT_OLDEST = 5
 _INDEXES = 1 << 20
 # How many bytes of a stored block to read to get its header. The header follows two msgpack prefixes of 1 and 3 bytes.
 _HEADER_PREFIX_BYTES = 1 + 3 + HEADER_BYTES_MAX
-
-
 EVIDENCE_MAX = 1_000  # equivocations kept per validator: enough to prove its fault, and too few to fill a disk
 
 
@@ -75,10 +73,6 @@ def _transaction_key(transaction_hash: bytes) -> bytes:
 def _pack_place(height: int, index: int) -> bytes:
     place = height * _INDEXES + index
     return place.to_bytes((place.bit_length() + 7) // 8, "big")
-
-
-def _unpack(data: bytes) -> Any:
-    return msgpack.unpackb(data, use_list=True, raw=False)
 
 
 def block_writes(
@@ -114,11 +108,11 @@ def block_writes(
 
 
 class Store:
-    """Reads final blocks back. Heights are ints, hashes are 32 bytes, and a missing value is None."""
+    """Reads final blocks back, and keeps evidence of equivocation. Hashes are 32 bytes; a missing value is None."""
 
     def __init__(self, database: Database) -> None:
         self.database = database
-        # The number of stored equivocations per validator. None until the first call of `put_evidence`.
+        # The number of stored equivocations per validator. None until the first call of `keep_evidence`.
         self._evidence_counts: Counter[bytes] | None = None
 
     def genesis_hash(self) -> bytes | None:
@@ -200,7 +194,7 @@ class Store:
     def certificate(self, height: int) -> Certificate | None:
         """The certificate of the block at `height`; block 0 has none."""
         value = self.database.get(_at(keyspace.CERTIFICATE, height))
-        return None if value is None else unpack_certificate(_unpack(value))
+        return None if value is None else unpack_certificate(msgpack.unpackb(value))
 
     def height_of(self, block_hash: bytes) -> int | None:
         """The height of the final block with this hash."""
@@ -228,7 +222,7 @@ class Store:
         keys = self.database.scan(_at(keyspace.VALIDATORS, max(first, 1) + 1), _at(keyspace.VALIDATORS, last + 2))
         return [int.from_bytes(key[1:], "big") - 1 for key, _ in keys]
 
-    def put_evidence(self, evidence: Evidence) -> None:
+    def keep_evidence(self, evidence: Evidence) -> None:
         """Store the evidence of an equivocation.
 
         Does nothing if evidence for the same validator, height, round and step is already stored, or if the validator
@@ -245,4 +239,4 @@ class Store:
     def evidence(self, from_height: int, to_height: int) -> list[Evidence]:
         """The stored equivocations from `from_height` to `to_height` inclusive, ordered by height."""
         pairs = self.database.scan(_at(keyspace.EVIDENCE, from_height), _at(keyspace.EVIDENCE, to_height + 1))
-        return [unpack_evidence(_unpack(value)) for _, value in pairs]
+        return [unpack_evidence(msgpack.unpackb(value)) for _, value in pairs]
