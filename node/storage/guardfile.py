@@ -12,6 +12,7 @@ from pathlib import Path
 from chain.domain import Domain
 from chain.errors import OperatorError
 from node.consensus.guard import GuardCorrupt, create_records, replay
+from serving.files import sync_folder
 
 log = logging.getLogger(__name__)
 
@@ -28,7 +29,7 @@ def create(path: Path, domain: Domain, address: bytes, *, lost: bool = False) ->
     Raises FileExistsError if the file already exists.
     """
     _write(path, create_records(domain, address, lost=lost, mark=os.urandom(4)), os.O_EXCL)
-    _sync_folder(path)
+    sync_folder(path.parent)
 
 
 class GuardFile:
@@ -54,9 +55,8 @@ class GuardFile:
         if not os.path.samestat(os.fstat(self._descriptor), path.stat()):  # another process has compacted the file
             os.close(self._descriptor)
             raise GuardError(f"another process just replaced the sign guard {path}; a validator must never run twice")
-        data = path.read_bytes()
         try:
-            self.state, whole_bytes = replay(data, domain, address)
+            self.state, self._bytes_count = replay(path.read_bytes(), domain, address)
         except GuardCorrupt as error:
             os.close(self._descriptor)
             raise GuardError(
@@ -65,7 +65,6 @@ class GuardFile:
         # Rewrite the whole file before signing anything. If the last sync failed or was interrupted, the bytes just
         # read may exist only in the page cache, and a later sync may skip them. They must be durable, since the node
         # may sign a recorded statement again without writing a new record. The rewrite also removes a torn tail.
-        self._bytes_count = whole_bytes
         try:
             self.compact()
         except OSError as error:
@@ -112,7 +111,7 @@ class GuardFile:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             os.rename(temporary, self._path)
-            _sync_folder(self._path)
+            sync_folder(self._path.parent)
         except OSError:
             os.close(descriptor)
             raise
@@ -130,11 +129,3 @@ def _write(path: Path, data: bytes, flag: int) -> None:
         file.write(data)
         file.flush()
         os.fsync(file.fileno())
-
-
-def _sync_folder(path: Path) -> None:
-    descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -12,7 +12,7 @@ import plyvel
 from chain.errors import OperatorError
 from node.storage.torntail import cut_torn_tail
 
-logger = logging.getLogger(__name__)
+log = logging.getLogger(__name__)
 
 WRITE_BUFFER_BYTES = 8 << 20
 """A larger buffer needs fewer compactions, but causes more CPU cache misses. With two million ballots stored, the CPU
@@ -38,7 +38,7 @@ class LevelDB:
         """Open or create the database. Raises DatabaseError when another process holds it, or when it is damaged."""
         self.path = path
         # Called when the database fails, before the error is raised. The call may come from any thread.
-        self.on_failure: Callable[[DatabaseError], None] | None = None
+        self.on_failure: Callable[[DatabaseError], object] | None = None
         try:
             self._db = _open(path)
         except plyvel.CorruptionError as error:
@@ -118,19 +118,10 @@ class LevelDB:
 
 async def watch_database(database: LevelDB) -> None:
     """Wait until the database fails in any part of the node, then raise the DatabaseError."""
-    loop = asyncio.get_running_loop()
-    failure: asyncio.Future[DatabaseError] = loop.create_future()
-
-    def note(error: DatabaseError) -> None:
-        if not failure.done():
-            failure.set_result(error)
-
-    def tell(error: DatabaseError) -> None:
-        loop.call_soon_threadsafe(note, error)
-
-    database.on_failure = tell
+    failures: asyncio.Queue[DatabaseError] = asyncio.Queue()
+    database.on_failure = partial(asyncio.get_running_loop().call_soon_threadsafe, failures.put_nowait)
     try:
-        raise await failure
+        raise await failures.get()
     finally:
         database.on_failure = None
 
@@ -158,8 +149,8 @@ def _open(path: Path) -> plyvel.DB:
         return open_()
     except plyvel.CorruptionError:
         newest = max(path.glob("*.log"), default=None)
-        cut = sum(cut_torn_tail(log) for log in [newest, *path.glob("MANIFEST-*")] if log is not None)
+        cut = sum(cut_torn_tail(file) for file in [newest, *path.glob("MANIFEST-*")] if file is not None)
         if not cut:
             raise
-        logger.warning("the end of the database %s was torn: removed %d bytes of an unfinished write", path, cut)
+        log.warning("the end of the database %s was torn: removed %d bytes of an unfinished write", path, cut)
         return open_()
