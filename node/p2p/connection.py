@@ -26,27 +26,21 @@ class Host(Protocol):
 
     def hello(self) -> Hello:
         """Our hello, with the current head."""
-        ...
 
     def admit(self, connection: "PeerConnection", identity: PeerIdentity) -> None:
         """Raise a PeerError if this identity may not connect."""
-        ...
 
     def opened(self, connection: "PeerConnection") -> None:
         """Called when the peer's hello has arrived. This method may reject the peer by ending the connection."""
-        ...
 
     def received(self, connection: "PeerConnection", kind: FrameKind, payload: bytes) -> None:
         """Handle a message of an open session."""
-        ...
 
     def ended(self, connection: "PeerConnection", reason: str) -> None:
         """The connection has ended. Called exactly once and without delay, even if no session opened."""
-        ...
 
     def released(self, connection: "PeerConnection") -> None:
         """Called when the socket has closed. No further callbacks follow for this connection."""
-        ...
 
 
 def monotonic_ms() -> int:
@@ -67,7 +61,6 @@ class PeerConnection(asyncio.Protocol):
         self._is_over = False
         self.bytes_received = 0
         self.bytes_sent = 0
-        self._connected_at_s = 0
         self._transport: asyncio.Transport | None = None
         self._session: Session | None = None
         self._outbox = Outbox(lane_bytes_max=host.policy.lane_bytes_max, lane_frames_max=host.policy.lane_frames_max)
@@ -107,7 +100,6 @@ class PeerConnection(asyncio.Protocol):
         try:
             incoming = self._session.receive(data, now_ms=monotonic_ms())
             if incoming.opened:
-                self._connected_at_s = int(time.time())
                 self._host.opened(self)
                 if not self.open_result.done():
                     self.open_result.set_result(not self.is_over())
@@ -171,16 +163,14 @@ class PeerConnection(asyncio.Protocol):
             )
             return
         try:
-            ping = self._session.tick(now_ms=now_ms)
+            if ping := self._session.tick(now_ms=now_ms):
+                self._queue(ping, urgent=True)
         except PeerError as error:
             self.end(str(error))
-            return
-        if ping:
-            self._queue(ping, urgent=True)
 
-    def has_address(self, address: bytes) -> bool:
-        """Whether the peer has proven this address."""
-        return self.identity is not None and self.identity.address == address
+    def awaits_hello_from(self, address: bytes) -> bool:
+        """Whether the peer has proven this address, and the connection still waits for its hello."""
+        return not self.open_result.done() and self.identity is not None and self.identity.address == address
 
     def info(self) -> PeerInfo:
         """Describe the open session."""
@@ -192,9 +182,7 @@ class PeerConnection(asyncio.Protocol):
             name=session.peer_hello.name,
             endpoint=session.peer_hello.endpoint,
             direction="in" if self.dialled is None else "out",
-            connected_at_s=self._connected_at_s,
             head_height=session.peer_hello.head_height,
-            protocol_version=session.version,
             bytes_received=self.bytes_received,
             bytes_sent=self.bytes_sent,
             round_trip_ms=session.round_trip_ms,

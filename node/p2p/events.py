@@ -5,8 +5,6 @@ from typing import Literal, TypeAlias
 
 from node.p2p.kinds import FrameKind
 
-Direction: TypeAlias = Literal["in", "out"]
-
 
 @dataclass(frozen=True, slots=True)
 class PeerInfo:
@@ -18,14 +16,10 @@ class PeerInfo:
     """The peer's own name for itself; proves nothing."""
     endpoint: str
     """`host:port` at which the peer says it can be dialled; empty when it cannot."""
-    direction: Direction
+    direction: Literal["in", "out"]
     """`out` if we dialled the peer, else `in`."""
-    connected_at_s: int
-    """Unix time at which the session opened."""
     head_height: int
     """The peer's head when the session opened."""
-    protocol_version: int
-    """The version that both sides agreed on."""
     bytes_received: int
     bytes_sent: int
     round_trip_ms: int | None

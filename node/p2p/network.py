@@ -185,7 +185,7 @@ class PeerNetwork:
             raise NotAdmitted("the peer has our own key")
         if not self._is_member(identity.address):
             raise NotAdmitted(f"0x{identity.address.hex()} is not a member")
-        waiting = sum(_waits_for_hello(other, identity.address) for other in self._connections)
+        waiting = sum(other.awaits_hello_from(identity.address) for other in self._connections)
         if waiting > self.policy.unopened_per_peer_max:
             raise NotAdmitted(f"0x{identity.address.hex()} has {waiting} connections without a hello")
 
@@ -290,7 +290,3 @@ class PeerNetwork:
         if self._credentials is None or not self._credentials.are_current(now_s):
             self._credentials = make_credentials(self._key, self._session_key, self.domain, now_s=now_s)
         return self._credentials
-
-
-def _waits_for_hello(connection: PeerConnection, address: bytes) -> bool:
-    return not connection.is_over() and not connection.open_result.done() and connection.has_address(address)

@@ -198,7 +198,7 @@ class SimNetwork:
             return
         side.is_open = True
         peer = session.other(side.process).process.address
-        info = PeerInfo(peer, "", "", "out", 0, 0, 1, 0, 0, None)
+        info = PeerInfo(peer, "", "", "out", 0, 0, 0, None)
         side.process.hear(Connected(peer, info))
         early, side.early = side.early, []
         for kind, payload in early:

@@ -211,7 +211,7 @@ class RuntimeNetwork:
 
 
 def _info(node: Node) -> PeerInfo:
-    return PeerInfo(node.address, "", "", "in", 0, node.height, 1, 0, 0, None, node.newest_rules)
+    return PeerInfo(node.address, "", "", "in", node.height, 0, 0, None, node.newest_rules)
 
 
 async def _recover_senders(transactions: Sequence[Transaction]) -> None:

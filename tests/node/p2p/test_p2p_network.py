@@ -72,9 +72,8 @@ async def test_peer_info_describes_the_session(peer_group: PeerGroup) -> None:
     assert event.peer == second.address
     info = first.network.peers()[0]
     assert (info.address, info.name, info.endpoint) == (second.address, "validator-2", second.network.endpoint)
-    assert (info.direction, info.head_height, info.protocol_version) == ("in", 200, 1)
+    assert (info.direction, info.head_height) == ("in", 200)
     assert second.network.peers()[0].direction == "out"
-    assert abs(info.connected_at_s - time.time()) < 60
     await until(lambda: first.network.peers()[0].round_trip_ms is not None)
 
 
