@@ -57,10 +57,8 @@ class AddressBook:
         entry = self._entries.get(address)
         if entry is None:
             return ()
-        known = ((entry.hello_endpoint,) if entry.hello_endpoint else ()) + (
-            entry.record.endpoints if entry.record else ()
-        )
-        return tuple(dict.fromkeys(known))
+        known = (entry.hello_endpoint, *(entry.record.endpoints if entry.record else ()))
+        return tuple(dict.fromkeys(filter(None, known)))
 
     def addresses(self) -> set[bytes]:
         """The addresses of all peers that have at least one known endpoint."""

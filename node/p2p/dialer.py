@@ -6,16 +6,19 @@ import random
 from collections.abc import Callable
 from pathlib import Path
 
+import orjson
+
 from bootnode.endpoint import parse_endpoint
 from bootnode.records import PeerRecord
 from chain.domain import Domain
-from node.p2p.addressbook import AddressBook
+from node.p2p.addressbook import AddressBook, InvalidAddressBook
 from node.p2p.connection import PeerConnection, monotonic_ms
 from node.p2p.dialplan import DialPlan
-from node.p2p.peersfile import load_peers, save_peers
 from node.p2p.policy import NetworkPolicy
 from node.p2p.tls import Credentials
+from serving.files import write_atomically
 
+FILE_BYTES_MAX = 8 << 20  # size limit of the peers file
 _log = logging.getLogger(__name__)
 
 
@@ -50,7 +53,7 @@ class Dialer:
     def start(self) -> None:
         """Load the peers that an earlier process saved."""
         if self._peers_file is not None:
-            load_peers(self._peers_file, self._book)
+            _load_peers(self._peers_file, self._book)
 
     async def stop(self) -> None:
         """End the attempts under way, and save the address book if it has changed."""
@@ -119,3 +122,21 @@ class Dialer:
             await asyncio.to_thread(save_peers, self._peers_file, self._book.document())
         except OSError as error:
             _log.warning("cannot write %s: %s", self._peers_file, error)
+
+
+def _load_peers(path: Path, book: AddressBook) -> None:
+    """Load the peers file into `book`. A missing or damaged file is not an error, since it holds only hints."""
+    try:
+        if path.stat().st_size > FILE_BYTES_MAX:
+            raise InvalidAddressBook(f"larger than {FILE_BYTES_MAX} bytes")
+        book.load(orjson.loads(path.read_bytes()))
+    except FileNotFoundError:
+        return
+    except (OSError, orjson.JSONDecodeError, InvalidAddressBook) as error:
+        _log.warning("%s cannot be used, so peers will be discovered again: %s", path, error)
+
+
+def save_peers(path: Path, document: dict[str, object]) -> None:
+    """Atomically replace the peers file with `document`, and sync it to disk. Raises OSError."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    write_atomically(path, orjson.dumps(document, option=orjson.OPT_INDENT_2))

@@ -58,26 +58,17 @@ class Discovery:
         self._wakeup = asyncio.Event()
         self._failing: set[str] = set()
         self._announced: set[str] = set()  # the bootnodes that have accepted a record from this process
-        self._task: asyncio.Task[None] | None = None
-
-    def start(self, endpoint: str) -> None:
-        """Start polling the bootnodes, and announce `endpoint` as the place where peers can dial us."""
-        self._endpoint = endpoint
-        if self._bootnodes:
-            self._task = asyncio.create_task(self._run())
-
-    async def stop(self) -> None:
-        """Stop polling the bootnodes."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
 
     def wake(self) -> None:
         """Query the bootnodes again soon, because a peer has disconnected and may return at another endpoint."""
         self._delay_ms = self._policy.announce_first_ms
         self._wakeup.set()
 
-    async def _run(self) -> None:
+    async def run(self, endpoint: str) -> None:
+        """Poll the bootnodes until cancelled, and announce `endpoint` as the place where peers can dial us."""
+        if not self._bootnodes:
+            return
+        self._endpoint = endpoint
         timeout = aiohttp.ClientTimeout(total=self._policy.bootnode_ms_max / 1000)
         async with aiohttp.ClientSession(timeout=timeout) as client:
             while True:
@@ -174,7 +165,6 @@ async def _read_json(response: aiohttp.ClientResponse) -> object:
         if len(body) > ANSWER_BYTES_MAX:
             raise BadBootnode(f"answered with more than {ANSWER_BYTES_MAX} bytes")
     try:
-        document: object = orjson.loads(bytes(body))
+        return orjson.loads(body)
     except orjson.JSONDecodeError:
         raise BadBootnode(f"answered with status {response.status} but not with JSON") from None
-    return document

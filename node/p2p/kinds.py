@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from enum import IntEnum
-from types import MappingProxyType
 
 KIBIBYTE = 1024
 MEBIBYTE = 1024 * KIBIBYTE
@@ -36,17 +35,15 @@ URGENT_KINDS = frozenset({FrameKind.HELLO, FrameKind.PING, FrameKind.PONG, Frame
 def payload_bytes_max(block_bytes_max: int) -> Mapping[FrameKind, int]:
     """The largest payload of each kind, in bytes, in a network whose blocks have at most `block_bytes_max` bytes."""
     block = block_bytes_max + CERTIFICATES_BYTES_MAX
-    return MappingProxyType(
-        {
-            FrameKind.HELLO: 4 * KIBIBYTE,
-            FrameKind.PING: 8,
-            FrameKind.PONG: 8,
-            FrameKind.STATUS: 64 * KIBIBYTE,
-            FrameKind.CONSENSUS: block,
-            FrameKind.TRANSACTIONS: block,
-            FrameKind.GET_BLOCKS: 4 * KIBIBYTE,
-            FrameKind.BLOCKS: block,
-            FrameKind.TRANSACTION_HASHES: 256 * KIBIBYTE,
-            FrameKind.GET_TRANSACTIONS: 256 * KIBIBYTE,
-        }
-    )
+    return {
+        FrameKind.HELLO: 4 * KIBIBYTE,
+        FrameKind.PING: 8,
+        FrameKind.PONG: 8,
+        FrameKind.STATUS: 64 * KIBIBYTE,
+        FrameKind.CONSENSUS: block,
+        FrameKind.TRANSACTIONS: block,
+        FrameKind.GET_BLOCKS: 4 * KIBIBYTE,
+        FrameKind.BLOCKS: block,
+        FrameKind.TRANSACTION_HASHES: 256 * KIBIBYTE,
+        FrameKind.GET_TRANSACTIONS: 256 * KIBIBYTE,
+    }

@@ -57,13 +57,11 @@ class PeerListener:
             self._socket.close()
         # Let new tasks start first. A task that is cancelled before it starts would leak its socket.
         await asyncio.sleep(0)
-        tasks = list(self._handshakes)
-        for task in tasks:
+        for task in self._handshakes:
             task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await asyncio.gather(*self._handshakes, return_exceptions=True)
 
     def _watch(self, listening: socket.socket) -> None:
-        self._retry_timer = None
         asyncio.get_running_loop().add_reader(listening, self._accept, listening)
 
     def _accept(self, listening: socket.socket) -> None:

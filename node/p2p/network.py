@@ -90,7 +90,7 @@ class PeerNetwork:
         self._twins: dict[bytes, float] = {}
         # Events not yet emitted. They go out in the next pass of the event loop, or before the next Connected event.
         self._pending_disconnects: list[Disconnected] = []
-        self._ticking: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
         self._running = False
         self._listener = PeerListener(
             bind, self.policy, self._current_credentials, lambda: PeerConnection(self, dialled=None)
@@ -112,17 +112,15 @@ class PeerNetwork:
         await self._listener.start()
         self._running = True
         self._dialer.start()
-        self._discovery.start(self.endpoint)
-        self._ticking = asyncio.create_task(self._tick_forever())
+        self._tasks = [asyncio.create_task(work) for work in (self._discovery.run(self.endpoint), self._tick_forever())]
         _log.info("listening for peers on %s:%d, advertised as %s", self._bind[0], self._listener.port, self.endpoint)
 
     async def stop(self) -> None:
         """End all sessions and tasks. No more events are emitted after this call."""
         self._running = False
-        if self._ticking is not None:
-            self._ticking.cancel()
-            await asyncio.gather(self._ticking, return_exceptions=True)
-        await self._discovery.stop()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._listener.stop()
         for connection in list(self._connections):
             connection.end(STOPPING)

@@ -3,9 +3,8 @@
 from dataclasses import dataclass, field
 
 from node.p2p.dialplan import DialPolicy
+from node.p2p.kinds import MEBIBYTE
 from node.p2p.session import SessionLimits
-
-MEBIBYTE = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)

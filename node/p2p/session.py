@@ -5,7 +5,7 @@ A PeerError is the peer's fault, and the peer is dropped. A LocalError is a bug 
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 
 import msgpack
 
@@ -144,11 +144,11 @@ class Session:
 
     def _open(self, payload: bytes) -> None:
         """Agree on the version. From now on, the peer may send frames of all kinds except another hello."""
-        versions = decode_versions(payload)
-        version = min(versions[1], self._hello.version_max)
-        if version < max(versions[0], self._hello.version_min):
+        oldest, newest = decode_versions(payload)
+        version = min(newest, self._hello.version_max)
+        if version < max(oldest, self._hello.version_min):
             raise WrongVersion(
-                f"the peer speaks protocol versions {versions[0]} to {versions[1]}, "
+                f"the peer speaks protocol versions {oldest} to {newest}, "
                 f"and we speak {self._hello.version_min} to {self._hello.version_max}"
             )
         self.peer_hello = decode_hello(payload)
@@ -201,10 +201,7 @@ def newest_rules(client: str) -> int:
 
 def encode_hello(hello: Hello) -> bytes:
     """Encode a hello as a msgpack list of its fields, in their declared order."""
-    packed: bytes = msgpack.packb(
-        [hello.version_min, hello.version_max, hello.head_height, hello.name, hello.endpoint, hello.client]
-    )
-    return packed
+    return bytes(msgpack.packb(astuple(hello)))
 
 
 def decode_versions(payload: bytes) -> tuple[int, int]:

@@ -13,12 +13,12 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from chain.domain import Domain
 from chain.signing import SigningKey
 from node.p2p.addressbook import AddressBook
+from node.p2p.dialer import save_peers
 from node.p2p.dialplan import DialPolicy
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerEvent
 from node.p2p.framing import encode_frame
 from node.p2p.kinds import FrameKind
 from node.p2p.network import PeerNetwork
-from node.p2p.peersfile import save_peers
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import Hello, SessionLimits, encode_hello
 from node.p2p.tls import make_context, make_credentials
