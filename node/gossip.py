@@ -1,7 +1,7 @@
 """Plans the gossip of transactions: when to announce them to peers, and which ones to request."""
 
 from collections import OrderedDict, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from chain.transaction import Transaction
@@ -23,7 +23,6 @@ OFFER_MAX = 1_024
 _LEVELS = 8  # backoff steps: the interval between a transaction's offers doubles from 0.5 s up to 64 s
 ASK_AGAIN_MS = 1_000  # the delay before a transaction is requested again; it doubles each time, up to 64 s
 ASKED_MAX = 65_536  # how many requested hashes the node remembers
-Messages = Iterator[tuple[FrameKind, bytes]]
 
 
 class MempoolView(Protocol):
@@ -89,7 +88,7 @@ class Gossip:
                 hashes.append(digest)
         if self._to_announce:
             self._call_later(ANNOUNCE_AFTER_S, self._announce)
-        for kind, payload in announcement(hashes):
+        for kind, payload in payloads.announcement(hashes):
             self._broadcast(kind, payload)
 
 
@@ -121,7 +120,7 @@ class Offers:
         """When `tick` is due."""
         return self._due_ms if any(self._levels) else None
 
-    def tick(self, *, now_ms: int) -> Messages:
+    def tick(self, *, now_ms: int) -> payloads.Messages:
         """Return the offers that are due now. The caller sends each message to all peers."""
         if now_ms < self._due_ms:
             return iter(())
@@ -133,15 +132,12 @@ class Offers:
                 continue
             hashes, self._levels[level] = self._levels[level], []
             for digest in hashes:
-                if not self._mempool.should_announce(digest):
-                    if digest in self._mempool:
-                        self._levels[0].append(digest)  # the transaction still waits for an earlier nonce
-                elif len(offered) < OFFER_MAX:
+                if len(offered) < OFFER_MAX and self._mempool.should_announce(digest):
                     offered.append(digest)
                     self._levels[min(level + 1, _LEVELS - 1)].append(digest)
-                else:
+                elif digest in self._mempool:  # the offer is full, or the transaction waits for an earlier nonce
                     self._levels[0].append(digest)
-        return announcement(offered)
+        return payloads.announcement(offered)
 
 
 class TransactionFetches:
@@ -163,9 +159,3 @@ class TransactionFetches:
         while len(self._asked) > ASKED_MAX:
             self._asked.popitem(last=False)
         return chosen
-
-
-def announcement(hashes: Sequence[bytes]) -> Messages:
-    """The messages that announce waiting transactions by hash; peers request those that they lack."""
-    for start in range(0, len(hashes), payloads.HASHES_MAX):
-        yield FrameKind.TRANSACTION_HASHES, payloads.pack_hashes(hashes[start : start + payloads.HASHES_MAX])

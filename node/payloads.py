@@ -22,6 +22,7 @@ GOSSIP_BATCH = 1_024  # maximum number of small transactions per message, so at 
 BATCH_BYTES_MAX = 1 << 20  # size limit of a batch of transactions; a single transaction always fits
 # The size limit of an answer to GET_BLOCKS. If the network's block size limit is lower, that limit applies instead.
 BLOCKS_BYTES_MAX = 4 << 20
+Messages = Iterator[tuple[FrameKind, bytes]]
 
 
 class BadPayload(PeerError):
@@ -77,7 +78,13 @@ def unpack_hashes(payload: bytes) -> list[bytes]:
     return _byte_strings(_unpack(payload), count_max=HASHES_MAX, length=32)
 
 
-def pack_gossip(transactions: Iterable[Transaction]) -> Iterator[tuple[FrameKind, bytes]]:
+def announcement(hashes: Sequence[bytes]) -> Messages:
+    """The messages that announce waiting transactions by hash; peers request those that they lack."""
+    for start in range(0, len(hashes), HASHES_MAX):
+        yield FrameKind.TRANSACTION_HASHES, pack_hashes(hashes[start : start + HASHES_MAX])
+
+
+def pack_gossip(transactions: Iterable[Transaction]) -> Messages:
     """The messages that announce new transactions to peers: small ones in full, large ones by hash.
 
     A peer may already have the transaction. Sending a small one anyway is cheaper than making the peer request it.
@@ -91,12 +98,10 @@ def pack_gossip(transactions: Iterable[Transaction]) -> Iterator[tuple[FrameKind
             hashes.append(transaction.hash)
     for start in range(0, len(small), GOSSIP_BATCH):
         yield FrameKind.TRANSACTIONS, pack_transactions(small[start : start + GOSSIP_BATCH])
-    for start in range(0, len(hashes), HASHES_MAX):
-        yield FrameKind.TRANSACTION_HASHES, pack_hashes(hashes[start : start + HASHES_MAX])
+    yield from announcement(hashes)
 
 
 def pack_transactions(raws: Sequence[bytes]) -> bytes:
-    """Pack raw transactions."""
     return _pack(list(raws))
 
 

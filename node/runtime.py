@@ -29,7 +29,7 @@ from node.consensus.evidence import Evidence
 from node.consensus.guard import GuardState
 from node.consensus.messages import Message, SignedStatement, authenticate
 from node.consensus.sync import Fetched, FetchFailed, Syncer, SyncEvent, SyncPolicy
-from node.gossip import Offers, TransactionFetches, announcement
+from node.gossip import Offers, TransactionFetches
 from node.inbox import InboxEvent, Woken
 from node.intake import CheckBallots, Intake, RecoverSenders, check_no_ballots
 from node.mempool import Mempool, MempoolLimits
@@ -478,7 +478,7 @@ class Runtime:
     def _announce_mempool(self, peer: bytes) -> None:
         """Announce all executable transactions to a new peer, and schedule a repeat in case its queue is full."""
         hashes = [transaction.hash for transaction in self.mempool if self.mempool.should_announce(transaction.hash)]
-        for kind, payload in announcement(hashes):
+        for kind, payload in payloads.announcement(hashes):
             self._peers.send(peer, kind, payload)
         self._offers.restart()
 

@@ -16,10 +16,9 @@ from node.gossip import (
     Gossip,
     Offers,
     TransactionFetches,
-    announcement,
 )
 from node.p2p.kinds import FrameKind
-from node.payloads import HASHES_MAX, unpack_hashes, unpack_transactions
+from node.payloads import HASHES_MAX, announcement, unpack_hashes, unpack_transactions
 
 CLIENT, GATEWAY = SigningKey(bytes([3] * 32)), SigningKey(bytes([4] * 32))
 
