@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Sequence
 from functools import partial
 from math import ceil
-from typing import Any
 
 from chain.contracts.ballotproofs import SecretBallots, check_ballots, unchecked_ballots
 from chain.domain import Domain
@@ -61,7 +60,7 @@ class BallotChecks:
 async def _check(transaction: Transaction, found: SecretBallots) -> None:
     size = ceil(len(found.ballots) / ceil(len(found.ballots) / BALLOTS_PER_JOB)) if found.ballots else 1
     parts = [found.ballots[at : at + size] for at in range(0, len(found.ballots), size)]
-    checks: list[Any] = [asyncio.create_task(compute(check_ballots, found.election, part)) for part in parts]
+    checks = [asyncio.create_task(compute(check_ballots, found.election, part)) for part in parts]
     try:
         await asyncio.gather(*checks)
     finally:

@@ -123,7 +123,6 @@ class ConsensusConfig(Table):
     )
 
     def policy(self) -> Policy:
-        """The engine's policy."""
         return Policy(
             block_interval_min_ms=self.block_interval_min_ms,
             block_interval_empty_ms=int(self.block_interval_empty_s * 1000),
@@ -167,7 +166,6 @@ class MempoolConfig(Table):
     bytes_max: int = Field(default=128 << 20, ge=1 << 20, description="Maximum total size of pending transactions.")
 
     def limits(self) -> MempoolLimits:
-        """The mempool's limits."""
         return MempoolLimits(transactions_max=self.transactions_max, bytes_max=self.bytes_max)
 
 

@@ -4,7 +4,7 @@ import asyncio
 from collections import deque
 from typing import TypeAlias
 
-from node.p2p.events import Connected, Disconnected, FrameReceived
+from node.p2p.events import FrameReceived, PeerEvent
 from node.p2p.kinds import URGENT_KINDS, FrameKind
 
 URGENT_MAX = 4_096  # the maximum number of urgent messages queued for one peer
@@ -18,7 +18,7 @@ class Woken:
 
 
 WOKEN = Woken()
-InboxEvent: TypeAlias = Connected | Disconnected | FrameReceived | Woken
+InboxEvent: TypeAlias = PeerEvent | Woken
 
 
 class InboxFull(RuntimeError):
@@ -29,13 +29,13 @@ class _Lane:
     """One queue per peer. The queues are served in turn, so a flood from one peer delays only that peer's messages."""
 
     def __init__(self) -> None:
-        self._queues: dict[bytes, deque[Connected | Disconnected | FrameReceived]] = {}  # the first peer is served next
+        self._queues: dict[bytes, deque[PeerEvent]] = {}  # the first peer is served next
         self._bytes_counts: dict[bytes, int] = {}
 
     def __contains__(self, peer: bytes) -> bool:
         return peer in self._queues
 
-    def put(self, event: Connected | Disconnected | FrameReceived, count_max: int) -> None:
+    def put(self, event: PeerEvent, count_max: int) -> None:
         peer = event.peer
         queue = self._queues.get(peer, ())
         if isinstance(event, FrameReceived):
@@ -45,7 +45,7 @@ class _Lane:
             self._bytes_counts[peer] = bytes_count
         self._queues.setdefault(peer, deque()).append(event)
 
-    def take(self) -> Connected | Disconnected | FrameReceived | None:
+    def take(self) -> PeerEvent | None:
         peer = next(iter(self._queues), None)
         if peer is None:
             return None
@@ -80,7 +80,7 @@ class Inbox:
         self._is_woken = False
         self._yielded_at_s = 0.0
 
-    def put(self, event: Connected | Disconnected | FrameReceived) -> None:
+    def put(self, event: PeerEvent) -> None:
         """Queue an event. Raises InboxFull if the peer's queue is full, but never for Connected or Disconnected."""
         if isinstance(event, FrameReceived) and event.kind not in URGENT_KINDS:
             self._bulk.put(event, BULK_MAX)

@@ -1,7 +1,6 @@
 """Adds raw transactions to the mempool. A cache avoids decoding a transaction or recovering its sender twice."""
 
 import asyncio
-import logging
 import time
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -19,6 +18,10 @@ SMALL_SLICE_S = 0.0001  # time budget for small batches per event loop pass; kep
 # While transactions from members (validators and gateways) are pending, checking other senders' signatures may use only
 # this fraction of a core. Executing and storing those transactions then takes about twice as long as checking them.
 SHARE_BESIDE_MEMBERS = 0.05
+COUNT_MAX = 65_536  # maximum number of cached transactions; more than the mempool holds by default
+BYTES_MAX = 12 << 20  # maximum raw size of the cached transactions; their decoded form doubles the memory use
+# The state object caches every sender's account. To limit its memory, it is replaced after this many transactions.
+STATE_USES_MAX = 65_536
 
 
 class Recovery:
@@ -115,10 +118,6 @@ def _learn_sender(transaction: Transaction) -> None:
         return  # the next read of `sender` raises the error again
 
 
-COUNT_MAX = 65_536  # maximum number of cached transactions; more than the mempool holds by default
-BYTES_MAX = 12 << 20  # maximum raw size of the cached transactions; their decoded form doubles the memory use
-
-
 class KnownTransactions:
     """A cache of decoded transactions, keyed by their raw bytes. The oldest entries are evicted first.
 
@@ -148,12 +147,6 @@ class KnownTransactions:
             oldest, _ = self._by_raw.popitem(last=False)
             self._bytes_count -= len(oldest)
         return transaction
-
-
-log = logging.getLogger(__name__)
-
-# The state object caches every sender's account. To limit its memory, it is replaced after this many transactions.
-STATE_USES_MAX = 65_536
 
 
 class GarbledTransaction(PeerError):

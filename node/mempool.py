@@ -429,17 +429,14 @@ class Mempool:
             raise InvalidTransaction("txpool is full", f"{total} transactions ({total_bytes} bytes) are waiting")
 
 
+@dataclass(slots=True)
 class _BlockBudget:
     """The gas and bytes still available in the block that is being filled."""
 
-    __slots__ = ("bytes_left", "gas_left", "gas_limit_max", "large_left")
-
-    def __init__(self, gas_left: int, bytes_left: int, gas_limit_max: int, large_left: int) -> None:
-        self.gas_left = gas_left
-        self.bytes_left = bytes_left
-        self.gas_limit_max = gas_limit_max  # only a block's first transaction may have a higher gas limit than this
-        # The byte budget left for large transactions. The last transaction admitted may overdraw it.
-        self.large_left = large_left
+    gas_left: int
+    bytes_left: int
+    gas_limit_max: int  # only a block's first transaction may have a higher gas limit than this
+    large_left: int  # the byte budget left for large transactions; the last transaction admitted may overdraw it
 
     def allows_size(self, transaction: Transaction, rank: Rank) -> bool:
         """Whether the byte budget for large transactions permits `transaction`. Members are exempt from the budget."""

@@ -133,7 +133,7 @@ class NodeMetrics:
         self._finality = Distribution()
         self._rounds = Distribution(_ROUND_BOUNDS)
         self._transactions: Counter[str] = Counter(succeeded=0, failed=0)
-        self._ballots: Counter[str] = Counter({outcome.name.lower(): 0 for outcome in Outcome})
+        self._ballots: Counter[str] = Counter()
         self._anchors = 0
         self._proposals: Counter[str] = Counter()
         self._missing: Counter[str] = Counter()
@@ -189,7 +189,10 @@ class NodeMetrics:
         page.put(HEIGHT, head.number)
         page.put(HEAD_TIME, head.timestamp)
         self._fill_consensus(page, node, peers)
-        self._fill_mempool(page, node)
+        ready = node.mempool.ready_count
+        page.put(MEMPOOL, ready, "pending")
+        page.put(MEMPOOL, len(node.mempool) - ready, "queued")
+        page.put(MEMPOOL_BYTES, node.mempool.bytes_count)
         page.put_counts(TRANSACTIONS, self._transactions)
         page.put_counts(BALLOTS, {outcome.name.lower(): self._ballots[outcome.name.lower()] for outcome in Outcome})
         page.put(ANCHORS_FINAL, self._anchors)
@@ -240,12 +243,6 @@ class NodeMetrics:
             page.put(PEER_BYTES, peer.bytes_received, name, "in")
             page.put(PEER_BYTES, peer.bytes_sent, name, "out")
         page.put(DROPPED, self.inbox_dropped)
-
-    def _fill_mempool(self, page: Page, node: NodePort) -> None:
-        ready = node.mempool.ready_count
-        page.put(MEMPOOL, ready, "pending")
-        page.put(MEMPOOL, len(node.mempool) - ready, "queued")
-        page.put(MEMPOOL_BYTES, node.mempool.bytes_count)
 
 
 def _sizes(database: LevelDB) -> tuple[dict[str, int], int]:

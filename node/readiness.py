@@ -1,7 +1,6 @@
 """Tracks which rules versions the validators support, and informs operators of upcoming upgrades."""
 
 import logging
-from collections.abc import Iterable
 
 from chain.contracts.upgrade import Upgrade
 from chain.finality import quorum
@@ -25,13 +24,9 @@ class Readiness:
         """Forget the peer's version, since it may reconnect with different software."""
         self._newest.pop(peer, None)
 
-    def unready(self, validators: Iterable[bytes], version: int) -> list[bytes]:
-        """The validators that are disconnected, or do not support this rules version."""
-        return [validator for validator in validators if self._newest.get(validator, 0) < version]
-
     def is_quorum_ready(self, validators: tuple[bytes, ...], version: int) -> bool:
         """Whether a quorum of the validators is connected and supports this rules version."""
-        return len(validators) - len(self.unready(validators, version)) >= quorum(len(validators))
+        return sum(self._newest.get(validator, 0) >= version for validator in validators) >= quorum(len(validators))
 
 
 class RulesLogger:

@@ -87,6 +87,7 @@ class Runtime:
         on_evidence: Callable[[Evidence], None],
         on_progress: Callable[[int, int, str], None] = lambda _height, _round, _step: None,
     ) -> None:
+        self._ledger = ledger
         genesis = ledger.genesis
         self.mempool = Mempool(
             mempool_limits,
@@ -99,7 +100,7 @@ class Runtime:
         self._offers = Offers(self.mempool)
         self._requests = TransactionFetches()
         self._recoverer = Recoverer()
-        head = consensus.Head(ledger.head, ledger.next_validators, ledger.override)
+        head = self._head()
         self.syncer = Syncer(domain=ledger.domain, policy=SyncPolicy(), head=head, recover=self._recoverer)
         self.engine = Engine(
             domain=ledger.domain,
@@ -110,7 +111,6 @@ class Runtime:
             recover=self._recoverer,
             now_ms=now_ms(),
         )
-        self._ledger = ledger
         self._key = key
         self._disk = disk
         self._peers = peers
@@ -129,7 +129,7 @@ class Runtime:
         self._on_progress = on_progress
         self.readiness = Readiness(key.address)
         self._position = (-1, -1, "")
-        self._has_work = False
+        self.has_work = False  # the engine knows that transactions are waiting, so new ones need not wake it
         self._greeted: dict[bytes, None] = {}  # the connected peers to which a STATUS may be sent
         self._status_due_ms: int | None = None  # when to send the next STATUS to the validators
         self._followed = (-1, -1)  # (number of member changes, rules version) at the last `_follow_state`
@@ -146,11 +146,6 @@ class Runtime:
             self._status_due_ms,
         )
         return min((at for at in deadlines if at is not None), default=None)
-
-    @property
-    def has_work(self) -> bool:
-        """Whether the engine already knows that transactions are waiting. If so, new ones need not wake it."""
-        return self._has_work
 
     async def handle(self, event: InboxEvent) -> None:
         """Process one event completely. If a peer causes an error, that peer is dropped and the node continues."""
@@ -172,11 +167,11 @@ class Runtime:
                 try:
                     await self._receive(event)
                 except PeerError as error:
-                    self._drop(peer, error)
+                    self._drop(peer, str(error))
 
-    def _drop(self, peer: bytes, error: PeerError) -> None:
-        log.warning("dropping peer 0x%s: %s", peer.hex(), error)
-        self._peers.drop(peer, str(error))
+    def _drop(self, peer: bytes, reason: str) -> None:
+        log.warning("dropping peer 0x%s: %s", peer.hex(), reason)
+        self._peers.drop(peer, reason)
 
     async def _receive(self, event: FrameReceived) -> None:
         peer, payload = event.peer, event.payload
@@ -220,7 +215,7 @@ class Runtime:
             try:
                 yield from self._statements_of(event)
             except PeerError as error:
-                self._drop(event.peer, error)
+                self._drop(event.peer, str(error))
 
     async def _handle_wakeup(self) -> None:
         """Handle deadlines that have passed, and new work in the mempool."""
@@ -232,8 +227,8 @@ class Runtime:
             self._status_due_ms = None
             self._send_status(lambda _: True)
         has_work = self.mempool.has_work(self.intake.state().nonce)
-        event = consensus.Tick() if has_work == self._has_work else consensus.WorkChanged(has_work)
-        self._has_work = has_work
+        event = consensus.Tick() if has_work == self.has_work else consensus.WorkChanged(has_work)
+        self.has_work = has_work
         await self._step(event)
         await self._sync(consensus.Tick())
 
@@ -379,8 +374,8 @@ class Runtime:
         self._step_syncer(head)
         self._on_final(executed, certificate)
         pending.extend(self._unknown_seals(certificate))
-        self._has_work = self.mempool.has_work(state.nonce)
-        pending.append(consensus.WorkChanged(self._has_work))
+        self.has_work = self.mempool.has_work(state.nonce)
+        pending.append(consensus.WorkChanged(self.has_work))
         pending.append(head)
         # Validators learn of the block from consensus. The other peers would not, so they are told at once.
         self._send_status(lambda peer: peer not in head.head.validators)
@@ -426,8 +421,7 @@ class Runtime:
                     # The peer is not connected, or its queue is full: do not wait for its answer.
                     events.append(consensus.PeerGone(fetch.peer))
             for drop in ready.drop:
-                log.warning("dropping peer 0x%s: %s", drop.peer.hex(), drop.reason)
-                self._peers.drop(drop.peer, drop.reason)
+                self._drop(drop.peer, drop.reason)
 
     def _head(self) -> consensus.Head:
         return consensus.Head(self._ledger.head, self._ledger.next_validators, self._ledger.override)

@@ -30,6 +30,7 @@ from node.inbox import GossipInbox, Inbox, InboxFull
 from node.intake import Recovery
 from node.membership import AdmittedPeers
 from node.metrics import METRICS, NodeMetrics
+from node.p2p.connection import monotonic_ms
 from node.p2p.events import FrameReceived, PeerEvent, PeerInfo
 from node.p2p.kinds import FrameKind
 from node.p2p.network import PeerNetwork
@@ -45,7 +46,7 @@ from node.storage.leveldb import LevelDB, watch_database
 from node.storage.pruning import prune
 from node.trustee.role import Trustee
 from serving.connections import favour_event_loop, raise_file_limit
-from serving.endpoint import parse_bind
+from serving.endpoint import Endpoint, parse_bind
 from serving.keyfiles import load_key, read_or_make_secret
 from serving.logs import Format, configure, fields
 from serving.metrics import MetricsServer, Page
@@ -56,8 +57,6 @@ from serving.version import VERSION
 log = logging.getLogger(__name__)
 
 JWT_FILE_LABEL = "the secret of the operators' tokens"  # how error messages refer to the JWT secret
-
-CLIENT_VERSION = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
 FILES_SPARE = 1_536  # file descriptors that JSON-RPC must leave free; LevelDB alone opens up to 1,000 files
 
 
@@ -83,11 +82,10 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
 class Service:
     """Creates and connects the node's components. Implements `node.rpc.ports.NodePort` for the JSON-RPC server."""
 
-    _stop: StopSignal | None = None  # set while the node serves
-
-    client_version = CLIENT_VERSION
+    client_version = f"psephos/{VERSION}/python{sys.version_info.major}.{sys.version_info.minor}"
     _position = (0, 0, "")
-    _is_quorum_in_reach: bool | None = None  # None until this node first connects to a quorum
+    _is_quorum_in_reach = False
+    _stop: StopSignal | None = None  # set while the node serves
 
     def __init__(self, config: NodeConfig) -> None:
         """Open the key, the guard and the database. Raises OperatorError or OSError."""
@@ -138,7 +136,7 @@ class Service:
             mempool_limits=config.mempool.limits(),
             disk=self._disk,
             peers=self._network,
-            now_ms=_now_ms,
+            now_ms=monotonic_ms,
             wall_clock_s=lambda: int(time.time()),
             clock_drift_max_s=config.consensus.clock_drift_max_s,
             recover_senders=recovery.of_block,
@@ -186,8 +184,10 @@ class Service:
                 self._config.p2p.bind,
             )  # fmt: skip
             self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
-            if server.operators_address is not None:
-                self._write_operators_url(*server.operators_address)
+            if server.operators_address is not None:  # its port may change at each start
+                url = f"http://{Endpoint(*server.operators_address)}"
+                self._config.rpc.operators.url_file.write_text(url + "\n")
+                log.info("operators' JSON-RPC on %s", url)
             return await self._work_until(self._stop.over)
         finally:
             if metrics is not None:
@@ -196,12 +196,6 @@ class Service:
             await self._network.stop()
             self._disk.close()
             log.info("stopped at height %d", self.chain.head.number)
-
-    def _write_operators_url(self, host: str, port: int) -> None:
-        """Write the URL of the operators' listener to its file, since the port may change at each start."""
-        url = f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
-        self._config.rpc.operators.url_file.write_text(url + "\n")
-        log.info("operators' JSON-RPC on %s", url)
 
     def _rpc_server(self) -> RpcServer:
         """The node's JSON-RPC listeners. Raises SecretError when the operators' secret cannot be used."""
@@ -252,7 +246,7 @@ class Service:
         self._inbox.wake()
         while True:
             deadline_ms = self._runtime.deadline_ms()
-            timeout_s = None if deadline_ms is None else max(0, deadline_ms - _now_ms()) / 1000
+            timeout_s = None if deadline_ms is None else max(0, deadline_ms - monotonic_ms()) / 1000
             await self._runtime.handle(await self._inbox.get(timeout_s))
 
     async def _rebuild_filters(self) -> None:
@@ -362,7 +356,7 @@ class Service:
     def _log_quorum_change(self) -> None:
         """Log when a quorum of validators becomes reachable, and when that quorum is lost."""
         count, needed = self._count_reachable(), self.chain.quorum(self.chain.head.number + 1)
-        if (count >= needed) == bool(self._is_quorum_in_reach):
+        if (count >= needed) == self._is_quorum_in_reach:
             return
         self._is_quorum_in_reach = count >= needed
         log.log(
@@ -473,7 +467,3 @@ class Service:
 
 def _call_later(delay_s: float, callback: Callable[[], None]) -> None:
     asyncio.get_running_loop().call_later(delay_s, callback)
-
-
-def _now_ms() -> int:
-    return time.monotonic_ns() // 1_000_000
