@@ -1,6 +1,6 @@
 """The engine's input (events) and output (`Ready`), as plain data."""
 
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from typing import TypeAlias
 
 from chain.block import Block, Header
@@ -199,10 +199,6 @@ class Ready:
         """Whether there is nothing to propose, resend, validate, build or store. If so, the guard's fsync can wait."""
         proposes = any(unsigned.statement.kind is MessageKind.PROPOSAL for unsigned in self.sign)
         return not (proposes or self.send or self.validate or self.build or self.decided)
-
-    def __bool__(self) -> bool:
-        """Whether there is anything to do."""
-        return any(getattr(self, field.name) for field in fields(self))
 
 
 @dataclass(frozen=True, slots=True)

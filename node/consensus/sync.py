@@ -105,7 +105,7 @@ class Syncer:
 
     @property
     def highest(self) -> int:
-        """The highest final height known, from our own head or from any peer's report. Used by `eth_syncing`."""
+        """The highest final height known, from our own head or from any peer's report."""
         return max([self._head_height, *(peer.height for peer in self._peers.values())])
 
     def credible_height(self, validators: Sequence[bytes]) -> int:

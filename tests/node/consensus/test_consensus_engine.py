@@ -408,7 +408,7 @@ def test_messages_from_non_validators_are_ignored(signers: Signers) -> None:
     message = seven.round_change(stranger, 9)
     before = bench.engine.status()
     ready = bench.step(MessageReceived(message, seven.validators[stranger]))
-    assert not ready
+    assert ready == Ready()
     assert bench.engine.status() == before
 
 
