@@ -118,8 +118,9 @@ class LevelDB:
 
 async def watch_database(database: LevelDB) -> None:
     """Wait until the database fails in any part of the node, then raise the DatabaseError."""
+    loop = asyncio.get_running_loop()
     failures: asyncio.Queue[DatabaseError] = asyncio.Queue()
-    database.on_failure = partial(asyncio.get_running_loop().call_soon_threadsafe, failures.put_nowait)
+    database.on_failure = lambda error: loop.call_soon_threadsafe(failures.put_nowait, error)
     try:
         raise await failures.get()
     finally:

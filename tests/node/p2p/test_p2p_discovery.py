@@ -238,7 +238,7 @@ async def test_discovery_stops_even_if_woken_at_the_same_time(peer_group: PeerGr
         await asyncio.sleep(0.1)  # lets the first poll finish, so that the discovery task is sleeping
         discovery.wake()
         async with asyncio.timeout(5):
-            await discovery.stop()
+            await peer_group.stop(node)
 
 
 async def no_json(_request: web.Request) -> web.Response:
