@@ -71,7 +71,9 @@ class Trustee:
                 log.exception("the trustee failed, and will try again in %.0f s", RETRY_AFTER_S)
                 await asyncio.sleep(RETRY_AFTER_S)
             with contextlib.suppress(TimeoutError):  # also wake on a timer: an election may end without a new block
-                await asyncio.wait_for(self._advanced.wait(), END_POLL_S if self._watched else None)
+                # Not `wait_for`: in Python 3.11, it can swallow a cancellation.
+                async with asyncio.timeout(END_POLL_S if self._watched else None):
+                    await self._advanced.wait()
             self._advanced.clear()
 
     async def _work(self) -> bool:

@@ -145,6 +145,24 @@ async def test_sum_is_decrypted_only_after_a_block_shows_that_the_election_ended
         work.cancel()
 
 
+async def test_trustee_stops_even_if_a_block_arrives_at_the_same_time(network: Trustees) -> None:
+    network.work()
+    network.cast(7, [0, 1])  # while an election is unfinished, the trustee waits with a timeout
+    sent = asyncio.Event()
+
+    async def submit(_raws: Sequence[bytes]) -> list[bytes | InvalidTransaction]:
+        sent.set()
+        return [bytes(32)]
+
+    trustee = Trustee(network.path(VALIDATORS[0]), KEYS[0], cast(Ledger, network.chain), pool(), submit, lambda: False)
+    work = asyncio.create_task(trustee.run())
+    await asyncio.wait_for(sent.wait(), 20)
+    trustee.head_advanced()
+    work.cancel()
+    await asyncio.wait([work], timeout=5)
+    assert work.cancelled()
+
+
 def test_a_damaged_file_is_named_and_not_quoted(tmp_path: Path) -> None:
     path = tmp_path / "trustee.json"
     write_trustee_secrets(path, TrusteeSecrets(shares={1: 12345}))
