@@ -66,9 +66,9 @@ class Discovery:
 
     async def run(self, endpoint: str) -> None:
         """Poll the bootnodes until cancelled, and announce `endpoint` as the place where peers can dial us."""
+        self._endpoint = endpoint
         if not self._bootnodes:
             return
-        self._endpoint = endpoint
         timeout = aiohttp.ClientTimeout(total=self._policy.bootnode_ms_max / 1000)
         async with aiohttp.ClientSession(timeout=timeout) as client:
             while True:

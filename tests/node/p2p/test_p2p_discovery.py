@@ -92,6 +92,7 @@ async def test_record_is_signed_again_after_the_clock_is_set_back(
     real_time = time.time
     monkeypatch.setattr("node.p2p.discovery.time.time", lambda: real_time() + 30 * 3600)
     node = await peer_group.start(1, domain=domain)
+    await until(lambda: node.network._discovery._endpoint)
     node.network._discovery._own_record(sequence_min=0)
     monkeypatch.undo()
     record = node.network._discovery._own_record(sequence_min=0)
