@@ -90,7 +90,7 @@ class PeerNetwork:
         self._twins: dict[bytes, float] = {}
         # Events not yet emitted. They go out in the next pass of the event loop, or before the next Connected event.
         self._pending_disconnects: list[Disconnected] = []
-        self._ticking: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
         self._running = False
         self._listener = PeerListener(
             bind, self.policy, self._current_credentials, lambda: PeerConnection(self, dialled=None)
@@ -112,17 +112,15 @@ class PeerNetwork:
         await self._listener.start()
         self._running = True
         self._dialer.start()
-        self._discovery.start(self.endpoint)
-        self._ticking = asyncio.create_task(self._tick_forever())
+        self._tasks = [asyncio.create_task(work) for work in (self._discovery.run(self.endpoint), self._tick_forever())]
         _log.info("listening for peers on %s:%d, advertised as %s", self._bind[0], self._listener.port, self.endpoint)
 
     async def stop(self) -> None:
         """End all sessions and tasks. No more events are emitted after this call."""
         self._running = False
-        if self._ticking is not None:
-            self._ticking.cancel()
-            await asyncio.gather(self._ticking, return_exceptions=True)
-        await self._discovery.stop()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._listener.stop()
         for connection in list(self._connections):
             connection.end(STOPPING)
@@ -185,7 +183,7 @@ class PeerNetwork:
             raise NotAdmitted("the peer has our own key")
         if not self._is_member(identity.address):
             raise NotAdmitted(f"0x{identity.address.hex()} is not a member")
-        waiting = sum(_waits_for_hello(other, identity.address) for other in self._connections)
+        waiting = sum(other.awaits_hello_from(identity.address) for other in self._connections)
         if waiting > self.policy.unopened_per_peer_max:
             raise NotAdmitted(f"0x{identity.address.hex()} has {waiting} connections without a hello")
 
@@ -290,7 +288,3 @@ class PeerNetwork:
         if self._credentials is None or not self._credentials.are_current(now_s):
             self._credentials = make_credentials(self._key, self._session_key, self.domain, now_s=now_s)
         return self._credentials
-
-
-def _waits_for_hello(connection: PeerConnection, address: bytes) -> bool:
-    return not connection.is_over() and not connection.open_result.done() and connection.has_address(address)

@@ -92,6 +92,7 @@ async def test_record_is_signed_again_after_the_clock_is_set_back(
     real_time = time.time
     monkeypatch.setattr("node.p2p.discovery.time.time", lambda: real_time() + 30 * 3600)
     node = await peer_group.start(1, domain=domain)
+    await until(lambda: node.network._discovery._endpoint)
     node.network._discovery._own_record(sequence_min=0)
     monkeypatch.undo()
     record = node.network._discovery._own_record(sequence_min=0)
@@ -238,7 +239,7 @@ async def test_discovery_stops_even_if_woken_at_the_same_time(peer_group: PeerGr
         await asyncio.sleep(0.1)  # lets the first poll finish, so that the discovery task is sleeping
         discovery.wake()
         async with asyncio.timeout(5):
-            await discovery.stop()
+            await peer_group.stop(node)
 
 
 async def no_json(_request: web.Request) -> web.Response:
