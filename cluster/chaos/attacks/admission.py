@@ -4,7 +4,6 @@ import contextlib
 import json
 import time
 from collections.abc import Iterator
-from contextlib import closing
 
 from cluster.network import CONFIG_FILES, ClusterError, Network, Process
 from cluster.probe import Prober
@@ -41,7 +40,7 @@ def _restart(validator: Process, table: ProcessTable) -> None:
     table.stop([validator.name])
     table.start(validator)
     deadline = time.monotonic() + READY_S
-    with closing(Prober()) as prober:
+    with contextlib.closing(Prober()) as prober:
         while not prober.ask([validator])[validator.name].ready:
             if time.monotonic() > deadline:
                 raise ClusterError(

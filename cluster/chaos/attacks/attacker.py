@@ -6,7 +6,6 @@ import multiprocessing
 import os
 import signal
 from collections.abc import Callable
-from dataclasses import replace
 from multiprocessing.connection import Connection
 
 from cluster.chaos.attacks.catalogue import ATTACKS
@@ -37,14 +36,10 @@ def _attack(name: str, target: AttackTarget, seconds: float, counts: Connection)
     async def work() -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(send_counts())
-            tasks.create_task(_attack_forever(name, target))
+            await ATTACKS[name](target)
+            raise RuntimeError(f"the attack {name} ended too early")
 
     asyncio.run(work())
-
-
-async def _attack_forever(name: str, target: AttackTarget) -> None:
-    await ATTACKS[name].run(target)
-    raise RuntimeError(f"the attack {name} ended too early")
 
 
 class Attackers:
@@ -66,8 +61,7 @@ class Attackers:
         Returns the number of sent messages by kind. Raises ClusterError if the attack ends too early.
         """
         reader, writer = self._context.Pipe(duplex=False)
-        own = replace(self._target, sent=self._target.sent.copy())
-        process = self._context.Process(target=_attack, args=(name, own, seconds, writer), daemon=True)
+        process = self._context.Process(target=_attack, args=(name, self._target, seconds, writer), daemon=True)
         sent: dict[str, int] = {}
         try:
             await asyncio.to_thread(process.start)

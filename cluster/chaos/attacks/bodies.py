@@ -1,7 +1,7 @@
 """Junk request bodies, sent to every path of the gateway that takes a body."""
 
 import os
-from itertools import count
+from itertools import cycle
 
 import orjson
 
@@ -33,9 +33,5 @@ def _junk() -> tuple[bytes, ...]:
 
 async def send_junk_bodies(target: AttackTarget) -> None:
     """Send random bytes, very long arrays and numbers, and batches of invalid votes."""
-    junk, number = _junk(), count()
-
-    def body() -> bytes:
-        return junk[next(number) // len(PATHS) % len(junk)]
-
-    await target.post(tuple(target.gateway.url + path for path in PATHS), body, lanes=LANES)
+    bodies = [junk for junk in _junk() for _ in PATHS]  # each body is repeated, so that it goes to every path
+    await target.post([target.gateway.url + path for path in PATHS], cycle(bodies), lanes=LANES)

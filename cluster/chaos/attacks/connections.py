@@ -1,9 +1,9 @@
 """Connections that occupy resources but do nothing: unfinished requests, idle sockets, stalled TLS handshakes."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from functools import partial
 
-from cluster.chaos.attacks.target import RETRY_S, AttackTarget, ListenAddress
+from cluster.chaos.attacks.target import AttackTarget, ListenAddress, UseConnection
 
 SLOW = 300  # number of unfinished HTTP requests to keep open per port
 IDLE = 1_500  # idle connections to each port
@@ -14,33 +14,18 @@ _HEAD = (
 )
 _CLIENT_HELLO = bytes.fromhex("16030100fe010000fa0303")  # the start of a 254-byte TLS record (RFC 8446, 5.1)
 
-Stay = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
-
-async def _occupy(target: AttackTarget, addresses: tuple[ListenAddress, ...], count: int, stay: Stay) -> None:
+async def _occupy(target: AttackTarget, addresses: tuple[ListenAddress, ...], count: int, use: UseConnection) -> None:
     """Keep `count` connections open to each of `addresses` until cancelled. Closed connections are replaced."""
 
-    async def one(address: ListenAddress) -> None:
-        while True:
-            try:
-                reader, writer = await target.open(address)
-            except OSError:
-                target.sent["refused"] += 1
-                await asyncio.sleep(1)
-                continue
-            target.sent["connections"] += 1
-            try:
-                await stay(reader, writer)
-            except OSError:
-                target.sent["closed by the network"] += 1
-            finally:
-                writer.transport.abort()
-            await asyncio.sleep(RETRY_S)
+    async def count_and_use(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        target.sent["connections"] += 1
+        await use(reader, writer)
 
     async with asyncio.TaskGroup() as tasks:
         for _ in range(count):
             for address in addresses:
-                tasks.create_task(one(address))
+                tasks.create_task(target.keep_connected(address, count_and_use))
             await asyncio.sleep(0)  # lets the first tasks connect while others are created
 
 
@@ -56,13 +41,8 @@ async def _drip(head: bytes, rest: bytes, reader: asyncio.StreamReader, writer: 
 async def send_half_requests(target: AttackTarget) -> None:
     """Send HTTP requests that never end: half of them stop in the header, the others in the body (slowloris)."""
     await asyncio.gather(
-        _occupy(target, target.http_addresses, SLOW // 2, lambda reader, writer: _drip(_HEAD, b"x", reader, writer)),
-        _occupy(
-            target,
-            target.http_addresses,
-            SLOW // 2,
-            lambda reader, writer: _drip(_HEAD + b"\r\n{", b" ", reader, writer),
-        ),
+        _occupy(target, target.http_addresses, SLOW // 2, partial(_drip, _HEAD, b"x")),
+        _occupy(target, target.http_addresses, SLOW // 2, partial(_drip, _HEAD + b"\r\n{", b" ")),
     )
 
 
@@ -77,4 +57,4 @@ async def open_sockets(target: AttackTarget) -> None:
 
 async def stall_handshakes(target: AttackTarget) -> None:
     """Send only the first bytes of a TLS handshake to the p2p ports."""
-    await _occupy(target, target.peers, STALLED, lambda reader, writer: _drip(_CLIENT_HELLO, b"", reader, writer))
+    await _occupy(target, target.peers, STALLED, partial(_drip, _CLIENT_HELLO, b""))

@@ -3,16 +3,13 @@
 A network without the EVM refuses these requests.
 """
 
-import os
-from itertools import count
+from itertools import cycle
 
 import orjson
 
 from chain.evm.transaction import GAS_LIMIT_MAX
-from chain.signing import SigningKey
-from chain.transaction import sign_transaction
-from cluster.chaos.attacks.target import AttackTarget
-from cluster.chaos.attacks.transactions import send_transactions
+from cluster.chaos.attacks.target import AttackTarget, rpc_call
+from cluster.chaos.attacks.transactions import from_new_account, send_transactions
 
 LANES = 8
 BATCH = 20
@@ -34,26 +31,15 @@ PROGRAMS = tuple(bytes.fromhex("5b" + body * times + "5f56") for body, times in 
 
 async def send_endless_contracts(target: AttackTarget) -> None:
     """Send contract creations from new accounts. Each one uses up a block's whole gas allowance for contracts."""
-    numbers = count()
-
-    def make() -> bytes:
-        key, program = SigningKey(os.urandom(32)), PROGRAMS[next(numbers) % len(PROGRAMS)]
-        return sign_transaction(
-            key, chain_id=target.domain.chain_id, nonce=0, to=b"", gas_limit=GAS_LIMIT_MAX, data=program
-        ).raw
-
-    await send_transactions(target, make, batch=BATCH)
+    raws = (from_new_account(target, to=b"", gas=GAS_LIMIT_MAX, data=program) for program in cycle(PROGRAMS))
+    await send_transactions(target, raws, batch=BATCH)
 
 
 async def call_endless_contracts(target: AttackTarget) -> None:
     """Call eth_call and eth_estimateGas with the endless loops in PROGRAMS."""
     bodies = [
-        orjson.dumps(
-            {"jsonrpc": "2.0", "id": 1, "method": method, "params": [{"data": "0x" + program.hex()}, "latest"]}
-        )
+        orjson.dumps(rpc_call(method, {"data": "0x" + program.hex()}, "latest"))
         for program in PROGRAMS
         for method in ("eth_call", "eth_estimateGas")
     ]
-    numbers = count()
-    urls = tuple(address.url for address in target.nodes)
-    await target.post(urls, lambda: bodies[next(numbers) % len(bodies)], lanes=LANES)
+    await target.post_to_nodes(cycle(bodies), lanes=LANES)

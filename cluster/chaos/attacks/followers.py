@@ -2,11 +2,12 @@
 
 import asyncio
 import os
+from itertools import count
 
 import aiohttp
 import orjson
 
-from cluster.chaos.attacks.target import RETRY_S, AttackTarget
+from cluster.chaos.attacks.target import RETRY_S, AttackTarget, rpc_call
 from cluster.chaos.attacks.transactions import send_from_new_accounts
 
 SOCKETS = 40  # WebSockets to each validator
@@ -25,7 +26,7 @@ async def leave_subscriptions_unread(target: AttackTarget) -> None:
             try:
                 async with target.session(1) as session, session.ws_connect(url, max_msg_size=0) as socket:
                     for number in range(SUBSCRIPTIONS):
-                        call = {"jsonrpc": "2.0", "id": number, "method": "eth_subscribe", "params": _KINDS[number % 3]}
+                        call = rpc_call("eth_subscribe", *_KINDS[number % 3], number=number)
                         await socket.send_bytes(orjson.dumps(call))
                         target.sent["subscriptions"] += 1
                     transport = socket.get_extra_info("transport")
@@ -43,19 +44,15 @@ async def leave_subscriptions_unread(target: AttackTarget) -> None:
 async def leave_filters_unpolled(target: AttackTarget) -> None:
     """Create filters of every kind, as many as a validator allows, and never poll them."""
     query = {"fromBlock": "earliest", "address": ["0x" + os.urandom(20).hex() for _ in range(100)]}
-    makers: list[tuple[str, list[object]]] = [
-        ("eth_newFilter", [query]),
-        ("eth_newBlockFilter", []),
-        ("eth_newPendingTransactionFilter", []),
-    ]
     calls = [
-        {"jsonrpc": "2.0", "id": number, "method": makers[number % 3][0], "params": makers[number % 3][1]}
-        for number in range(BATCH)
+        rpc_call("eth_newFilter", query),
+        rpc_call("eth_newBlockFilter"),
+        rpc_call("eth_newPendingTransactionFilter"),
     ]
-    body = orjson.dumps(calls)
+    body = orjson.dumps([calls[number % 3] | {"id": number} for number in range(BATCH)])
 
     def make() -> bytes:
         target.sent["filters"] += BATCH
         return body
 
-    await target.post(tuple(node.url for node in target.nodes), make, lanes=LANES)
+    await target.post_to_nodes((make() for _ in count()), lanes=LANES)

@@ -7,8 +7,8 @@ import time
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from chain.signing import SigningKey
-from chain.transaction import TRANSACTION_GAS, sign_transaction
-from cluster.chaos.attacks.target import REQUESTS_MAX, RETRY_S, AttackTarget, ListenAddress
+from cluster.chaos.attacks.target import AttackTarget
+from cluster.chaos.attacks.transactions import from_new_account
 from node.p2p.framing import encode_frame
 from node.p2p.kinds import FrameKind
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, encode_hello
@@ -28,13 +28,7 @@ AHEAD = 1_000_000  # the height that the observer claims to have
 
 def _flood(target: AttackTarget) -> bytes:
     """Build one burst of messages: block requests, random transaction hashes, transactions, and a false height."""
-    transactions = []
-    for _ in range(GOSSIP_BATCH // 4):
-        key = SigningKey(os.urandom(32))
-        signed = sign_transaction(
-            key, chain_id=target.domain.chain_id, nonce=1, to=key.address, gas_limit=TRANSACTION_GAS
-        )
-        transactions.append(signed.raw)
+    transactions = [from_new_account(target, nonce=1) for _ in range(GOSSIP_BATCH // 4)]
     hashes = pack_hashes([os.urandom(32) for _ in range(HASHES_MAX)])
     messages = [
         *[(FrameKind.GET_BLOCKS, pack_get_blocks(1, BLOCKS_MAX))] * 16,
@@ -53,29 +47,18 @@ async def flood_as_observer(target: AttackTarget) -> None:
     )
     hello = Hello(PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, AHEAD, "flood", "127.0.0.1:1", "attack")
 
-    async def one(address: ListenAddress) -> None:
-        for _ in range(REQUESTS_MAX):
-            try:
-                reader, writer = await target.open(address, tls=credentials.client)
-            except OSError:
-                target.sent["refused"] += 1
-                await asyncio.sleep(1)
-                continue
-            reading = asyncio.create_task(_discard(reader))
-            try:
-                writer.write(encode_frame(FrameKind.HELLO, encode_hello(hello)))
-                while not reading.done():
-                    writer.write(_flood(target))
-                    await writer.drain()
-                    await asyncio.sleep(0)  # let other tasks run: `drain` does not yield unless the buffer is full
-            except OSError:
-                target.sent["closed by the network"] += 1
-            finally:
-                reading.cancel()
-                writer.transport.abort()
-            await asyncio.sleep(RETRY_S)
+    async def flood(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        reading = asyncio.create_task(_discard(reader))
+        try:
+            writer.write(encode_frame(FrameKind.HELLO, encode_hello(hello)))
+            while not reading.done():
+                writer.write(_flood(target))
+                await writer.drain()
+                await asyncio.sleep(0)  # let other tasks run: `drain` does not yield unless the buffer is full
+        finally:
+            reading.cancel()
 
-    await asyncio.gather(*(one(address) for address in target.peers))
+    await asyncio.gather(*(target.keep_connected(address, flood, tls=credentials.client) for address in target.peers))
 
 
 async def _discard(reader: asyncio.StreamReader) -> None:

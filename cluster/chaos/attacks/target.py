@@ -7,7 +7,7 @@ import random
 import socket
 import ssl
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from itertools import cycle, islice
@@ -23,6 +23,8 @@ from cluster.network import ClusterError, Network
 REQUESTS_MAX = 1_000_000  # an upper bound that keeps the attack loops finite
 TIMEOUT_S = 30.0
 RETRY_S = 0.05
+
+UseConnection = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 class ListenAddress(NamedTuple):
@@ -72,6 +74,25 @@ class AttackTarget:
             raise ClusterError(f"{address} is not a port of this network")
         return await asyncio.open_connection(*address, ssl=tls, local_addr=random_source_address())
 
+    async def keep_connected(
+        self, address: ListenAddress, use: UseConnection, *, tls: ssl.SSLContext | None = None
+    ) -> None:
+        """Open a connection and pass it to `use`. Whenever `use` ends, do the same with a new connection."""
+        for _ in range(REQUESTS_MAX):
+            try:
+                reader, writer = await self.open(address, tls=tls)
+            except OSError:
+                self.sent["refused"] += 1
+                await asyncio.sleep(1)
+                continue
+            try:
+                await use(reader, writer)
+            except OSError:
+                self.sent["closed by the network"] += 1
+            finally:
+                writer.transport.abort()
+            await asyncio.sleep(RETRY_S)
+
     @contextlib.asynccontextmanager
     async def session(self, connections: int) -> AsyncIterator[aiohttp.ClientSession]:
         """Open an HTTP session. To keep traffic on this machine, it ignores proxies, and `post` ignores redirects."""
@@ -80,16 +101,19 @@ class AttackTarget:
         async with aiohttp.ClientSession(connector=connector, timeout=timeout, trust_env=False) as session:
             yield session
 
-    async def post(self, urls: tuple[str, ...], bodies: Callable[[], bytes], *, lanes: int) -> None:
-        """Post bodies to `urls` in round-robin order until cancelled. `lanes` is the number of connections."""
+    async def post_to_nodes(self, bodies: Iterator[bytes], *, lanes: int) -> None:
+        """Like `post`, for the JSON-RPC ports of all nodes."""
+        await self.post([node.url for node in self.nodes], bodies, lanes=lanes)
+
+    async def post(self, urls: Sequence[str], bodies: Iterator[bytes], *, lanes: int) -> None:
+        """Post `bodies` to `urls` in round-robin order until cancelled. `lanes` is the number of connections."""
         async with self.session(lanes) as session, asyncio.TaskGroup() as tasks:
             for lane in range(lanes):
                 tasks.create_task(self._lane(session, islice(cycle(urls), lane, None), bodies))
 
-    async def _lane(self, session: aiohttp.ClientSession, urls: Iterator[str], bodies: Callable[[], bytes]) -> None:
+    async def _lane(self, session: aiohttp.ClientSession, urls: Iterator[str], bodies: Iterator[bytes]) -> None:
         headers = {"content-type": "application/json"}
-        for url in islice(urls, REQUESTS_MAX):
-            body = bodies()
+        for url, body in zip(islice(urls, REQUESTS_MAX), bodies, strict=False):
             self.sent["requests"] += 1  # counted before the answer, which may come after the attack's end
             try:
                 async with session.post(url, data=body, headers=headers, allow_redirects=False) as answer:
@@ -98,6 +122,11 @@ class AttackTarget:
             except (OSError, aiohttp.ClientError, TimeoutError):
                 self.sent["refused"] += 1
                 await asyncio.sleep(RETRY_S)
+
+
+def rpc_call(method: str, *params: object, number: int = 1) -> dict[str, object]:
+    """A JSON-RPC call with the id `number`."""
+    return {"jsonrpc": "2.0", "id": number, "method": method, "params": params}
 
 
 def _is_loopback(host: str) -> bool:

@@ -45,8 +45,8 @@ def test_attack_names_are_parsed_and_documented() -> None:
     with pytest.raises(ClusterError, match="--attack meteor: expected all, together, or a comma-separated list"):
         parse_attacks("meteor")
     text = DOCUMENT.read_text()
-    for name, attack in ATTACKS.items():
-        assert f"| `{name}` | {attack.description} |" in text
+    for name in ATTACKS:
+        assert f"| `{name}` | " in text
 
 
 def request(name: str, began_s: float, ended_s: float, outcome: Outcome) -> BallotRequest:
