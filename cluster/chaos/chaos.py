@@ -60,14 +60,12 @@ class Chaos:
         key = self._key(await self._create_election())
         load = Load(self._gateway.url, key, seed, rate, clients, waits_s)
         injector = Injector(self.network, self.table, load.now_s, self.print_progress)
-        sampler = NetworkSampler(self.network, self.table, load, load.now_s)
-        result = RunResult(
-            seed, load, duration_s, injected=injector.injected, heights=sampler.heights, usages=sampler.usages
-        )
+        sampler = NetworkSampler(self.network, self.table, load)
+        result = RunResult(load, duration_s, injected=injector.injected, heights=sampler.heights, usages=sampler.usages)
         try:
             async with asyncio.TaskGroup() as tasks:
                 watchers = [tasks.create_task(sampler.run()), tasks.create_task(injector.watch(WATCH_S))]
-                await self._disturb(disturb, load, injector, result)
+                await self._disturb(disturb, load, injector, duration_s)
                 await self._await_recovery(load, sampler, result)
                 for watcher in watchers:
                     watcher.cancel()
@@ -111,12 +109,11 @@ class Chaos:
         secret = read_secret(self.table.data_dir / self._gateway.name / "master.secret", "master secret")
         return ElectionKey(election_key(secret, domain_of(self.genesis), election), election)
 
-    async def _disturb(self, disturb: Disturbance, load: Load, injector: Injector, result: RunResult) -> None:
+    async def _disturb(self, disturb: Disturbance, load: Load, injector: Injector, duration_s: float) -> None:
         work = asyncio.create_task(load.run())
         try:
             await disturb(injector, load)
-            result.faults_end_s = load.now_s()
-            await asyncio.sleep(result.duration_s - result.faults_end_s)
+            await asyncio.sleep(duration_s - load.now_s())
             load.stopping = True
             await work
         finally:

@@ -17,23 +17,20 @@ class FaultKind:
 
     action: Action
     of: Literal["validator", "gateway", "bootnode"]
-    everyone: bool
+    everyone: bool  # whether it affects all processes of that kind at once
     lasts_s: tuple[float, float]
     weight: float
-    meaning: str
 
 
 KINDS: Mapping[str, FaultKind] = MappingProxyType(
     {
-        "kill": FaultKind("kill", "validator", False, (0.0, 8.0), 4, "SIGKILL of a validator"),
-        "pause": FaultKind(
-            "pause", "validator", False, (0.3, 9.0), 3, "SIGSTOP of a validator, sometimes until its peers time out"
-        ),
-        "restart": FaultKind("stop", "validator", False, (0.0, 2.0), 1, "SIGTERM of a validator"),
-        "blackout": FaultKind("kill", "validator", True, (0.0, 3.0), 1, "SIGKILL of all validators at once"),
-        "gateway": FaultKind("kill", "gateway", False, (0.0, 3.0), 2, "SIGKILL of the gateway"),
-        "gateway-pause": FaultKind("pause", "gateway", False, (0.3, 4.0), 1, "SIGSTOP of the gateway"),
-        "bootnode": FaultKind("kill", "bootnode", False, (0.0, 15.0), 1, "SIGKILL of the bootnode"),
+        "kill": FaultKind("kill", "validator", False, (0.0, 8.0), 4),
+        "pause": FaultKind("pause", "validator", False, (0.3, 9.0), 3),  # sometimes until its peers time out
+        "restart": FaultKind("stop", "validator", False, (0.0, 2.0), 1),
+        "blackout": FaultKind("kill", "validator", True, (0.0, 3.0), 1),
+        "gateway": FaultKind("kill", "gateway", False, (0.0, 3.0), 2),
+        "gateway-pause": FaultKind("pause", "gateway", False, (0.3, 4.0), 1),
+        "bootnode": FaultKind("kill", "bootnode", False, (0.0, 15.0), 1),
     }
 )
 

@@ -5,7 +5,7 @@ validator, read while the validator is stopped. Times are seconds on one clock; 
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, zip_longest
 from typing import Literal, NamedTuple
@@ -115,22 +115,22 @@ def check(
     anchors: Sequence[AnchorRequest] = (),
 ) -> list[Violation]:
     """All violations of all rules; the list is empty if there are none."""
-    rules: list[tuple[str, Callable[[], Iterable[str]]]] = [
-        ("each disk can be read and is consistent", lambda: _check_readable(disks)),
-        ("all validators have the same chain", lambda: _check_same_chain(disks)),
-        ("each voter and each record counts once", lambda: _check_unique(disks)),
-        ("the tally matches the ballots in the log", lambda: _check_tally(disks)),
-        ("every ballot on a disk was sent by a client", lambda: _check_sent(requests, disks)),
-        ("an acknowledged ballot is on each disk exactly once", lambda: _check_acknowledged(requests, disks)),
-        ("an acknowledged anchor is on each disk exactly once", lambda: _check_anchors(anchors, disks)),
-        ("a refused ballot is on no disk", lambda: _check_refused(requests, disks)),
-        ("a receipt names the record's place on the chain", lambda: _check_receipts(requests, disks)),
-        ("no answer contradicts an earlier acknowledgement", lambda: _check_never_denied(requests)),
-        ("a new ballot never lands in an earlier block than a confirmed one", lambda: _check_order(requests, disks)),
-        ("tallies never fall", lambda: _check_tallies_grow(tallies)),
-        ("a reported tally matches the ballots up to its block", lambda: _check_reported_tallies(tallies, disks)),
+    rules: list[tuple[str, ViolationDetails]] = [
+        ("each disk can be read and is consistent", _check_readable(disks)),
+        ("all validators have the same chain", _check_same_chain(disks)),
+        ("each voter and each record counts once", _check_unique(disks)),
+        ("the tally matches the ballots in the log", _check_tally(disks)),
+        ("every ballot on a disk was sent by a client", _check_sent(requests, disks)),
+        ("an acknowledged ballot is on each disk exactly once", _check_acknowledged(requests, disks)),
+        ("an acknowledged anchor is on each disk exactly once", _check_anchors(anchors, disks)),
+        ("a refused ballot is on no disk", _check_refused(requests, disks)),
+        ("a receipt names the record's place on the chain", _check_receipts(requests, disks)),
+        ("no answer contradicts an earlier acknowledgement", _check_never_denied(requests)),
+        ("a new ballot never lands in an earlier block than a confirmed one", _check_order(requests, disks)),
+        ("tallies never fall", _check_tallies_grow(tallies)),
+        ("a reported tally matches the ballots up to its block", _check_reported_tallies(tallies, disks)),
     ]
-    return [Violation(rule, detail) for rule, broken in rules for detail in broken()]
+    return [Violation(rule, detail) for rule, details in rules for detail in details]
 
 
 def count_lost(

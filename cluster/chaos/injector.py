@@ -4,9 +4,11 @@ import asyncio
 import contextlib
 import signal
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from typing import TypeVarTuple
 
 from cluster.chaos.faults import Fault
 from cluster.network import ClusterError, Network
@@ -14,6 +16,8 @@ from cluster.processes import ProcessTable, send
 
 START_TRIES_S = 10.0
 STOP_GRACE_S = 15.0
+
+Arguments = TypeVarTuple("Arguments")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +39,7 @@ class Injector:
         self._now_s, self._print_progress = now_s, print_progress
         # Use a single thread, so that nothing changes the process table while a call waits for a process to end.
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="inject")
-        self._holds: dict[str, int] = {}
+        self._holds: Counter[str] = Counter()
         self.injected: list[InjectedFault] = []
         self.deaths: list[str] = []  # processes that exited unexpectedly
 
@@ -48,13 +52,11 @@ class Injector:
     @contextlib.contextmanager
     def holding(self, names: Sequence[str]) -> Iterator[None]:
         """Tell `watch` to ignore these processes during the `with` block, while the caller injects a fault."""
-        for name in names:
-            self._holds[name] = self._holds.get(name, 0) + 1
+        self._holds.update(names)
         try:
             yield
         finally:
-            for name in names:
-                self._holds[name] -= 1
+            self._holds.subtract(names)
 
     async def _run_fault(self, fault: Fault) -> None:
         await asyncio.sleep(fault.at_s - self._now_s())
@@ -71,9 +73,8 @@ class Injector:
     async def _inject(self, fault: Fault, name: str) -> None:
         if fault.action == "stop":
             await self._call(lambda: self._table.stop([name], grace_s=STOP_GRACE_S))
-            return
-        number = signal.SIGKILL if fault.action == "kill" else signal.SIGSTOP
-        await self._call(lambda: self._signal(name, number))
+        else:
+            await self._call(self._signal, name, signal.SIGKILL if fault.action == "kill" else signal.SIGSTOP)
 
     def _signal(self, name: str, number: signal.Signals) -> None:
         with contextlib.suppress(ClusterError):  # the process may have exited already; `watch` reports such exits
@@ -83,9 +84,9 @@ class Injector:
 
     async def _undo(self, fault: Fault, name: str) -> None:
         if fault.action == "pause":
-            await self._call(lambda: self._signal(name, signal.SIGCONT))
+            await self._call(self._signal, name, signal.SIGCONT)
         else:
-            await self._call(lambda: self._start(name))
+            await self._call(self._start, name)
 
     def _start(self, name: str) -> None:
         deadline = time.monotonic() + START_TRIES_S
@@ -97,19 +98,19 @@ class Injector:
                     raise
                 time.sleep(0.2)
 
-    async def _call(self, function: Callable[[], object]) -> None:
-        await asyncio.get_running_loop().run_in_executor(self._thread, function)
+    async def _call(self, function: Callable[[*Arguments], object], *arguments: *Arguments) -> None:
+        await asyncio.get_running_loop().run_in_executor(self._thread, function, *arguments)
 
     async def watch(self, interval_s: float) -> None:
         """Record processes that end by themselves, and start them again, until cancelled."""
         while True:
             for process in self._network:
-                if not self._holds.get(process.name):
-                    await self._call(lambda name=process.name: self._restart_if_dead(name))  # type: ignore[misc]
+                if not self._holds[process.name]:
+                    await self._call(self._restart_if_dead, process.name)
             await asyncio.sleep(interval_s)
 
     def _restart_if_dead(self, name: str) -> None:
-        if not self._holds.get(name) and self._table.state(name) == "stopped":
+        if not self._holds[name] and self._table.state(name) == "stopped":
             self.deaths.append(f"{name} {self._table.exit_reason(name)}")
             self._print_progress(f"{self._now_s():6.1f} s  {self.deaths[-1]}")
             self._start(name)
@@ -117,16 +118,15 @@ class Injector:
     async def heal(self) -> None:
         """Resume all paused processes, and start all that do not run."""
         for process in self._network:
-            await self._call(lambda name=process.name: self._signal(name, signal.SIGCONT))  # type: ignore[misc]
-            await self._call(lambda name=process.name: self._start(name))  # type: ignore[misc]
+            await self._call(self._signal, process.name, signal.SIGCONT)
+            await self._call(self._start, process.name)
 
     async def power_off(self) -> None:
         """Send SIGKILL to all processes at once. Cancel `watch` first, or it will restart them."""
-        names = [process.name for process in self._network]
-        identities = [identity for name in names if (identity := self._table.alive(name))]
+        identities = [identity for process in self._network if (identity := self._table.alive(process.name))]
         for identity in identities:
             send(identity, signal.SIGKILL)
-        await self._call(lambda: self._table.wait_gone(identities))
+        await self._call(self._table.wait_gone, identities)
 
     def close(self) -> None:
         """End the thread that starts and stops the processes."""

@@ -9,7 +9,7 @@ import random
 import time
 import uuid
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Literal
 
 import aiohttp
 import orjson
@@ -110,10 +110,8 @@ class Load:
             if act < 0.1:
                 await self.submit(vote, dice.choice(self.waits_s))  # repeats the same ballot
             elif act < 0.2:
-                choice = (vote.choice + 1) % len(OPTIONS)
-                await self._submit_with_retries(
-                    self.vote(f"{name}-again", voter, choice), dice
-                )  # the same voter, another ballot
+                second_ballot = self.vote(f"{name}-again", voter, (vote.choice + 1) % len(OPTIONS))
+                await self._submit_with_retries(second_ballot, dice)
             elif act < 0.3:
                 await self.ask(dice.choice(sent))
             await pause
@@ -137,19 +135,8 @@ class Load:
             "choice": vote.choice,
             "transaction_id": vote.transaction_id,
         }
-        started_s = self.now_s()
-        try:
-            status, reply = await self._ask(
-                "POST", "/api/votes/submit", json=body, headers={"prefer": f"wait={wait_s}"}
-            )
-        except FAILURES as error:
-            return self._record_request("submit", vote, started_s, "unknown", type(error).__name__)
-        if status in (200, 202):
-            return self._record_answer(vote, "submit", started_s, status, reply)
-        refused = 400 <= status < 500 and status not in (408, 429)
-        return self._record_request(
-            "submit", vote, started_s, "refused" if refused else "unknown", _summarise(status, reply)
-        )
+        headers = {"prefer": f"wait={wait_s}"}
+        return await self._ask_and_record("submit", vote, "POST", "/api/votes/submit", json=body, headers=headers)
 
     async def _anchor(self) -> None:
         """Anchor a new Merkle root and record the answer."""
@@ -167,34 +154,23 @@ class Load:
     async def ask(self, vote: SentBallot) -> Outcome:
         """Query the status of a ballot and record the answer."""
         query = {"transaction_id": vote.transaction_id, "election_id": str(self.key.election)}
+        return await self._ask_and_record("ask", vote, "GET", "/api/votes/transaction-status", params=query)
+
+    async def _ask_and_record(
+        self, kind: Literal["submit", "ask"], vote: SentBallot, method: str, path: str, **request: Any
+    ) -> Outcome:
         started_s = self.now_s()
         try:
-            status, reply = await self._ask("GET", "/api/votes/transaction-status", params=query)
+            status, reply = await self._ask(method, path, **request)
         except FAILURES as error:
-            return self._record_request("ask", vote, started_s, "unknown", type(error).__name__)
-        if status in (200, 404):
-            return self._record_answer(vote, "ask", started_s, status, reply)
-        return self._record_request("ask", vote, started_s, "unknown", _summarise(status, reply))
-
-    def _record_answer(
-        self, vote: SentBallot, kind: str, started_s: float, status: int, reply: dict[str, Any]
-    ) -> Outcome:
-        outcome = _OUTCOMES.get(str(reply.get("status")), "unknown")
-        place = _place(reply) if outcome == "ok" else None
-        return self._record_request(kind, vote, started_s, outcome, _summarise(status, reply), place)
-
-    def _record_request(
-        self,
-        kind: str,
-        vote: SentBallot,
-        started_s: float,
-        outcome: Outcome,
-        detail: str,
-        place: ReceiptPlace | None = None,
-    ) -> Outcome:
+            outcome: Outcome = "unknown"
+            place, detail = None, type(error).__name__
+        else:
+            outcome = _outcome(kind, status, reply)
+            place, detail = _place(reply) if outcome == "ok" else None, _summarise(status, reply)
         self.requests.append(
             BallotRequest(
-                kind="ask" if kind == "ask" else "submit",
+                kind=kind,
                 record_id=vote.record_id,
                 nullifier=vote.nullifier,
                 content=bytes((vote.choice,)),
@@ -218,6 +194,14 @@ class Load:
                 self.tallies.append(TallyRead(started_s, self.now_s(), int(reply["block_number"]), block_hash, counts))
                 return int(reply["pending"])
         return None
+
+
+def _outcome(kind: Literal["submit", "ask"], status: int, reply: dict[str, Any]) -> Outcome:
+    """The outcome of a request about a ballot, according to the answer of the gateway."""
+    if status in ((200, 202) if kind == "submit" else (200, 404)):
+        return _OUTCOMES.get(str(reply.get("status")), "unknown")
+    is_refused = kind == "submit" and 400 <= status < 500 and status not in (408, 429)
+    return "refused" if is_refused else "unknown"
 
 
 def _place(reply: dict[str, object]) -> ReceiptPlace | None:

@@ -13,7 +13,7 @@ from rich.console import Console
 from cluster.chaos.attacks import verdict
 from cluster.chaos.attacks.runner import AttackPhase
 from cluster.chaos.faults import KINDS
-from cluster.chaos.history import BallotRequest, DiskContents, Violation
+from cluster.chaos.history import DiskContents, Violation
 from cluster.chaos.injector import InjectedFault
 from cluster.chaos.load import Load
 from cluster.chaos.sampler import HeightSample, Usage
@@ -38,10 +38,8 @@ _CONFIRMED, _TALLY = COLOURS[:2]
 class RunResult:
     """Everything recorded in a run. Times are in seconds since the load began."""
 
-    seed: int
     load: Load
     duration_s: float
-    faults_end_s: float = 0.0
     settled_s: float | None = None  # seconds that the network took to recover after the load; None if it did not
     ended_s: float = 0.0
     injected: list[InjectedFault] = field(default_factory=list)
@@ -65,7 +63,7 @@ def make(result: RunResult, network: Network) -> dict[str, Any]:
         "violations": [violation._asdict() for violation in violations[:1000]],
         "violations_count": len(violations),
         "attacks": attacks,
-        "seed": result.seed,
+        "seed": load.seed,
         "duration_s": result.duration_s,
         "election_id": load.key.election,
         "faults": dict(Counter(injected.fault.kind for injected in result.injected)),
@@ -120,22 +118,20 @@ def _usage(result: RunResult, network: Network) -> dict[str, dict[str, Any]]:
 def write(folder: Path, result: RunResult, network: Network, report: dict[str, Any]) -> None:
     """Write history.jsonl, report.json and, if matplotlib is installed, chaos.png into `folder`."""
     folder.mkdir(parents=True, exist_ok=True)
-    lines = [json.dumps(_plain(request)) for request in result.load.requests]
+    lines = [json.dumps(_plain(asdict(request))) for request in result.load.requests]
     write_atomically(folder / "history.jsonl", "\n".join(lines) + "\n")
     write_atomically(folder / "report.json", json.dumps(report, indent=2) + "\n")
     with suppress(ClusterError):
         write_atomically(folder / "chaos.png", picture(result, network))
 
 
-def _plain(request: BallotRequest) -> dict[str, Any]:
-    def plain(value: Any) -> Any:
-        if isinstance(value, bytes):
-            return "0x" + value.hex()
-        if isinstance(value, dict):
-            return {name: plain(item) for name, item in value.items()}
-        return round(value, 4) if isinstance(value, float) else value
-
-    return {name: plain(value) for name, value in asdict(request).items()}
+def _plain(value: object) -> object:
+    """Prepare a value for JSON: bytes become hex, and times are rounded."""
+    if isinstance(value, bytes):
+        return "0x" + value.hex()
+    if isinstance(value, dict):
+        return {name: _plain(item) for name, item in value.items()}
+    return round(value, 4) if isinstance(value, float) else value
 
 
 def picture(result: RunResult, network: Network) -> bytes:
@@ -163,7 +159,7 @@ def picture(result: RunResult, network: Network) -> bytes:
     used = {injected.fault.kind for injected in result.injected}
     legend = [(kind, _FAULT_COLOURS[kind]) for kind in KINDS if kind in used]
     kept = "BROKEN" if result.violations else "kept"
-    title = f"psephos chaos, seed {result.seed}: {len(result.load.requests)} requests, promises {kept}"
+    title = f"psephos chaos, seed {result.load.seed}: {len(result.load.requests)} requests, promises {kept}"
     return draw(title, panels, [process.name for process in network], bands, legend, result.ended_s)
 
 

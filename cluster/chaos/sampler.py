@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -48,10 +47,10 @@ def usage_of(pid: int) -> tuple[int, int] | None:
 
 
 class NetworkSampler:
-    """Samples a network's heights, tally and resource usage until cancelled. `now_s` supplies the timestamps."""
+    """Samples a network's heights, tally and resource usage until cancelled. Times are those of `load`."""
 
-    def __init__(self, network: Network, table: ProcessTable, load: Load, now_s: Callable[[], float]) -> None:
-        self._network, self._table, self._load, self._now_s = network, table, load, now_s
+    def __init__(self, network: Network, table: ProcessTable, load: Load) -> None:
+        self._network, self._table, self._load = network, table, load
         self._rpc = RpcClient(connections_max=64)
         self.heights: list[HeightSample] = []
         self.usages: list[Usage] = []
@@ -79,7 +78,7 @@ class NetworkSampler:
         while len(self.heights) < SAMPLES_MAX:
             height = await self.height(validator)
             if height is not None:
-                self.heights.append(HeightSample(self._now_s(), validator.name, height))
+                self.heights.append(HeightSample(self._load.now_s(), validator.name, height))
             await asyncio.sleep(INTERVAL_S)
 
     async def _tally(self) -> None:
@@ -93,5 +92,5 @@ class NetworkSampler:
                 identity = self._table.recorded(process.name)
                 found = usage_of(identity.pid) if identity else None
                 if identity and found:
-                    self.usages.append(Usage(self._now_s(), process.name, identity.pid, *found))
+                    self.usages.append(Usage(self._load.now_s(), process.name, identity.pid, *found))
             await asyncio.sleep(USAGE_INTERVAL_S)
