@@ -7,7 +7,7 @@ import json
 import subprocess  # nosec B404 # it drives docker
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -262,19 +262,14 @@ def check_profiles(project: ComposeProject) -> None:
     for name, service in services.items():
         assert service["read_only"], name
         assert service["cap_drop"] == ["ALL"], name
-        for source in _bind_mounts(service):
-            assert source.exists(), f"{name} mounts {source}, which is not there"
+        for volume in service.get("volumes", []):
+            if volume["type"] == "bind":
+                assert Path(volume["source"]).exists(), f"{name} mounts {volume['source']}, which is not there"
     say(f"the configuration of all {len(services)} services is valid")
 
 
-def _bind_mounts(service: dict[str, Any]) -> Iterator[Path]:
-    for volume in service.get("volumes", []):
-        if volume["type"] == "bind":
-            yield Path(volume["source"])
-
-
-def main(compose: list[str]) -> int:
-    """Run all checks. Returns exit code 0 if they pass; a failed check raises AssertionError."""
+def main(compose: list[str]) -> None:
+    """Run all checks. A failed check raises AssertionError."""
     project = ComposeProject(compose)
     check_profiles(project)
     project.check_votes_confirm("after the start")
@@ -284,8 +279,7 @@ def main(compose: list[str]) -> int:
     for trial in (check_kill, check_pause, check_partition, check_observer, check_down_and_up):
         trial(project)
     say(f"passed: {project.acknowledged} acknowledged votes, each counted once")
-    return 0
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    main(sys.argv[1:])
