@@ -1,7 +1,6 @@
 """`psephos bench`: runs a benchmark one or more times, each time on a new network, and shows the medians."""
 
 import argparse
-import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
@@ -10,7 +9,7 @@ from typing import Any
 import uvloop
 from rich.console import Console
 
-from cluster.bench import anchors, catchup, growth, machine, report, secretvotes, transactions, votes
+from cluster.bench import anchors, catchup, growth, report, secretvotes, transactions, votes
 from cluster.bench.run import Run, SendingPace, Workload, measure, reserve_files
 from cluster.bench.testbed import Testbed, existing_network, fresh_network
 from cluster.chart import require_library
@@ -105,7 +104,7 @@ def run(options: argparse.Namespace) -> int:
     if options.plot is not None:
         require_library()
     console = Console(highlight=False)
-    where = report.describe_machine(_synced_write_ms(options.folder))
+    where = report.describe_machine(options.folder)
     if options.kind in CHAIN_BENCHMARKS:
         summary = report.document(uvloop.run(run_chain_benchmark(options, console)), where)
         show, plot = CHAIN_BENCHMARKS[options.kind]
@@ -218,8 +217,3 @@ async def run_chain_benchmark(options: argparse.Namespace, console: Console) -> 
                     count = options.count or catchup.COUNTS[options.of]
                     runs.append(await catchup.run(bed, options.of, count))
     return runs
-
-
-def _synced_write_ms(folder: Path | None) -> float:
-    with tempfile.TemporaryDirectory(dir=folder) as place:
-        return machine.synced_write_ms(Path(place))

@@ -60,10 +60,9 @@ class _Log:
     async def latencies(self, generator: Generator, follower: FinalityWatcher) -> list[float]:
         """The latency of each anchor in seconds, from its scheduled send time to finality on all validators."""
         found: dict[int, float] = {}
-        caller = self._bed.caller()
         first, size = self._base, follower.records
         while first < size:
-            page = await caller.call("poa_getLogLeaves", LOG, hex(first), hex(size - first))
+            page = await self._bed.call("poa_getLogLeaves", LOG, hex(first), hex(size - first))
             for item in page:
                 leaf = bytes.fromhex(item["leaf"][2:])
                 number = self._numbers.get(leaf[_BATCH_AT : _BATCH_AT + 16])
@@ -73,7 +72,6 @@ class _Log:
                     self._problems.append(f"anchor {number} is in the log twice, or has the wrong root")
                 found[number] = follower.reached_s(int(item["blockNumber"], 16)) - generator.due[number]
             first += len(page)
-        caller.close()
         if len(found) != len(self._roots):
             self._problems.append(f"{len(self._roots) - len(found)} of {len(self._roots)} anchors are not in the log")
         return list(found.values())
@@ -81,16 +79,12 @@ class _Log:
     async def check(self) -> list[str]:
         """A message for each check that failed."""
         heads = {}
-        for name in self._bed.rpc_urls:
-            caller = self._bed.caller(name)
+        for name in filter(self._bed.is_running, self._bed.rpc_urls):
             try:
-                head = await caller.call("poa_getLog", LOG)
+                head = await self._bed.call("poa_getLog", LOG, at=name)
                 heads[name] = (head["size"], head["root"])
             except RpcFailed as error:
-                if self._bed.is_running(name):
-                    self._problems.append(str(error))
-            finally:
-                caller.close()
+                self._problems.append(str(error))
         if len(set(heads.values())) != 1:
             self._problems.append(f"the validators' logs of anchors differ: {heads}")
         return self._problems
@@ -98,9 +92,7 @@ class _Log:
 
 async def workload(bed: Testbed, *, count: int) -> Workload:
     """The workload for a network with a gateway."""
-    caller = bed.caller()
-    base = int((await caller.call("poa_getLog", LOG))["size"], 16)
-    caller.close()
+    base = int((await bed.call("poa_getLog", LOG))["size"], 16)
     # Anchors are permanent, so each run on an existing network needs new batch ids.
     run = uuid.uuid4().hex
     log = _Log(bed, run, count, base)

@@ -2,7 +2,6 @@
 
 import asyncio
 import shutil
-import signal
 import time
 from typing import Any
 
@@ -37,21 +36,17 @@ async def run(bed: Testbed, kind: str, count: int) -> tuple[dict[str, Any], list
     figures = await _catch_up(bed, count)
     if kind == "ballots":
         problems += await check_logs(bed, election, count)
-    problems += await _check_same_chain(bed)
+    problems += await transactions.check_same_chain(bed.rpc_urls.values(), "the validators")
     return {"kind": "catch-up", "mode": kind, "records": count, **figures, "checked": not problems}, problems
 
 
 async def _cast(bed: Testbed, count: int) -> tuple[int, int]:
     """Cast up to `count` ballots in a new election. Returns the election's id and the number of ballots cast."""
     filler = await new_filler(bed)
-    follower = FinalityWatcher(bed.rpc_urls, log_reader(filler.election), {})
-    await follower.start()
-    try:
+    async with FinalityWatcher(bed.rpc_urls, log_reader(filler.election), {}) as follower:
         while filler.count + BALLOTS_A_TRANSACTION <= count:
             requests = await asyncio.to_thread(filler.prepare, min(CHUNK, count - filler.count))
             await filler.send(requests, follower)
-    finally:
-        await follower.stop()
     return filler.election, filler.count
 
 
@@ -59,24 +54,20 @@ async def _transfer(bed: Testbed, count: int) -> None:
     """Send `count` transfers, and wait until they are final."""
     urls = list(bed.rpc_urls.values())
     work = await transactions.workload(urls, mode="batch", count=count, batch=min(BATCH, count), clients=SENDERS)
-    follower = FinalityWatcher(bed.rpc_urls, work.read, {})
-    await follower.start()
-    try:
+    async with FinalityWatcher(bed.rpc_urls, work.read, {}) as follower:
         for requests in (work.warmup, work.requests):
             await make_final(
                 work.endpoints, requests, work.judge, follower, clients=SENDERS, in_flight_max=IN_FLIGHT_MAX
             )
-    finally:
-        await follower.stop()
 
 
 async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
     network, table = bed.own
-    victim, server = network.named(list(bed.rpc_urls)[-1]), bed.caller()
-    table.wait_gone([table.signal(victim.name, signal.SIGKILL)])
+    victim = network.named(bed.victim)
+    bed.kill(victim.name)
     shutil.rmtree(bed.folders()[victim.name])
-    head = int(await server.call("eth_blockNumber"), 16)
-    pids = {name: pid for name, pid in bed.pids().items() if name in bed.rpc_urls}
+    head = int(await bed.call("eth_blockNumber"), 16)
+    pids = bed.validator_pids()
     before = machine.snapshot(pids)
     began = time.perf_counter()
     identity = table.start(victim)
@@ -85,7 +76,7 @@ async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
     heights = [(0.0, 0)]
     while height < head:
         try:
-            seen = int(await caller.call("eth_blockNumber"), 16)
+            seen = await caller.number("eth_blockNumber")
             answers_s = answers_s or time.perf_counter()
             if seen > height:
                 height, moved = seen, time.perf_counter()
@@ -99,9 +90,8 @@ async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
     ended = time.perf_counter()
     after = machine.snapshot(pids | {victim.name: identity.pid})
     caller.close()
-    server.close()
     own_s = after.usage[victim.name].cpu_s
-    served_s = {name: after.usage[name].cpu_s - before.usage[name].cpu_s for name in pids}
+    served_s = sum(after.usage[name].cpu_s - before.usage[name].cpu_s for name in pids)
     return {
         "blocks": head,
         "heights": heights,
@@ -110,19 +100,9 @@ async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
         "per_second": count / (ended - began),
         "per_second_since_answering": count / max(ended - answers_s, POLL_S),
         "us_a_record": own_s / count * 1e6,
-        "server_us_a_record": sum(served_s.values()) / count * 1e6,
+        "server_us_a_record": served_s / count * 1e6,
         "resident_peak_bytes": machine.resident_peak_bytes(identity.pid),
     }
-
-
-async def _check_same_chain(bed: Testbed) -> list[str]:
-    """Compare the validators' blocks at the highest height that all have reached. Equal blocks imply equal states."""
-    callers = [bed.caller(name) for name in bed.rpc_urls]
-    lowest = min([int(await caller.call("eth_blockNumber"), 16) for caller in callers])
-    hashes = {(await caller.call("eth_getBlockByNumber", hex(lowest), False))["hash"] for caller in callers}
-    for caller in callers:
-        caller.close()
-    return [] if len(hashes) == 1 else [f"the validators have different blocks at height {lowest}"]
 
 
 def show(console: Console, median: dict[str, Any]) -> None:

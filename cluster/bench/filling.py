@@ -96,12 +96,9 @@ class BallotFiller:
 
 async def new_filler(bed: Testbed, ballot_bytes: int = BALLOT_BYTES) -> BallotFiller:
     """Create an empty election, and return a `BallotFiller` that casts ballots in it."""
-    caller = bed.caller()
-    try:
-        filler = BallotFiller(bed, int(await caller.call("eth_chainId"), 16), time.time_ns() // 1_000_000, ballot_bytes)
+    with bed.caller() as caller:
+        filler = BallotFiller(bed, await caller.number("eth_chainId"), time.time_ns() // 1_000_000, ballot_bytes)
         await filler.create(caller)
-    finally:
-        caller.close()
     return filler
 
 
@@ -112,9 +109,7 @@ async def check_logs(bed: Testbed, election: int, expected: int) -> list[str]:
     """
     heads = {}
     for name in bed.rpc_urls:
-        caller = bed.caller(name)
-        head = await caller.call("poa_getLog", hex(election))
-        caller.close()
+        head = await bed.call("poa_getLog", hex(election), at=name)
         heads[name] = (int(head["size"], 16), head["root"])
     problems = [
         f"{name} has {size} ballots, but {expected} were cast" for name, (size, _) in heads.items() if size != expected

@@ -3,11 +3,12 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
+from typing import Self
 
 from cluster.bench.figures import reached_s
-from cluster.bench.machine import ProcessUsage, Snapshot, snapshot
+from cluster.bench.machine import Snapshot, snapshot
 from cluster.bench.wire import RpcCaller, RpcFailed
 
 INTERVAL_S = 0.02
@@ -26,7 +27,7 @@ def log_reader(log: int | str) -> Read:
     known: dict[str, tuple[int, int]] = {}  # height and size of the log, by the node's URL
 
     async def read(caller: RpcCaller) -> tuple[int, int]:
-        height = int(await caller.call("eth_blockNumber"), 16)
+        height = await caller.number("eth_blockNumber")
         if height != known.get(caller.url, (-1, 0))[0]:
             head = await caller.call("poa_getLog", name)
             known[caller.url] = int(head["blockNumber"], 16), int(head["size"], 16)
@@ -43,12 +44,12 @@ def transactions_reader(first_height: int) -> Read:
     totals = {first_height - 1: 0}  # the number of transactions up to each height
 
     async def read(caller: RpcCaller) -> tuple[int, int]:
-        height = int(await caller.call("eth_blockNumber"), 16)
+        height = await caller.number("eth_blockNumber")
         if height < first_height:
             return height, 0
         known = max(known for known in totals if known <= height)
         for number in range(known + 1, height + 1):
-            count = int(await caller.call("eth_getBlockTransactionCountByNumber", hex(number)), 16)
+            count = await caller.number("eth_getBlockTransactionCountByNumber", hex(number))
             totals[number] = totals[number - 1] + count
         return height, totals[height]
 
@@ -67,7 +68,7 @@ class WatchedNode:
 
 
 class FinalityWatcher:
-    """Polls nodes until `stop` is called. `urls` maps each node's name to its URL.
+    """Polls nodes during an `async with` block. `urls` maps each node's name to its URL.
 
     `final` is a time series. Each entry holds a time and the number of records that were final on all nodes by then.
     """
@@ -78,17 +79,17 @@ class FinalityWatcher:
         self.final: list[tuple[float, int]] = []
         self.snapshots: list[Snapshot] = []
         self.on_final: Callable[[int], None] = lambda _: None
-        self.last: dict[str, ProcessUsage] = {}  # the usage of each killed process, measured just before its death
         self._read = read
         self._tasks: list[asyncio.Task[None]] = []
         self._moved = asyncio.Event()
 
-    async def start(self) -> None:
+    async def __aenter__(self) -> Self:
         """Read every node once, and then keep polling in the background. Raises RpcFailed if a node does not answer."""
         for node in self.nodes.values():
             self._record_height(node, *await self._read_first_state(node))
         self._tasks = [asyncio.create_task(self._poll(node)) for node in self.nodes.values()]
         self._tasks.append(asyncio.create_task(self._sample_usage()))
+        return self
 
     async def _read_first_state(self, node: WatchedNode) -> tuple[int, int]:
         """Read a node's first state. Retries on failure, since a lagging node may not have the new election yet."""
@@ -101,7 +102,7 @@ class FinalityWatcher:
                     raise
                 await asyncio.sleep(INTERVAL_S)
 
-    async def stop(self) -> None:
+    async def __aexit__(self, *_: object) -> None:
         """Stop polling. Everything recorded until then can still be read."""
         for task in self._tasks:
             task.cancel()
@@ -163,8 +164,3 @@ class FinalityWatcher:
         while True:
             self.snapshots.append(snapshot(self.pids))
             await asyncio.sleep(USAGE_INTERVAL_S)
-
-
-def names_of(urls: Sequence[str]) -> dict[str, str]:
-    """Assign the names node-1, node-2 and so on to these URLs."""
-    return {f"node-{number}": url for number, url in enumerate(urls, 1)}

@@ -14,7 +14,6 @@ from cluster.bench.follower import FinalityWatcher, log_reader
 from cluster.bench.speed import SpeedProbe
 from cluster.bench.testbed import Testbed
 from cluster.network import ClusterError
-from cluster.processes import STOP_GRACE_S
 
 COUNT = 2_000_000
 CHUNKS_MIN, CHUNK_MAX = 10, 100_000
@@ -29,17 +28,14 @@ async def run(bed: Testbed, count: int, ballot_bytes: int) -> tuple[dict[str, An
     if chunk == 0:
         raise ClusterError(f"--count {count}: must be at least {CHUNKS_MIN * BALLOTS_A_TRANSACTION}")
     filler = await new_filler(bed, ballot_bytes)
-    pids = {name: pid for name, pid in bed.pids().items() if name in bed.rpc_urls}
-    follower = FinalityWatcher(bed.rpc_urls, log_reader(filler.election), pids)
-    await follower.start()
-    try:
+    pids = bed.validator_pids()
+    async with FinalityWatcher(bed.rpc_urls, log_reader(filler.election), pids) as follower:
         await filler.send(filler.prepare(REGISTRARS * BALLOTS_A_TRANSACTION), follower)  # a warm-up
-        disk = _disk_sizes(bed)
+        disk_before = bed.folder_sizes()
         with SpeedProbe() as probe:
             chunks = [await _measure_chunk(filler, follower, pids, chunk, probe) for _ in range(count // chunk)]
-    finally:
-        await follower.stop()
-    await _wait_for_compactions(bed)
+    # Wait until LevelDB's compactions are over: while they run, some data is on disk twice.
+    disk = await bed.settled_sizes(poll_s=SETTLE_POLL_S, within_s=SETTLE_S, quiet_bytes=DISK_QUIET_BYTES)
     cast = len(chunks) * chunk
     ratio = chunks[-1]["us_a_ballot"] / chunks[0]["us_a_ballot"]
     figures: dict[str, Any] = {
@@ -53,20 +49,14 @@ async def run(bed: Testbed, count: int, ballot_bytes: int) -> tuple[dict[str, An
         "ratio": ratio,
         "ratio_at_equal_speed": ratio * chunks[0]["probe_ms"] / chunks[-1]["probe_ms"],
         "per_second": cast / sum(one["seconds"] for one in chunks),
-        "bytes_a_record": {name: (size - disk[name]) / cast for name, size in _disk_sizes(bed).items()},
-        "resident_bytes": {
-            name: usage.resident_bytes for name, pid in pids.items() if (usage := machine.process_usage(pid))
-        },
+        "bytes_a_record": {name: (disk[name] - disk_before[name]) / cast for name in bed.rpc_urls},
+        "resident_bytes": {name: usage.resident_bytes for name, usage in machine.snapshot(pids).usage.items()},
         "resident_peak_bytes": {name: machine.resident_peak_bytes(pid) for name, pid in pids.items()},
         "anonymous_bytes": {name: machine.anonymous_bytes(pid) for name, pid in pids.items()},
     }
     figures |= await _restart(bed)
     problems = await check_logs(bed, filler.election, filler.count)
     return figures | {"checked": not problems}, problems
-
-
-def _disk_sizes(bed: Testbed) -> dict[str, int]:
-    return {name: machine.folder_bytes(folder) for name, folder in bed.folders().items() if name in bed.rpc_urls}
 
 
 async def _measure_chunk(
@@ -95,23 +85,11 @@ async def _measure_chunk(
     }
 
 
-async def _wait_for_compactions(bed: Testbed) -> None:
-    """Wait until LevelDB's compactions are over: while they run, some data is on disk twice."""
-    deadline = time.monotonic() + SETTLE_S
-    before = _disk_sizes(bed)
-    while time.monotonic() < deadline:
-        await asyncio.sleep(SETTLE_POLL_S)
-        now = _disk_sizes(bed)
-        if all(abs(now[name] - size) < DISK_QUIET_BYTES for name, size in before.items()):
-            return
-        before = now
-
-
 async def _restart(bed: Testbed) -> dict[str, Any]:
     """Restart the last validator. Returns the seconds until it answers and until it is ready, and its memory use."""
     network, table = bed.own
-    process = network.named(list(bed.rpc_urls)[-1])
-    await asyncio.to_thread(table.stop, [process.name], grace_s=STOP_GRACE_S)
+    process = network.named(bed.victim)
+    await asyncio.to_thread(table.stop, [process.name])
     began = time.perf_counter()
     identity = table.start(process)
     moments: dict[str, float] = {}

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import statistics
+import tempfile
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -72,21 +73,19 @@ def folder_bytes(folder: Path) -> int:
     return total
 
 
-def synced_write_ms(folder: Path) -> float:
-    """The median time to sync a 4 KiB write in `folder`.
+def synced_write_ms(folder: Path | None) -> float:
+    """The median time to sync a 4 KiB write in `folder`, or in the folder for temporary files.
 
     A validator needs a synced write for each final block and each signature.
     """
-    path = folder / "synced-write"
     times = []
-    with path.open("wb") as file:
+    with tempfile.NamedTemporaryFile(dir=folder) as file:
         for _ in range(SYNCS):
             file.write(bytes(SYNC_BYTES))
             file.flush()
             began = time.perf_counter()
             os.fsync(file.fileno())
             times.append(time.perf_counter() - began)
-    path.unlink()
     return statistics.median(times) * 1e3
 
 

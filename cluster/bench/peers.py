@@ -8,7 +8,6 @@ import argparse
 import asyncio
 import contextlib
 import hashlib
-import json
 import shutil
 import statistics
 import subprocess  # nosec B404 # npm installs anvil
@@ -22,7 +21,7 @@ from typing import Any
 
 import uvloop
 
-from cluster.bench import tables, testbed, transactions
+from cluster.bench import report, tables, testbed, transactions
 from cluster.bench.run import SendingPace, measure
 from cluster.bench.testbed import Testbed
 from cluster.bench.wire import RpcFailed
@@ -120,18 +119,16 @@ async def anvil() -> AsyncIterator[Testbed]:
 
 
 async def _answers(bed: Testbed) -> bool:
-    with contextlib.closing(bed.caller()) as caller:
-        try:
-            return bool(await caller.call("eth_chainId"))
-        except RpcFailed:
-            return False
+    try:
+        return bool(await bed.call("eth_chainId"))
+    except RpcFailed:
+        return False
 
 
 async def run_once(found: Comparison, node: str, mode: str, number: int, count: int) -> None:
     """Measure one run on a fresh node. Raises ClusterError unless every transaction was included and took effect."""
     async with anvil() if node == ANVIL else testbed.fresh_network(kinds=("bootnode", "validator")) as bed:
-        with contextlib.closing(bed.caller()) as caller:
-            found.versions[node] = str(await caller.call("web3_clientVersion"))
+        found.versions[node] = str(await bed.call("web3_clientVersion"))
         urls = list(bed.rpc_urls.values())
         work = await transactions.workload(urls, mode=mode, count=count, batch=BATCH, clients=CLIENTS)
         bodies = b"".join(request.partition(b"\r\n\r\n")[2] for request in work.requests.data)
@@ -227,7 +224,7 @@ def main() -> int:
     uvloop.run(compare(found, options.count, options.runs, save_results))
     print("\n" + text_of(found, options.count, where))
     if options.json is not None:
-        options.json.write_text(json.dumps(document(found), indent=1) + "\n")
+        report.write_json(options.json, document(found))
     return 1 if found.failures else 0
 
 

@@ -7,10 +7,12 @@ reports for the process.
 
 import argparse
 import asyncio
+import contextlib
 import json
 import signal
 import sys
 import time
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -81,10 +83,6 @@ def part_of(stack: Sequence[str]) -> str:
     return LOOP_PART if stack and LOOP_THREAD in stack[0] else OTHER_PART
 
 
-class NotSampled(ClusterError):
-    """A process wrote no samples."""
-
-
 class SampledTable(ProcessTable):
     """Starts each process under the sampler, which writes into the process's folder.
 
@@ -105,39 +103,33 @@ class SampledTable(ProcessTable):
 
 def parts_us(rows: Sequence[tuple[float, Sequence[str]]], cpu_us: float) -> dict[str, float]:
     """Divide `cpu_us` among the parts of the code. Time that no sample covers is charged to NATIVE_PART."""
-    spent: dict[str, float] = {}
+    spent: dict[str, float] = defaultdict(float)
     for us, stack in rows:
-        part = part_of(stack)
-        spent[part] = spent.get(part, 0.0) + us
+        spent[part_of(stack)] += us
     sampled = sum(spent.values())
     if sampled > cpu_us:  # /proc counts in hundredths of a second, so it may report less than the samples
         return {part: us * cpu_us / sampled for part, us in spent.items()}
     return {**spent, NATIVE_PART: cpu_us - sampled}
 
 
-async def _read_samples(paths: Mapping[str, Path]) -> dict[str, list[tuple[float, list[str]]]]:
-    """The samples that all samplers wrote when they were stopped. Raises NotSampled."""
+async def _read_samples(table: ProcessTable, process: Process) -> list[tuple[float, list[str]]]:
+    """The samples that the process's sampler wrote when it was stopped. Raises ClusterError if there are none."""
+    assert isinstance(table, SampledTable)
     deadline = time.monotonic() + WRITTEN_WITHIN_S
-    found: dict[str, list[tuple[float, list[str]]]] = {}
-    while len(found) < len(paths):
-        for name, path in paths.items():
-            try:
-                found[name] = [(us, stack) for us, stack in json.loads(path.read_bytes())]
-            except (OSError, ValueError):
-                if time.monotonic() > deadline:
-                    raise NotSampled(f"the sampler of {name} wrote nothing") from None
+    while time.monotonic() < deadline:
+        with contextlib.suppress(OSError, ValueError):
+            return [(us, stack) for us, stack in json.loads(table.samples(process).read_bytes())]
         await asyncio.sleep(0.05)
-    return found
+    raise ClusterError(f"the sampler of {process.name} wrote nothing")
 
 
-async def profile(kind: str, mode: str, count: int, clients: int) -> tuple[Run, dict[str, dict[str, float]]]:
-    """Run a workload on a new network, with each process under the sampling profiler.
-
-    Returns the run's figures, and the µs per record for each process and each part of the code.
-    """
+async def profile(kind: str, mode: str, count: int, clients: int) -> tuple[str, list[str]]:
+    """Profile a workload on a new network. Returns its table, and the checks that failed."""
+    reserve_files(clients)
+    if kind == "catch-up":
+        return await profile_catch_up(mode, count)
     async with testbed.fresh_network(table_of=SampledTable) as bed:
         network, table = bed.own
-        assert isinstance(table, SampledTable)
         work = await _workload(bed, kind, mode, count, clients)
 
         def toggle() -> None:
@@ -146,13 +138,13 @@ async def profile(kind: str, mode: str, count: int, clients: int) -> tuple[Run, 
 
         in_flight = None if kind == "votes" else 10_000
         run = await measure(bed, work, SendingPace(clients, in_flight_max=in_flight), window=toggle)
-        samples = await _read_samples({process.name: table.samples(process) for process in network})
+        samples = {process.name: await _read_samples(table, process) for process in network}
     final = run.figures["final"]
     spent: dict[str, dict[str, float]] = {}
     for name, rows in samples.items():
         whole = parts_us(rows, run.figures["processes"][name]["cpu_s"] * 1e6)
         spent[name] = {part: us / final for part, us in whole.items()}
-    return run, spent
+    return table_of(run, spent), run.problems
 
 
 async def profile_catch_up(kind: str, count: int) -> tuple[str, list[str]]:
@@ -160,10 +152,8 @@ async def profile_catch_up(kind: str, count: int) -> tuple[str, list[str]]:
     async with testbed.fresh_network(kinds=("bootnode", "validator"), table_of=SampledTable) as bed:
         figures, problems = await catchup.run(bed, kind, count)
         network, table = bed.own
-        assert isinstance(table, SampledTable)
-        victim = network.named(list(bed.rpc_urls)[-1])
-        table.signal(victim.name, signal.SIGUSR2)
-        (rows,) = (await _read_samples({victim.name: table.samples(victim)})).values()
+        table.signal(bed.victim, signal.SIGUSR2)
+        rows = await _read_samples(table, network.named(bed.victim))
     spent = parts_us(rows, figures["us_a_record"] * figures["records"])
     return table_of_catch_up(figures, {part: us / figures["records"] for part, us in spent.items()}), problems
 
@@ -295,30 +285,18 @@ def main() -> int:
         began_s = time.monotonic()
         print(f"{time.strftime('%H:%M:%S')} {name} …", flush=True)
         try:
-            table, problems = uvloop.run(
-                _profile_workload(kind, mode, max(int(count * options.share), COUNT_MIN), clients)
-            )
+            table, problems = uvloop.run(profile(kind, mode, max(int(count * options.share), COUNT_MIN), clients))
         except (ClusterError, OSError) as error:
-            failures[name] = " ".join(str(error).split())
+            problems = [str(error)]
+        if problems:
+            failures[name] = " ".join("; ".join(problems).split())
         else:
-            if problems:
-                failures[name] = " ".join("; ".join(problems).split())
-            else:
-                done[f"{kind}, {mode}"] = f"{table}\n\n{where}"
+            done[f"{kind}, {mode}"] = f"{table}\n\n{where}"
         print(failures.get(name) or done[f"{kind}, {mode}"], flush=True)
         print(f"({time.monotonic() - began_s:.0f} s)\n", flush=True)
         if options.write:
             tables.replace_between_markers(REPORT, TABLES_BEGIN, TABLES_END, _text(done, failures))
     return 1 if failures else 0
-
-
-async def _profile_workload(kind: str, mode: str, count: int, clients: int) -> tuple[str, list[str]]:
-    """Profile one workload. Returns its table and the checks that failed."""
-    reserve_files(clients)
-    if kind == "catch-up":
-        return await profile_catch_up(mode, count)
-    run, spent = await profile(kind, mode, count, clients)
-    return table_of(run, spent), run.problems
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ from rich.console import Console
 from rich.table import Table
 
 from cluster.bench.figures import medians, per_second
+from cluster.bench.machine import synced_write_ms
 from cluster.bench.run import Run
 from cluster.chart import COLOURS, Band, Curve, Panel, draw
 
@@ -18,8 +19,8 @@ OTHER_LOAD_CORES_MAX = 0.15  # above this load from other programs, in cores, th
 KILLED_COLOUR = "#d62728"
 
 
-def describe_machine(folder_ms: float | None) -> dict[str, Any]:
-    """Describe the machine and the Python version on which the benchmark ran."""
+def describe_machine(folder: Path | None = None) -> dict[str, Any]:
+    """Describe the machine, the Python version, and the disk of `folder` (by default, that of temporary files)."""
     model = "unknown"
     cpuinfo = Path("/proc/cpuinfo")
     if cpuinfo.is_file():
@@ -29,7 +30,7 @@ def describe_machine(folder_ms: float | None) -> dict[str, Any]:
         "processor": model,
         "system": platform.platform(),
         "python": platform.python_version(),
-        "synced_write_ms": folder_ms,
+        "synced_write_ms": synced_write_ms(folder),
     }
 
 

@@ -4,6 +4,7 @@ A run warms up, sends all records, waits until they are final on all validators,
 """
 
 import asyncio
+import contextlib
 import gc
 import os
 import time
@@ -24,7 +25,6 @@ FAILOVER_SETTLE_S = 2.0
 DISK_SETTLES_S = 10.0
 DISK_POLL_S = 0.5
 GENERATOR_LIMIT = 0.85  # if the generator used more than this share of one core, it was the bottleneck
-VICTIM = -1  # kill the last validator, because the benchmark queries the first
 FILES_SPARE = 128  # descriptors for everything except connections
 
 # Called after a run. Returns each record's latency in seconds, from its scheduled send time to finality.
@@ -85,6 +85,7 @@ class _Clock:
     disk_before: dict[str, int]
     killed_s: float | None = None
     victim: str = ""
+    victim_usage: machine.ProcessUsage | None = None  # measured just before its failure
     problems: list[str] = field(default_factory=list)
 
 
@@ -93,11 +94,7 @@ async def measure(bed: Testbed, work: Workload, pace: SendingPace, window: Calla
 
     Raises ClusterError when the load stalls or a record is refused at warm-up.
     """
-    pids = bed.pids()
-    follower = FinalityWatcher(bed.rpc_urls, work.read, pids)
-    await follower.start()
-    generator: Generator | None = None
-    try:
+    async with FinalityWatcher(bed.rpc_urls, work.read, bed.pids()) as follower:
         # Warm up codecs, connections and caches, so that the run measures the steady state.
         await make_final(work.endpoints, work.warmup, work.judge, follower, clients=8)
         rate = None if pace.rate is None else pace.rate / work.requests.records
@@ -109,13 +106,10 @@ async def measure(bed: Testbed, work: Workload, pace: SendingPace, window: Calla
             rate=rate,
             in_flight_max=pace.in_flight_max,
         )
-        await generator.connect()
-        clock = await _run_timed_load(bed, work, pace, follower, generator, window)
-        return await _result(bed, work, pace, follower, generator, clock)
-    finally:
-        if generator is not None:
-            generator.close()
-        await follower.stop()
+        with contextlib.closing(generator):
+            await generator.connect()
+            clock = await _run_timed_load(bed, work, pace, follower, generator, window)
+            return await _result(bed, work, pace, follower, generator, clock)
 
 
 async def make_final(
@@ -131,7 +125,7 @@ async def make_final(
     base, total = follower.records, len(requests.data) * requests.records
     generator = Generator(endpoints, requests, judge, clients=clients, in_flight_max=in_flight_max)
     follower.on_final = lambda records: generator.set_final_count(records - base)
-    try:
+    with contextlib.closing(generator):
         await generator.connect()
         generator.start()
         await until_answered(generator, follower)
@@ -139,8 +133,6 @@ async def make_final(
             raise ClusterError(f"the network refused records: {'; '.join(generator.failures)}")
         if not await follower.wait_until_final(base + total, stalled_s=STALLED_S):
             raise ClusterError(f"{base + total - follower.records} of {total} records did not become final")
-    finally:
-        generator.close()
 
 
 async def until_answered(generator: Generator, follower: FinalityWatcher) -> None:
@@ -164,7 +156,7 @@ async def _run_timed_load(
     window: Callable[[], None],
 ) -> _Clock:
     base = follower.records
-    disk = {name: machine.folder_bytes(folder) for name, folder in bed.folders().items()}
+    disk = bed.folder_sizes()
     follower.on_final = lambda records: generator.set_final_count(records - base)
     gc.collect()
     gc.freeze()
@@ -176,13 +168,11 @@ async def _run_timed_load(
         generator.start()
         killer = None
         if pace.kill_at is not None:
-            killer = asyncio.create_task(
-                _fail_validator(bed, follower, clock, pace, base + int(pace.kill_at * work.records))
-            )
+            kill_at_records = base + int(pace.kill_at * work.records)
+            killer = asyncio.create_task(_fail_validator(bed, follower, clock, pace, kill_at_records))
         await until_answered(generator, follower)
-        if not await follower.wait_until_final(
-            base + work.records, stalled_s=STALLED_S / 3 if sum(generator.accepted) else 1.0
-        ):
+        stalled_s = STALLED_S / 3 if sum(generator.accepted) else 1.0
+        if not await follower.wait_until_final(base + work.records, stalled_s=stalled_s):
             lacking = base + work.records - follower.records
             clock.problems.append(f"{lacking} of {work.records} records are not final on all validators")
         if killer is not None:
@@ -200,13 +190,10 @@ async def _fail_validator(
     bed: Testbed, follower: FinalityWatcher, clock: _Clock, pace: SendingPace, records: int
 ) -> None:
     await follower.wait_until_final(records, stalled_s=10 * STALLED_S)
-    victim = list(bed.rpc_urls)[VICTIM]
-    last = machine.process_usage(follower.pids[victim])
-    clock.victim, clock.killed_s = victim, time.perf_counter()
-    await asyncio.to_thread(bed.hang if pace.hangs else bed.kill, victim)
-    follower.drop(victim)
-    if last is not None:
-        follower.last[victim] = last
+    clock.victim_usage = machine.process_usage(follower.pids[bed.victim])
+    clock.victim, clock.killed_s = bed.victim, time.perf_counter()
+    await asyncio.to_thread(bed.hang if pace.hangs else bed.kill, bed.victim)
+    follower.drop(bed.victim)
 
 
 async def _result(
@@ -259,7 +246,7 @@ def _costs(follower: FinalityWatcher, clock: _Clock, final: int) -> dict[str, An
     elapsed_s = after.at_s - before.at_s
     processes: dict[str, dict[str, float]] = {}
     for name, start in before.usage.items():
-        end = follower.last.get(name) or after.usage.get(name, start)
+        end = clock.victim_usage if name == clock.victim and clock.victim_usage else after.usage.get(name, start)
         cpu_s = end.cpu_s - start.cpu_s
         processes[name] = {
             "cpu_s": cpu_s,
@@ -286,15 +273,8 @@ def _costs(follower: FinalityWatcher, clock: _Clock, final: int) -> dict[str, An
 
 async def _measure_disk_growth(bed: Testbed, clock: _Clock, final: int) -> dict[str, float]:
     """Wait until the folder sizes are stable, and return how much each folder grew, in bytes per record."""
-    folders = {name: folder for name, folder in bed.folders().items() if name != clock.victim}
-    deadline = time.perf_counter() + DISK_SETTLES_S
-    sizes: dict[str, int] = {}
-    while time.perf_counter() < deadline:
-        seen = {name: machine.folder_bytes(folder) for name, folder in folders.items()}
-        if seen == sizes:
-            break
-        sizes = seen
-        await asyncio.sleep(DISK_POLL_S)
+    sizes = await bed.settled_sizes(poll_s=DISK_POLL_S, within_s=DISK_SETTLES_S)
+    sizes.pop(clock.victim, None)
     return {name: (size - clock.disk_before[name]) / final if final else 0.0 for name, size in sizes.items()}
 
 

@@ -16,7 +16,6 @@ from chain.genesis import domain_of
 from chain.secret.ballot import derive_credential, read_election
 from chain.secret.group import ORDER
 from chain.secret.packed import encrypt_and_pack
-from cluster.bench.run import Check
 from cluster.bench.testbed import Testbed
 from cluster.network import ClusterError
 from gateway.elections.keys import ElectionKeys
@@ -53,9 +52,8 @@ class Encrypter:
         network, table = bed.own
         folder = table.folder(next(process for process in network if process.kind == "gateway"))
         domain = domain_of(load_genesis(folder / "genesis.json"))
-        self._key = ElectionKeys(read_secret(folder / "master.secret", "the master secret"), domain, None).derived(
-            election
-        )
+        secret = read_secret(folder / "master.secret", "the master secret")
+        self._key = ElectionKeys(secret, domain, None).derived(election)
         self._text = httpx.get(f"{bed.gateway_url}/api/elections/{election}", trust_env=False).json()["encryption"]
 
     def __call__(self, votes: list[dict[str, object]]) -> None:
@@ -74,20 +72,16 @@ def _encrypt(text: str, voter: tuple[str, int]) -> str:
     return base64.b64encode(encrypt_and_pack(election, credential, [choice], lambda: secrets.randbelow(ORDER))).decode()
 
 
-def check(bed: Testbed, election: int, expected: Counter[int]) -> Check:
-    """Return a check that closes the election and compares the decrypted counts with the votes cast."""
-
-    async def compare() -> list[str]:
-        wanted = [expected[option] for option in range(len(OPTIONS))]
-        async with httpx.AsyncClient(timeout=COUNTED_S, trust_env=False) as client:
-            await client.post(f"{bed.gateway_url}/api/elections/{election}/close", headers={"prefer": "wait=20"})
-        told = await _poll_until(f"{bed.gateway_url}/api/votes/results?election_id={election}", "counted", COUNTED_S)
-        if not told:
-            return [f"the trustees did not decrypt the counts within {COUNTED_S:.0f} s"]
-        counts = [int(option["count"]) for option in told["results"]]
-        return [] if counts == wanted else [f"the decrypted tally is {counts}, expected {wanted}"]
-
-    return compare
+async def check(bed: Testbed, election: int, expected: Counter[int]) -> list[str]:
+    """Close the election, and check that the decrypted counts match the votes cast."""
+    wanted = [expected[option] for option in range(len(OPTIONS))]
+    async with httpx.AsyncClient(timeout=COUNTED_S, trust_env=False) as client:
+        await client.post(f"{bed.gateway_url}/api/elections/{election}/close", headers={"prefer": "wait=20"})
+    told = await _poll_until(f"{bed.gateway_url}/api/votes/results?election_id={election}", "counted", COUNTED_S)
+    if not told:
+        return [f"the trustees did not decrypt the counts within {COUNTED_S:.0f} s"]
+    counts = [int(option["count"]) for option in told["results"]]
+    return [] if counts == wanted else [f"the decrypted tally is {counts}, expected {wanted}"]
 
 
 async def _poll_until(url: str, name: str, within_s: float) -> dict[str, Any]:

@@ -2,11 +2,10 @@
 
 import datetime
 import os
-import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from cluster.bench import machine, report
+from cluster.bench import report
 from serving.files import write_atomically
 
 
@@ -39,8 +38,7 @@ def today() -> str:
 
 def machine_line() -> str:
     """Describe the machine in one line: processor, cores, system, Python, synced write time, and today's date."""
-    with tempfile.TemporaryDirectory() as folder:
-        told = report.describe_machine(machine.synced_write_ms(Path(folder)))
+    told = report.describe_machine()
     cores = len(os.sched_getaffinity(0))
     return (
         f"Machine: {told['processor']}, {cores} cores; {told['system']}; Python {told['python']}; a synced write of "

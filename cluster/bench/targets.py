@@ -6,6 +6,7 @@ results for every row. The JSON, output and charts of every run are kept in buil
 """
 
 import argparse
+import contextlib
 import json
 import os
 import signal
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.bench import tables
+from cluster.bench.report import OTHER_LOAD_CORES_MAX
 from cluster.bench.speed import Speed, SpeedProbe
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -29,7 +31,6 @@ HEADINGS = ("work", "target", "median", "least – most", "met", "cores at", "at
 RUNS = 5
 RUN_WITHIN_S, STOP_WITHIN_S = 600.0, 30.0
 SHARE_MIN = 0.005  # the minimum for --share; with fewer records, some benchmarks have nothing to measure
-OTHER_LOAD_CORES_MAX = 0.15  # above this load from other programs, in cores, the results carry a warning
 OUTPUT_TAIL_CHARS = 300
 MEGABYTE = 1e6
 
@@ -287,10 +288,8 @@ def values_of(target: Target, figures: Sequence[dict[str, Any]]) -> list[float]:
     """The target's figure, from each run that reports it."""
     values = []
     for one in figures:
-        try:
+        with contextlib.suppress(KeyError, TypeError):
             values.append(target.figure(one))
-        except (KeyError, TypeError):
-            continue
     return values
 
 
@@ -308,14 +307,13 @@ def at_full_speed(target: Target, figures: Sequence[dict[str, Any]], full_ms: fl
     parts = [full_ms / speed.mean_ms for speed in speeds_of(figures)]
     if not parts:
         return "", ""
+    estimates: list[float] = []
     if target.at_equal_speed is not None:
-        equal = values_of(replace(target, figure=target.at_equal_speed), figures)
-        return f"{statistics.median(parts):.2f}", format_figure(statistics.median(equal), target.unit) if equal else ""
-    values = values_of(target, figures)
-    if target.unit != "/s" or len(values) != len(parts):
-        return f"{statistics.median(parts):.2f}", ""
-    full = statistics.median(value / part for value, part in zip(values, parts, strict=True))
-    return f"{statistics.median(parts):.2f}", format_figure(full, target.unit)
+        estimates = values_of(replace(target, figure=target.at_equal_speed), figures)
+    elif target.unit == "/s" and len(values := values_of(target, figures)) == len(parts):
+        estimates = [value / part for value, part in zip(values, parts, strict=True)]
+    estimate = format_figure(statistics.median(estimates), target.unit) if estimates else ""
+    return f"{statistics.median(parts):.2f}", estimate
 
 
 def lines_of(row: Row, found: RowResults, before: Mapping[str, str], full_ms: float) -> Iterator[str]:
@@ -404,11 +402,7 @@ class RunSeries:
                 self._count += 1
         else:
             found.figures.append(figures)
-            told = [
-                f"{format_figure(value, target.unit)}"
-                for target in row.targets
-                for value in values_of(target, [figures])
-            ]
+            told = [format_figure(one, target.unit) for target in row.targets for one in values_of(target, [figures])]
             print(f"  {', '.join(told)}", end="", flush=True)
         found.took_s.append(time.monotonic() - began_s)
         print(f"  ({found.took_s[-1]:.0f} s; {self._left_s() / 60:.0f} minutes left)", flush=True)

@@ -4,19 +4,19 @@ import asyncio
 import contextlib
 import os
 import random
-import shutil
 import signal
 import tempfile
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
-from cluster.bench.follower import names_of
+from cluster.bench.machine import folder_bytes
 from cluster.bench.wire import RpcCaller
 from cluster.creation import create
 from cluster.network import ClusterError, Network, Ports, Process, ProcessKind, local_network
-from cluster.probe import Prober
+from cluster.probe import Health, Prober
 from cluster.processes import ProcessTable, port_is_free
 from cluster.supervisor import stop_all
 
@@ -46,6 +46,11 @@ class Testbed:
             raise ClusterError("this benchmark needs a network of its own: omit --gateway and --rpc")
         return self.network, self.table
 
+    @property
+    def victim(self) -> str:
+        """The validator that a benchmark may kill or restart. It is the last, because benchmarks query the first."""
+        return list(self.rpc_urls)[-1]
+
     def pids(self) -> dict[str, int]:
         """The pids of the running processes by name; this process is `generator`."""
         found = {"generator": os.getpid(), **self.others}
@@ -56,6 +61,10 @@ class Testbed:
                     found[process.name] = identity.pid
         return found
 
+    def validator_pids(self) -> dict[str, int]:
+        """The pids of the running validators by name."""
+        return {name: pid for name, pid in self.pids().items() if name in self.rpc_urls}
+
     def folders(self) -> dict[str, Path]:
         """The folders of each validator's chain and of the gateway's journal."""
         if self.network is None or self.table is None:
@@ -63,9 +72,29 @@ class Testbed:
         part: Mapping[ProcessKind, str] = {"validator": "chain", "gateway": "journal"}
         return {one.name: self.table.folder(one) / part[one.kind] for one in self.network if one.kind in part}
 
+    def folder_sizes(self) -> dict[str, int]:
+        """The size of each of the `folders`, in bytes."""
+        return {name: folder_bytes(folder) for name, folder in self.folders().items()}
+
+    async def settled_sizes(self, *, poll_s: float, within_s: float, quiet_bytes: int = 1) -> dict[str, int]:
+        """Return the `folder_sizes` once none changes by `quiet_bytes` between two polls, or after `within_s`."""
+        deadline = time.monotonic() + within_s
+        sizes = self.folder_sizes()
+        while time.monotonic() < deadline:
+            await asyncio.sleep(poll_s)
+            before, sizes = sizes, self.folder_sizes()
+            if all(abs(sizes[name] - size) < quiet_bytes for name, size in before.items()):
+                break
+        return sizes
+
     def caller(self, name: str = "") -> RpcCaller:
         """A JSON-RPC client for the validator `name`, or for the first one if no name is given."""
         return RpcCaller(self.rpc_urls[name or next(iter(self.rpc_urls))])
+
+    async def call(self, method: str, *params: object, at: str = "") -> Any:
+        """The result of a single call to the validator `at`, or to the first one. Raises RpcFailed."""
+        with self.caller(at) as caller:
+            return await caller.call(method, *params)
 
     def is_running(self, name: str) -> bool:
         """Whether a process should answer; False once a benchmark has killed it."""
@@ -91,14 +120,6 @@ def free_ports(count: int = PORTS) -> int:
             return first
 
 
-def new_network(data_dir: Path, *, validators: int, block_interval_ms: int, first_port: int | None) -> Network:
-    """Create the files of a development network in `data_dir`, as `psephos up` would."""
-    first = free_ports() if first_port is None else first_port
-    ports = Ports(gateway=first, rpc=first + 1, p2p=first + 8, bootnode=first + 15)
-    network = local_network(validators, ports, chain_id=CHAIN_ID, dev=True, block_interval_ms=block_interval_ms)
-    return create(data_dir, network)
-
-
 async def await_ready(table: ProcessTable, processes: Sequence[Process]) -> None:
     """Wait until all processes report that they are ready. Raises ClusterError if one ends, or takes too long."""
     deadline = time.monotonic() + READY_WITHIN_S
@@ -118,9 +139,8 @@ async def await_ready(table: ProcessTable, processes: Sequence[Process]) -> None
             await asyncio.sleep(POLL_S)
 
 
-def _ready(process: Process, health: object) -> bool:
-    ready, level = getattr(health, "ready", False), getattr(health, "level", None)
-    return bool(ready) and (process.kind != "gateway" or level == 1)
+def _ready(process: Process, health: Health) -> bool:
+    return health.ready and (process.kind != "gateway" or health.level == 1)
 
 
 @contextlib.asynccontextmanager
@@ -133,17 +153,17 @@ async def fresh_network(
     kinds: Sequence[ProcessKind] = ("bootnode", "validator", "gateway"),
     table_of: type[ProcessTable] = ProcessTable,
 ) -> AsyncIterator[Testbed]:
-    """Run a new network during the `with` block.
+    """Run a new development network during the `with` block.
 
     The network's files go into a temporary directory, which is created inside `folder` and deleted afterwards.
     """
-    place = Path(tempfile.mkdtemp(prefix="psephos-bench-", dir=folder))
-    try:
-        network = new_network(
-            place / "data", validators=validators, block_interval_ms=block_interval_ms, first_port=first_port
-        )
-        table = table_of(place / "data")
-        started = [process for process in network if process.kind in kinds]
+    first = free_ports() if first_port is None else first_port
+    ports = Ports(gateway=first, rpc=first + 1, p2p=first + 8, bootnode=first + 15)
+    planned = local_network(validators, ports, chain_id=CHAIN_ID, dev=True, block_interval_ms=block_interval_ms)
+    with tempfile.TemporaryDirectory(prefix="psephos-bench-", dir=folder, ignore_cleanup_errors=True) as place:
+        data_dir = Path(place) / "data"
+        network, table = create(data_dir, planned), table_of(data_dir)
+        started = network.of_kind(*kinds)
         try:
             for process in started:
                 table.start(process)
@@ -153,17 +173,11 @@ async def fresh_network(
             yield Testbed(gateway.url if gateway else "", urls, network, table)
         finally:
             await asyncio.to_thread(stop_all, table, network)
-    finally:
-        shutil.rmtree(place, ignore_errors=True)
 
 
 async def existing_network(gateway_url: str, rpc_urls: Sequence[str]) -> Testbed:
     """The testbed for a network that is already running. Raises ClusterError when a validator does not answer."""
-    bed = Testbed(gateway_url, names_of(rpc_urls))
+    bed = Testbed(gateway_url, {f"node-{number}": url for number, url in enumerate(rpc_urls, 1)})
     for name in bed.rpc_urls:
-        caller = bed.caller(name)
-        try:
-            await caller.call("eth_chainId")
-        finally:
-            caller.close()
+        await bed.call("eth_chainId", at=name)
     return bed

@@ -1,15 +1,17 @@
 """`psephos bench transactions`: sends Ethereum transfers by JSON-RPC. The same requests work on any Ethereum node."""
 
 import asyncio
-from collections.abc import Sequence
-from dataclasses import dataclass
+import contextlib
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
 
 import orjson
 
-from chain.transaction import Transaction, sign_transaction
+from chain.transaction import sign_transaction
 from cluster.bench.follower import FinalityWatcher, transactions_reader
 from cluster.bench.generator import Generator, Requests
-from cluster.bench.run import Check, Latencies, Workload
+from cluster.bench.run import Workload
 from cluster.bench.wire import HttpTarget, RpcCaller, RpcFailed
 from cluster.network import ClusterError
 from merkle.keccak import keccak256
@@ -30,7 +32,6 @@ class Transfers:
 
     requests: Requests
     hashes: list[list[bytes]]
-    raws: list[list[bytes]]
 
 
 def sign(chain_id: int, nonces: list[int], count: int, batch: int) -> Transfers:
@@ -39,27 +40,25 @@ def sign(chain_id: int, nonces: list[int], count: int, batch: int) -> Transfers:
     The senders take turns, one request each. `nonces` holds each sender's next nonce, and is updated in place.
     """
     keys = derive(MNEMONIC, len(nonces))
-    bodies, hashes, raws = [], [], []
+    bodies, hashes = [], []
     for number in range(count // batch):
         sender = number % len(nonces)
-        signed: list[Transaction] = []
-        for _ in range(batch):
-            signed.append(
-                sign_transaction(
-                    keys[sender],
-                    chain_id=chain_id,
-                    nonce=nonces[sender],
-                    to=SINKS[number % len(SINKS)],
-                    gas_limit=GAS,
-                    value=VALUE_WEI,
-                    max_fee_per_gas=MAX_FEE_WEI,
-                )
+        signed = [
+            sign_transaction(
+                keys[sender],
+                chain_id=chain_id,
+                nonce=nonce,
+                to=SINKS[number % len(SINKS)],
+                gas_limit=GAS,
+                value=VALUE_WEI,
+                max_fee_per_gas=MAX_FEE_WEI,
             )
-            nonces[sender] += 1
+            for nonce in range(nonces[sender], nonces[sender] + batch)
+        ]
+        nonces[sender] += batch
         hashes.append([transaction.hash for transaction in signed])
-        raws.append([transaction.raw for transaction in signed])
-        bodies.append(body_of(raws[-1]))
-    return Transfers(Requests(bodies, batch, lanes=len(nonces)), hashes, raws)
+        bodies.append(body_of([transaction.raw for transaction in signed]))
+    return Transfers(Requests(bodies, batch, lanes=len(nonces)), hashes)
 
 
 def body_of(raws: Sequence[bytes]) -> bytes:
@@ -78,28 +77,29 @@ def judge(status: int, body: bytes) -> int:
 
 async def _nonces(caller: RpcCaller, senders: int) -> list[int]:
     addresses = ["0x" + key.address.hex() for key in derive(MNEMONIC, senders)]
-    found = [int(await caller.call("eth_getTransactionCount", address, "latest"), 16) for address in addresses]
-    poor = [address for address in addresses if not int(await caller.call("eth_getBalance", address, "latest"), 16)]
+    found = [await caller.number("eth_getTransactionCount", address, "latest") for address in addresses]
+    poor = [address for address in addresses if not await caller.number("eth_getBalance", address, "latest")]
     if poor:
         raise ClusterError(f"{caller.url}: the development account {poor[0]} has no balance")
     return found
 
 
-async def _read_sink_balance(caller: RpcCaller) -> int:
+async def _read_sink_balance(url: str) -> int:
     """The total balance of the accounts that receive the transfers (SINKS), in wei."""
-    return sum([int(await caller.call("eth_getBalance", "0x" + sink.hex(), "latest"), 16) for sink in SINKS])
+    with RpcCaller(url) as caller:
+        return sum([await caller.number("eth_getBalance", "0x" + sink.hex(), "latest") for sink in SINKS])
 
 
-def _latencies(hashes: Sequence[Sequence[bytes]], url: str, first_height: int) -> Latencies:
-    """Return a function that computes each transaction's latency, from its scheduled send time to finality."""
+async def _latencies(
+    hashes: Sequence[Sequence[bytes]], url: str, first_height: int, generator: Generator, follower: FinalityWatcher
+) -> list[float]:
+    """The latency of each transaction in seconds, from its scheduled send time to finality."""
+    due = {hash_: generator.due[number] for number, group in enumerate(hashes) for hash_ in group}
+    last = min(node.height for node in follower.nodes.values() if node.required)
+    found: list[float] = []
 
-    async def latencies(generator: Generator, follower: FinalityWatcher) -> list[float]:
-        due = {hash_: generator.due[number] for number, group in enumerate(hashes) for hash_ in group}
-        callers = [RpcCaller(url) for _ in range(READ_AT_ONCE)]
-        last = min(node.height for node in follower.nodes.values() if node.required)
-        found: list[float] = []
-
-        async def read(caller: RpcCaller, heights: Sequence[int]) -> None:
+    async def read(heights: Sequence[int]) -> None:
+        with RpcCaller(url) as caller:
             for height in heights:
                 block = await caller.call("eth_getBlockByNumber", hex(height), False)
                 final_s = follower.reached_s(height)
@@ -108,38 +108,35 @@ def _latencies(hashes: Sequence[Sequence[bytes]], url: str, first_height: int) -
                     if due_s is not None:
                         found.append(final_s - due_s)
 
-        heights = range(first_height, last + 1)
-        await asyncio.gather(*(read(caller, heights[at::READ_AT_ONCE]) for at, caller in enumerate(callers)))
-        for caller in callers:
-            caller.close()
-        return found
-
-    return latencies
+    heights = range(first_height, last + 1)
+    await asyncio.gather(*(read(heights[at::READ_AT_ONCE]) for at in range(READ_AT_ONCE)))
+    return found
 
 
-def _check(urls: Sequence[str], before_wei: int, expected: int) -> Check:
+async def check_same_chain(urls: Iterable[str], who: str) -> list[str]:
+    """Compare the nodes' blocks at the highest height that all have reached. Equal blocks imply equal states.
+
+    Returns a message about `who` if the blocks differ. Raises RpcFailed.
+    """
+    with contextlib.ExitStack() as stack:
+        callers = [stack.enter_context(RpcCaller(url)) for url in urls]
+        lowest = min([await caller.number("eth_blockNumber") for caller in callers])
+        hashes = {(await caller.call("eth_getBlockByNumber", hex(lowest), False))["hash"] for caller in callers}
+    return [] if len(hashes) == 1 else [f"{who} have different blocks at height {lowest}"]
+
+
+async def _check(urls: Sequence[str], before_wei: int, expected: int) -> list[str]:
     """Check that the transfers arrived on every node, and that all nodes are on the same chain."""
-
-    async def check() -> list[str]:
-        problems = []
-        callers = [RpcCaller(url) for url in urls]
-        try:
-            lowest = min([int(await caller.call("eth_blockNumber"), 16) for caller in callers])
-            blocks = [await caller.call("eth_getBlockByNumber", hex(lowest), False) for caller in callers]
-            if len({block["hash"] for block in blocks}) != 1:
-                problems.append(f"the nodes have different blocks at height {lowest}")
-            for caller in callers:
-                moved = (await _read_sink_balance(caller) - before_wei) // VALUE_WEI
-                if moved != expected:
-                    problems.append(f"{caller.url}: {moved} transfers arrived, but {expected} were sent")
-        except RpcFailed as error:
-            problems.append(str(error))
-        finally:
-            for caller in callers:
-                caller.close()
-        return problems
-
-    return check
+    problems = []
+    try:
+        problems += await check_same_chain(urls, "the nodes")
+        for url in urls:
+            moved = (await _read_sink_balance(url) - before_wei) // VALUE_WEI
+            if moved != expected:
+                problems.append(f"{url}: {moved} transfers arrived, but {expected} were sent")
+    except RpcFailed as error:
+        problems.append(str(error))
+    return problems
 
 
 async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, clients: int) -> Workload:
@@ -147,14 +144,11 @@ async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, cl
     size = batch if mode == "batch" else 1
     senders = min(clients, SENDERS)
     count -= count % size
-    caller = RpcCaller(urls[0])
-    try:
-        chain_id = int(await caller.call("eth_chainId"), 16)
+    with RpcCaller(urls[0]) as caller:
+        chain_id = await caller.number("eth_chainId")
         nonces = await _nonces(caller, senders)
-        first_height = int(await caller.call("eth_blockNumber"), 16) + 1
-        before_wei = await _read_sink_balance(caller)
-    finally:
-        caller.close()
+        first_height = await caller.number("eth_blockNumber") + 1
+    before_wei = await _read_sink_balance(urls[0])
     warmup_size = min(size, WARMUP_PER_SENDER)  # keep the warm-up small, because other Ethereum nodes may be slow
     warmup = sign(chain_id, nonces, WARMUP_PER_SENDER * senders, warmup_size)
     transfers = sign(chain_id, nonces, count, size)
@@ -162,7 +156,7 @@ async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, cl
 
     def encoded(requests: Requests) -> Requests:
         posts = [endpoints[0].post(body) for body in requests.data]  # all nodes accept the first node's Host header
-        return Requests(posts, requests.records, requests.lanes)
+        return replace(requests, data=posts)
 
     warmup_count = len(warmup.requests.data) * warmup_size
     return Workload(
@@ -173,8 +167,8 @@ async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, cl
         requests=encoded(transfers.requests),
         judge=judge,
         read=transactions_reader(first_height),
-        check=_check(urls, before_wei, warmup_count + count),
-        latencies=_latencies(transfers.hashes, urls[0], first_height),
+        check=partial(_check, urls, before_wei, warmup_count + count),
+        latencies=partial(_latencies, transfers.hashes, urls[0], first_height),
     )
 
 

@@ -13,8 +13,8 @@ from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import ABI
 from cluster.bench import secretvotes
 from cluster.bench.follower import log_reader
-from cluster.bench.generator import Judge, Requests
-from cluster.bench.run import Check, Workload
+from cluster.bench.generator import Requests
+from cluster.bench.run import Workload
 from cluster.bench.testbed import Testbed
 from cluster.bench.wire import HttpTarget, RpcFailed
 from cluster.network import ClusterError
@@ -25,10 +25,10 @@ WARMUP_SHARE, WARMUP_MAX = 0.1, 2_000
 CREATE_TIMEOUT_S = 30.0
 
 
-async def create_election(gateway_url: str, title: str, options: Sequence[str] = OPTIONS, **more: object) -> int:
+async def create_election(gateway_url: str, options: Sequence[str], **more: object) -> int:
     """Create an election, wait until it is final, and return its id. Raises ClusterError."""
     id_ = time.time_ns() // 1_000_000
-    document = {"election_id": id_, "title": title, "options": list(options), "kinds": "both", **more}
+    document = {"election_id": id_, "title": "Benchmark", "options": list(options), "kinds": "both", **more}
     try:
         async with httpx.AsyncClient(timeout=CREATE_TIMEOUT_S, trust_env=False) as client:
             answer = await client.post(f"{gateway_url}/api/elections", json=document, headers={"prefer": "wait=20"})
@@ -56,7 +56,7 @@ def prepare(
     batch: int | None,
     name: str,
     options: int = len(OPTIONS),
-    encrypt: Callable[[list[dict[str, object]]], None] = lambda votes: None,
+    encrypt: Callable[[list[dict[str, object]]], None] | None = None,
 ) -> tuple[Requests, Counter[int]]:
     """Prepare `count` votes from distinct voters. Returns the requests and the expected count of each option.
 
@@ -64,7 +64,8 @@ def prepare(
     """
     votes = [_vote(election, number, name, options) for number in range(count)]
     counts: Counter[int] = Counter(int(str(vote["choice"])) for vote in votes)
-    encrypt(votes)
+    if encrypt is not None:
+        encrypt(votes)
     if batch is None:
         endpoint = HttpTarget.of(gateway_url, "/api/votes/submit")
         return Requests([endpoint.post(orjson.dumps(vote), headers=WAIT) for vote in votes], 1), counts
@@ -83,65 +84,57 @@ def judge_batch(status: int, body: bytes) -> int:
     return body.count(b'"status":"confirmed"') if status == 200 else 0
 
 
-def _check(bed: Testbed, election: int, expected: Counter[int]) -> Check:
+async def _check(bed: Testbed, election: int, expected: Counter[int]) -> list[str]:
     """Check that the validators and the gateway report the expected tally, and that all logs have the same root."""
-
-    async def check() -> list[str]:
-        wanted = [expected[option] for option in range(len(OPTIONS))]
-        problems = []
-        roots = set()
-        data = "0x" + ABI.encode_call("tally", election).hex()
-        for name in filter(bed.is_running, bed.rpc_urls):
-            caller = bed.caller(name)
-            try:
-                answer = await caller.call("eth_call", {"to": "0x" + ELECTIONS.hex(), "data": data}, "latest")
-                roots.add((await caller.call("poa_getLog", hex(election)))["root"])
-            except RpcFailed as error:
-                problems.append(str(error))
-                continue
-            finally:
-                caller.close()
-            counts = list(ABI.decode_result("tally", bytes.fromhex(answer[2:]))[0])
-            if counts != wanted:
-                problems.append(f"{name} reports the tally {counts}, expected {wanted}")
-        if len(roots) != 1:
-            problems.append(f"the validators report {len(roots)} different roots for the election's log")
-        async with httpx.AsyncClient(timeout=CREATE_TIMEOUT_S, trust_env=False) as client:
-            told = (await client.get(f"{bed.gateway_url}/api/votes/results?election_id={election}")).json()
-        counts = [int(option["count"]) for option in told.get("results", [])]
+    wanted = [expected[option] for option in range(len(OPTIONS))]
+    problems = []
+    roots = set()
+    tally = {"to": "0x" + ELECTIONS.hex(), "data": "0x" + ABI.encode_call("tally", election).hex()}
+    for name in filter(bed.is_running, bed.rpc_urls):
+        try:
+            answer = await bed.call("eth_call", tally, "latest", at=name)
+            roots.add((await bed.call("poa_getLog", hex(election), at=name))["root"])
+        except RpcFailed as error:
+            problems.append(str(error))
+            continue
+        counts = list(ABI.decode_result("tally", bytes.fromhex(answer[2:]))[0])
         if counts != wanted:
-            problems.append(f"the gateway reports the tally {counts}, expected {wanted}")
-        return problems
-
-    return check
+            problems.append(f"{name} reports the tally {counts}, expected {wanted}")
+    if len(roots) != 1:
+        problems.append(f"the validators report {len(roots)} different roots for the election's log")
+    async with httpx.AsyncClient(timeout=CREATE_TIMEOUT_S, trust_env=False) as client:
+        told = (await client.get(f"{bed.gateway_url}/api/votes/results?election_id={election}")).json()
+    counts = [int(option["count"]) for option in told.get("results", [])]
+    if counts != wanted:
+        problems.append(f"the gateway reports the tally {counts}, expected {wanted}")
+    return problems
 
 
 async def workload(bed: Testbed, *, kind: str, mode: str, count: int, batch: int) -> Workload:
     """Create an election (`kind`: open or secret), and return the workload for it. Raises ClusterError."""
     options = secretvotes.OPTIONS if kind == "secret" else OPTIONS
     if kind == "secret":
-        election = await create_election(bed.gateway_url, "Benchmark", options, **secretvotes.definition())
+        election = await create_election(bed.gateway_url, options, **secretvotes.definition())
         await secretvotes.wait_for_key(bed.gateway_url, election)
     else:
-        election = await create_election(bed.gateway_url, "Benchmark")
+        election = await create_election(bed.gateway_url, options)
     size = batch if mode == "batch" else None
     count -= count % batch if size else 0
     warmup_count = max(size or 1, min(int(count * WARMUP_SHARE), WARMUP_MAX))
     warmup_count -= warmup_count % (size or 1)
-    more = (secretvotes.Encrypter(bed, election),) if kind == "secret" and size else ()
-    make = partial(prepare, bed.gateway_url, election)
-    warmup, warmup_counts = await asyncio.to_thread(make, warmup_count, size, "warm", len(options), *more)
-    requests, counts = await asyncio.to_thread(make, count, size, "voter", len(options), *more)
-    judge: Judge = judge_batch if size else judge_one
+    encrypt = secretvotes.Encrypter(bed, election) if kind == "secret" and size else None
+    make = partial(prepare, bed.gateway_url, election, batch=size, options=len(options), encrypt=encrypt)
+    warmup, warmup_counts = await asyncio.to_thread(make, warmup_count, name="warm")
+    requests, counts = await asyncio.to_thread(make, count, name="voter")
     return Workload(
         kind="secret votes" if kind == "secret" else "votes",
         mode=mode,
         endpoints=[HttpTarget.of(bed.gateway_url)],
         warmup=warmup,
         requests=requests,
-        judge=judge,
+        judge=judge_batch if size else judge_one,
         read=log_reader(election),
-        check=(secretvotes.check if kind == "secret" else _check)(bed, election, warmup_counts + counts),
+        check=partial(secretvotes.check if kind == "secret" else _check, bed, election, warmup_counts + counts),
     )
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple, Self, cast
 from urllib.parse import urlsplit
 
 import orjson
@@ -68,7 +68,7 @@ class HttpConnection(asyncio.Protocol):
 
     def close(self) -> None:
         """Close the connection without calling `on_lost`."""
-        self._on_lost = _ignore
+        self._on_lost = lambda _: None
         if self._transport is not None:
             self._transport.abort()
 
@@ -110,10 +110,6 @@ class HttpConnection(asyncio.Protocol):
         return True
 
 
-def _ignore(_connection: HttpConnection) -> None:
-    """Ignore a lost connection."""
-
-
 def _unchunked(data: bytes) -> bytes:
     """The body of a chunked answer (RFC 9112, 7.1)."""
     parts: list[bytes] = []
@@ -150,6 +146,16 @@ class RpcCaller:
         self._connection: HttpConnection | None = None
         self._answer: asyncio.Future[bytes] | None = None
         self._lock = asyncio.Lock()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    async def number(self, method: str, *params: object) -> int:
+        """The result of a call that returns a hex quantity. Raises RpcFailed."""
+        return int(await self.call(method, *params), 16)
 
     async def call(self, method: str, *params: object) -> Any:
         """The result of a call. Raises RpcFailed."""

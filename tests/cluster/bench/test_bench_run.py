@@ -251,13 +251,10 @@ async def test_finality_watcher_waits_for_a_lagging_node() -> None:
 
     async with server(answer) as (endpoint, _):
         url = f"http://127.0.0.1:{endpoint.port}/x"
-        follower = FinalityWatcher({"behind": url}, log_reader(7), {})
-        await follower.start()
-        assert follower.records == 5
-        await follower.stop()
-        caller = RpcCaller(url)
-        assert await transactions_reader(9)(caller) == (1, 0)
-        caller.close()
+        async with FinalityWatcher({"behind": url}, log_reader(7), {}) as follower:
+            assert follower.records == 5
+        with RpcCaller(url) as caller:
+            assert await transactions_reader(9)(caller) == (1, 0)
 
 
 # -- what is sent ----------------------------------------------------------------------------------------------------
@@ -266,10 +263,11 @@ async def test_finality_watcher_waits_for_a_lagging_node() -> None:
 def test_transfers_are_deterministic_and_have_consecutive_nonces() -> None:
     one, other = (transactions.sign(7770, [0, 5], 12, 3) for _ in range(2))
     assert one.requests.data == other.requests.data
-    decoded = [[decode_transaction(raw) for raw in raws] for raws in one.raws]
+    sent = [[bytes.fromhex(call["params"][0][2:]) for call in json.loads(body)] for body in one.requests.data]
+    decoded = [[decode_transaction(raw) for raw in raws] for raws in sent]
     assert [[each.nonce for each in group] for group in decoded] == [[0, 1, 2], [5, 6, 7], [3, 4, 5], [8, 9, 10]]
     assert len({each.sender for group in decoded for each in group}) == 2
-    assert one.hashes[1][2] == keccak256(one.raws[1][2])
+    assert one.hashes[1][2] == keccak256(sent[1][2])
     assert len(json.loads(one.requests.data[0])) == 3
     assert transactions.judge(200, b'[{"id":1,"result":"0xaa"},{"id":2,"error":{}},{"id":3,"result":"0xbb"}]') == 2
 
