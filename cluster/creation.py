@@ -3,19 +3,18 @@
 import os
 import secrets
 import time
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import orjson
 
 from chain.evm.settings import EvmSettings
 from chain.genesis import Genesis, GenesisError, domain_of, genesis_document, parse_genesis
+from chain.hexes import parse_data
 from chain.rules import NEWEST
 from cluster.configs import render, render_client, secrets_folder
-from cluster.dev_accounts import DEV_ACCOUNTS, DEV_BALANCE_WEI
-from cluster.network import CONFIG_FILES, FILE, ClusterError, Network, Process, dump
+from cluster.network import CONFIG_FILES, FILE, ClusterError, Network, ProcessKind, dump
+from node.rpc.dev_accounts import COUNT, MNEMONIC, derive
 from node.storage.guardfile import create as create_guard
 from serving.files import write_atomically
 from serving.keyfiles import create_key
@@ -27,6 +26,7 @@ SECRET_FILE = "master.secret"  # nosec B105 # the name of a file
 # The key's account has the same rights as a gateway.
 CLIENT_KEY_FILE = "client.key"
 GUARD_FILE = "guard"
+DEV_BALANCE_WEI = 1_000_000 * 10**18  # the balance of each test account of a development network
 
 
 def new_keys(folder: Path, kind: str, password: bytes | None = None) -> str:
@@ -78,38 +78,31 @@ def _client_key(data_dir: Path, network: Network) -> str:
     return "0x" + create_key(data_dir / CLIENT_KEY_FILE).address.hex()
 
 
-def _trustees(network: Network) -> dict[str, Any]:
-    """Return the trustee settings for the genesis of a development network.
-
-    All validators are trustees. A majority of them can decrypt a tally, even if it has only one ballot.
-    """
-    members = tuple(sorted(bytes.fromhex(validator.address[2:]) for validator in network.of_kind("validator")))
-    return {"trustees": members, "trustees_threshold": len(members) // 2 + 1, "ballots_min": 1}
-
-
 def _genesis(network: Network, client: str, accounts: tuple[bytes, ...] | None, evm: EvmSettings | None) -> Genesis:
-    alloc = {bytes.fromhex(account[2:]): DEV_BALANCE_WEI for account in DEV_ACCOUNTS} if network.dev else {}
+    def addresses(kind: ProcessKind) -> list[bytes]:
+        return [parse_data(process.address) for process in network.of_kind(kind)]
 
-    def addresses(processes: Sequence[Process], *more: str) -> tuple[bytes, ...]:
-        return tuple(sorted(bytes.fromhex(text[2:]) for text in (*(one.address for one in processes), *more)))
-
-    names = {bytes.fromhex(process.address[2:]): process.name for process in network if process.address}
-
+    validators, gateways = tuple(sorted(addresses("validator"))), addresses("gateway")
+    names = {parse_data(process.address): process.name for process in network if process.address}
+    if client:
+        gateways.append(parse_data(client))
+        names[parse_data(client)] = "client"
     genesis = Genesis(
         chain_id=network.chain_id,
         timestamp=int(time.time()),
-        validators=addresses(network.of_kind("validator")),
-        gateways=addresses(network.of_kind("gateway"), *((client,) if client else ())),
-        alloc=alloc,
+        validators=validators,
+        gateways=tuple(sorted(gateways)),
+        alloc={key.address: DEV_BALANCE_WEI for key in derive(MNEMONIC, COUNT)} if network.dev else {},
         anyone_creates_elections=network.dev,
         accounts=accounts,
-        names=names | ({bytes.fromhex(client[2:]): "client"} if client else {}),
+        names=names,
         rules=NEWEST,
         evm=evm,
+    )
+    if network.dev:
         # Validators that are also trustees could decrypt every ballot, which is acceptable only in development. Other
         # networks start without trustees and appoint them by vote.
-        **(_trustees(network) if network.dev else {}),
-    )
+        genesis = replace(genesis, trustees=validators, trustees_threshold=len(validators) // 2 + 1, ballots_min=1)
     try:
         return parse_genesis(genesis_document(genesis))  # validate the genesis as a node would
     except GenesisError as error:

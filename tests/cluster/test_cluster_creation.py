@@ -14,11 +14,11 @@ from eth_account import Account
 
 from chain.genesis import domain_of, parse_genesis
 from cluster.configs import render
-from cluster.creation import create, new_keys, reconfigure
-from cluster.dev_accounts import DEV_ACCOUNTS, DEV_BALANCE_WEI, DEV_MNEMONIC
+from cluster.creation import DEV_BALANCE_WEI, create, new_keys, reconfigure
 from cluster.network import FILE, ClusterError, Network, Ports, dump, load, local_network, parse, require
 from gateway.config import load_config as load_gateway
 from node.config import load_config
+from node.rpc.dev_accounts import MNEMONIC
 from node.storage.guardfile import GuardFile
 from psephos.cli import main
 from serving.keyfiles import load_key
@@ -33,10 +33,11 @@ def made(tmp_path: Path) -> tuple[Path, Network]:
     return tmp_path / "data", create(tmp_path / "data", blank())
 
 
-def test_the_development_accounts_are_those_of_the_mnemonic() -> None:
+def test_the_development_accounts_are_those_of_the_mnemonic(made: tuple[Path, Network]) -> None:
     Account.enable_unaudited_hdwallet_features()
-    found = [Account.from_mnemonic(DEV_MNEMONIC, account_path=f"m/44'/60'/0'/0/{i}").address for i in range(64)]
-    assert tuple(found) == DEV_ACCOUNTS
+    found = [Account.from_mnemonic(MNEMONIC, account_path=f"m/44'/60'/0'/0/{i}").address for i in range(64)]
+    genesis = parse_genesis(json.loads((made[0] / "genesis.json").read_text()))
+    assert genesis.alloc == {bytes.fromhex(account[2:]): DEV_BALANCE_WEI for account in found}
 
 
 def test_every_folder_is_self_contained(made: tuple[Path, Network]) -> None:
@@ -45,7 +46,6 @@ def test_every_folder_is_self_contained(made: tuple[Path, Network]) -> None:
     genesis = parse_genesis(json.loads((data_dir / "genesis.json").read_text()))
     domain = domain_of(genesis)
     assert network.genesis_hash == "0x" + domain.genesis_hash.hex()
-    assert genesis.alloc == {bytes.fromhex(account[2:]): DEV_BALANCE_WEI for account in DEV_ACCOUNTS}
     assert genesis.anyone_creates_elections
     for process in network:
         assert (data_dir / process.name / "genesis.json").read_bytes() == (data_dir / "genesis.json").read_bytes()

@@ -6,8 +6,7 @@ import pytest
 from eth_account import Account
 from eth_account.messages import encode_defunct, encode_typed_data
 
-from cluster.dev_accounts import DEV_ACCOUNTS, DEV_MNEMONIC
-from node.rpc.dev_accounts import COUNT, MNEMONIC, derive
+from node.rpc.dev_accounts import MNEMONIC, derive
 from node.rpc.methods import BadValue
 from node.rpc.server import RpcServer
 from node.rpc.typed_data import parse_typed_data
@@ -50,8 +49,7 @@ MAIL = {
 
 def test_the_keys_are_those_of_the_mnemonic() -> None:
     Account.enable_unaudited_hdwallet_features()
-    assert MNEMONIC == DEV_MNEMONIC
-    assert [key.address.hex() for key in derive(MNEMONIC, COUNT)] == [text[2:].lower() for text in DEV_ACCOUNTS]
+    assert MNEMONIC == "test test test test test test test test test test test junk"
     for index in (0, 7):
         oracle = Account.from_mnemonic(MNEMONIC, account_path=f"m/44'/60'/0'/0/{index}")
         assert derive(MNEMONIC, index + 1)[index].secret == bytes(oracle.key)
