@@ -13,7 +13,7 @@ from chain.genesis import Genesis, GenesisError, domain_of, genesis_document, pa
 from chain.hexes import parse_data
 from chain.rules import NEWEST
 from cluster.configs import render, render_client, secrets_folder
-from cluster.network import CONFIG_FILES, FILE, ClusterError, Network, ProcessKind, dump
+from cluster.network import CONFIG_FILES, FILE, ClusterError, Network, ProcessKind, as_cluster_error, dump
 from node.rpc.dev_accounts import COUNT, MNEMONIC, derive
 from node.storage.guardfile import create as create_guard
 from serving.files import write_atomically
@@ -57,11 +57,9 @@ def join(folder: Path, kind: str, address: str, genesis_file: Path) -> None:
 
     The key of `address` must be new: a validator gets an empty sign guard, which is safe only for an unused key.
     """
-    try:
+    with as_cluster_error(OSError, ConfigError, prefix="--genesis: "):
         domain = domain_of(load_genesis(genesis_file))
         document = genesis_file.read_bytes()
-    except (OSError, ConfigError) as error:
-        raise ClusterError(f"--genesis: {error}") from None
     write_atomically(folder / "genesis.json", document)
     if kind == "validator":
         create_guard(folder / GUARD_FILE, domain, bytes.fromhex(address[2:]))
@@ -103,10 +101,8 @@ def _genesis(network: Network, client: str, accounts: tuple[bytes, ...] | None, 
         # Validators that are also trustees could decrypt every ballot, which is acceptable only in development. Other
         # networks start without trustees and appoint them by vote.
         genesis = replace(genesis, trustees=validators, trustees_threshold=len(validators) // 2 + 1, ballots_min=1)
-    try:
+    with as_cluster_error(GenesisError, prefix="these settings result in an invalid genesis: "):
         return parse_genesis(genesis_document(genesis))  # validate the genesis as a node would
-    except GenesisError as error:
-        raise ClusterError(f"these settings result in an invalid genesis: {error}") from None
 
 
 def create(

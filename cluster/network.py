@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Literal
@@ -34,6 +35,15 @@ NODES: tuple[ProcessKind, ...] = ("validator", "observer")
 
 class ClusterError(OperatorError):
     """An error that the user can correct; its message says what is wrong and what to do."""
+
+
+@contextmanager
+def as_cluster_error(*kinds: type[Exception], prefix: str = "") -> Iterator[None]:
+    """Turn an exception of these kinds into a ClusterError whose message is `prefix` and the exception's message."""
+    try:
+        yield
+    except kinds as error:
+        raise ClusterError(f"{prefix}{error}") from None
 
 
 @dataclass(frozen=True, slots=True)

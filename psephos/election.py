@@ -18,7 +18,7 @@ from rich.markup import escape
 from chain.secret.archive import InvalidArchive, read_archive
 from chain.secret.audit import AuditResult, audit_election, check_ballots
 from chain.secret.ballot import BallotForm, EncryptedBallot
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from light.archives import Archives
 from light.logs import Logs
 from light.pool import NoValidator
@@ -92,7 +92,7 @@ async def _compare(options: argparse.Namespace, data: bytes) -> None:
     Raises InvalidArchive.
     """
     id_ = votercodes.read_election_id(options.election)
-    try:
+    with as_cluster_error(NoValidator, prefix="the chain cannot be read now: "):
         source = open_source(options)
         async with source.newest() as chain:
             archives = Archives(chain, Logs(source.pool, source.follower, chain, source.domain), source.domain)
@@ -105,8 +105,6 @@ async def _compare(options: argparse.Namespace, data: bytes) -> None:
                     f"the archive differs from the chain's records of election {id_}. If the election was counted "
                     "after the archive was fetched, fetch the archive again"
                 )
-    except NoValidator as error:
-        raise ClusterError(f"the chain cannot be read now: {error}") from None
 
 
 def _check_in_parallel(election: BallotForm, ballots: Sequence[EncryptedBallot]) -> None:

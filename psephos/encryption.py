@@ -12,7 +12,7 @@ from chain.secret.ballot import BallotForm, ballot_text, derive_credential, read
 from chain.secret.codes import read_code
 from chain.secret.group import ORDER
 from chain.secret.packed import encrypt_and_pack, unpack_ballot
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from light.definitions import option_number
 
 
@@ -34,11 +34,9 @@ def run(options: argparse.Namespace) -> int:
     election = _read(options.file)
     choices = [_number(election, choice) for choice in options.choice]
     typed = getpass.getpass("your code: ") if sys.stdin.isatty() else sys.stdin.readline()
-    try:
+    with as_cluster_error(ValueError):
         credential = derive_credential(election.uuid, read_code(typed.strip()))
         packed = encrypt_and_pack(election, credential, choices, lambda: secrets.randbelow(ORDER))
-    except ValueError as error:
-        raise ClusterError(str(error)) from None
     if options.packed:
         print(base64.b64encode(packed).decode())
     else:

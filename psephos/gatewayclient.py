@@ -7,7 +7,7 @@ from typing import Any
 
 import httpx
 
-from cluster.network import ClusterError, require
+from cluster.network import ClusterError, as_cluster_error, require
 
 WAIT_S = 30
 
@@ -69,10 +69,8 @@ def find_gateway(options: argparse.Namespace) -> GatewayClient:
     """A client for the gateway given by --gateway. The default is the data directory's gateway."""
     key = None
     if options.api_key_file is not None:
-        try:
+        with as_cluster_error(OSError, ValueError, prefix=f"--api-key-file {options.api_key_file} cannot be read: "):
             key = options.api_key_file.read_text().strip()
-        except (OSError, ValueError) as error:
-            raise ClusterError(f"--api-key-file {options.api_key_file} cannot be read: {error}") from None
     if options.gateway:
         return GatewayClient(options.gateway, key)
     gateway = require(options.data_dir).gateway

@@ -5,7 +5,7 @@ import re
 
 from chain.address import parse_address
 from cluster.creation import create
-from cluster.network import ANYWHERE, ClusterError, Network, Ports, Process, ProcessKind, load
+from cluster.network import ANYWHERE, ClusterError, Network, Ports, Process, ProcessKind, as_cluster_error, load
 from psephos.options import (
     add_closed_options,
     add_data_dir,
@@ -74,10 +74,8 @@ def _parse_process(kind: ProcessKind, number: int | None, text: str, default: in
     if kind != "bootnode":
         if not at:
             raise ClusterError(f"{option}: expected ADDRESS@HOST, with the address printed by `psephos keys new`")
-        try:
+        with as_cluster_error(ValueError, prefix=f"{option}: "):
             parse_address(address)
-        except ValueError as error:
-            raise ClusterError(f"{option}: {error}") from None
     host, colon, port = place.partition(":")
     if not re.fullmatch(r"[A-Za-z0-9.-]+", host) or (colon and not port.isdecimal()):
         raise ClusterError(f"{option}: expected a host name or an IPv4 address, optionally followed by :PORT")

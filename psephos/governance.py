@@ -10,7 +10,7 @@ from chain.contracts.proposals import NOBODY, ProposalKind, ProposalStatus
 from chain.contracts.upgrade import read_marker
 from chain.signing import SigningKey
 from cluster.creation import KEY_FILES
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from psephos.keys import open_key
 from psephos.nodeclient import ContractRefusal, NodeClient, known_names
 from psephos.options import add_key_options, add_node_options
@@ -71,10 +71,8 @@ def read_change(options: argparse.Namespace) -> Change:
         raise ClusterError("`replace` takes two addresses: the old member's and the new member's")
     if not kind.replaces and options.new is not None:
         raise ClusterError(f"`{options.change}` takes only one address")
-    try:
+    with as_cluster_error(ValueError):
         return Change(kind, parse_address(options.address), parse_address(options.new) if kind.replaces else NOBODY)
-    except ValueError as error:
-        raise ClusterError(str(error)) from None
 
 
 def voting_keys(options: argparse.Namespace, validators: Iterable[str]) -> list[SigningKey]:

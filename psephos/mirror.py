@@ -6,7 +6,7 @@ from pathlib import Path
 
 import uvloop
 
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from outside.metrics import MIRRORED, serve_metric
 from outside.mirror.mirror import HEAD, Mirror
 from outside.mirror.publications import PublicationReader
@@ -49,11 +49,9 @@ def run(options: argparse.Namespace) -> int:
         publications = PublicationReader(options.gateway, source.domain, api_key)
     configure("mirror", "INFO", options.log_format)
     logging.getLogger("httpx").setLevel(logging.WARNING)  # at INFO, httpx logs each request to the gateway
-    try:
+    with as_cluster_error(MirrorError, StoreUnavailable, prefix="the mirror stopped: "):
         mirror = Mirror(source, store, until=options.until, publications=publications)
         uvloop.run(run_until_stopped(_serve(mirror, options.metrics)))
-    except (MirrorError, StoreUnavailable) as error:
-        raise ClusterError(f"the mirror stopped: {error}") from None
     return 0
 
 

@@ -8,7 +8,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from light.strictjson import loads
 from psephos.gatewayclient import add_gateway_options, find_gateway
 from psephos.options import add_data_dir
@@ -83,11 +83,9 @@ def _print_next_steps(made: dict[str, Any], codes: bool) -> None:
 
 def _texts(path: Path) -> Any:
     """Read a JSON file. Raises ClusterError."""
-    try:
+    with as_cluster_error(OSError, ValueError, prefix=f"{path} cannot be read as JSON: "):
         text = path.read_text(encoding="utf-8-sig")  # editors on Windows may add a byte order mark
         return loads(text.encode(), bytes_max=TEXTS_FILE_BYTES_MAX)
-    except (OSError, ValueError) as error:
-        raise ClusterError(f"{path} cannot be read as JSON: {error}") from None
 
 
 def _parse_time(text: str, now: float) -> int:

@@ -12,7 +12,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from chain.errors import LedgerError, PeerError
 from chain.genesis import Genesis, domain_of
 from chain.override import Override, OverrideError
-from cluster.network import NODES, ClusterError, load
+from cluster.network import NODES, ClusterError, as_cluster_error, load
 from node.config import NodeConfig, load_config, read_overrides
 from node.storage.leveldb import DatabaseError, LevelDB
 from node.storage.store import Store
@@ -62,12 +62,10 @@ def open_stopped_node(data_dir: Path, name: str | None) -> Iterator[StoppedNode]
         raise ClusterError(
             f"{config.data} belongs to user {owner}, and this command creates files there: run this as that user"
         )
-    try:
+    with as_cluster_error(ConfigError, DatabaseError, OverrideError, prefix=f"{config.name}: "):
         genesis = load_genesis(config.genesis)
         overrides = read_overrides(config.override) if config.override else ()
         database = LevelDB(config.data)
-    except (ConfigError, DatabaseError, OverrideError) as error:
-        raise ClusterError(f"{config.name}: {error}") from None
     try:
         store = Store(database)
         found, expected = store.genesis_hash(), domain_of(genesis).genesis_hash

@@ -6,7 +6,7 @@ from pathlib import Path
 from chain.address import parse_address
 from chain.evm.settings import EvmSettings
 from chain.genesis import CHAIN_ID_MAX
-from cluster.network import VALIDATORS_MAX, ClusterError, Network, Ports, local_network
+from cluster.network import VALIDATORS_MAX, ClusterError, Network, Ports, as_cluster_error, local_network
 
 DEFAULT_CHAIN_ID = 7770
 DEFAULT_VALIDATORS = 3
@@ -155,10 +155,8 @@ def read_accounts(options: argparse.Namespace) -> tuple[bytes, ...] | None:
 
     Raises ClusterError.
     """
-    try:
+    with as_cluster_error(ValueError, prefix="--account: "):
         accounts = {parse_address(text) for text in options.account}
-    except ValueError as error:
-        raise ClusterError(f"--account: {error}") from None
     if options.account and not options.closed:
         raise ClusterError("--account applies only to a closed network: give --closed as well")
     return tuple(sorted(accounts)) if options.closed else None
@@ -166,10 +164,8 @@ def read_accounts(options: argparse.Namespace) -> tuple[bytes, ...] | None:
 
 def read_evm_settings(options: argparse.Namespace) -> EvmSettings | None:
     """The EVM settings of the new network; None without --evm. Raises ClusterError."""
-    try:
+    with as_cluster_error(ValueError, prefix="--deployer: "):
         deployers = tuple(sorted({parse_address(text) for text in getattr(options, "deployer", ())}))
-    except ValueError as error:
-        raise ClusterError(f"--deployer: {error}") from None
     if deployers and not options.evm:
         raise ClusterError("--deployer applies only to a network with Solidity contracts: give --evm as well")
     return EvmSettings(deployers=deployers or None) if options.evm else None

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from chain.address import parse_address
 from chain.override import Override, OverrideError, verify_override
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from node.config import load_config, override_text, read_overrides
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
@@ -60,10 +60,8 @@ def _require_one(overrides: tuple[Override, ...]) -> tuple[Override, ...]:
 def _make_override(options: argparse.Namespace) -> int:
     """Write an override that applies after a stopped node's last block."""
     config = load_config(config_file(options.folder))
-    try:
+    with as_cluster_error(ValueError):
         validators = tuple(sorted({parse_address(text) for text in options.validator}))
-    except ValueError as error:
-        raise ClusterError(str(error)) from None
     if options.out.exists():
         raise ClusterError(f"{options.out} exists already and was not overwritten")
     database = LevelDB(config.data)

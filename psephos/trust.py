@@ -8,7 +8,7 @@ from pathlib import Path
 from chain.domain import Domain
 from chain.genesis import domain_of
 from chain.override import Override, OverrideError
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from light.product import ProductReceipt, TreeProof, parse_any
 from light.receipt import DOCUMENT_BYTES_MAX
 from light.validator_sets import check_overrides
@@ -68,11 +68,9 @@ def trusted_overrides(options: argparse.Namespace, trusted: Domain | None) -> tu
     if trusted is None:
         return ()
     for path in options.override:
-        try:
+        with as_cluster_error(OverrideError, prefix=f"--override {path}: "):
             overrides = read_overrides(path)
             check_overrides(overrides, trusted.genesis_hash)
-        except OverrideError as error:
-            raise ClusterError(f"--override {path}: {error}") from None
         found += overrides
     return tuple(found)
 

@@ -12,7 +12,7 @@ from chain.secret.group import multiply_base
 from chain.secret.trustees import InvalidTrustees, read_trustees
 from cluster.configs import render_trustee
 from cluster.creation import KEY_FILES, join, new_keys
-from cluster.network import CONFIG_FILES, LOCAL, ClusterError, Network, Ports, Process
+from cluster.network import CONFIG_FILES, LOCAL, ClusterError, Network, Ports, Process, as_cluster_error
 from node.config import NodeConfig, load_config
 from node.trustee.duties import TrusteeSecrets
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
@@ -71,12 +71,10 @@ def _init(options: argparse.Namespace) -> int:
 
 def _bootnode(url: str) -> Process:
     parts = urlsplit(url)
-    try:
+    with as_cluster_error(ValueError, prefix=f"--bootnode {url}: "):
         if parts.scheme != "http" or not parts.hostname:
             raise ValueError("expected one like http://host:30300")
         return Process("bootnode", "bootnode", parts.hostname, parts.hostname, parts.port or Ports().bootnode)
-    except ValueError as error:
-        raise ClusterError(f"--bootnode {url}: {error}") from None
 
 
 # --- status ------------------------------------------------------------------------------------------------------
@@ -169,10 +167,8 @@ def _read_public_share(node: NodeClient, number: int, address: str) -> bytes | N
     """Verify the proofs in a ceremony's document, and return the public key of this trustee's share."""
     members = read_ceremony(node, number).members
     (text,) = node.read(CONTRACT, "document", number)
-    try:
+    with as_cluster_error(InvalidTrustees, ValueError, prefix=f"{node.url} reports an invalid trustee key: "):
         (group,) = read_trustees(text)
-    except (InvalidTrustees, ValueError) as error:
-        raise ClusterError(f"{node.url} reports an invalid trustee key: {error}") from None
     return dict(zip(members, group.shares, strict=True)).get(address)
 
 

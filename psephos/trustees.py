@@ -9,7 +9,7 @@ from chain.address import parse_address
 from chain.contracts import trustees
 from chain.contracts.trustees import CONTRACT, Phase
 from chain.signing import SigningKey
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from psephos.governance import name_address, voting_keys
 from psephos.nodeclient import NodeClient, find_node, known_names
 from psephos.options import add_key_options, add_node_options
@@ -119,10 +119,8 @@ def _read_proposed_set(options: argparse.Namespace, node: NodeClient) -> tuple[t
         if newest is None:
             raise ClusterError("there are no trustees yet. Run: psephos trustees propose ADDRESS …")
         return tuple(map(parse_address, newest.members)), newest.threshold
-    try:
+    with as_cluster_error(ValueError):
         members = tuple(map(parse_address, options.members))
-    except ValueError as error:
-        raise ClusterError(str(error)) from None
     threshold = options.threshold or len(members) // 2 + 1
     if fault := trustees.check_set(members, threshold):
         raise ClusterError(fault)

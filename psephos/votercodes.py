@@ -18,7 +18,7 @@ from chain.contracts.secrecy import CREDENTIALS_PER_CHUNK, uuid_of
 from chain.contracts.secret_elections import CREDENTIALS_MAX
 from chain.secret.codes import CODES, public_credential, read_code, write_code
 from chain.secret.group import point_text
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from light.identifiers import election_id_of_text
 from light.pool import NoValidator
 from light.reads import ChainReader
@@ -72,10 +72,8 @@ def run(options: argparse.Namespace) -> int:
 
 def read_election_id(text: str) -> int:
     """Parse an election's id that the user typed. Raises ClusterError."""
-    try:
+    with as_cluster_error(ValueError, prefix=f"{text!r} is not an election's id: "):
         return election_id_of_text(text)
-    except ValueError as error:
-        raise ClusterError(f"{text!r} is not an election's id: {error}") from None
 
 
 # --- codes -------------------------------------------------------------------------------------------------------
