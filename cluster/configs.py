@@ -52,13 +52,7 @@ round_timeout_ms = 1000       # how long round 0 may take; doubles with each rou
 [chain]
 keep_states = 0               # 0 keeps all states. With N >= 128, each start deletes all but the newest N states
 
-[log]
-level = "INFO"                # DEBUG, INFO, WARNING or ERROR
-format = "text"               # text for people, json for machines
-
-[metrics]
-bind = {metrics}         # GET /metrics, without a key. Port 0: any free port, written to metrics.url
-"""
+{monitoring}"""
 
 _BOOTNODE = """
 name = {name}            # this process's name in logs
@@ -66,13 +60,7 @@ genesis = "genesis.json"      # the network whose peer records this bootnode kee
 bind = {bind}                 # HTTP: POST and GET /records, GET /health, GET /ready
 data = "records.json"         # the file that keeps the records across restarts
 
-[log]
-level = "INFO"                # DEBUG, INFO, WARNING or ERROR
-format = "text"               # text for people, json for machines
-
-[metrics]
-bind = {metrics}         # GET /metrics, without a key. Port 0: any free port, written to metrics.url
-"""
+{monitoring}"""
 
 _GATEWAY = """
 name = {name}            # this process's name in logs
@@ -98,13 +86,16 @@ ballots_max = 500             # the maximum number of ballots in one transaction
 [limits]
 wait_s = 2.0                  # how long requests without `Prefer: wait=SECONDS` wait for finality
 
+{monitoring}{validators}"""
+
+_MONITORING = """\
 [log]
 level = "INFO"                # DEBUG, INFO, WARNING or ERROR
 format = "text"               # text for people, json for machines
 
 [metrics]
 bind = {metrics}         # GET /metrics, without a key. Port 0: any free port, written to metrics.url
-{validators}"""
+"""
 
 _GATEWAY_VALIDATOR = """
 [[validators]]
@@ -128,14 +119,15 @@ def _listen(process: Process, port: int) -> str:
     return _text(f"{process.bind}:{port}")
 
 
-def _metrics(network: Network, process: Process) -> str:
-    """The address at which a process serves metrics.
+def _monitoring(network: Network, process: Process) -> str:
+    """The tables [log] and [metrics].
 
-    The host is loopback, except in containers. Local networks use port 0, which picks any free port.
+    The host of the metrics is loopback, except in containers. Local networks use port 0, which picks any free port.
     """
     host = process.bind if network.containers else LOCAL
     neighbours = [other for other in network if other.host == process.host]
-    return _text(f"{host}:{0 if process.host == LOCAL else METRICS_PORT + neighbours.index(process)}")
+    port = 0 if process.host == LOCAL else METRICS_PORT + neighbours.index(process)
+    return _MONITORING.format(metrics=_text(f"{host}:{port}"))
 
 
 def _hosts(process: Process) -> str:
@@ -143,10 +135,9 @@ def _hosts(process: Process) -> str:
     return json.dumps([] if is_address(process.host) else [process.host])
 
 
-def _node(network: Network, process: Process, *, is_trustee: bool | None = None) -> str:
-    """The configuration of a validator or observer. By default, only validators of dev networks are trustees."""
-    if is_trustee is None:
-        is_trustee = network.dev and process.kind == "validator"
+def _node(network: Network, process: Process, *, is_trustee: bool = False) -> str:
+    """The configuration of a validator or observer. The validators of development networks are always trustees."""
+    is_trustee = is_trustee or (network.dev and process.kind == "validator")
     observers = [observer.address for observer in network.of_kind("observer") if observer != process]
     return _COMMON.format(prefix="PSEPHOS_NODE", example="PSEPHOS_NODE_RPC__BIND") + _NODE.format(
         name=_text(process.name),
@@ -157,7 +148,7 @@ def _node(network: Network, process: Process, *, is_trustee: bool | None = None)
         sign="false" if process.kind == "observer" else "true",
         observers=f"observers = {json.dumps(observers)}" if observers else '# observers = ["0x…"]',
         dev_accounts="true" if network.dev else "false",
-        metrics=_metrics(network, process),
+        monitoring=_monitoring(network, process),
         hosts=_hosts(process),
         interval=network.block_interval_ms,
         drain="" if network.dev else _DRAIN,
@@ -167,7 +158,7 @@ def _node(network: Network, process: Process, *, is_trustee: bool | None = None)
 
 def _bootnode(network: Network, process: Process) -> str:
     return _COMMON.format(prefix="PSEPHOS_BOOTNODE", example="PSEPHOS_BOOTNODE_LOG__LEVEL") + _BOOTNODE.format(
-        name=_text(process.name), bind=_listen(process, process.port), metrics=_metrics(network, process)
+        name=_text(process.name), bind=_listen(process, process.port), monitoring=_monitoring(network, process)
     )
 
 
@@ -196,7 +187,7 @@ def _gateway(network: Network, process: Process) -> str:
         hosts=_hosts(process),
         auto_create="true" if network.dev else "false",
         drain="" if network.dev else _DRAIN,
-        metrics=_metrics(network, process),
+        monitoring=_monitoring(network, process),
         validators=validators,
     )
 

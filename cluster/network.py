@@ -15,21 +15,15 @@ VALIDATORS_MAX = 7
 LOCAL = "127.0.0.1"
 ANYWHERE = "0.0.0.0"  # nosec B104 # only for a process on its own host, behind its operator's firewall
 
-ProcessKind = Literal[
-    "bootnode", "validator", "observer", "gateway"
-]  # an observer is a node that follows the chain and signs nothing
-CONFIG_FILES: Mapping[ProcessKind, str] = {
-    "bootnode": "bootnode.toml",
-    "validator": "node.toml",
-    "observer": "node.toml",
-    "gateway": "gateway.toml",
-}
+# An observer is a node that follows the chain and signs nothing.
+ProcessKind = Literal["bootnode", "validator", "observer", "gateway"]
 COMMANDS: Mapping[ProcessKind, str] = {
     "bootnode": "bootnode",
     "validator": "node",
     "observer": "node",
     "gateway": "gateway",
 }
+CONFIG_FILES = {kind: f"{command}.toml" for kind, command in COMMANDS.items()}
 NODES: tuple[ProcessKind, ...] = ("validator", "observer")
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -30,26 +31,18 @@ class Health:
 
 def _number(value: object) -> int | None:
     """A JSON number or a 0x-hex quantity; None for anything else."""
-    if isinstance(value, bool):
-        return None
-    if isinstance(value, int):
-        return value
     if isinstance(value, str):
-        try:
+        with suppress(ValueError):
             return int(value, 0)
-        except ValueError:
-            return None
-    if isinstance(value, dict):  # some processes report the mempool as {"transactions": …}
-        return next((number for number in map(_number, value.values()) if number is not None), None)
-    return len(value) if isinstance(value, list) else None
+    return value if type(value) is int else None
 
 
 class Prober:
     """Keeps one connection to each process; `close` it at the end."""
 
-    def __init__(self, timeout_s: float = TIMEOUT_S) -> None:
+    def __init__(self) -> None:
         # trust_env=False: requests to the processes must not go through a proxy that environment variables name.
-        self._client = httpx.Client(timeout=timeout_s, trust_env=False)
+        self._client = httpx.Client(timeout=TIMEOUT_S, trust_env=False)
         self._threads = ThreadPoolExecutor(max_workers=10, thread_name_prefix="probe")
 
     def close(self) -> None:
@@ -66,22 +59,11 @@ class Prober:
         try:
             healthy = self._client.get(f"{process.url}/health")
             ready = self._client.get(f"{process.url}/ready")
-            status: dict[str, Any] = {}
-            if process.kind in NODES and healthy.is_success:
-                status = self._status(process)
-            return self._read(healthy, ready, status)
+            status = self._status(process) if process.kind in NODES and healthy.is_success else {}
         except httpx.TimeoutException:
             return Health(detail="no answer in time")
         except httpx.HTTPError:
             return Health(detail="no connection")
-
-    def _status(self, process: Process) -> dict[str, Any]:
-        call = {"jsonrpc": "2.0", "id": 1, "method": "poa_status", "params": []}
-        answer = _object(self._client.post(process.url, json=call))
-        result = answer.get("result")
-        return result if isinstance(result, dict) else {}
-
-    def _read(self, healthy: httpx.Response, ready: httpx.Response, status: dict[str, Any]) -> Health:
         told = _object(ready)
         detail = "" if ready.is_success else str(told.get("detail") or told.get("reason") or "not ready")
         if ready.is_success and isinstance(concerns := told.get("concerns"), list):
@@ -98,6 +80,11 @@ class Prober:
             anchors=_number(status.get("anchors")),
             level=_number(told.get("level")),
         )
+
+    def _status(self, process: Process) -> dict[str, Any]:
+        call = {"jsonrpc": "2.0", "id": 1, "method": "poa_status", "params": []}
+        result = _object(self._client.post(process.url, json=call)).get("result")
+        return result if isinstance(result, dict) else {}
 
 
 def _object(response: httpx.Response) -> dict[str, Any]:

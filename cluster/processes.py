@@ -5,6 +5,7 @@ pid has since been reused. Each process has its own session, so that Ctrl-C in a
 """
 
 import contextlib
+import fcntl
 import json
 import os
 import signal
@@ -12,8 +13,8 @@ import socket
 import subprocess  # nosec B404 # this module starts processes
 import sys
 import time
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Literal
 
@@ -24,6 +25,7 @@ from serving.files import write_atomically
 ROOT = Path(__file__).resolve().parent.parent
 LOG_BYTES_MAX = 64 << 20
 STOP_GRACE_S = 10.0
+KILLED_WITHIN_S = 10.0
 POLL_S = 0.05
 
 State = Literal["running", "paused", "stopped"]
@@ -117,6 +119,18 @@ class ProcessTable:
     def _run_file(self, name: str) -> Path:
         return self.data_dir / "run" / f"{name}.json"
 
+    @contextlib.contextmanager
+    def locked(self, name: str, refusal: str) -> Iterator[None]:
+        """Lock the file run/<name> during the `with` block. Raises ClusterError(refusal) if it is locked already."""
+        path = self.data_dir / "run" / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with path.open("a") as lock:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise ClusterError(refusal) from None
+            yield
+
     def recorded(self, name: str) -> ProcessIdentity | None:
         """The process last started under this name, even if it has ended."""
         try:
@@ -138,7 +152,7 @@ class ProcessTable:
         """Record the process that runs under this name."""
         path = self._run_file(name)
         path.parent.mkdir(parents=True, exist_ok=True)
-        write_atomically(path, json.dumps({"pid": identity.pid, "started": identity.started}) + "\n")
+        write_atomically(path, json.dumps(asdict(identity)) + "\n")
 
     def forget(self, name: str) -> None:
         """Delete the record of a process that was stopped on purpose, so that its end is not reported as a failure."""
@@ -247,9 +261,9 @@ class ProcessTable:
             self.forget(name)
         return list(going)
 
-    def wait_gone(self, identities: Iterable[ProcessIdentity], timeout_s: float = 10.0) -> None:
+    def wait_gone(self, identities: Iterable[ProcessIdentity]) -> None:
         """Wait until these processes have ended. Raises ClusterError on a timeout, which a hung disk can cause."""
-        deadline = time.monotonic() + timeout_s
+        deadline = time.monotonic() + KILLED_WITHIN_S
         for identity in identities:
             while self._poll_state(identity) != "stopped":
                 if time.monotonic() > deadline:

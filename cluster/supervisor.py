@@ -1,7 +1,6 @@
 """`psephos up`: starts a network's missing processes, watches all of them, and stops them on Ctrl-C."""
 
 import contextlib
-import fcntl
 import os
 import signal
 import threading
@@ -14,10 +13,11 @@ import httpx
 from rich.console import Console
 from rich.live import Live
 
+from chain.finality import quorum
 from cluster import view
-from cluster.network import ClusterError, Network, Process, ProcessKind
+from cluster.network import Network, Process, ProcessKind
 from cluster.probe import Health, Prober
-from cluster.processes import STOP_GRACE_S, ProcessTable, State, identify
+from cluster.processes import ProcessTable, State, identify
 
 NAME = "supervisor"
 DEMO_ELECTION = 1
@@ -43,12 +43,12 @@ class Interrupts:
         self._event.set()
 
     @contextlib.contextmanager
-    def installed(self) -> Iterator["Interrupts"]:
+    def installed(self) -> Iterator[None]:
         """Install this object's handler for SIGINT, SIGTERM and SIGHUP during the `with` block."""
         numbers = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
         before = {number: signal.signal(number, self._handle) for number in numbers}
         try:
-            yield self
+            yield
         finally:
             for number, handler in before.items():
                 signal.signal(number, handler)
@@ -63,27 +63,21 @@ class Interrupts:
         """Whether a second signal has come."""
         return self.count > 1
 
-    def wait(self, seconds: float) -> bool:
-        """Sleep for `seconds`, or until a signal arrives. Return True if a signal has arrived."""
-        return self._event.wait(seconds)
+    def wait(self, seconds: float) -> None:
+        """Sleep for `seconds`, or until a signal arrives."""
+        self._event.wait(seconds)
 
 
 @contextlib.contextmanager
 def sole_supervisor(table: ProcessTable) -> Iterator[None]:
     """Lock the data directory during the `with` block: two supervisors would stop each other's processes."""
-    folder = table.data_dir / "run"
-    folder.mkdir(parents=True, exist_ok=True)
-    with (folder / "lock").open("a") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            owner = table.alive(NAME)
-            raise ClusterError(
-                f"another `psephos up`{f' (pid {owner.pid})' if owner else ''} already manages {table.data_dir}: "
-                f"stop it with Ctrl-C or `psephos down --data-dir {table.data_dir}`, or use another --data-dir"
-            ) from None
-        identity = identify(os.getpid())
-        if identity:
+    owner = table.alive(NAME)
+    refusal = (
+        f"another `psephos up`{f' (pid {owner.pid})' if owner else ''} already manages {table.data_dir}: "
+        f"stop it with Ctrl-C or `psephos down --data-dir {table.data_dir}`, or use another --data-dir"
+    )
+    with table.locked("lock", refusal):
+        if identity := identify(os.getpid()):
             table.record(NAME, identity)
         try:
             yield
@@ -96,7 +90,7 @@ def stop_all(table: ProcessTable, network: Network, interrupts: Interrupts | Non
     stopped: list[str] = []
     for kind in STOP_ORDER:
         names = [process.name for process in network.of_kind(kind)]
-        stopped += table.stop(names, grace_s=STOP_GRACE_S, hurry=lambda: bool(interrupts and interrupts.hurry))
+        stopped += table.stop(names, hurry=lambda: bool(interrupts and interrupts.hurry))
     return stopped
 
 
@@ -170,9 +164,8 @@ class Supervisor:
                         answered.add(process.name)
                         took_s = time.monotonic() - began
                         self.console.print(f"[green]✓[/green] {process.name} answers ({took_s:.1f} s)")
-                waiting = [
-                    p.name for p in self.network if states[p.name] == "running" and not self._is_started(p, health)
-                ]
+                running = [name for name, state in states.items() if state == "running"]
+                waiting = [name for name in running if not self._is_started(health[name])]
                 if not waiting:
                     break
                 if time.monotonic() - began > self.ready_timeout_s:
@@ -191,20 +184,16 @@ class Supervisor:
         self.console.print("[red]no validator could be started[/red]")
         return 1
 
-    def _is_started(self, process: Process, health: dict[str, Health]) -> bool:
+    def _is_started(self, answer: Health) -> bool:
         """Whether a process has finished starting.
 
         Normally the process must be ready. If fewer than a quorum of validators are running, it need only be healthy.
         """
-        answer = health[process.name]
-        if not answer.healthy or not self._is_quorum_running():
+        validators = self.network.of_kind("validator")
+        running = sum(self._states[process.name] == "running" for process in validators)
+        if not answer.healthy or running < quorum(len(validators)):
             return answer.healthy
         return answer.ready and (answer.level is None or answer.level <= GATEWAY_LEVEL_QUORUM)
-
-    def _is_quorum_running(self) -> bool:
-        validators = self.network.of_kind("validator")
-        alive = sum(self._states.get(process.name) == "running" for process in validators)
-        return alive >= -(-2 * len(validators) // 3)
 
     def _create_demos(self, interrupts: Interrupts) -> None:
         """On development networks, create the demo elections that do not exist yet."""

@@ -10,6 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from chain.domain import Domain
+from chain.finality import quorum
 from cluster.lan import address, qr_text
 from cluster.network import Network, Process
 from cluster.probe import Health
@@ -82,16 +83,16 @@ def status_line(network: Network, health: Mapping[str, Health], states: Mapping[
     answers = [health.get(name, Health()) for name in validators]
     up = sum(answer.ready for answer in answers)  # a running validator that is cut off from its peers is not ready
     line = Text(no_wrap=True, overflow="ellipsis")
-    quorum = -(-2 * len(validators) // 3)
-    line.append("● ", style="green" if up == len(validators) else "yellow" if up >= quorum else "red")
+    needed = quorum(len(validators))
+    line.append("● ", style="green" if up == len(validators) else "yellow" if up >= needed else "red")
     peers = ",".join("–" if answer.peers is None else str(answer.peers) for answer in answers)
     line.append(
         f"height {_largest([answer.height for answer in answers])} · round {_largest([a.round for a in answers])} · "
         f"validators {up}/{len(validators)} · peers {peers} · mempool {_largest([a.mempool for a in answers])} · "
         f"ballots {_largest([a.ballots for a in answers])} · anchors {_largest([a.anchors for a in answers])}"
     )
-    if up < quorum:
-        line.append(f" · below the quorum of {quorum}: the chain waits", style="red")
+    if up < needed:
+        line.append(f" · below the quorum of {needed}: the chain waits", style="red")
     gateway = network.gateway
     level = health[gateway.name].level if gateway and gateway.name in health else None
     if level is not None and level > 1:

@@ -2,10 +2,9 @@
 
 import argparse
 import contextlib
-import fcntl
 import secrets
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 import uvloop
 from rich.console import Console
@@ -75,7 +74,8 @@ def run(options: argparse.Namespace) -> int:
         raise ClusterError(f"{remote[0]} is on another host: chaos needs all processes on this machine")
     seed = secrets.randbelow(1 << 32) if options.seed is None else options.seed
     kinds, names = parse_kinds(options.faults), parse_attacks(options.attack) if options.attack else ()
-    with _lock_data_dir(table):
+    # Two runs at once would blame the network for each other's faults.
+    with table.locked("chaos.lock", f"another `psephos chaos` runs on {table.data_dir}"):
         chaos = Chaos(network, table, console)
         result = _run_attacks(chaos, options, seed, names) if names else _run_faults(chaos, options, seed, kinds)
         folder = table.data_dir / "chaos" / f"{time.strftime('%Y%m%d-%H%M%S')}-seed-{seed}"
@@ -83,19 +83,6 @@ def run(options: argparse.Namespace) -> int:
         chaosreport.write(folder, result, network, report)
         chaosreport.show(console, report, folder)
     return 1 if report["violations_count"] else 0
-
-
-@contextlib.contextmanager
-def _lock_data_dir(table: ProcessTable) -> Iterator[None]:
-    """Lock the data directory: two runs at once would blame the network for each other's faults."""
-    folder = table.data_dir / "run"
-    folder.mkdir(exist_ok=True)
-    with (folder / "chaos.lock").open("a") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise ClusterError(f"another `psephos chaos` runs on {table.data_dir}") from None
-        yield
 
 
 def _run_faults(chaos: Chaos, options: argparse.Namespace, seed: int, kinds: Sequence[str]) -> RunResult:
