@@ -6,8 +6,6 @@ This module implements `verify`, which checks any archive in Belenios' format. O
 import argparse
 import asyncio
 import json
-import os
-import sys
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from pathlib import Path
@@ -24,7 +22,7 @@ from light.logs import Logs
 from light.pool import NoValidator
 from psephos import encryption, newelection, votercodes
 from psephos.follow import add_source_options, open_source
-from psephos.offline import progress
+from psephos.progress import progress
 
 ARCHIVE_BYTES_MAX = 4 << 30
 _CHUNK = 100  # ballots per worker task; about half a second of work
@@ -111,25 +109,23 @@ def _check_in_parallel(election: BallotForm, ballots: Sequence[EncryptedBallot])
     """Check the ballots on all processor cores, since each ballot takes about 5 ms."""
     chunks = range(0, len(ballots), _CHUNK)
     if len(chunks) < 2:
-        return check_ballots(election, ballots)
-    with progress("ballots") as bar, ProcessPoolExecutor(os.cpu_count()) as workers:
-        (task,) = bar.task_ids
-        bar.update(task, total=len(ballots))
+        check_ballots(election, ballots)
+        return
+    with progress("ballots", len(ballots)) as update_bar, ProcessPoolExecutor() as workers:
         checks = [workers.submit(check_ballots, election, ballots[at : at + _CHUNK], at + 1) for at in chunks]
         try:
             for check in as_completed(checks):
                 check.result()
-                bar.advance(task, _CHUNK)
+                update_bar(advance=_CHUNK)
         finally:
             workers.shutdown(cancel_futures=True)
-    return None
 
 
 def _show_fault(options: argparse.Namespace, fault: str) -> None:
     if options.json:
         print(json.dumps({"valid": False, "fault": fault}))
     else:
-        Console(file=sys.stdout, soft_wrap=True).print(f"[red]✗[/] Not valid: {escape(fault)}")
+        Console(soft_wrap=True).print(f"[red]✗[/] Not valid: {escape(fault)}")
 
 
 def _show(options: argparse.Namespace, audited: AuditResult) -> None:
@@ -140,7 +136,7 @@ def _show(options: argparse.Namespace, audited: AuditResult) -> None:
         numbers = {"ballots": audited.ballots, "counted": audited.counted}
         print(json.dumps(document | numbers, ensure_ascii=False))
         return
-    console = Console(file=sys.stdout, soft_wrap=True)
+    console = Console(soft_wrap=True)
     console.print(f"[bold]{escape(question.text)}[/]")
     for name, count in zip(names, counts or (), strict=False):
         console.print(f"  {count:>9,}  {escape(name)}")

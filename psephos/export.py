@@ -12,14 +12,14 @@ import orjson
 from chain.contracts import elections
 from chain.contracts.ballots import Outcome
 from chain.errors import LedgerError
-from chain.genesis import domain_of
 from chain.receipt import TransactionReceipt
 from chain.transaction import Transaction
 from cluster.network import ClusterError
 from light.contents import read_anchored, read_cast
 from psephos.inspect import Document, block_line
-from psephos.offline import StoppedNode, open_stopped_node, progress
+from psephos.offline import StoppedNode, open_stopped_node
 from psephos.options import add_database_options
+from psephos.progress import progress
 
 KINDS = ("blocks", "ballots", "anchors")
 
@@ -32,9 +32,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     add_database_options(parser)
     parser.add_argument("--format", choices=("jsonl",), default="jsonl", help="default: jsonl")
-    parser.add_argument(
-        "--only", default="blocks,ballots,anchors", metavar="LIST", help="default: blocks,ballots,anchors"
-    )
+    parser.add_argument("--only", default=",".join(KINDS), metavar="LIST", help="default: %(default)s")
     parser.add_argument("--from-height", type=int, default=0, metavar="N", help="the first block (default: 0)")
     parser.add_argument("--to-height", type=int, metavar="N", help="the last block (default: the head)")
     parser.add_argument("--out", type=Path, metavar="FILE", help="default: standard output")
@@ -66,24 +64,24 @@ def run(options: argparse.Namespace) -> int:
 
 def _write(node: StoppedNode, heights: range, kinds: Collection[str], file: BinaryIO) -> int:
     count = 0
-    with progress("exporting blocks") as bar:
+    with progress("exporting blocks", len(heights)) as update_bar:
         for height in heights:
-            for line in lines(node, height, kinds):
+            for line in _lines(node, height, kinds):
                 file.write(orjson.dumps(line, option=orjson.OPT_APPEND_NEWLINE))
                 count += 1
             if height % 100 == 0:
-                bar.update(bar.task_ids[0], completed=height - heights.start, total=len(heights))
+                update_bar(completed=height - heights.start)
         file.flush()
     return count
 
 
-def lines(node: StoppedNode, height: int, kinds: Collection[str] = KINDS) -> Iterator[Document]:
+def _lines(node: StoppedNode, height: int, kinds: Collection[str]) -> Iterator[Document]:
     """The JSON objects of one block: the block itself, then its ballots and anchors in the order of transactions."""
     block, receipts = node.store.block(height), node.store.receipts(height)
     if block is None or receipts is None:
         raise LedgerError(f"block {height} is missing, although the chain should include it")
     if "blocks" in kinds:
-        yield {"type": "block", **block_line(node, block, domain_of(node.genesis))}
+        yield {"type": "block", **block_line(node, block)}
     place = {"height": height, "timestamp": block.header.timestamp}
     for transaction, receipt in zip(block.transactions, receipts, strict=True):
         if "ballots" in kinds:

@@ -7,24 +7,23 @@ from pathlib import Path
 from typing import Any
 
 from rich.console import Console
-from rich.progress import Progress
 from rich.table import Table
 
-from chain.block import Block
+from chain import hexes
+from chain.block import Block, Header
 from chain.contracts import anchors, ballots, elections, validators
 from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.upgrade import without_markers
-from chain.domain import Domain
 from chain.finality import sealers
-from chain.genesis import domain_of
 from chain.state import State
 from cluster.network import ClusterError
 from cluster.view import make_console
 from light.contents import read_anchored, read_cast
 from node.storage.store import KEY_CLASSES
 from psephos.integrity import Verdict, election_ids, verify
-from psephos.offline import StoppedNode, open_stopped_node, progress
+from psephos.offline import StoppedNode, open_stopped_node
 from psephos.options import add_database_options
+from psephos.progress import UpdateBar, progress
 
 Document = dict[str, Any]
 
@@ -54,14 +53,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Show what the options ask for. Returns exit code 1 if `--verify` finds a fault, else 0."""
-    with open_stopped_node(options.data_dir, options.name) as node, progress("reading entries") as bar:
+    with open_stopped_node(options.data_dir, options.name) as node, progress("reading entries") as update_bar:
         if options.block is not None:
-            document = block_document(node, _height(node, options.block))
+            document = _block_document(node, _height(node, options.block))
         elif options.election is not None:
-            document = election_document(node, options.election)
+            document = _election_document(*_head(node), options.election)
         else:
-            document = summary(node, bar)
-        verdict = verify(node, options.scratch, _progress_callback(bar)) if options.verify else None
+            document = _summary(node, update_bar)
+        verdict = verify(node, options.scratch, update_bar) if options.verify else None
     if verdict is not None:
         document["integrity"] = _verdict_document(verdict)
     if options.json:
@@ -71,29 +70,33 @@ def run(options: argparse.Namespace) -> int:
     return 0 if verdict is None or verdict.is_intact else 1
 
 
-def summary(node: StoppedNode, bar: Progress | None = None) -> Document:
-    """Summarise the node: its head, validators, elections and anchors, and the size of each kind of database entry."""
-    store = node.store
-    head = store.header(store.head_height())
+def _head(node: StoppedNode) -> tuple[Header, State]:
+    """The header of the node's last block, and the state after it. Raises ClusterError."""
+    head = node.store.header(node.store.head_height())
     if head is None:
         raise ClusterError(f"{node.name}: the database lacks the block that it names as its head")
-    state = State(node.database, head.state_root)
+    return head, State(node.database, head.state_root)
+
+
+def _summary(node: StoppedNode, update_bar: UpdateBar) -> Document:
+    """Summarise the node: its head, validators, elections and anchors, and the size of each kind of database entry."""
+    head, state = _head(node)
     return {
         "node": node.name,
         "chain_id": node.genesis.chain_id,
-        "genesis_hash": _hex(domain_of(node.genesis).genesis_hash),
-        "head": {"height": head.number, "hash": _hex(head.hash), "time": _time(head.timestamp)},
-        "state_root": _hex(head.state_root),
-        "next_validators": [_hex(address) for address in store.validators(head.number + 1)],
-        "gateways": [_hex(address) for address in without_markers(validators.gateways(state))],
+        "genesis_hash": hexes.data(node.domain.genesis_hash),
+        "head": {"height": head.number, "hash": hexes.data(head.hash), "time": _time(head.timestamp)},
+        "state_root": hexes.data(head.state_root),
+        "next_validators": [hexes.data(address) for address in node.store.validators(head.number + 1)],
+        "gateways": [hexes.data(address) for address in without_markers(validators.gateways(state))],
         "anchors": state.storage(ANCHORS, anchors.SIZE_SLOT),
-        "elections": [election_document(node, id_, state) for id_ in election_ids(state)],
-        "entries": _entries(node, bar),
+        "elections": [_election_document(head, state, id_) for id_ in election_ids(state)],
+        "entries": _entries(node, update_bar),
         "files_bytes": node.database.files_bytes(),
     }
 
 
-def _entries(node: StoppedNode, bar: Progress | None) -> Document:
+def _entries(node: StoppedNode, update_bar: UpdateBar) -> Document:
     """The number of entries of each kind, and the total size of their keys and values."""
     found: Document = {}
     for name, prefix in KEY_CLASSES.items():
@@ -101,18 +104,14 @@ def _entries(node: StoppedNode, bar: Progress | None) -> Document:
         for key, value in node.database.scan(prefix, bytes((prefix[0] + 1,))):
             count += 1
             size += len(key) + len(value)
-            if bar is not None and count % 50_000 == 0:
-                bar.update(bar.task_ids[0], description=f"reading {name}", completed=count)
+            if count % 50_000 == 0:
+                update_bar(description=f"reading {name}", completed=count)
         found[name] = {"count": count, "bytes": size}
     return found
 
 
-def election_document(node: StoppedNode, id_: int, state: State | None = None) -> Document:
+def _election_document(head: Header, state: State, id_: int) -> Document:
     """One election at the head, with its tally. Raises ClusterError."""
-    head = node.store.header(node.store.head_height())
-    if head is None:
-        raise ClusterError(f"{node.name}: the database lacks the block that it names as its head")
-    state = state or State(node.database, head.state_root)
     found = elections.definition(state, id_) if 0 <= id_ < 1 << 256 else None
     if found is None:
         known = ", ".join(map(str, election_ids(state))) or "none"
@@ -126,10 +125,10 @@ def election_document(node: StoppedNode, id_: int, state: State | None = None) -
         "state": election.state_at(head.timestamp).name.lower(),
         "opens": _time(election.opens_at),
         "closes": _time(election.closes_at),
-        "creator": _hex(election.creator),
-        "registrars": [_hex(address) for address in found.registrars],
+        "creator": hexes.data(election.creator),
+        "registrars": [hexes.data(address) for address in found.registrars],
         "ballots": state.storage(ELECTIONS, size_slot),
-        "log_root": _hex(state.storage(ELECTIONS, root_slot).to_bytes(32, "big")),
+        "log_root": hexes.data(state.storage(ELECTIONS, root_slot).to_bytes(32, "big")),
         "tally": dict(zip(found.options, tally.counts, strict=True)),
         "sealed": tally.sealed_count,
     }
@@ -151,7 +150,7 @@ def _height(node: StoppedNode, text: str) -> int:
     return found
 
 
-def block_document(node: StoppedNode, height: int) -> Document:
+def _block_document(node: StoppedNode, height: int) -> Document:
     """One block, with its seals and the effects of its transactions. Raises ClusterError."""
     block, receipts, head = node.store.block(height), node.store.receipts(height), node.store.head_height()
     if block is None or receipts is None:
@@ -159,9 +158,9 @@ def block_document(node: StoppedNode, height: int) -> Document:
     shown = []
     for transaction, receipt in zip(block.transactions, receipts, strict=True):
         one: Document = {
-            "hash": _hex(transaction.hash),
-            "from": _hex(transaction.sender),
-            "to": _hex(transaction.to),
+            "hash": hexes.data(transaction.hash),
+            "from": hexes.data(transaction.sender),
+            "to": hexes.data(transaction.to),
             "succeeded": receipt.succeeded,
             "bytes": len(transaction.raw),
         }
@@ -169,33 +168,28 @@ def block_document(node: StoppedNode, height: int) -> Document:
             accepted = cast.outcomes.count(ballots.Outcome.ACCEPTED)
             one["ballots"] = {"election": cast.election, "cast": len(cast.records), "accepted": accepted}
         if anchored := read_anchored(receipt):
-            one["anchors"] = [_hex(anchor.batch_id) for anchor in anchored]
+            one["anchors"] = [hexes.data(anchor.batch_id) for anchor in anchored]
         shown.append(one)
-    return block_line(node, block, domain_of(node.genesis)) | {"transactions": shown}
+    return block_line(node, block) | {"transactions": shown}
 
 
-def block_line(node: StoppedNode, block: Block, domain: Domain) -> Document:
+def block_line(node: StoppedNode, block: Block) -> Document:
     """Describe a block by its header, its certificate, and the number of its transactions."""
     header, certificate = block.header, node.store.certificate(block.number)
     return {
         "height": block.number,
-        "hash": _hex(block.hash),
-        "parent_hash": _hex(header.parent_hash),
+        "hash": hexes.data(block.hash),
+        "parent_hash": hexes.data(header.parent_hash),
         "time": _time(header.timestamp),
-        "miner": _hex(header.miner),
-        "state_root": _hex(header.state_root),
+        "miner": hexes.data(header.miner),
+        "state_root": hexes.data(header.state_root),
         "gas_used": header.gas_used,
         "transactions": len(block.transactions),
         "round": None if certificate is None else certificate.round,
-        "sealed_by": [] if certificate is None else [_hex(address) for address in sealers(certificate, domain)],
+        "sealed_by": []
+        if certificate is None
+        else [hexes.data(address) for address in sealers(certificate, node.domain)],
     }
-
-
-def _progress_callback(bar: Progress) -> Any:
-    def advance(what: str, done: int, total: int) -> None:
-        bar.update(bar.task_ids[0], description=what, completed=done, total=total)
-
-    return advance
 
 
 def _verdict_document(verdict: Verdict) -> Document:
@@ -258,15 +252,11 @@ def _cell(value: object) -> str:
         return ", ".join(f"{key} {_cell(one)}" for key, one in value.items())
     if isinstance(value, list):
         return " ".join(map(_cell, value)) or "–"
-    return (
-        "–" if value is None else f"{value:,}" if isinstance(value, int) and not isinstance(value, bool) else str(value)
-    )
+    if value is None:
+        return "–"
+    return f"{value:,}" if type(value) is int else str(value)
 
 
 def _time(seconds: int) -> str | None:
     """The time in UTC; None for 0, which means that no time is set."""
     return datetime.fromtimestamp(seconds, UTC).isoformat().replace("+00:00", "Z") if 0 < seconds < 1 << 36 else None
-
-
-def _hex(value: bytes) -> str:
-    return "0x" + value.hex()

@@ -2,7 +2,8 @@
 
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -22,6 +23,7 @@ from node.storage.leveldb import LevelDB
 from node.storage.pruning import kept_nodes, oldest_state
 from node.storage.store import KEY_CLASSES
 from psephos.offline import StoppedNode
+from psephos.progress import UpdateBar
 
 FAULTS_MAX = 20
 SEALED = -1  # stands in for the option number when sealed ballots are counted
@@ -56,10 +58,7 @@ class Verdict:
             self.faults.append(text)
 
 
-Advance = Callable[[str, int, int], None]  # called with the step's description, the amount done, and the total
-
-
-def verify(node: StoppedNode, scratch: Path | None, advance: Advance) -> Verdict:
+def verify(node: StoppedNode, scratch: Path | None, update_bar: UpdateBar) -> Verdict:
     """Check a chain from genesis on: its links, certificates, roots, indexes, logs and tallies.
 
     All signatures are recovered again, and all blocks are replayed into a new database. At the end, both databases must
@@ -70,22 +69,18 @@ def verify(node: StoppedNode, scratch: Path | None, advance: Advance) -> Verdict
     """
     verdict = Verdict()
     counted: dict[int, Counter[int]] = {}
-    with tempfile.TemporaryDirectory(prefix="psephos-", dir=scratch) as folder:
-        anew = LevelDB(Path(folder))
-        try:
-            ledger = Ledger(anew, node.genesis, node.overrides)
-            head = node.store.head_height()
-            for height in range(1, head + 1):
-                if not _verify_block(node, ledger, anew, height, verdict, counted):
-                    return verdict
-                advance("executing blocks", height, head)
-            _compare_tallies(ledger, counted, verdict)
-            verdict.oldest_state = oldest_state(node.database)
-            _compare(node.database, anew, verdict, advance)
-            if verdict.is_intact and verdict.oldest_state:
-                _check_kept_states(node.database, ledger, verdict)
-        finally:
-            anew.close()
+    with tempfile.TemporaryDirectory(prefix="psephos-", dir=scratch) as folder, closing(LevelDB(Path(folder))) as anew:
+        ledger = Ledger(anew, node.genesis, node.overrides)
+        head = node.store.head_height()
+        for height in range(1, head + 1):
+            if not _verify_block(node, ledger, anew, height, verdict, counted):
+                return verdict
+            update_bar(description="executing blocks", completed=height, total=head)
+        _compare_tallies(ledger, counted, verdict)
+        verdict.oldest_state = oldest_state(node.database)
+        _compare(node.database, anew, verdict, update_bar)
+        if verdict.is_intact and verdict.oldest_state:
+            _check_kept_states(node.database, ledger, verdict)
     return verdict
 
 
@@ -158,7 +153,7 @@ def _check_kept_states(stored: LevelDB, ledger: Ledger, verdict: Verdict) -> Non
         verdict.add_fault(f"states from height {verdict.oldest_state} on: {error}")
 
 
-def _compare(stored: LevelDB, anew: LevelDB, verdict: Verdict, advance: Advance) -> None:
+def _compare(stored: LevelDB, anew: LevelDB, verdict: Verdict, update_bar: UpdateBar) -> None:
     """Check that both databases have the same entries.
 
     Evidence of double signing is skipped, because it does not come from blocks. A pruned database lacks the trie nodes
@@ -166,7 +161,7 @@ def _compare(stored: LevelDB, anew: LevelDB, verdict: Verdict, advance: Advance)
     """
     pruned = verdict.oldest_state > 0
     for done, (name, prefix) in enumerate(KEY_CLASSES.items()):
-        advance("comparing entries", done, len(KEY_CLASSES))
+        update_bar(description="comparing entries", completed=done, total=len(KEY_CLASSES))
         if name in _NOT_MADE_BY_BLOCKS:
             continue
         end = bytes((prefix[0] + 1,))

@@ -6,9 +6,6 @@ import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from rich.console import Console
-from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn
-
 from cluster.network import ClusterError
 from light.product import (
     ProductReceipt,
@@ -24,6 +21,7 @@ from light.strictjson import Malformed, loads
 from merkle import trees
 from merkle.leaves import leaf_forms, leaf_of, older_leaf_of
 from psephos.leaffile import LeafFile
+from psephos.progress import UpdateBar, progress
 from psephos.treefile import TreeFile, TreeFileError, write_tree
 from psephos.trust import parse_hash, parse_proof, read_document
 
@@ -102,8 +100,8 @@ def build(options: argparse.Namespace) -> int:
     # An expected root may come from an older version of psephos, which wrote some numbers in leaves differently.
     for text_of in (leaf_of,) if expected is None else (older_leaf_of, leaf_of):
         taken = _LeafReader(source, text_of)
-        with _progress(options.file.stat().st_size) as progress:
-            hashes = map(how.leaf_hash, taken.leaves(progress))
+        with progress("building", options.file.stat().st_size, of_file=True) as update_bar:
+            hashes = map(how.leaf_hash, taken.leaves(update_bar))
             if how.safe:
                 size, root = write_tree(tree, hashes)
             else:
@@ -120,9 +118,10 @@ def build(options: argparse.Namespace) -> int:
     note = f"{size} leaves, {how.name}" + (f"; tree in {tree}" if how.safe else f", unsafe: {how.weakness}")
     print(note, file=sys.stderr)
     if how.safe:
-        _warn_of_duplicates(tree)
-    if options.proofs is not None:
-        _write_proofs(tree, options.proofs)
+        with TreeFile(tree) as written:
+            _warn_of_duplicates(written)
+            if options.proofs is not None:
+                _write_proofs(written, options.proofs)
     if expected is not None and expected != root:
         print(f"✗ the root differs from the expected one, {expected.hex()}", file=sys.stderr)
         return 1
@@ -136,10 +135,9 @@ class _LeafReader:
         self._source, self._text_of = source, text_of
         self._first = self._last = b""
 
-    def leaves(self, progress: Progress) -> Iterator[bytes]:
+    def leaves(self, update_bar: UpdateBar) -> Iterator[bytes]:
         """Yield the data of each leaf. Raises ClusterError that names an invalid leaf."""
-        task = progress.task_ids[0]
-        for number, value in enumerate(self._source.read(lambda done: progress.update(task, completed=done))):
+        for number, value in enumerate(self._source.read(lambda done: update_bar(completed=done))):
             try:
                 self._last = self._text_of(value)
             except ValueError as error:
@@ -158,22 +156,20 @@ def _short(leaf: bytes) -> str:
     return repr(text if len(text) <= SHOWN_CHARS else text[:SHOWN_CHARS] + "…")
 
 
-def _warn_of_duplicates(path: Path) -> None:
-    with TreeFile(path) as tree:
-        count, first = tree.count_duplicates()
+def _warn_of_duplicates(tree: TreeFile) -> None:
+    count, first = tree.count_duplicates()
     if count:
         are = "1 leaf is" if count == 1 else f"{count} leaves are"
         print(f"warning: {are} the same as an earlier leaf; the first duplicate has index {first}", file=sys.stderr)
 
 
-def _write_proofs(path: Path, out: Path) -> None:
+def _write_proofs(tree: TreeFile, out: Path) -> None:
     """Write the proof of each leaf as one line of JSON, with the same fields as `merkle prove` prints."""
-    with TreeFile(path) as tree, open(out, "w", encoding="utf-8") as file, _progress(tree.size) as progress:
-        task = progress.task_ids[0]
+    with open(out, "w", encoding="utf-8") as file, progress("building", tree.size, of_file=True) as update_bar:
         for index in range(tree.size):
             file.write(json.dumps(proof_document(_proof(tree, index, None)), separators=(",", ":")) + "\n")
             if index % 1_000 == 0:
-                progress.update(task, completed=index)
+                update_bar(completed=index)
 
 
 def prove(options: argparse.Namespace) -> int:
@@ -240,18 +236,3 @@ def _proof(tree: TreeFile, index: int, leaf: str | None) -> TreeProof:
     parts, leaf_hash = tree.prove(index), tree.node(0, index)
     root = trees.root_of_proof(how, leaf_hash, trees.steps_of(index, tree.size, parts))
     return TreeProof(how.name, leaf, leaf_hash, index, tree.size, tuple(parts), root)
-
-
-def _progress(total: int) -> Progress:
-    """A progress bar on standard error, hidden if that is not a terminal."""
-    console = Console(stderr=True)
-    progress = Progress(
-        TextColumn("building"),
-        BarColumn(),
-        DownloadColumn(),
-        TimeRemainingColumn(),
-        console=console,
-        disable=not console.is_terminal,
-    )
-    progress.add_task("building", total=total)
-    return progress

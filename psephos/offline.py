@@ -6,9 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from rich.console import Console
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
-
+from chain.domain import Domain
 from chain.errors import LedgerError, PeerError
 from chain.genesis import Genesis, domain_of
 from chain.override import Override, OverrideError
@@ -21,10 +19,11 @@ from serving.settings import ConfigError, load_genesis
 
 @dataclass(frozen=True, slots=True)
 class StoppedNode:
-    """A stopped node: its name, its network's genesis, and its database."""
+    """A stopped node: its name, its network's genesis and domain, and its database."""
 
     name: str
     genesis: Genesis
+    domain: Domain
     overrides: tuple[Override, ...]
     database: LevelDB
     store: Store
@@ -67,24 +66,15 @@ def open_stopped_node(data_dir: Path, name: str | None) -> Iterator[StoppedNode]
         overrides = read_overrides(config.override) if config.override else ()
         database = LevelDB(config.data)
     try:
-        store = Store(database)
-        found, expected = store.genesis_hash(), domain_of(genesis).genesis_hash
+        store, domain = Store(database), domain_of(genesis)
+        found, expected = store.genesis_hash(), domain.genesis_hash
         if found != expected:
             stored = "no genesis block" if found is None else f"the genesis block 0x{found.hex()}"
             raise ClusterError(f"{config.data} has {stored}, but {config.genesis} defines block 0x{expected.hex()}")
-        yield StoppedNode(config.name, genesis, overrides, database, store)
+        yield StoppedNode(config.name, genesis, domain, overrides, database, store)
     except (LedgerError, PeerError) as error:
         raise ClusterError(f"{config.name}: its chain cannot be read: {error}") from None
     except DatabaseError as error:
         raise ClusterError(f"{config.name}: {error}") from None
     finally:
         database.close()
-
-
-def progress(what: str) -> Progress:
-    """A progress bar on standard error, hidden if that is not a terminal."""
-    console = Console(stderr=True)
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
-    bar = Progress(*columns, console=console, disable=not console.is_terminal, transient=True)
-    bar.add_task(what, total=None)
-    return bar

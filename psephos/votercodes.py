@@ -25,7 +25,7 @@ from light.reads import ChainReader
 from light.source import Source
 from psephos.follow import add_source_options, open_source
 from psephos.gatewayclient import GatewayClient, add_gateway_options, find_gateway
-from psephos.offline import progress
+from psephos.progress import progress
 from serving.files import sync_folder, write_atomically
 
 POLLS_MAX = 60
@@ -127,14 +127,12 @@ def _register_voters(gateway: GatewayClient, id_: int, listed: list[str]) -> Non
         raise ClusterError(f"election {id_} uses no codes: create one with `psephos election create --codes`")
     if shown["credentials_final"]:
         return
-    with progress("codes") as bar:
-        (task,) = bar.task_ids
-        bar.update(task, total=len(listed))
+    with progress("codes", len(listed)) as update_bar:
         for at in range(shown["credential_count"], len(listed), CREDENTIALS_PER_CHUNK):
             chunk = listed[at : at + CREDENTIALS_PER_CHUNK]
             is_last = at + len(chunk) == len(listed)
             gateway.post(f"{path}/credentials", {"credentials": chunk, "final": is_last})
-            bar.update(task, completed=at + len(chunk))
+            update_bar(completed=at + len(chunk))
 
 
 async def _wait_for_list(chain: ChainReader, id_: int) -> None:

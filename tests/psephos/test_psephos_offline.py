@@ -12,7 +12,7 @@ import pytest
 
 from chain import keyspace
 from chain.contracts import ballots
-from chain.genesis import genesis_document
+from chain.genesis import domain_of, genesis_document
 from cluster.network import ClusterError
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import prune
@@ -38,11 +38,13 @@ def chain(tmp_path: Path) -> Chain:
 
 
 def offline(chain: Chain) -> StoppedNode:
-    return StoppedNode("validator-1", chain.genesis, (), chain.database, Store(chain.database))
+    return StoppedNode(
+        "validator-1", chain.genesis, domain_of(chain.genesis), (), chain.database, Store(chain.database)
+    )
 
 
 def checked(chain: Chain) -> Verdict:
-    return verify(offline(chain), None, lambda _what, _done, _total: None)
+    return verify(offline(chain), None, lambda **_: None)
 
 
 def psephos(capsysbinary: pytest.CaptureFixture[bytes], *arguments: str) -> tuple[int, str]:

@@ -1,0 +1,23 @@
+"""The progress bar of commands that may run for a long time."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+from rich.console import Console
+from rich.progress import BarColumn, DownloadColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
+
+UpdateBar = Callable[..., None]  # takes the keywords of rich's `Progress.update`: completed, total, description …
+
+
+@contextmanager
+def progress(what: str, total: int | None = None, *, of_file: bool = False) -> Iterator[UpdateBar]:
+    """Show a progress bar on standard error, if that is a terminal. Yields the function that updates the bar.
+
+    With `of_file`, the bar shows its numbers as bytes, and stays on the screen at the end.
+    """
+    console = Console(stderr=True)
+    numbers = DownloadColumn() if of_file else MofNCompleteColumn()
+    columns = (TextColumn("{task.description}"), BarColumn(), numbers, TimeRemainingColumn())
+    with Progress(*columns, console=console, disable=not console.is_terminal, transient=not of_file) as bar:
+        yield partial(bar.update, bar.add_task(what, total=total))
