@@ -7,8 +7,9 @@ never mistakes a heading for a product. If a file is ambiguous, the user must pa
 import csv
 import io
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 from typing import IO
 
@@ -91,7 +92,7 @@ class LeafFile:
                 return
             make = self._make_row_parser(first)
             width, blank = len(first), 0
-            for row in rows if self.header else _prepend(first, rows):
+            for row in rows if self.header else chain([first], rows):
                 if not "".join(row).strip():
                     blank = blank or lines.number
                     continue
@@ -173,8 +174,3 @@ class _Lines:
             if self.number % 10_000 == 0:
                 self._watch(self._file.tell())
             yield line
-
-
-def _prepend(first: list[str], rest: Iterable[list[str]]) -> Iterator[list[str]]:
-    yield first
-    yield from rest

@@ -22,7 +22,7 @@ from merkle import trees
 from merkle.leaves import leaf_forms, leaf_of, older_leaf_of
 from psephos.leaffile import LeafFile
 from psephos.progress import UpdateBar, progress
-from psephos.treefile import TreeFile, TreeFileError, write_tree
+from psephos.treefile import TreeFile, write_tree
 from psephos.trust import parse_hash, parse_proof, read_document
 
 FORMATS = ("lines", "jsonl", "json", "csv")
@@ -74,11 +74,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the selected action."""
+    """Run the selected action. Returns exit code 1 if a proof or a root does not match."""
     try:
         return {"build": build, "prove": prove, "verify": verify}[options.action](options)
-    except TreeFileError as error:
-        raise ClusterError(str(error)) from None
+    except InvalidReceipt as error:
+        print(f"✗ {error}", file=sys.stderr)
+        return 1
     except OSError as error:
         raise ClusterError(f"{error.filename or options.action}: {error.strerror or error}") from None
 
@@ -187,18 +188,14 @@ def prove(options: argparse.Namespace) -> int:
         if not 0 <= index < tree.size:
             raise ClusterError(f"{options.tree} has only leaves 0 to {tree.size - 1}, not {index}")
         proof = _proof(tree, index, options.leaf)
-    try:
-        check_proof(proof)  # also checks that the given text belongs to the leaf
-        document = proof_document(proof)
-        if options.anchor is not None:
-            anchor = parse_any(read_document(options.anchor))
-            if not isinstance(anchor, Receipt):
-                raise ClusterError(f"{options.anchor} is not an anchor's receipt")
-            check_match(proof, anchor)
-            document = product_document(ProductReceipt(proof, anchor))
-    except InvalidReceipt as error:
-        print(f"✗ {error}", file=sys.stderr)
-        return 1
+    check_proof(proof)  # also checks that the given text belongs to the leaf
+    document = proof_document(proof)
+    if options.anchor is not None:
+        anchor = parse_any(read_document(options.anchor))
+        if not isinstance(anchor, Receipt):
+            raise ClusterError(f"{options.anchor} is not an anchor's receipt")
+        check_match(proof, anchor)
+        document = product_document(ProductReceipt(proof, anchor))
     print(json.dumps(document, indent=1))
     return 0
 
@@ -206,18 +203,14 @@ def prove(options: argparse.Namespace) -> int:
 def verify(options: argparse.Namespace) -> int:
     """Check a proof offline. Unlike `psephos verify`, this does not check that the proof's root is anchored."""
     root = None if options.root is None else parse_hash(options.root, "--root")
-    try:
-        proof = parse_proof(options.proof)
-        step = check_proof(proof)
-        if root is not None and proof.root != root:
-            raise InvalidReceipt("the batch", f"the proof leads to the root {proof.root.hex()}, not to {root.hex()}")
-        how = trees.algorithm(proof.algorithm)
-        texts = () if options.leaf is None else _texts(options.leaf)
-        if texts and proof.leaf_hash not in [how.leaf_hash(text.encode()) for text in texts]:
-            raise InvalidReceipt("the leaf", "the proof is for a leaf with a different text")
-    except InvalidReceipt as error:
-        print(f"✗ {error}", file=sys.stderr)
-        return 1
+    proof = parse_proof(options.proof)
+    step = check_proof(proof)
+    if root is not None and proof.root != root:
+        raise InvalidReceipt("the batch", f"the proof leads to the root {proof.root.hex()}, not to {root.hex()}")
+    how = trees.algorithm(proof.algorithm)
+    texts = () if options.leaf is None else _texts(options.leaf)
+    if texts and proof.leaf_hash not in [how.leaf_hash(text.encode()) for text in texts]:
+        raise InvalidReceipt("the leaf", "the proof is for a leaf with a different text")
     print(f"✓ {step.words} Its root is {proof.root.hex()}.")
     return 0
 

@@ -7,6 +7,7 @@ leaves take 64 MB. The file is enough to build any inclusion proof.
 
 import json
 import os
+import shutil
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
@@ -14,16 +15,16 @@ from itertools import islice
 from pathlib import Path
 from typing import IO
 
+from chain.errors import OperatorError
 from merkle.log import HASH_BYTES, Frontier, inclusion_proof
 from merkle.trees import RFC6962
 
 FORMAT = "psephos-tree"
 CHUNK = 8_192
 LEAVES_PER_PASS = 1_000_000  # the duplicate search keeps about this many leaves in memory at a time
-_COPY_BYTES = 1 << 20
 
 
-class TreeFileError(ValueError):
+class TreeFileError(OperatorError):
     """The file is not a tree, or is incomplete."""
 
 
@@ -52,8 +53,7 @@ def write_tree(path: Path, leaf_hashes: Iterable[bytes]) -> tuple[int, bytes]:
             file.write(json.dumps(head).encode() + b"\n")
             for one in levels:
                 one.seek(0)
-                while data := one.read(_COPY_BYTES):
-                    file.write(data)
+                shutil.copyfileobj(one, file)
             file.flush()
             os.fsync(file.fileno())
         os.replace(fresh, path)
@@ -96,15 +96,11 @@ class TreeFile:
 
     def leaf_hashes(self) -> Iterator[bytes]:
         """The hashes of all leaves, in order."""
-        if self.size == 0:
-            return
-        self._file.seek(self._begins[0])
-        left = self.size
-        while left:
-            data = self._file.read(min(left, CHUNK) * HASH_BYTES)
+        for first in range(0, self.size, CHUNK):
+            self._file.seek(self._begins[0] + first * HASH_BYTES)
+            data = self._file.read(min(self.size - first, CHUNK) * HASH_BYTES)
             for at in range(0, len(data), HASH_BYTES):
                 yield data[at : at + HASH_BYTES]
-            left -= len(data) // HASH_BYTES
 
     def count_duplicates(self) -> tuple[int, int | None]:
         """Return the number of duplicate leaves, and the index of the first duplicate (None if there is none).

@@ -39,12 +39,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--explain", action="store_true", help="show every hash")
 
 
-def _chain_id(found: Checkable) -> int | None:
-    if isinstance(found, Receipt):
-        return found.head.chain_id
+def _head_of(found: Checkable) -> LogHead | None:
+    """The log head that a document rests on; None for a product's Merkle proof, which has none."""
     if isinstance(found, ProductReceipt):
-        return found.anchor.head.chain_id
-    return found.chain_id if isinstance(found, LogHead) else None
+        return found.anchor.head
+    if isinstance(found, Receipt):
+        return found.head
+    return found if isinstance(found, LogHead) else None
 
 
 def run(options: argparse.Namespace) -> int:
@@ -54,13 +55,14 @@ def run(options: argparse.Namespace) -> int:
         found = parse_any(read_document(options.receipt))
         if options.proof is not None:
             found = _with_proof(found, parse_proof(options.proof))
-        trusted = trusted_domain(options, _chain_id(found))
-        if trusted is None and not isinstance(found, TreeProof):
+        head = _head_of(found)
+        trusted = trusted_domain(options, None if head is None else head.chain_id)
+        if trusted is None and head is not None:
             raise ClusterError("the network is unknown: give --genesis FILE or --genesis-hash HASH, from a safe source")
         overrides = trusted_overrides(options, trusted)
         checkpoint, published = _read_checkpoint(options.checkpoint, trusted)
         steps = check_any(found, trusted, checkpoint=checkpoint, overrides=overrides)
-        for step in steps if published is None else chain(steps, _public_steps(found, published)):
+        for step in steps if published is None else chain(steps, _public_steps(head, published)):
             console.print(f"[green]✓[/green] {escape(step.words)}")
             for name, value in step.details if options.explain else ():
                 console.print(f"    [dim]{escape(name)}[/dim] {escape(value)}")
@@ -70,7 +72,7 @@ def run(options: argparse.Namespace) -> int:
     console.print("[green bold]The document is valid.[/green bold]")
     if isinstance(found, Receipt) and found.record is None:
         console.print("The receipt does not include the record: it proves that the record exists, but not its content.")
-    if checkpoint is None and not isinstance(found, TreeProof):
+    if checkpoint is None and head is not None:
         console.print(COLLUSION_CAVEAT)
     return 0
 
@@ -88,13 +90,12 @@ def _read_checkpoint(text: str | None, trusted: Domain | None) -> tuple[bytes | 
     return published.named.block_hash, published
 
 
-def _public_steps(found: Checkable, published: Published) -> Iterator[Step]:
+def _public_steps(head: LogHead | None, published: Published) -> Iterator[Step]:
     """Yield the steps of the proof that the receipt's block hash was published on the public chain.
 
     Raises InvalidReceipt if the receipt does not refer to the published block.
     """
-    head = found.anchor.head if isinstance(found, ProductReceipt) else getattr(found, "head", found)
-    if not isinstance(head, LogHead) or head.header.hash != published.named.block_hash:
+    if head is None or head.header.hash != published.named.block_hash:
         height = published.named.height
         reason = (
             f"block {height} was published, but the receipt does not refer to that block. "
