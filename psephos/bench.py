@@ -36,6 +36,9 @@ fails.
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the kinds of benchmark and their options."""
     parser.description = DESCRIPTION
+    # Each kind has only some of these options. The others keep these values.
+    parser.set_defaults(clients=None, rate=None, in_flight=None, batch=None, ballot_bytes=None)
+    parser.set_defaults(kill_at=None, hang=False, gateway=None, rpc=[])
     kinds = parser.add_subparsers(dest="kind", required=True, metavar="KIND")
     votes = kinds.add_parser("votes", help="send ballots through the gateway, and wait until they are confirmed")
     votes.add_argument(
@@ -129,12 +132,12 @@ def check(options: argparse.Namespace) -> None:
     bounds: list[tuple[str, float | None, float, float]] = [
         ("count", options.count, 1, COUNT_MAX),
         ("runs", options.runs, 1, RUNS_MAX),
-        ("clients", getattr(options, "clients", None), 1, CLIENTS_MAX),
-        ("rate", getattr(options, "rate", None), 0.1, 1e6),
-        ("in-flight", getattr(options, "in_flight", None), 1, COUNT_MAX),
-        ("batch", getattr(options, "batch", None), 1, BATCHES_MAX.get(options.kind, 1)),
-        ("kill-at", getattr(options, "kill_at", None), 0.01, 0.99),
-        ("ballot-bytes", getattr(options, "ballot_bytes", None), 70, 4_000),
+        ("clients", options.clients, 1, CLIENTS_MAX),
+        ("rate", options.rate, 0.1, 1e6),
+        ("in-flight", options.in_flight, 1, COUNT_MAX),
+        ("batch", options.batch, 1, BATCHES_MAX.get(options.kind, 1)),
+        ("kill-at", options.kill_at, 0.01, 0.99),
+        ("ballot-bytes", options.ballot_bytes, 70, 4_000),
         ("block-interval-ms", options.block_interval_ms, 1, 60_000),
     ]
     for name, value, least, most in bounds:
@@ -142,10 +145,10 @@ def check(options: argparse.Namespace) -> None:
             raise ClusterError(f"--{name} {value:g}: must be from {least:g} to {most:g}")
     if options.folder is not None and not options.folder.is_dir():
         raise ClusterError(f"--folder {options.folder}: there is no such folder")
-    is_given = bool(getattr(options, "rpc", None) or getattr(options, "gateway", None))
-    if getattr(options, "hang", False) and options.kill_at is None:
+    is_given = bool(options.rpc or options.gateway)
+    if options.hang and options.kill_at is None:
         raise ClusterError("--hang needs --kill-at, which says when to suspend the validator")
-    if is_given and getattr(options, "kill_at", None):
+    if is_given and options.kill_at:
         raise ClusterError("--kill-at works only on a network that the benchmark starts: omit --gateway and --rpc")
     if is_given and not (options.rpc and (options.kind == "transactions" or options.gateway)):
         raise ClusterError("to measure a running network, pass --gateway and one --rpc for each validator")
@@ -153,7 +156,7 @@ def check(options: argparse.Namespace) -> None:
 
 async def workload_of(bed: Testbed, options: argparse.Namespace, clients: int, count: int) -> Workload:
     """Build the workload that the options select."""
-    batch = getattr(options, "batch", None) or BATCHES.get(options.kind, 1)
+    batch = options.batch or BATCHES.get(options.kind, 1)
     if options.kind == "votes":
         batch = min(batch, secretvotes.BATCH) if options.ballots == "secret" else batch
         return await votes.workload(bed, kind=options.ballots, mode=options.mode, count=count, batch=batch)
@@ -182,14 +185,9 @@ async def run_loads(options: argparse.Namespace, console: Console) -> list[Run]:
     }[options.kind]()
     clients, count = options.clients or clients, options.count or count
     reserve_files(clients)
-    pace = SendingPace(
-        clients,
-        options.rate,
-        # Voting clients wait until their ballots are final, so they need no limit on pending records.
-        None if options.kind == "votes" else options.in_flight,
-        getattr(options, "kill_at", None),
-        getattr(options, "hang", False),
-    )
+    # Voting clients wait until their ballots are final, so they need no limit on pending records.
+    in_flight = None if options.kind == "votes" else options.in_flight
+    pace = SendingPace(clients, options.rate, in_flight, options.kill_at, options.hang)
 
     async def one(bed: Testbed) -> Run:
         return await measure(bed, await workload_of(bed, options, clients, count), pace)
@@ -198,7 +196,7 @@ async def run_loads(options: argparse.Namespace, console: Console) -> list[Run]:
     for number in range(options.runs):
         with console.status(f"run {number + 1} of {options.runs} …"):
             if options.rpc:
-                runs.append(await one(await existing_network(getattr(options, "gateway", None) or "", options.rpc)))
+                runs.append(await one(await existing_network(options.gateway or "", options.rpc)))
             else:
                 async with _fresh(options) as bed:
                     runs.append(await one(bed))

@@ -77,14 +77,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = build_parser([word for word in words if not word.startswith("-")][:1]).parse_args(words)
     try:
         code: int = options.run(options)
-    except OperatorError as error:
-        print(f"psephos: {error}", file=sys.stderr)
-        return 1
     except PermissionError as error:
         advice = "Run the command as the owner of that path, or use another folder"
         print(f"psephos: no permission to access {error.filename}. {advice}", file=sys.stderr)
         return 1
-    except OSError as error:
+    except (OperatorError, OSError) as error:
         print(f"psephos: {error}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:

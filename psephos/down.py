@@ -17,9 +17,8 @@ def run(options: argparse.Namespace) -> int:
     """Stop a running `psephos up`, if there is one, and then all remaining processes."""
     network = require(options.data_dir)
     table = ProcessTable(options.data_dir)
-    owner = table.alive(SUPERVISOR)
     running = [process.name for process in network if table.alive(process.name)]
-    if owner is not None:
+    if table.alive(SUPERVISOR):
         table.signal(SUPERVISOR, signal.SIGTERM)
         deadline = time.monotonic() + 3 * STOP_GRACE_S + 5
         while table.alive(SUPERVISOR) and time.monotonic() < deadline:

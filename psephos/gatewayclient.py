@@ -23,9 +23,9 @@ class GatewayClient:
 
     def __init__(self, url: str, api_key: str | None = None) -> None:
         self.url = url.rstrip("/")
-        headers = {"Prefer": f"wait={WAIT_S}", "Content-Type": "application/json"} | (
-            {} if api_key is None else {"X-API-Key": api_key}
-        )
+        headers = {"Prefer": f"wait={WAIT_S}", "Content-Type": "application/json"}
+        if api_key is not None:
+            headers["X-API-Key"] = api_key
         self._http = httpx.Client(timeout=2 * WAIT_S, trust_env=False, headers=headers)
 
     def close(self) -> None:

@@ -2,6 +2,7 @@
 
 import argparse
 import re
+from typing import Any
 
 from chain.address import parse_address
 from cluster.creation import create
@@ -27,9 +28,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_data_dir(parser)
     add_network_options(parser)
     add_closed_options(parser)
-    one = {"action": "append", "metavar": "ADDRESS@HOST", "default": []}
-    parser.add_argument("--validator", required=True, help="a validator; may be repeated", **one)  # type: ignore[arg-type]
-    parser.add_argument("--gateway", help="a gateway; may be repeated", **one)  # type: ignore[arg-type]
+    member: dict[str, Any] = {"action": "append", "metavar": "ADDRESS@HOST", "default": []}
+    parser.add_argument("--validator", required=True, help="a validator; may be repeated", **member)
+    parser.add_argument("--gateway", help="a gateway; may be repeated", **member)
     parser.add_argument("--bootnode", action="append", metavar="HOST", default=[], help="a bootnode's host")
     parser.add_argument("--dev", action="store_true", help="fund the development accounts; never for real elections")
 
@@ -80,8 +81,7 @@ def _parse_process(kind: ProcessKind, number: int | None, text: str, default: in
     if not re.fullmatch(r"[A-Za-z0-9.-]+", host) or (colon and not port.isdecimal()):
         raise ClusterError(f"{option}: expected a host name or an IPv4 address, optionally followed by :PORT")
     name = kind if number is None else f"{kind}-{number}"
-    ports = Ports()
     chosen = int(port) if colon else default
     if kind == "validator":
-        return Process(name, kind, ANYWHERE, host, ports.rpc, chosen, address.lower())
+        return Process(name, kind, ANYWHERE, host, Ports().rpc, chosen, address.lower())
     return Process(name, kind, ANYWHERE, host, chosen, 0, address.lower())

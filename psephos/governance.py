@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from chain.address import parse_address
 from chain.contracts.proposals import NOBODY, ProposalKind, ProposalStatus
-from chain.contracts.upgrade import read_marker
+from chain.contracts.upgrade import Upgrade, read_marker
 from chain.signing import SigningKey
 from cluster.creation import KEY_FILES
 from cluster.network import ClusterError, as_cluster_error
@@ -140,19 +140,22 @@ def print_proposal(node: NodeClient, row: tuple[Any, ...], names: dict[str, str]
     index, kind, account, replacement, _, _, status, decided_at, counted, needed = row
     what = f"{_WORDS[ProposalKind(kind)][1]} {name_address(account, names)}"
     if (upgrade := read_marker(bytes.fromhex(account[2:]))) is not None:
-        verb = "change to" if ProposalKind(kind).adds else "withdraw"
-        what = f"{verb} version {upgrade.version} of the rules from height {upgrade.height} on"
+        what = f"{'change to' if ProposalKind(kind).adds else 'withdraw'} {describe_upgrade(upgrade)}"
     if ProposalKind(kind).replaces:
         what += f" by {name_address(replacement, names)}"
     if status == ProposalStatus.DECIDED:
         print(f"{index}: {what}: decided at height {decided_at}")
-        return
-    if status == ProposalStatus.STALE:
+    elif status == ProposalStatus.STALE:
         print(f"{index}: {what}: closed without a decision")
-        return
-    print(f"{index}: {what}: {counted} of {needed} votes needed")
-    for voter, counts in node.view("votes", index):
-        print(f"     {name_address(voter, names)}{'' if counts else ' (no longer counts)'}")
+    else:
+        print(f"{index}: {what}: {counted} of {needed} votes needed")
+        for voter, counts in node.view("votes", index):
+            print(f"     {name_address(voter, names)}{'' if counts else ' (no longer counts)'}")
+
+
+def describe_upgrade(upgrade: Upgrade) -> str:
+    """Describe an upgrade by its version and its height."""
+    return f"version {upgrade.version} of the rules from height {upgrade.height} on"
 
 
 def name_address(address: str, names: dict[str, str]) -> str:

@@ -1,12 +1,14 @@
 """`psephos guard`: shows a stopped validator's sign guard, or lets a validator that lost its guard sign again."""
 
 import argparse
+from contextlib import closing
 from pathlib import Path
 
+from chain.domain import Domain
 from chain.genesis import domain_of
 from cluster.network import ClusterError
-from node.config import NodeConfig, load_config
-from node.consensus.guard import GuardState, replay
+from node.config import load_config
+from node.consensus.guard import replay
 from node.storage.guardfile import GuardFile
 from psephos.options import add_stopped_node, config_file
 from serving.keyfiles import load_key
@@ -41,23 +43,22 @@ def run(options: argparse.Namespace) -> int:
     config = load_config(config_file(options.folder))
     key, genesis = load_key(config.key, config.key_password_file), load_genesis(config.genesis)
     if options.action == "show":
-        return _show_guard(config, replay(_guard_bytes(config), domain_of(genesis), key.address), options.folder)
-    return _resume_guard(options, GuardFile(config.guard, domain_of(genesis), key.address))
+        _show_guard(config.guard, domain_of(genesis), key.address, options.folder)
+        return 0
+    with closing(GuardFile(config.guard, domain_of(genesis), key.address)) as file:
+        return _resume_guard(options, file)
 
 
-def _guard_bytes(config: NodeConfig) -> bytes:
+def _show_guard(path: Path, domain: Domain, address: bytes, folder: Path) -> None:
     try:
-        return config.guard.read_bytes()
+        content = path.read_bytes()
     except FileNotFoundError:
         raise ClusterError(
-            f"the sign guard {config.guard} does not exist. A node that starts without its guard treats it as lost"
+            f"the sign guard {path} does not exist. A node that starts without its guard treats it as lost"
         ) from None
-
-
-def _show_guard(config: NodeConfig, replayed: tuple[GuardState, int], folder: Path) -> int:
-    state, whole_bytes = replayed
-    size = config.guard.stat().st_size
-    print(f"guard of 0x{state.address.hex()} on chain {state.domain.chain_id}: {config.guard}, {size} bytes")
+    state, whole_bytes = replay(content, domain, address)
+    size = len(content)
+    print(f"guard of 0x{state.address.hex()} on chain {state.domain.chain_id}: {path}, {size} bytes")
     if whole_bytes < size:
         print(f"  torn: the last {size - whole_bytes} bytes are an incomplete record; no signature relied on them")
     if state.lost:
@@ -76,23 +77,19 @@ def _show_guard(config: NodeConfig, replayed: tuple[GuardState, int], folder: Pa
         print(f"    {kind.name:<12} round {statement.round}{block}")
     if state.prepared is not None:
         print(f"  prepared block 0x{state.prepared.block.hash.hex()} in round {state.prepared.round}")
-    return 0
 
 
 def _resume_guard(options: argparse.Namespace, file: GuardFile) -> int:
-    try:
-        state = file.state
-        if not state.lost:
-            raise ClusterError("the sign guard is not lost, so there is no need to resume it")
-        print(_RISK)
-        if options.above is None or not options.yes:
-            print("Nothing was changed. To resume the guard, add --above HEIGHT --yes")
-            return 1
-        if options.above < (known := max(state.height, state.floor)):
-            raise ClusterError(f"--above {options.above} is too low: the sign guard has already reached height {known}")
-        state.note_floor(options.above)
-        file.append(state.flush())
-        print(f"done: 0x{state.address.hex()} signs only above height {options.above}")
-        return 0
-    finally:
-        file.close()
+    state = file.state
+    if not state.lost:
+        raise ClusterError("the sign guard is not lost, so there is no need to resume it")
+    print(_RISK)
+    if options.above is None or not options.yes:
+        print("Nothing was changed. To resume the guard, add --above HEIGHT --yes")
+        return 1
+    if options.above < (known := max(state.height, state.floor)):
+        raise ClusterError(f"--above {options.above} is too low: the sign guard has already reached height {known}")
+    state.note_floor(options.above)
+    file.append(state.flush())
+    print(f"done: 0x{state.address.hex()} signs only above height {options.above}")
+    return 0

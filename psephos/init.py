@@ -35,26 +35,26 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Write a network's folders and start nothing."""
     existing = load(options.data_dir)
-    if existing is not None:
-        if options.if_missing:
-            print(f"{options.data_dir} holds chain {existing.chain_id} already")
-            return _show_addresses(options)
+    if existing is None:
+        network = read_new_network(options, dev=options.dev, containers=options.containers, observer=options.observer)
+        network = create(options.data_dir, network, accounts=read_accounts(options), evm=read_evm_settings(options))
+        print(f"{options.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}")
+        for process in network:
+            print(f"  {process.name:<12} {process.url}  {process.address}".rstrip())
+    elif options.if_missing:
+        print(f"{options.data_dir} holds chain {existing.chain_id} already")
+    else:
         raise ClusterError(f"{options.data_dir} already holds a network: choose another --data-dir")
-    network = read_new_network(options, dev=options.dev, containers=options.containers, observer=options.observer)
-    network = create(options.data_dir, network, accounts=read_accounts(options), evm=read_evm_settings(options))
-    print(f"{options.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}")
-    for process in network:
-        print(f"  {process.name:<12} {process.url}  {process.address}".rstrip())
-    return _show_addresses(options)
+    if options.containers:
+        _show_addresses()
+    return 0
 
 
-def _show_addresses(options: argparse.Namespace) -> int:
+def _show_addresses() -> None:
     """Print the URLs to open after `docker compose up`. Compose passes the published ports in environment variables."""
     gateway, rpc = os.environ.get("PSEPHOS_PUBLISHED_GATEWAY"), os.environ.get("PSEPHOS_PUBLISHED_RPC", "").split()
-    if options.containers and gateway:
-        print(
-            f"\nOnce `docker compose ps` says healthy:\n  votes and anchors   http://127.0.0.1:{gateway}  (page: /docs)"
-        )
+    if gateway:
+        print("\nOnce `docker compose ps` says healthy:")
+        print(f"  votes and anchors   http://127.0.0.1:{gateway}  (page: /docs)")
         print(f"  JSON-RPC            {'  '.join(f'http://127.0.0.1:{port}' for port in rpc)}")
         print("  logs                docker compose logs --follow gateway validator-1\n")
-    return 0

@@ -9,12 +9,14 @@ import httpx
 from chain.contracts import validators
 from chain.contracts.contract import NativeContract
 from chain.contracts.refusals import describe_error
+from chain.hexes import parse_data
 from chain.receipt import EventLog
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
 from cluster.network import ClusterError, load, require
 
 GAS = 5_000_000
+TIMEOUT_S = 10.0
 FINAL_WITHIN_S = 30.0
 
 
@@ -29,9 +31,9 @@ class ContractRefusal(ClusterError):
 class NodeClient:
     """A JSON-RPC client for one node. Every failure raises a ClusterError that tells the user what to do."""
 
-    def __init__(self, url: str, *, timeout_s: float = 10.0) -> None:
+    def __init__(self, url: str) -> None:
         self.url = url
-        self._http = httpx.Client(timeout=timeout_s, trust_env=False)
+        self._http = httpx.Client(timeout=TIMEOUT_S, trust_env=False)
 
     def close(self) -> None:
         """Close the connection."""
@@ -73,7 +75,8 @@ class NodeClient:
             data=data,
         )
         digest = self.ask("eth_sendRawTransaction", "0x" + transaction.raw.hex())
-        return self._events(contract, self._receipt(digest))
+        logs = map(_event_log, self._receipt(digest)["logs"])
+        return [event for log in logs if (event := contract.abi.decode_event(log)) is not None]
 
     def _call(self, contract: NativeContract, data: bytes, sender: bytes) -> bytes:
         call = {"from": "0x" + sender.hex(), "to": "0x" + contract.address.hex(), "data": "0x" + data.hex()}
@@ -101,17 +104,6 @@ class NodeClient:
                 )
             time.sleep(0.1)
 
-    @staticmethod
-    def _events(contract: NativeContract, receipt: dict[str, Any]) -> list[tuple[str, tuple[Any, ...]]]:
-        def data(text: str) -> bytes:
-            return bytes.fromhex(text[2:])
-
-        logs = (
-            EventLog(data(log["address"]), tuple(map(data, log["topics"])), data(log["data"]))
-            for log in receipt["logs"]
-        )
-        return [event for log in logs if (event := contract.abi.decode_event(log)) is not None]
-
     def _post(self, method: str, parameters: tuple[object, ...]) -> dict[str, Any]:
         body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": list(parameters)}
         try:
@@ -119,10 +111,14 @@ class NodeClient:
         except httpx.HTTPError as error:
             raise ClusterError(f"no answer from {self.url} ({error}): name another node with --rpc") from None
         except ValueError:
-            raise ClusterError(f"{self.url} does not speak JSON-RPC: name a node with --rpc") from None
+            answer = None
         if not isinstance(answer, dict) or not answer.keys() & {"result", "error"}:
             raise ClusterError(f"{self.url} does not speak JSON-RPC: name a node with --rpc")
         return answer
+
+
+def _event_log(log: dict[str, Any]) -> EventLog:
+    return EventLog(parse_data(log["address"]), tuple(map(parse_data, log["topics"])), parse_data(log["data"]))
 
 
 def find_node(data_dir: Path, url: str | None) -> NodeClient:

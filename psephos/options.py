@@ -1,6 +1,7 @@
 """Options that several commands share, and functions that check their values."""
 
 import argparse
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from chain.address import parse_address
@@ -86,14 +87,13 @@ def add_local_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--validators", type=int, metavar="N", help=f"how many validators, 1 to {VALIDATORS_MAX} (default: 3)"
     )
-    default = Ports()
     for name, of in (
         ("gateway", "the gateway's port"),
         ("rpc", "the first validator's JSON-RPC port"),
         ("p2p", "the first validator's p2p port"),
         ("bootnode", "the bootnode's port"),
     ):
-        known = getattr(default, name)
+        known = getattr(Ports(), name)
         parser.add_argument(f"--{name}-port", type=int, metavar="PORT", help=f"{of} (default: {known})")
 
 
@@ -122,16 +122,8 @@ def add_closed_options(parser: argparse.ArgumentParser) -> None:
 
 def read_ports(options: argparse.Namespace, known: Ports) -> Ports:
     """The ports given in the options; missing ones are taken from `known`."""
-
-    def chosen(value: int | None, otherwise: int) -> int:
-        return otherwise if value is None else value
-
-    return Ports(
-        gateway=chosen(options.gateway_port, known.gateway),
-        rpc=chosen(options.rpc_port, known.rpc),
-        p2p=chosen(options.p2p_port, known.p2p),
-        bootnode=chosen(options.bootnode_port, known.bootnode),
-    )
+    given = {name: getattr(options, f"{name}_port") for name in asdict(known)}
+    return replace(known, **{name: port for name, port in given.items() if port is not None})
 
 
 def read_interval_ms(options: argparse.Namespace, known: int = DEFAULT_INTERVAL_MS) -> int:

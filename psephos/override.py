@@ -1,6 +1,7 @@
 """`psephos override`: replaces the validators of a network that has permanently lost its quorum."""
 
 import argparse
+from contextlib import closing
 from pathlib import Path
 
 from chain.address import parse_address
@@ -41,44 +42,41 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Make, sign or show an override."""
-    if options.action == "make":
-        return _make_override(options)
-    (found,) = _require_one(read_overrides(options.file))
+    found = _make_override(options) if options.action == "make" else _read_one(options.file)
     if options.action == "sign":
         for path in options.key:
             found = found.signed(open_key(path, options.password_file))
         write_atomically(options.file, override_text(found))
-    return _show_override(found)
+    _show_override(found)
+    return 0
 
 
-def _require_one(overrides: tuple[Override, ...]) -> tuple[Override, ...]:
+def _read_one(path: Path) -> Override:
+    overrides = read_overrides(path)
     if len(overrides) != 1:
         raise ClusterError(f"the file holds {len(overrides)} overrides; expected exactly one")
-    return overrides
+    return overrides[0]
 
 
-def _make_override(options: argparse.Namespace) -> int:
+def _make_override(options: argparse.Namespace) -> Override:
     """Write an override that applies after a stopped node's last block."""
     config = load_config(config_file(options.folder))
     with as_cluster_error(ValueError):
         validators = tuple(sorted({parse_address(text) for text in options.validator}))
     if options.out.exists():
         raise ClusterError(f"{options.out} exists already and was not overwritten")
-    database = LevelDB(config.data)
-    try:
+    with closing(LevelDB(config.data)) as database:
         ledger = Ledger(database, load_genesis(config.genesis))
-    finally:
-        database.close()
     if validators == ledger.next_validators:
         raise ClusterError("these are already the validators of the next height: there is nothing to override")
     made = Override(ledger.domain, ledger.head.number, ledger.head.hash, validators)
     print(_FORK)
     write_atomically(options.out, override_text(made))
     print(f"each validator named in {options.out} must now run: psephos override sign {options.out} --key node.key")
-    return _show_override(made)
+    return made
 
 
-def _show_override(found: Override) -> int:
+def _show_override(found: Override) -> None:
     print(f"chain {found.domain.chain_id}, genesis 0x{found.domain.genesis_hash.hex()}")
     print(f"the validators after block {found.height} (0x{found.parent_hash.hex()}) are:")
     signers = found.signers()
@@ -88,6 +86,5 @@ def _show_override(found: Override) -> int:
         verify_override(found)
     except OverrideError as error:
         print(f"not complete: {error}")
-        return 0
-    print('complete. A node applies the override only if its node.toml names the file (override = "…").')
-    return 0
+    else:
+        print('complete. A node applies the override only if its node.toml names the file (override = "…").')

@@ -9,7 +9,7 @@ from chain.contracts.upgrade import HEIGHT_MAX, NOTICE_BLOCKS, Upgrade, marker, 
 from chain.finality import quorum
 from chain.rules import NEWEST
 from cluster.network import ClusterError
-from psephos.governance import Change, name_address, print_proposal, read_proposals, vote, voting_keys
+from psephos.governance import Change, describe_upgrade, name_address, print_proposal, read_proposals, vote, voting_keys
 from psephos.nodeclient import NodeClient, find_node, known_names
 from psephos.options import add_key_options, add_node_options
 
@@ -43,11 +43,12 @@ def run(options: argparse.Namespace) -> int:
     """Run the chosen action: show the rules, vote for a new version, or withdraw a pending upgrade."""
     with closing(find_node(options.data_dir, options.rpc)) as node:
         network = _Network(node, known_names(options.data_dir))
-        if options.action == "propose":
-            return _propose(options, node, network)
-        if options.action == "withdraw":
-            return _withdraw(options, node, network)
-        return _show(node, network)
+        if options.action == "show":
+            _show(node, network)
+        else:
+            change = _propose(options, node, network) if options.action == "propose" else _withdraw(options, node)
+            vote(node, voting_keys(options, network.validators), change, network.names)
+    return 0
 
 
 class _Network:
@@ -79,7 +80,7 @@ class _Network:
         return f"{name}  ready"
 
 
-def _show(node: NodeClient, network: _Network) -> int:
+def _show(node: NodeClient, network: _Network) -> None:
     wanted = network.decided.version if network.decided else max(NEWEST, network.version)
     print(f"version {network.version} of the rules is in force")
     if network.decided:
@@ -91,10 +92,10 @@ def _show(node: NodeClient, network: _Network) -> int:
         print(f"  {network.describe(address, wanted)}")
     for row, _ in _open_proposals(node):
         print_proposal(node, row, network.names)
-    return 0
 
 
-def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -> int:
+def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -> Change:
+    """Check and print the upgrade that the options ask for, and return the change to vote for."""
     version = options.version or NEWEST
     if version <= network.version < NEWEST:
         raise ClusterError(f"--version {version}: expected a later version than {network.version}, which is in force")
@@ -117,15 +118,16 @@ def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -
     proposed = [found for _, found in _open_proposals(node) if found.version == version]
     height = options.height or (proposed[-1].height if proposed else network.height + AHEAD_BLOCKS)
     upgrade = Upgrade(version, height)
-    print(f"{_describe(upgrade)}:")
-    return _vote(options, node, network, ProposalKind.ADD_GATEWAY, upgrade)
+    print(f"{describe_upgrade(upgrade)}:")
+    return Change(ProposalKind.ADD_GATEWAY, marker(upgrade), NOBODY)
 
 
-def _withdraw(options: argparse.Namespace, node: NodeClient, network: _Network) -> int:
+def _withdraw(options: argparse.Namespace, node: NodeClient) -> Change:
+    """Print the decision that the options name, and return the change that withdraws it."""
     pending = [read for address in node.view("gateways") if (read := read_marker(address))]
     chosen = select_decision(pending, options.version, options.height)
-    print(f"withdraw {_describe(chosen)}:")
-    return _vote(options, node, network, ProposalKind.REMOVE_GATEWAY, chosen)
+    print(f"withdraw {describe_upgrade(chosen)}:")
+    return Change(ProposalKind.REMOVE_GATEWAY, marker(chosen), NOBODY)
 
 
 def select_decision(pending: list[Upgrade], version: int | None, height: int | None) -> Upgrade:
@@ -138,19 +140,8 @@ def select_decision(pending: list[Upgrade], version: int | None, height: int | N
         return named[0]
     if not pending:
         raise ClusterError("there is nothing to withdraw: no decision is pending")
-    listed = "".join(f"\n  {_describe(each)}" for each in pending)
+    listed = "".join(f"\n  {describe_upgrade(each)}" for each in pending)
     raise ClusterError(f"name the decision to withdraw with --version and --height. Pending decisions:{listed}")
-
-
-def _describe(upgrade: Upgrade) -> str:
-    return f"version {upgrade.version} of the rules from height {upgrade.height} on"
-
-
-def _vote(
-    options: argparse.Namespace, node: NodeClient, network: _Network, kind: ProposalKind, upgrade: Upgrade
-) -> int:
-    vote(node, voting_keys(options, network.validators), Change(kind, marker(upgrade), NOBODY), network.names)
-    return 0
 
 
 def _open_proposals(node: NodeClient) -> list[tuple[tuple[Any, ...], Upgrade]]:

@@ -19,6 +19,7 @@ from cluster.supervisor import NAME as SUPERVISOR
 from psephos.options import add_data_dir
 
 Row = dict[str, object]
+_NUMBERS = ("height", "behind", "blocks/s", "round", "peers", "mempool", "ballots", "ballots/s", "anchors", "pid")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -107,18 +108,7 @@ def live_table(rows: list[Row], pace: GrowthRate) -> Table:
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
     for heading in ("name", "health"):
         table.add_column(heading, overflow="fold")
-    for heading in (
-        "height",
-        "behind",
-        "blocks/s",
-        "round",
-        "peers",
-        "mempool",
-        "ballots",
-        "ballots/s",
-        "anchors",
-        "pid",
-    ):
+    for heading in _NUMBERS:
         table.add_column(heading, justify="right", no_wrap=True)
     best = max((height for row in rows if isinstance(height := row["height"], int)), default=0)
     for row in rows:
@@ -159,10 +149,8 @@ def _rows(network: Network, table: ProcessTable, health: Mapping[str, Health]) -
 def _row(process: Process, table: ProcessTable, health: Health) -> Row:
     identity = table.alive(process.name)
     state = table.state(process.name)
-    if state == "stopped":
-        told = "stopped"
-    elif state == "paused":
-        told = "paused"
+    if state != "running":
+        told: str = state
     elif not health.healthy:
         told = f"unhealthy: {health.detail or 'GET /health failed'}"
     else:

@@ -124,8 +124,9 @@ def _print_shares(kept: TrusteeSecrets, in_force: CeremonyStatus | None, folder:
 
 
 def _backup(options: argparse.Namespace) -> int:
-    _, _, kept = _open(options.folder)
+    config, _, kept = _open(options.folder)
     out: Path = options.out
+    secrets_name = "trustee.json" if config.trustee.secrets is None else config.trustee.secrets.name
     if not kept.shares:
         raise ClusterError("there is nothing to copy yet: wait until `psephos trustee status` shows a share")
     try:
@@ -133,7 +134,7 @@ def _backup(options: argparse.Namespace) -> int:
         for name in COPIED:
             shutil.copy(options.folder / name, out / name)
         # Omit the key ceremony's temporary secrets. The node erases them later, but could not erase them from a backup.
-        write_trustee_secrets(out / _secrets_name(options.folder), replace(kept, secrets={}))
+        write_trustee_secrets(out / secrets_name, replace(kept, secrets={}))
         sync_folder(out)
     except FileExistsError:
         raise ClusterError(f"{out} exists already: name a new folder, and then destroy the old copy") from None
@@ -178,8 +179,3 @@ def _open(folder: Path) -> tuple[NodeConfig, str, TrusteeSecrets]:
     if config.trustee.secrets is None:
         raise ClusterError(f"{folder} is not a trustee's folder: its node.toml has no `secrets` under [trustee]")
     return config, describe_key(config.key)[0] or "", read_trustee_secrets(config.trustee.secrets)
-
-
-def _secrets_name(folder: Path) -> str:
-    secrets = load_config(folder / CONFIG_FILES["observer"]).trustee.secrets
-    return "trustee.json" if secrets is None else secrets.name

@@ -3,7 +3,7 @@
 import argparse
 from collections.abc import Iterable
 from contextlib import closing
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from chain.address import parse_address
 from chain.contracts import trustees
@@ -82,7 +82,7 @@ def read_ceremony(node: NodeClient, number: int) -> CeremonyStatus:
 def newest_ceremonies(node: NodeClient) -> tuple[CeremonyStatus | None, CeremonyStatus | None]:
     """Return the ceremony that made the current key, and the most recent ceremony. Either may be None."""
     (newest,), (in_force,) = node.read(CONTRACT, "ceremonyCount"), node.read(CONTRACT, "keyInForce")
-    return tuple(read_ceremony(node, number) if number else None for number in (in_force, newest))  # type: ignore[return-value]
+    return read_ceremony(node, in_force) if in_force else None, read_ceremony(node, newest) if newest else None
 
 
 def show(node: NodeClient, names: dict[str, str]) -> None:
@@ -131,8 +131,7 @@ def _vote(
     node: NodeClient, keys: Iterable[SigningKey], members: tuple[bytes, ...], threshold: int, names: dict[str, str]
 ) -> None:
     for key in keys:
-        events: list[tuple[str, tuple[Any, ...]]] = node.send(key, "propose", members, threshold, contract=CONTRACT)
-        for name, values in events:
+        for name, values in node.send(key, "propose", members, threshold, contract=CONTRACT):
             if name == "Proposed":
                 voter = name_address("0x" + key.address.hex(), names)
                 print(f"{voter} voted for {len(members)} trustees: {values[3]} of {values[4]} votes needed")
