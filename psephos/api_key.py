@@ -9,7 +9,6 @@ SCOPES = ("vote", "anchor", "read", "admin")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.add_argument("name", metavar="NAME", help="the caller's name")
     parser.add_argument("--scope", action="append", choices=SCOPES, required=True, help="a permission; may be repeated")
 

@@ -34,7 +34,6 @@ fails.
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the kinds of benchmark and their options."""
     parser.description = DESCRIPTION
     # Each kind has only some of these options. The others keep these values.
     parser.set_defaults(clients=None, rate=None, in_flight=None, batch=None, ballot_bytes=None)

@@ -33,7 +33,6 @@ FAULTS_SHARE = 0.85  # faults stop after this fraction of the run; the load cont
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Injects random faults while votes arrive, then kills all processes and checks every node's data. Each "
         "acknowledged ballot must be stored exactly once, refused ballots must be absent, and tallies must never have "

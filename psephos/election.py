@@ -34,7 +34,6 @@ ELIGIBILITY_CAVEAT = "It cannot show who was entitled to vote."
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     for name, module, summary in (
         ("create", newelection, "create an election"),
@@ -60,7 +59,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the selected action."""
     code: int = options.act(options)
     return code
 

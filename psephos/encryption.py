@@ -17,7 +17,6 @@ from light.definitions import option_number
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Takes the archive that a gateway serves while voting is open (GET /api/elections/ID/archive), asks for the "
         "voter's code, and prints the ballot. Send it to the gateway in the field `encrypted_vote`."

@@ -25,7 +25,6 @@ KINDS = ("blocks", "ballots", "anchors")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Writes each block, followed by its ballots and anchors. docs/OPERATIONS.md lists the fields. "
         "Memory use does not depend on the chain's length."

@@ -9,7 +9,6 @@ from psephos.nodeclient import NodeClient, find_node, known_names
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     add_member_options(parser, "gateway")
 
 

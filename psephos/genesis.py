@@ -19,7 +19,6 @@ from psephos.options import (
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Writes one folder per process, without keys. Copy the contents of each folder to the process's host, into "
         "the folder where `psephos keys new` made its key. Copy a validator's sign guard only once: a second copy "

@@ -29,7 +29,6 @@ that this node was not signing the next block when its guard was lost.
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     add_stopped_node(actions.add_parser("show", help="show what the validator has signed, and what it refuses to sign"))
     resume = actions.add_parser("resume", help="explain the risk, and let a validator with a lost guard sign again")

@@ -17,7 +17,6 @@ from psephos.options import (
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     add_data_dir(parser)
     add_network_options(parser)
     add_local_options(parser)

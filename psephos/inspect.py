@@ -29,7 +29,6 @@ Document = dict[str, Any]
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Shows a stopped node's head, storage sizes, elections and tallies. Exits with 1 if --verify finds a fault."
     )

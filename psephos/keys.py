@@ -16,7 +16,6 @@ KINDS = ("validator", "gateway")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     new = actions.add_parser("new", help="make a key (mode 0600) and print its address")
     new.add_argument(
@@ -56,7 +55,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the selected action."""
     return {"new": _new, "list": _list, "import": _import, "export": _export}[options.action](options)
 
 

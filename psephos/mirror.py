@@ -22,7 +22,6 @@ POSTGRES = ("postgresql://", "postgres://")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Follows the network, checks every block, and writes blocks, transactions, elections, ballots and anchors into "
         "a database, without duplicates. The command runs in the foreground. After an interruption, it resumes where "

@@ -42,7 +42,6 @@ class SeenHead:
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Verifies the log's head, and checks that the log only grew since the last run (see --state). "
         "Exit code 0: both checks pass; 1: a check fails; 2: the log could not be read."

@@ -21,7 +21,6 @@ FEW_BALLOTS = 5
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.add_argument("election", metavar="ID", help="an unused number for the election")
     parser.add_argument("--title", required=True, metavar="TEXT", help="the question")
     parser.add_argument("--option", action="append", required=True, metavar="TEXT", help="an answer; repeat for each")

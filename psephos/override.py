@@ -24,7 +24,6 @@ keys are destroyed.
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     parser.description = (
         "Use only if the quorum is permanently lost. If the old validators return, an override forks the chain."
     )

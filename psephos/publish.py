@@ -21,7 +21,6 @@ from serving.stopping import run_until_stopped
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Writes the hash of the newest final block to a public chain whenever there are new ballots or anchors, "
         "and waits until that transaction is final. The command runs in the foreground, and creates its key file "

@@ -20,7 +20,6 @@ _LEGACY_RULES = {"version": "0x1", "newest": "0x1", "decided": None}  # assumed 
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "A decision needs the votes of more than half of the validators. Without --key, this command votes with "
         "each validator key under --data-dir in turn, until there are enough votes."
@@ -40,7 +39,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the chosen action: show the rules, vote for a new version, or withdraw a pending upgrade."""
     with closing(find_node(options.data_dir, options.rpc)) as node:
         network = _Network(node, known_names(options.data_dir))
         if options.action == "show":

@@ -13,7 +13,6 @@ SIMULATOR = Path("tests", "sim", "run.py")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Simulates one network for each seed, on all cores. The nodes run the real code, but their clocks, network "
         "and disks are simulated, with injected faults. A failed run prints its seed and a minimal list of faults "

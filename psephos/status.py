@@ -23,7 +23,6 @@ _NUMBERS = ("height", "behind", "blocks/s", "round", "peers", "mempool", "ballot
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     add_data_dir(parser)
     parser.add_argument("--once", action="store_true", help="print once (the default if the output is not a terminal)")
     parser.add_argument("--json", action="store_true", help="print JSON for programs, once")

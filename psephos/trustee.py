@@ -26,7 +26,6 @@ COPIED = ("genesis.json", CONFIG_FILES["observer"], KEY_FILES["observer"])
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     begin = actions.add_parser("init", help="make this trustee's folder, and show its address")
     begin.add_argument("--genesis", type=Path, required=True, metavar="F", help="the network's genesis.json")
@@ -49,7 +48,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the chosen action: init, status, backup or rehearse."""
     actions = {"init": _init, "status": _status, "backup": _backup, "rehearse": _rehearse}
     return actions[options.action](options)
 

@@ -34,7 +34,6 @@ class CeremonyStatus(NamedTuple):
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     propose = actions.add_parser(
         "propose",

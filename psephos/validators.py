@@ -11,14 +11,12 @@ from psephos.reach import check_quorum, find_absent
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     add_member_options(parser, "validator").add_argument(
         "--yes", action="store_true", help="vote even if the change would halt the chain (too few active validators)"
     )
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the chosen action: list the validators, show the votes, or propose a change."""
     with closing(find_node(options.data_dir, options.rpc)) as node:
         {"propose": _propose, "votes": show_votes, "list": _show_validators}[options.action](options, node)
     return 0

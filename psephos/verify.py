@@ -23,7 +23,6 @@ COLLUSION_CAVEAT = (
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Checks a document: a receipt (of a ballot, an anchor or a product), a log head, or a product's Merkle proof. "
         "Exit code 0: the document is valid; 1: it is not."

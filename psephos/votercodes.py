@@ -34,7 +34,6 @@ UNCHECKED = ".unchecked"  # the file of codes has this suffix until the lists on
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "To use the same codes in several elections, give all the election IDs, or repeat the command for each "
         "election with the same --out."
