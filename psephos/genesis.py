@@ -71,7 +71,7 @@ def _parse_process(kind: ProcessKind, number: int | None, text: str, default: in
     """
     option = f"--{kind} {text}"
     address, at, place = text.rpartition("@")
-    if kind != "bootnode":
+    if kind != "bootnode" or address:
         if not at:
             raise ClusterError(f"{option}: expected ADDRESS@HOST, with the address printed by `psephos keys new`")
         with as_cluster_error(ValueError, prefix=f"{option}: "):

@@ -270,6 +270,7 @@ def test_processes_that_share_a_host_share_no_port(tmp_path: Path) -> None:
         (["--validator", "0x" + "1" * 40 + "@ho st"], "host name"),
         (["--validator", "0x" + "1" * 40 + "@a", "--validator", "0x" + "1" * 40 + "@b"], "given twice"),
         (["--validator", "0x" + "1" * 40 + "@a", "--chain-id", "0"], "--chain-id 0"),
+        (["--validator", "0x" + "1" * 40 + "@a", "--bootnode", "root@b"], "--bootnode root@b: "),
     ],
 )
 def test_genesis_explains_invalid_options(
