@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Literal
@@ -14,26 +15,29 @@ VALIDATORS_MAX = 7
 LOCAL = "127.0.0.1"
 ANYWHERE = "0.0.0.0"  # nosec B104 # only for a process on its own host, behind its operator's firewall
 
-ProcessKind = Literal[
-    "bootnode", "validator", "observer", "gateway"
-]  # an observer is a node that follows the chain and signs nothing
-CONFIG_FILES: Mapping[ProcessKind, str] = {
-    "bootnode": "bootnode.toml",
-    "validator": "node.toml",
-    "observer": "node.toml",
-    "gateway": "gateway.toml",
-}
+# An observer is a node that follows the chain and signs nothing.
+ProcessKind = Literal["bootnode", "validator", "observer", "gateway"]
 COMMANDS: Mapping[ProcessKind, str] = {
     "bootnode": "bootnode",
     "validator": "node",
     "observer": "node",
     "gateway": "gateway",
 }
+CONFIG_FILES = {kind: f"{command}.toml" for kind, command in COMMANDS.items()}
 NODES: tuple[ProcessKind, ...] = ("validator", "observer")
 
 
 class ClusterError(OperatorError):
     """An error that the user can correct; its message says what is wrong and what to do."""
+
+
+@contextmanager
+def as_cluster_error(*kinds: type[Exception], prefix: str = "") -> Iterator[None]:
+    """Turn an exception of these kinds into a ClusterError whose message is `prefix` and the exception's message."""
+    try:
+        yield
+    except kinds as error:
+        raise ClusterError(f"{prefix}{error}") from None
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,8 +6,6 @@ This module implements `verify`, which checks any archive in Belenios' format. O
 import argparse
 import asyncio
 import json
-import os
-import sys
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from pathlib import Path
@@ -18,13 +16,13 @@ from rich.markup import escape
 from chain.secret.archive import InvalidArchive, read_archive
 from chain.secret.audit import AuditResult, audit_election, check_ballots
 from chain.secret.ballot import BallotForm, EncryptedBallot
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from light.archives import Archives
 from light.logs import Logs
 from light.pool import NoValidator
 from psephos import encryption, newelection, votercodes
 from psephos.follow import add_source_options, open_source
-from psephos.offline import progress
+from psephos.progress import progress
 
 ARCHIVE_BYTES_MAX = 4 << 30
 _CHUNK = 100  # ballots per worker task; about half a second of work
@@ -36,7 +34,6 @@ ELIGIBILITY_CAVEAT = "It cannot show who was entitled to vote."
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     for name, module, summary in (
         ("create", newelection, "create an election"),
@@ -62,7 +59,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the selected action."""
     code: int = options.act(options)
     return code
 
@@ -92,7 +88,7 @@ async def _compare(options: argparse.Namespace, data: bytes) -> None:
     Raises InvalidArchive.
     """
     id_ = votercodes.read_election_id(options.election)
-    try:
+    with as_cluster_error(NoValidator, prefix="the chain cannot be read now: "):
         source = open_source(options)
         async with source.newest() as chain:
             archives = Archives(chain, Logs(source.pool, source.follower, chain, source.domain), source.domain)
@@ -105,33 +101,29 @@ async def _compare(options: argparse.Namespace, data: bytes) -> None:
                     f"the archive differs from the chain's records of election {id_}. If the election was counted "
                     "after the archive was fetched, fetch the archive again"
                 )
-    except NoValidator as error:
-        raise ClusterError(f"the chain cannot be read now: {error}") from None
 
 
 def _check_in_parallel(election: BallotForm, ballots: Sequence[EncryptedBallot]) -> None:
     """Check the ballots on all processor cores, since each ballot takes about 5 ms."""
     chunks = range(0, len(ballots), _CHUNK)
     if len(chunks) < 2:
-        return check_ballots(election, ballots)
-    with progress("ballots") as bar, ProcessPoolExecutor(os.cpu_count()) as workers:
-        (task,) = bar.task_ids
-        bar.update(task, total=len(ballots))
+        check_ballots(election, ballots)
+        return
+    with progress("ballots", len(ballots)) as update_bar, ProcessPoolExecutor() as workers:
         checks = [workers.submit(check_ballots, election, ballots[at : at + _CHUNK], at + 1) for at in chunks]
         try:
             for check in as_completed(checks):
                 check.result()
-                bar.advance(task, _CHUNK)
+                update_bar(advance=_CHUNK)
         finally:
             workers.shutdown(cancel_futures=True)
-    return None
 
 
 def _show_fault(options: argparse.Namespace, fault: str) -> None:
     if options.json:
         print(json.dumps({"valid": False, "fault": fault}))
     else:
-        Console(file=sys.stdout, soft_wrap=True).print(f"[red]✗[/] Not valid: {escape(fault)}")
+        Console(soft_wrap=True).print(f"[red]✗[/] Not valid: {escape(fault)}")
 
 
 def _show(options: argparse.Namespace, audited: AuditResult) -> None:
@@ -142,7 +134,7 @@ def _show(options: argparse.Namespace, audited: AuditResult) -> None:
         numbers = {"ballots": audited.ballots, "counted": audited.counted}
         print(json.dumps(document | numbers, ensure_ascii=False))
         return
-    console = Console(file=sys.stdout, soft_wrap=True)
+    console = Console(soft_wrap=True)
     console.print(f"[bold]{escape(question.text)}[/]")
     for name, count in zip(names, counts or (), strict=False):
         console.print(f"  {count:>9,}  {escape(name)}")

@@ -7,7 +7,7 @@ from typing import Any
 
 import httpx
 
-from cluster.network import ClusterError, require
+from cluster.network import ClusterError, as_cluster_error, require
 
 WAIT_S = 30
 
@@ -23,9 +23,9 @@ class GatewayClient:
 
     def __init__(self, url: str, api_key: str | None = None) -> None:
         self.url = url.rstrip("/")
-        headers = {"Prefer": f"wait={WAIT_S}", "Content-Type": "application/json"} | (
-            {} if api_key is None else {"X-API-Key": api_key}
-        )
+        headers = {"Prefer": f"wait={WAIT_S}", "Content-Type": "application/json"}
+        if api_key is not None:
+            headers["X-API-Key"] = api_key
         self._http = httpx.Client(timeout=2 * WAIT_S, trust_env=False, headers=headers)
 
     def close(self) -> None:
@@ -69,10 +69,8 @@ def find_gateway(options: argparse.Namespace) -> GatewayClient:
     """A client for the gateway given by --gateway. The default is the data directory's gateway."""
     key = None
     if options.api_key_file is not None:
-        try:
+        with as_cluster_error(OSError, ValueError, prefix=f"--api-key-file {options.api_key_file} cannot be read: "):
             key = options.api_key_file.read_text().strip()
-        except (OSError, ValueError) as error:
-            raise ClusterError(f"--api-key-file {options.api_key_file} cannot be read: {error}") from None
     if options.gateway:
         return GatewayClient(options.gateway, key)
     gateway = require(options.data_dir).gateway

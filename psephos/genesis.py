@@ -2,10 +2,11 @@
 
 import argparse
 import re
+from typing import Any
 
 from chain.address import parse_address
 from cluster.creation import create
-from cluster.network import ANYWHERE, ClusterError, Network, Ports, Process, ProcessKind, load
+from cluster.network import ANYWHERE, ClusterError, Network, Ports, Process, ProcessKind, as_cluster_error, load
 from psephos.options import (
     add_closed_options,
     add_data_dir,
@@ -18,7 +19,6 @@ from psephos.options import (
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "Writes one folder per process, without keys. Copy the contents of each folder to the process's host, into "
         "the folder where `psephos keys new` made its key. Copy a validator's sign guard only once: a second copy "
@@ -27,9 +27,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add_data_dir(parser)
     add_network_options(parser)
     add_closed_options(parser)
-    one = {"action": "append", "metavar": "ADDRESS@HOST", "default": []}
-    parser.add_argument("--validator", required=True, help="a validator; may be repeated", **one)  # type: ignore[arg-type]
-    parser.add_argument("--gateway", help="a gateway; may be repeated", **one)  # type: ignore[arg-type]
+    member: dict[str, Any] = {"action": "append", "metavar": "ADDRESS@HOST", "default": []}
+    parser.add_argument("--validator", required=True, help="a validator; may be repeated", **member)
+    parser.add_argument("--gateway", help="a gateway; may be repeated", **member)
     parser.add_argument("--bootnode", action="append", metavar="HOST", default=[], help="a bootnode's host")
     parser.add_argument("--dev", action="store_true", help="fund the development accounts; never for real elections")
 
@@ -71,19 +71,16 @@ def _parse_process(kind: ProcessKind, number: int | None, text: str, default: in
     """
     option = f"--{kind} {text}"
     address, at, place = text.rpartition("@")
-    if kind != "bootnode":
+    if kind != "bootnode" or address:
         if not at:
             raise ClusterError(f"{option}: expected ADDRESS@HOST, with the address printed by `psephos keys new`")
-        try:
+        with as_cluster_error(ValueError, prefix=f"{option}: "):
             parse_address(address)
-        except ValueError as error:
-            raise ClusterError(f"{option}: {error}") from None
     host, colon, port = place.partition(":")
     if not re.fullmatch(r"[A-Za-z0-9.-]+", host) or (colon and not port.isdecimal()):
         raise ClusterError(f"{option}: expected a host name or an IPv4 address, optionally followed by :PORT")
     name = kind if number is None else f"{kind}-{number}"
-    ports = Ports()
     chosen = int(port) if colon else default
     if kind == "validator":
-        return Process(name, kind, ANYWHERE, host, ports.rpc, chosen, address.lower())
+        return Process(name, kind, ANYWHERE, host, Ports().rpc, chosen, address.lower())
     return Process(name, kind, ANYWHERE, host, chosen, 0, address.lower())

@@ -1,12 +1,13 @@
 """Options that several commands share, and functions that check their values."""
 
 import argparse
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from chain.address import parse_address
 from chain.evm.settings import EvmSettings
 from chain.genesis import CHAIN_ID_MAX
-from cluster.network import VALIDATORS_MAX, ClusterError, Network, Ports, local_network
+from cluster.network import VALIDATORS_MAX, ClusterError, Network, Ports, as_cluster_error, local_network
 
 DEFAULT_CHAIN_ID = 7770
 DEFAULT_VALIDATORS = 3
@@ -86,14 +87,13 @@ def add_local_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--validators", type=int, metavar="N", help=f"how many validators, 1 to {VALIDATORS_MAX} (default: 3)"
     )
-    default = Ports()
     for name, of in (
         ("gateway", "the gateway's port"),
         ("rpc", "the first validator's JSON-RPC port"),
         ("p2p", "the first validator's p2p port"),
         ("bootnode", "the bootnode's port"),
     ):
-        known = getattr(default, name)
+        known = getattr(Ports(), name)
         parser.add_argument(f"--{name}-port", type=int, metavar="PORT", help=f"{of} (default: {known})")
 
 
@@ -122,16 +122,8 @@ def add_closed_options(parser: argparse.ArgumentParser) -> None:
 
 def read_ports(options: argparse.Namespace, known: Ports) -> Ports:
     """The ports given in the options; missing ones are taken from `known`."""
-
-    def chosen(value: int | None, otherwise: int) -> int:
-        return otherwise if value is None else value
-
-    return Ports(
-        gateway=chosen(options.gateway_port, known.gateway),
-        rpc=chosen(options.rpc_port, known.rpc),
-        p2p=chosen(options.p2p_port, known.p2p),
-        bootnode=chosen(options.bootnode_port, known.bootnode),
-    )
+    given = {name: getattr(options, f"{name}_port") for name in asdict(known)}
+    return replace(known, **{name: port for name, port in given.items() if port is not None})
 
 
 def read_interval_ms(options: argparse.Namespace, known: int = DEFAULT_INTERVAL_MS) -> int:
@@ -155,10 +147,8 @@ def read_accounts(options: argparse.Namespace) -> tuple[bytes, ...] | None:
 
     Raises ClusterError.
     """
-    try:
+    with as_cluster_error(ValueError, prefix="--account: "):
         accounts = {parse_address(text) for text in options.account}
-    except ValueError as error:
-        raise ClusterError(f"--account: {error}") from None
     if options.account and not options.closed:
         raise ClusterError("--account applies only to a closed network: give --closed as well")
     return tuple(sorted(accounts)) if options.closed else None
@@ -166,10 +156,8 @@ def read_accounts(options: argparse.Namespace) -> tuple[bytes, ...] | None:
 
 def read_evm_settings(options: argparse.Namespace) -> EvmSettings | None:
     """The EVM settings of the new network; None without --evm. Raises ClusterError."""
-    try:
+    with as_cluster_error(ValueError, prefix="--deployer: "):
         deployers = tuple(sorted({parse_address(text) for text in getattr(options, "deployer", ())}))
-    except ValueError as error:
-        raise ClusterError(f"--deployer: {error}") from None
     if deployers and not options.evm:
         raise ClusterError("--deployer applies only to a network with Solidity contracts: give --evm as well")
     return EvmSettings(deployers=deployers or None) if options.evm else None

@@ -12,7 +12,7 @@ from chain.secret.group import multiply_base
 from chain.secret.trustees import InvalidTrustees, read_trustees
 from cluster.configs import render_trustee
 from cluster.creation import KEY_FILES, join, new_keys
-from cluster.network import CONFIG_FILES, LOCAL, ClusterError, Network, Ports, Process
+from cluster.network import CONFIG_FILES, LOCAL, ClusterError, Network, Ports, Process, as_cluster_error
 from node.config import NodeConfig, load_config
 from node.trustee.duties import TrusteeSecrets
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
@@ -26,7 +26,6 @@ COPIED = ("genesis.json", CONFIG_FILES["observer"], KEY_FILES["observer"])
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     begin = actions.add_parser("init", help="make this trustee's folder, and show its address")
     begin.add_argument("--genesis", type=Path, required=True, metavar="F", help="the network's genesis.json")
@@ -49,7 +48,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run the chosen action: init, status, backup or rehearse."""
     actions = {"init": _init, "status": _status, "backup": _backup, "rehearse": _rehearse}
     return actions[options.action](options)
 
@@ -71,12 +69,10 @@ def _init(options: argparse.Namespace) -> int:
 
 def _bootnode(url: str) -> Process:
     parts = urlsplit(url)
-    try:
+    with as_cluster_error(ValueError, prefix=f"--bootnode {url}: "):
         if parts.scheme != "http" or not parts.hostname:
             raise ValueError("expected one like http://host:30300")
         return Process("bootnode", "bootnode", parts.hostname, parts.hostname, parts.port or Ports().bootnode)
-    except ValueError as error:
-        raise ClusterError(f"--bootnode {url}: {error}") from None
 
 
 # --- status ------------------------------------------------------------------------------------------------------
@@ -126,8 +122,9 @@ def _print_shares(kept: TrusteeSecrets, in_force: CeremonyStatus | None, folder:
 
 
 def _backup(options: argparse.Namespace) -> int:
-    _, _, kept = _open(options.folder)
+    config, _, kept = _open(options.folder)
     out: Path = options.out
+    secrets_name = "trustee.json" if config.trustee.secrets is None else config.trustee.secrets.name
     if not kept.shares:
         raise ClusterError("there is nothing to copy yet: wait until `psephos trustee status` shows a share")
     try:
@@ -135,7 +132,7 @@ def _backup(options: argparse.Namespace) -> int:
         for name in COPIED:
             shutil.copy(options.folder / name, out / name)
         # Omit the key ceremony's temporary secrets. The node erases them later, but could not erase them from a backup.
-        write_trustee_secrets(out / _secrets_name(options.folder), replace(kept, secrets={}))
+        write_trustee_secrets(out / secrets_name, replace(kept, secrets={}))
         sync_folder(out)
     except FileExistsError:
         raise ClusterError(f"{out} exists already: name a new folder, and then destroy the old copy") from None
@@ -169,10 +166,8 @@ def _read_public_share(node: NodeClient, number: int, address: str) -> bytes | N
     """Verify the proofs in a ceremony's document, and return the public key of this trustee's share."""
     members = read_ceremony(node, number).members
     (text,) = node.read(CONTRACT, "document", number)
-    try:
+    with as_cluster_error(InvalidTrustees, ValueError, prefix=f"{node.url} reports an invalid trustee key: "):
         (group,) = read_trustees(text)
-    except (InvalidTrustees, ValueError) as error:
-        raise ClusterError(f"{node.url} reports an invalid trustee key: {error}") from None
     return dict(zip(members, group.shares, strict=True)).get(address)
 
 
@@ -182,8 +177,3 @@ def _open(folder: Path) -> tuple[NodeConfig, str, TrusteeSecrets]:
     if config.trustee.secrets is None:
         raise ClusterError(f"{folder} is not a trustee's folder: its node.toml has no `secrets` under [trustee]")
     return config, describe_key(config.key)[0] or "", read_trustee_secrets(config.trustee.secrets)
-
-
-def _secrets_name(folder: Path) -> str:
-    secrets = load_config(folder / CONFIG_FILES["observer"]).trustee.secrets
-    return "trustee.json" if secrets is None else secrets.name

@@ -3,13 +3,13 @@
 import argparse
 from collections.abc import Iterable
 from contextlib import closing
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from chain.address import parse_address
 from chain.contracts import trustees
 from chain.contracts.trustees import CONTRACT, Phase
 from chain.signing import SigningKey
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from psephos.governance import name_address, voting_keys
 from psephos.nodeclient import NodeClient, find_node, known_names
 from psephos.options import add_key_options, add_node_options
@@ -34,7 +34,6 @@ class CeremonyStatus(NamedTuple):
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the actions and their options."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     propose = actions.add_parser(
         "propose",
@@ -82,7 +81,7 @@ def read_ceremony(node: NodeClient, number: int) -> CeremonyStatus:
 def newest_ceremonies(node: NodeClient) -> tuple[CeremonyStatus | None, CeremonyStatus | None]:
     """Return the ceremony that made the current key, and the most recent ceremony. Either may be None."""
     (newest,), (in_force,) = node.read(CONTRACT, "ceremonyCount"), node.read(CONTRACT, "keyInForce")
-    return tuple(read_ceremony(node, number) if number else None for number in (in_force, newest))  # type: ignore[return-value]
+    return read_ceremony(node, in_force) if in_force else None, read_ceremony(node, newest) if newest else None
 
 
 def show(node: NodeClient, names: dict[str, str]) -> None:
@@ -119,10 +118,8 @@ def _read_proposed_set(options: argparse.Namespace, node: NodeClient) -> tuple[t
         if newest is None:
             raise ClusterError("there are no trustees yet. Run: psephos trustees propose ADDRESS …")
         return tuple(map(parse_address, newest.members)), newest.threshold
-    try:
+    with as_cluster_error(ValueError):
         members = tuple(map(parse_address, options.members))
-    except ValueError as error:
-        raise ClusterError(str(error)) from None
     threshold = options.threshold or len(members) // 2 + 1
     if fault := trustees.check_set(members, threshold):
         raise ClusterError(fault)
@@ -133,8 +130,7 @@ def _vote(
     node: NodeClient, keys: Iterable[SigningKey], members: tuple[bytes, ...], threshold: int, names: dict[str, str]
 ) -> None:
     for key in keys:
-        events: list[tuple[str, tuple[Any, ...]]] = node.send(key, "propose", members, threshold, contract=CONTRACT)
-        for name, values in events:
+        for name, values in node.send(key, "propose", members, threshold, contract=CONTRACT):
             if name == "Proposed":
                 voter = name_address("0x" + key.address.hex(), names)
                 print(f"{voter} voted for {len(members)} trustees: {values[3]} of {values[4]} votes needed")

@@ -18,14 +18,14 @@ from chain.contracts.secrecy import CREDENTIALS_PER_CHUNK, uuid_of
 from chain.contracts.secret_elections import CREDENTIALS_MAX
 from chain.secret.codes import CODES, public_credential, read_code, write_code
 from chain.secret.group import point_text
-from cluster.network import ClusterError
+from cluster.network import ClusterError, as_cluster_error
 from light.identifiers import election_id_of_text
 from light.pool import NoValidator
 from light.reads import ChainReader
 from light.source import Source
 from psephos.follow import add_source_options, open_source
 from psephos.gatewayclient import GatewayClient, add_gateway_options, find_gateway
-from psephos.offline import progress
+from psephos.progress import progress
 from serving.files import sync_folder, write_atomically
 
 POLLS_MAX = 60
@@ -34,7 +34,6 @@ UNCHECKED = ".unchecked"  # the file of codes has this suffix until the lists on
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.description = (
         "To use the same codes in several elections, give all the election IDs, or repeat the command for each "
         "election with the same --out."
@@ -72,10 +71,8 @@ def run(options: argparse.Namespace) -> int:
 
 def read_election_id(text: str) -> int:
     """Parse an election's id that the user typed. Raises ClusterError."""
-    try:
+    with as_cluster_error(ValueError, prefix=f"{text!r} is not an election's id: "):
         return election_id_of_text(text)
-    except ValueError as error:
-        raise ClusterError(f"{text!r} is not an election's id: {error}") from None
 
 
 # --- codes -------------------------------------------------------------------------------------------------------
@@ -129,14 +126,12 @@ def _register_voters(gateway: GatewayClient, id_: int, listed: list[str]) -> Non
         raise ClusterError(f"election {id_} uses no codes: create one with `psephos election create --codes`")
     if shown["credentials_final"]:
         return
-    with progress("codes") as bar:
-        (task,) = bar.task_ids
-        bar.update(task, total=len(listed))
+    with progress("codes", len(listed)) as update_bar:
         for at in range(shown["credential_count"], len(listed), CREDENTIALS_PER_CHUNK):
             chunk = listed[at : at + CREDENTIALS_PER_CHUNK]
             is_last = at + len(chunk) == len(listed)
             gateway.post(f"{path}/credentials", {"credentials": chunk, "final": is_last})
-            bar.update(task, completed=at + len(chunk))
+            update_bar(completed=at + len(chunk))
 
 
 async def _wait_for_list(chain: ChainReader, id_: int) -> None:
