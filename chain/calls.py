@@ -7,7 +7,7 @@ from chain.block import Header
 from chain.contracts import registry
 from chain.contracts.context import BlockContext, Call
 from chain.domain import Domain
-from chain.errors import InvalidTransaction, PeerError
+from chain.errors import BalanceOutOfRange, InvalidTransaction, PeerError
 from chain.evm.access import STIPEND
 from chain.evm.budget import create_evm_budget, runs_evm_code
 from chain.evm.frame import Tracer
@@ -81,8 +81,8 @@ def call(
     Every fraction of a millisecond, the EVM calls `on_tick`. This callback can yield to urgent work, or raise to abort
     the call.
 
-    Raises InvalidTransaction if the message has too little gas, sends more value than the sender owns, or creates a
-    contract on a network without an EVM.
+    Raises InvalidTransaction if the message has too little gas, sends more value than the sender owns, makes an
+    overridden balance overflow, or creates a contract on a network without an EVM.
     """
     return _simulate(reader, header, message, domain, on_tick, in_transaction=False, tracer=tracer)
 
@@ -156,14 +156,18 @@ def _simulate(
     if contract is not None:
         outcome = call_native(contract, Call(context, sender, value, data, gas, in_transaction, intrinsic_gas))
         return CallResult(outcome.succeeded, outcome.output, outcome.gas_used)
-    if budget is not None:
+    try:
+        if budget is None:
+            state.transfer(sender, to, value)
+            return CallResult(True, b"", intrinsic_gas)
         nonce = state.nonce(sender)
         state.set_nonce(sender, nonce + 1)
-        found = budget.execute(state, ContractMessage(sender, nonce, to, value, data, gas, intrinsic_gas))
-        return CallResult(found.succeeded, found.output, found.gas_used, found.gas_needed, found.reason, ran_code=True)
-    if value:
-        state.transfer(sender, to, value)
-    return CallResult(True, b"", intrinsic_gas)
+        found = budget.execute(
+            state, ContractMessage(sender, nonce, to, value, data, gas, intrinsic_gas, access_list=message.access_list)
+        )
+    except BalanceOutOfRange as error:
+        raise InvalidTransaction("balance overflow", str(error)) from error
+    return CallResult(found.succeeded, found.output, found.gas_used, found.gas_needed, found.reason, ran_code=True)
 
 
 def _apply(state: State, address: bytes, override: AccountOverride) -> None:

@@ -30,3 +30,10 @@ class OperatorError(RuntimeError):
 
 class LedgerError(OperatorError):
     """Stored ledger data is missing or inconsistent. Input from a peer must never cause this error."""
+
+
+class BalanceOutOfRange(LedgerError):
+    """A balance is negative or exceeds 256 bits. No valid transaction causes this, but a call's state override can."""
+
+    def __init__(self, address: bytes, wei: int) -> None:
+        super().__init__(f"the balance of 0x{address.hex()} would be {wei} wei; expected 0 to 2^256 - 1")

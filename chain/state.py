@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 
 from chain import keyspace
-from chain.errors import LedgerError
+from chain.errors import BalanceOutOfRange, LedgerError
 from chain.stored import block_key, unpack_stored
 from chain.transaction import decode_transaction
 from merkle import patricia, rlp
@@ -140,22 +140,22 @@ class State:
         self.change(self._accounts, address, account)
 
     def set_balance(self, address: bytes, wei: int) -> None:
-        """Set the balance. Raises LedgerError if it does not fit in 256 bits. No valid transaction causes that."""
+        """Set the balance. Raises BalanceOutOfRange if it is negative or does not fit in 256 bits."""
         if not 0 <= wei <= _WORD_MAX:
-            raise LedgerError(f"a balance of {wei} wei was set for 0x{address.hex()}; expected 0 to 2^256 - 1")
+            raise BalanceOutOfRange(address, wei)
         old = self.account(address)
         self.change(self._accounts, address, Account(old.nonce, wei, old.storage_root, old.code_hash))
 
     def add_balance(self, address: bytes, wei: int) -> None:
-        """Add to the balance. Raises LedgerError if the new balance is negative or does not fit in 256 bits."""
+        """Add to the balance. Raises BalanceOutOfRange if the result is negative or does not fit in 256 bits."""
         old = self.account(address)
         balance = old.balance + wei
         if not 0 <= balance <= _WORD_MAX:
-            raise LedgerError(f"a balance of {balance} wei was set for 0x{address.hex()}; expected 0 to 2^256 - 1")
+            raise BalanceOutOfRange(address, balance)
         self.change(self._accounts, address, Account(old.nonce, balance, old.storage_root, old.code_hash))
 
     def transfer(self, sender: bytes, to: bytes, wei: int) -> None:
-        """Move `wei` from one account to another. Raises LedgerError as `add_balance` does."""
+        """Move `wei` from one account to another. Raises BalanceOutOfRange as `add_balance` does."""
         self.add_balance(sender, -wei)
         self.add_balance(to, wei)
 

@@ -204,6 +204,26 @@ def test_calls_report_failure_reasons_and_accept_state_overrides() -> None:
     assert call(chain.database, chain.head, ask(chain, counter, overrides=overrides), chain.domain).output == word(1)
 
 
+def test_call_with_an_access_list_uses_the_gas_of_the_same_transaction() -> None:
+    chain = Chain(WITH_CODE)
+    counter = create(chain, COUNTER)
+    access_list: Any = ((counter, (word(0),)),)
+    called = call(chain.database, chain.head, ask(chain, counter, access_list=access_list), chain.domain)
+    (receipt,) = chain.take([chain.sign(POOR, counter, gas_limit=GAS, access_list=access_list)])
+    assert called.gas_used == receipt.cumulative_gas_used
+
+
+@pytest.mark.parametrize("code", ["", "0 0 0 0 1 99 GAS CALL", "99 SELFDESTRUCT"])
+def test_call_is_refused_if_an_overridden_balance_overflows(code: str) -> None:
+    chain = Chain(WITH_CODE)
+    full = (99).to_bytes(20, "big")
+    to = create(chain, assemble(code)) if code else full
+    overrides = {POOR.address: AccountOverride(balance=1), full: AccountOverride(balance=2**256 - 1)}
+    for simulate in (call, estimate_gas):
+        with pytest.raises(InvalidTransaction, match=f"balance overflow: .* 0x{full.hex()}"):
+            simulate(chain.database, chain.head, ask(chain, to, value=1, overrides=overrides), chain.domain)
+
+
 @pytest.mark.parametrize("code", [SPINNER, assemble("again: 0 0 0 0 0 99 GAS CALL POP @again JUMP")])
 def test_timeout_in_on_tick_aborts_running_code(code: bytes) -> None:
     """If `on_tick` raises a timeout, a read-only call fails, and a proposer drops the running transaction."""
