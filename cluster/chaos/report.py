@@ -122,7 +122,7 @@ def write(folder: Path, result: RunResult, network: Network, report: dict[str, A
     write_atomically(folder / "history.jsonl", "\n".join(lines) + "\n")
     write_atomically(folder / "report.json", json.dumps(report, indent=2) + "\n")
     with suppress(ClusterError):
-        write_atomically(folder / "chaos.png", picture(result, network))
+        write_atomically(folder / "chaos.png", picture(result, network, report))
 
 
 def _plain(value: object) -> object:
@@ -134,7 +134,7 @@ def _plain(value: object) -> object:
     return round(value, 4) if isinstance(value, float) else value
 
 
-def picture(result: RunResult, network: Network) -> bytes:
+def picture(result: RunResult, network: Network, report: dict[str, Any]) -> bytes:
     """Draw a chart of each validator's height and the number of confirmed ballots over time. Faults are marked."""
     heights: dict[str, list[tuple[float, float]]] = defaultdict(list)
     for sample in result.heights:
@@ -158,7 +158,7 @@ def picture(result: RunResult, network: Network) -> bytes:
     ]
     used = {injected.fault.kind for injected in result.injected}
     legend = [(kind, _FAULT_COLOURS[kind]) for kind in KINDS if kind in used]
-    kept = "BROKEN" if result.violations else "kept"
+    kept = "BROKEN" if report["violations_count"] else "kept"
     title = f"psephos chaos, seed {result.load.seed}: {len(result.load.requests)} requests, promises {kept}"
     return draw(title, panels, [process.name for process in network], bands, legend, result.ended_s)
 
