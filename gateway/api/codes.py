@@ -9,7 +9,7 @@ from pydantic import BeforeValidator, ConfigDict, Field, model_validator
 
 from chain.contracts.voter_codes import CODES_MAX
 from gateway.api import answers
-from gateway.api.common import GATEWAY, answer, election_id_of, read_body, wait_s
+from gateway.api.common import GATEWAY, answer, election_id_of, read_body, require_election, unknown_election, wait_s
 from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.logs import LOGS
 from gateway.api.operations import Reply, operation
@@ -93,9 +93,7 @@ async def issue(request: web.Request) -> web.Response:
     body = await read_body(request, CodesBody)
     async with gateway.elections.issuing:  # without this lock, concurrent requests would get the same codes
         for _ in range(TRIES):
-            election = await gateway.elections.get(id_, fresh=True)
-            if election is None:
-                raise Problem(404, "unknown-election", f"There is no election {id_}.")
+            election = await require_election(gateway, id_)
             if election.secret is not None:
                 detail = "Codes of a secret election are made by its organiser: POST /api/elections/{id}/credentials."
                 raise Problem(409, "secret-election", detail)
@@ -147,7 +145,7 @@ async def ballot(request: web.Request) -> web.Response:
     body = await read_body(request, BallotBody)
     with contextlib.suppress(NoValidator):  # if no validator answers, the ballot waits in the journal
         if await request.app[GATEWAY].elections.get(id_) is None:  # a mistyped id must not create an election
-            raise Problem(404, "unknown-election", f"There is no election {id_}.")
+            raise unknown_election(id_)
     vote = VoteRequest(None, id_, body.choice, body.encrypted_vote, None, code=body.code)
     shown, status = await cast(request, vote)
     if body.receipt and shown["status"] == "confirmed":

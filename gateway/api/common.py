@@ -17,6 +17,7 @@ from gateway.api.operations import Handler, Operation, Parameter
 from gateway.api.pages import refuse_cross_site, require_json
 from gateway.problems import SHOWN_MAX, Problem, invalid_body, not_valid, unknown_name
 from gateway.service import Gateway
+from light.definitions import ElectionDefinition
 from light.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
 from light.pool import NoValidator
 from serving.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused
@@ -87,6 +88,19 @@ def election_id_of(text: str | None) -> int:
         return election_id_of_text(text)
     except ValueError:
         raise not_valid("election_id", text, ELECTION_ID_EXPECTED) from None
+
+
+async def require_election(gateway: Gateway, id_: int) -> ElectionDefinition:
+    """Read an election from the chain, not from the cache. Raises Problem 404."""
+    election = await gateway.elections.get(id_, fresh=True)
+    if election is None:
+        raise unknown_election(id_)
+    return election
+
+
+def unknown_election(id_: int) -> Problem:
+    """The answer to a request for an election that does not exist."""
+    return Problem(404, "unknown-election", f"There is no election {id_}.")
 
 
 def hash_in(request: web.Request, name: str) -> bytes | None:

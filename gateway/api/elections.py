@@ -11,7 +11,7 @@ from chain.address import parse_address
 from chain.contracts.elections import ElectionState
 from chain.contracts.refusals import describe_error
 from gateway.api import answers
-from gateway.api.common import GATEWAY, answer, election_id_of, number_of, read_body, wait_s
+from gateway.api.common import GATEWAY, answer, election_id_of, number_of, read_body, require_election, wait_s
 from gateway.api.operations import Reply, in_path, in_query, number, operation
 from gateway.api.requests import ElectionBody
 from gateway.elections.registry import KINDS, state_name
@@ -82,18 +82,24 @@ def _secret_view(secret: Secrecy) -> dict[str, Any]:
     }
 
 
-def changed(gateway: Gateway, id_: int, item: Item, election: ElectionDefinition | None) -> dict[str, Any]:
-    """The answer to a call that changes an election. Once the change is final, it includes the election."""
+async def changed(gateway: Gateway, id_: int, item: Item, status: int = 200) -> web.Response:
+    """Answer a call that changes an election: with 202 while it is pending, then with `status` and the election."""
     shown: dict[str, Any] = {"status": "pending", "election_id": show_election_id(id_), "level": gateway.level()}
     if item.place is None:
-        return shown if (warning := gateway.warning()) is None else shown | {"warning": warning}
+        return answer(shown if (warning := gateway.warning()) is None else shown | {"warning": warning}, 202)
     shown |= {
         "status": "confirmed",
         "transaction_hash": "0x" + item.place.transaction_hash.hex(),
         "block_number": item.place.block_number,
         "block_hash": "0x" + item.place.block_hash.hex(),
     }
-    return shown | (view(gateway, election) if election else {})
+    election = await gateway.elections.get(id_, fresh=True)
+    return answer(shown | (view(gateway, election) if election else {}), status)
+
+
+def unchanged(gateway: Gateway, election: ElectionDefinition) -> web.Response:
+    """Answer a call whose change is already on the chain."""
+    return answer({"status": "confirmed", "level": gateway.level(), **view(gateway, election)})
 
 
 @operation(
@@ -122,11 +128,8 @@ async def create(request: web.Request) -> web.Response:
     if item.reason is not None:
         if item.reason.startswith("ElectionExists"):
             return await _existing(gateway, body, key.check)
-        raise refusal(item.reason, election_id=show_election_id(body.election_id))
-    if item.place is None:
-        return answer(changed(gateway, body.election_id, item, None), 202)
-    election = await gateway.elections.get(body.election_id, fresh=True)
-    return answer(changed(gateway, body.election_id, item, election), 201)
+        raise refusal(item.reason, election_id=show_election_id(id_))
+    return await changed(gateway, id_, item, 201)
 
 
 async def _existing(gateway: Gateway, body: ElectionBody, key_check: bytes) -> web.Response:
@@ -134,7 +137,7 @@ async def _existing(gateway: Gateway, body: ElectionBody, key_check: bytes) -> w
     election = await gateway.elections.get(body.election_id, fresh=True)
     if election is not None and _matches_request(election, body):
         if election.key_check in (bytes(32), key_check):
-            return answer({"status": "confirmed", "level": gateway.level(), **view(gateway, election)})
+            return unchanged(gateway, election)
         if not gateway.elections.key_fits(election):
             raise key_mismatch()
     raise election_exists(body.election_id, None if election is None else view(gateway, election))
@@ -190,15 +193,8 @@ async def listing(request: web.Request) -> web.Response:
 async def show(request: web.Request) -> web.Response:
     """One election's definition and state, and its translated texts for voters."""
     gateway = request.app[GATEWAY]
-    election = await _require_election(gateway, election_id_of(request.match_info["election_id"]))
+    election = await require_election(gateway, election_id_of(request.match_info["election_id"]))
     return answer(view(gateway, election) | {"texts": read_texts(election.texts)})
-
-
-async def _require_election(gateway: Gateway, id_: int) -> ElectionDefinition:
-    election = await gateway.elections.get(id_, fresh=True)
-    if election is None:
-        raise Problem(404, "unknown-election", f"There is no election {id_}.")
-    return election
 
 
 @operation(
@@ -229,7 +225,7 @@ async def cancel(request: web.Request) -> web.Response:
     return await _end(request, "cancel", (ElectionState.CANCELLED,))
 
 
-def _not_changed(gateway: Gateway, election: ElectionDefinition, reason: str) -> Problem:
+def _refusal(gateway: Gateway, election: ElectionDefinition, reason: str) -> Problem:
     state = state_name(election, gateway.follower.now_s())
     return refusal(reason, election_id=show_election_id(election.id), state=state)
 
@@ -237,19 +233,17 @@ def _not_changed(gateway: Gateway, election: ElectionDefinition, reason: str) ->
 async def _end(request: web.Request, function: str, already: tuple[ElectionState, ...]) -> web.Response:
     gateway = request.app[GATEWAY]
     id_ = election_id_of(request.match_info["election_id"])
-    election = await _require_election(gateway, id_)
+    election = await require_election(gateway, id_)
     if election.state in already:
-        return answer({"status": "confirmed", "level": gateway.level(), **view(gateway, election)})
+        return unchanged(gateway, election)
     if election.state in (ElectionState.CLOSED, ElectionState.CANCELLED):
         reason = describe_error("ElectionNotOpen", (id_, election.state))
-        raise _not_changed(gateway, election, f"ElectionNotOpen: {reason}")
+        raise _refusal(gateway, election, f"ElectionNotOpen: {reason}")
     item = await gateway.call(gateway.elections.end_call(id_, function))
     await item.wait(wait_s(request, gateway))
     if item.reason is not None:
-        election = await _require_election(gateway, id_)
+        election = await require_election(gateway, id_)
         if election.state in already:  # another request has ended the election first
-            return answer({"status": "confirmed", "level": gateway.level(), **view(gateway, election)})
-        raise _not_changed(gateway, election, item.reason)
-    if item.place is None:
-        return answer(changed(gateway, id_, item, None), 202)
-    return answer(changed(gateway, id_, item, await gateway.elections.get(id_, fresh=True)))
+            return unchanged(gateway, election)
+        raise _refusal(gateway, election, item.reason)
+    return await changed(gateway, id_, item)

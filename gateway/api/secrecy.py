@@ -10,8 +10,8 @@ from chain.contracts.addresses import SECRET_ELECTIONS
 from chain.contracts.secrecy import ABI, CREDENTIALS_PER_CHUNK, read_election_cached
 from chain.secret.group import read_point
 from gateway.api import answers
-from gateway.api.common import GATEWAY, answer, election_id_of, read_body, wait_s
-from gateway.api.elections import ELECTION_PARAMETER, changed, view
+from gateway.api.common import GATEWAY, answer, election_id_of, read_body, require_election, wait_s
+from gateway.api.elections import ELECTION_PARAMETER, changed, unchanged
 from gateway.api.operations import Reply, operation
 from gateway.api.requests import Body, TextId
 from gateway.elections.nullifier import InvalidId
@@ -105,14 +105,12 @@ async def credentials(request: web.Request) -> web.Response:
     call = CallRecord(SECRET_ELECTIONS, ABI.encode_call("addCredentials", election.id, points, body.final))
     item = await gateway.call(call)
     await item.wait(wait_s(request, gateway))
-    if item.place is None and item.reason is None:
-        return answer(changed(gateway, election.id, item, None), 202)
-    found = await gateway.elections.get(election.id, fresh=True)
     if item.reason is None:
-        return answer(changed(gateway, election.id, item, found))
+        return await changed(gateway, election.id, item)
+    found = await gateway.elections.get(election.id, fresh=True)
     if found is None or not await _are_listed(gateway, found, points, body.final):
         raise refusal(item.reason)
-    return answer({"status": "confirmed", "level": gateway.level(), **view(gateway, found)})
+    return unchanged(gateway, found)
 
 
 async def _are_listed(gateway: Gateway, election: ElectionDefinition, points: bytes, is_last: bool) -> bool:
@@ -150,10 +148,7 @@ async def archive(request: web.Request) -> web.StreamResponse:
 
 
 async def _secret(gateway: Gateway, request: web.Request) -> tuple[ElectionDefinition, Secrecy]:
-    id_ = election_id_of(request.match_info["election_id"])
-    election = await gateway.elections.get(id_, fresh=True)
-    if election is None:
-        raise Problem(404, "unknown-election", f"There is no election {id_}.")
+    election = await require_election(gateway, election_id_of(request.match_info["election_id"]))
     if election.secret is None:
         raise Problem(409, "not-secret", "This election is not secret.")
     return election, election.secret

@@ -8,7 +8,7 @@ from aiohttp import web
 from chain.finality import quorum, sealers
 from gateway.api import answers
 from gateway.api.anchors import BATCH_PATH, batch_in
-from gateway.api.common import GATEWAY, answer, hash_in, hash_of, read_body, wait_s
+from gateway.api.common import GATEWAY, answer, hash_in, hash_of, read_body, require_election, wait_s
 from gateway.api.operations import Parameter, Reply, in_path, in_query, operation
 from gateway.api.requests import VerifyChainBody, show_batch_id
 from gateway.api.views import audit_view, format_time
@@ -65,9 +65,7 @@ async def verify_chain(request: web.Request) -> web.Response:
     """
     gateway = request.app[GATEWAY]
     body = await read_body(request, VerifyChainBody)
-    election = await gateway.elections.get(body.election_id, fresh=True)
-    if election is None:
-        raise Problem(404, "unknown-election", f"There is no election {body.election_id}.")
+    election = await require_election(gateway, body.election_id)
     tally = await gateway.chain.tally(election)
     try:
         audit = gateway.auditor.start(election, tally)

@@ -9,7 +9,7 @@ from aiohttp import web
 from chain.contracts.elections import KIND_SECRET
 from chain.transaction import decode_transaction
 from gateway.api import answers
-from gateway.api.common import GATEWAY, answer, election_id_of, read_json, wait_s
+from gateway.api.common import GATEWAY, answer, election_id_of, read_json, unknown_election, wait_s
 from gateway.api.operations import Parameter, Reply, in_query, operation
 from gateway.api.requests import VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
 from gateway.api.views import chain_status, confirmations, local_status, record_view, results_view, vote_view
@@ -251,5 +251,5 @@ async def results(request: web.Request) -> web.Response:
     id_ = election_id_of(request.query.get("election_id"))
     result = await gateway.elections.result(id_)
     if result is None:
-        raise Problem(404, "unknown-election", f"There is no election {id_}.")
+        raise unknown_election(id_)
     return answer(results_view(result, gateway.book.pending_ballots(id_), gateway.follower.now_s()))
