@@ -33,7 +33,7 @@ _RECEIVED = {
     202: Reply(answers.AnchorReceived, "The anchor is durable, and on its way to the chain."),
 }
 _EXAMPLE = {"batch_id": answers.BATCH, "merkle_root": answers.ROOT, "product_count": 250, "algorithm": "rfc6962-sha256"}
-_PAGE = Reply(answers.AnchorPage, "One page.", {"anchors": [answers.example_of(answers.AnchorAnswer)]})
+_PAGE = Reply(answers.AnchorPage, "One page.")
 
 
 @operation("POST /v1/anchor", "anchor", "anchors", _RECEIVED, problems=(409, 503), body=AnchorBody, example=_EXAMPLE)
@@ -47,21 +47,16 @@ async def submit(request: web.Request) -> web.Response:
     anchor = anchor_of(body)
     if body.callback_url is not None:
         gateway.callbacks.check(body.callback_url)
-    return answer(*await take(gateway, anchor, body.callback_url))
+    known = gateway.book.anchor(anchor.batch_id)
+    # If this gateway does not know the batch, or the batch's last anchor was rejected, look the batch up on the chain.
+    # In both cases, the chain may already have a different anchor for this batch.
+    is_reported = (known is None or known.reason is not None) and bool(await look_up(gateway, [anchor.batch_id]))
+    return answer(*await store(gateway, anchor, is_reported, body.callback_url))
 
 
 def anchor_of(body: AnchorBody) -> Anchor:
     """The anchor that a request body describes."""
     return Anchor(parse_batch_id(body.batch_id), parse_hash(body.merkle_root), body.product_count, body.algorithm or "")
-
-
-async def take(gateway: Gateway, anchor: Anchor, callback_url: str | None = None) -> tuple[dict[str, Any], int]:
-    """Store an anchor durably, unless it is known. Returns the answer and its HTTP status. Raises Problem."""
-    known = gateway.book.anchor(anchor.batch_id)
-    # If this gateway does not know the batch, or the batch's last anchor was rejected, look the batch up on the chain.
-    # In both cases, the chain may already have a different anchor for this batch.
-    is_reported = (known is None or known.reason is not None) and bool(await look_up(gateway, [anchor.batch_id]))
-    return await store(gateway, anchor, is_reported, callback_url)
 
 
 async def look_up(gateway: Gateway, batch_ids: Sequence[bytes]) -> set[bytes]:

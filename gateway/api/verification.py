@@ -9,13 +9,12 @@ from chain.finality import quorum, sealers
 from gateway.api import answers
 from gateway.api.anchors import BATCH_PATH, batch_in
 from gateway.api.common import GATEWAY, answer, hash_in, hash_of, read_body, require_election, wait_s
+from gateway.api.logs import LOGS
 from gateway.api.operations import Parameter, Reply, in_path, in_query, operation
 from gateway.api.requests import VerifyChainBody, show_batch_id
-from gateway.api.views import audit_view, format_time
+from gateway.api.views import audit_view, confirmations, format_time
 from gateway.problems import Problem
-from gateway.service import Gateway
 from light.identifiers import HASH_PATTERN
-from light.logs import Logs
 from light.proofs import receipt_at
 from light.records import Anchor, anchor_difference
 from light.recount import Audit, Busy
@@ -44,6 +43,7 @@ _CHECKED = {
     200: Reply(answers.ChainCheck, "The check's result."),
     202: Reply(answers.ChainCheck, "The check is still running: see `progress_url`.", _RUNNING),
 }
+_NOT_IN_LOG = dict.fromkeys(("block_hash", "log_index", "log_size"))
 _PROGRESS = Reply(answers.ChainCheck, "The progress of the check, or its result.", _RUNNING)
 
 
@@ -119,10 +119,11 @@ async def verify_anchor(request: web.Request) -> web.Response:
     if on_chain is None or not isinstance(on_chain.record, Anchor):
         if item is not None and item.durable and recorded is not None:
             shown = gateway.anchors.view(recorded, item, None)
-            return answer(shown | _verdict(None, f"The anchor is {shown['status']}: it is not in a final block."))
+            why = f"The anchor is {shown['status']}: it is not in a final block."
+            checks = {"merkle_root": None, "certificate": False, "proof": False}
+            return answer(shown | {"valid": False, "reason": why, "checks": checks} | _NOT_IN_LOG)
         raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
-    logs = Logs(gateway.pool, gateway.follower, gateway.chain, gateway.domain)
-    receipt = await logs.receipt(on_chain)  # raises if any part of the receipt is invalid
+    receipt = await request.app[LOGS].receipt(on_chain)  # raises if any part of the receipt is invalid
     root = on_chain.record.merkle_root
     compared = [other for other in (None if recorded is None else recorded.merkle_root, wanted) if other is not None]
     fits = all(other == root for other in compared) if compared else None
@@ -130,20 +131,15 @@ async def verify_anchor(request: web.Request) -> web.Response:
     if fits is not False and recorded is not None:
         difference = anchor_difference(on_chain.record, recorded)
         reason = None if difference is None else f"The anchor on the chain has {difference}."
-    verdict = _verdict(fits, reason) | {
+    verdict = {
+        "valid": reason is None,
+        "reason": reason,
+        "checks": {"merkle_root": fits, "certificate": True, "proof": True},
         "block_hash": "0x" + on_chain.place.block_hash.hex(),
         "log_index": receipt.index,
         "log_size": receipt.head.size,
     }
-    verdict["valid"] = reason is None
-    verdict["checks"] |= {"certificate": True, "proof": True}
     return answer(gateway.anchors.view(on_chain.record, item, on_chain) | verdict)
-
-
-def _verdict(root_fits: bool | None, reason: str | None) -> dict[str, Any]:
-    checks = {"merkle_root": root_fits, "certificate": False, "proof": False}
-    nowhere = {"block_hash": None, "log_index": None, "log_size": None}
-    return {"valid": False, "reason": reason, "checks": checks, **nowhere}
 
 
 @operation(
@@ -163,7 +159,7 @@ async def verify_transaction(request: web.Request) -> web.Response:
     transaction_hash = hash_of(request.match_info["tx_id"], "tx_id")
     located = await gateway.chain.find_transaction(transaction_hash)
     if located is None:
-        return answer(_not_final(gateway, transaction_hash))
+        return answer(_not_final(transaction_hash))
     block, position = located
     receipt, _ = receipt_at(block, position)
     validators = gateway.follower.validators_at(block.header.number)
@@ -179,7 +175,7 @@ async def verify_transaction(request: web.Request) -> web.Response:
             "block_hash": "0x" + block.header.hash.hex(),
             "transaction_index": position,
             "timestamp": format_time(block.header.timestamp),
-            "confirmations": max(gateway.follower.head.header.number - block.header.number + 1, 1),
+            "confirmations": confirmations(gateway, block.header.number),
             "certificate": {
                 "round": block.certificate.round,
                 "validators": ["0x" + address.hex() for address in signed_by],
@@ -189,15 +185,13 @@ async def verify_transaction(request: web.Request) -> web.Response:
     )
 
 
-def _not_final(gateway: Gateway, transaction_hash: bytes) -> dict[str, Any]:
-    nothing = dict.fromkeys(
-        ("succeeded", "block_number", "block_hash", "transaction_index", "timestamp", "certificate"), None
-    )
+def _not_final(transaction_hash: bytes) -> dict[str, Any]:
+    unknown = ("succeeded", "block_number", "block_hash", "transaction_index", "timestamp", "certificate")
     return {
         "valid": False,
         "final": False,
         "reason": "According to a quorum of validators, no final block contains this transaction.",
         "transaction_id": "0x" + transaction_hash.hex(),
         "confirmations": 0,
-        **nothing,
+        **dict.fromkeys(unknown),
     }

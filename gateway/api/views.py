@@ -1,11 +1,12 @@
 """Formats records, tallies and audits for callers. The HTTP API and the client library share these formats."""
 
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Any
 
 from chain.contracts.elections import ElectionState
 from gateway.core import Core
-from gateway.elections.registry import TallyResult, state_name
+from gateway.elections.registry import KINDS, TallyResult, state_name
 from gateway.journal.book import Item
 from gateway.problems import key_mismatch
 from light.definitions import ElectionDefinition, Secrecy
@@ -25,7 +26,6 @@ UNKNOWN = (
     "earlier id was recorded. To get the recorded ballot's status, send the ballot again."
 )
 _NO_PLACE = dict.fromkeys(("transaction_hash", "block_number", "block_hash", "ballot_index"))
-_SEALED_ONLY = 2
 
 
 def record_view(record: object, place: Place | None, index: int) -> dict[str, Any]:
@@ -58,15 +58,26 @@ def confirmations(core: Core, height: int) -> int:
     return max(core.follower.head.header.number - height + 1, 1)
 
 
-def item_status(core: Core, item: Item, shown: dict[str, Any]) -> dict[str, Any]:
+def _confirmed(core: Core, shown: dict[str, Any], place: Place) -> dict[str, Any]:
+    return {"status": "confirmed", **shown, "source": "poa", "confirmations": confirmations(core, place.block_number)}
+
+
+def _item_status(core: Core, item: Item, shown: dict[str, Any]) -> dict[str, Any]:
     """The outcome of a ballot that went through this gateway."""
     shown |= record_view(item.record, item.place, item.index)
     if item.place is not None:
-        since = confirmations(core, item.place.block_number)
-        return {"status": "confirmed", **shown, "source": "poa", "confirmations": since}
+        return _confirmed(core, shown, item.place)
     if item.reason is not None:
         return {"status": "rejected", **shown, "reason": item.reason, "source": "poa", "confirmations": 0}
     return {"status": "pending", **shown, "source": "journal", "confirmations": 0, "level": core.level()}
+
+
+def hash_or_none(text: str) -> bytes | None:
+    """The hash that a caller's id spells, or None if the id is not a hash."""
+    try:
+        return parse_hash(text.strip())
+    except ValueError:
+        return None
 
 
 def _record_ids(core: Core, election: int, transaction_id: str) -> list[bytes]:
@@ -76,10 +87,8 @@ def _record_ids(core: Core, election: int, transaction_id: str) -> list[bytes]:
     already be a record id, so it is added as a second entry.
     """
     own = core.elections.key(election).record_id(transaction_id)
-    try:
-        return [own, parse_hash(transaction_id.strip())]
-    except ValueError:
-        return [own]
+    given = hash_or_none(transaction_id)
+    return [own] if given is None else [own, given]
 
 
 def local_status(core: Core, election: int, transaction_id: str, shown: dict[str, Any]) -> dict[str, Any] | None:
@@ -87,7 +96,7 @@ def local_status(core: Core, election: int, transaction_id: str, shown: dict[str
     for record_id in _record_ids(core, election, transaction_id):
         item = core.book.by_alias(record_id)
         if item is not None and item.durable and isinstance(item.record, Ballot) and item.record.election == election:
-            return item_status(core, item, shown)
+            return _item_status(core, item, shown)
     return None
 
 
@@ -103,9 +112,9 @@ async def chain_status(core: Core, election: int, transaction_id: str, shown: di
     for record_id in record_ids if fits else record_ids[1:]:
         on_chain = await core.chain.ballot(election, record_id=record_id, by_quorum=True)
         if on_chain is not None:
-            shown |= record_view(on_chain.record, on_chain.place, on_chain.index)
-            since = confirmations(core, on_chain.place.block_number)
-            return {"status": "confirmed", **shown, "source": "poa", "confirmations": since}
+            return _confirmed(
+                core, shown | record_view(on_chain.record, on_chain.place, on_chain.index), on_chain.place
+            )
     if not fits:
         raise key_mismatch()
     return {"status": "unknown", **shown, "reason": UNKNOWN, "source": "poa", "confirmations": 0}
@@ -119,18 +128,10 @@ def results_view(result: TallyResult, waiting: int, now_s: float) -> dict[str, A
         "election_id": show_election_id(election.id),
         "title": election.title,
         "state": state_name(election, now_s),
-        "results": [
-            {
-                "option": number,
-                "name": name,
-                "count": count,
-                "percentage": round(100 * count / opened, 2) if opened else 0.0,
-            }
-            for number, (name, count) in enumerate(zip(election.options, tally.counts, strict=True))
-        ],
+        "results": _option_counts(election, tally.counts, opened),
         "open_count": opened,
         "sealed_count": tally.sealed_count,
-        "sealed": election.kinds == _SEALED_ONLY,
+        "sealed": election.kinds == KINDS["sealed"],
         "total": opened + tally.sealed_count,
         "pending": waiting,
         # Use the election's state at the time of the tally's block, because later blocks may add ballots.
@@ -144,8 +145,20 @@ def results_view(result: TallyResult, waiting: int, now_s: float) -> dict[str, A
     }
     if election.secret is None:
         return shown
-    is_over = not shown["preliminary"]
-    return shown | _secret_counts(election, election.secret, tally.sealed_count, is_over=is_over)
+    return shown | _secret_counts(election, election.secret, tally.sealed_count, is_over=not shown["preliminary"])
+
+
+def _option_counts(election: ElectionDefinition, counts: Sequence[int | None], ballots: int) -> list[dict[str, Any]]:
+    """Each option with its count, which is also given as a percentage of `ballots`."""
+    return [
+        {
+            "option": number,
+            "name": name,
+            "count": count,
+            "percentage": None if count is None else round(100 * count / ballots, 2) if ballots else 0.0,
+        }
+        for number, (name, count) in enumerate(zip(election.options, counts, strict=True))
+    ]
 
 
 def _secret_counts(election: ElectionDefinition, secret: Secrecy, ballots: int, *, is_over: bool) -> dict[str, Any]:
@@ -161,15 +174,7 @@ def _secret_counts(election: ElectionDefinition, secret: Secrecy, ballots: int, 
             f"Fewer than {secret.ballots_min} ballots were cast. The tally stays encrypted to keep the votes secret."
         )
     return {
-        "results": [
-            {
-                "option": number,
-                "name": name,
-                "count": count,
-                "percentage": None if count is None else round(100 * count / ballots, 2) if ballots else 0.0,
-            }
-            for number, (name, count) in enumerate(zip(election.options, by_option, strict=True))
-        ],
+        "results": _option_counts(election, by_option, ballots),
         "blank_count": blank,
         "counted": secret.counts is not None,
         "preliminary": secret.counts is None and reason is None,

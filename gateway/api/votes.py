@@ -12,14 +12,22 @@ from gateway.api import answers
 from gateway.api.common import GATEWAY, answer, election_id_of, read_json, unknown_election, wait_s
 from gateway.api.operations import Parameter, Reply, in_query, operation
 from gateway.api.requests import VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
-from gateway.api.views import chain_status, confirmations, local_status, record_view, results_view, vote_view
+from gateway.api.views import (
+    chain_status,
+    confirmations,
+    hash_or_none,
+    local_status,
+    record_view,
+    results_view,
+    vote_view,
+)
 from gateway.casting import Casting, ElectionOver, ballot_of, cast_votes, find_recorded_ballot, refused
 from gateway.core import Conflict, warning_at
 from gateway.elections.nullifier import InvalidId
 from gateway.journal.book import Item
 from gateway.problems import Problem
 from gateway.service import Gateway
-from light.identifiers import ELECTION_ID_PATTERN, parse_hash, show_election_id
+from light.identifiers import ELECTION_ID_PATTERN, show_election_id
 from light.proofs import receipt_at
 from light.records import ballots_of, read_cast_event
 
@@ -45,9 +53,7 @@ _CAST = {
     200: Reply(answers.VoteAnswer, "The ballot is in a final block, which the gateway has verified."),
     202: Reply(answers.VoteAnswer, "The ballot is durable and not final yet: ask again.", PENDING),
 }
-_OUTCOMES = Reply(
-    answers.VoteBatch, "An outcome for each vote.", {"results": [answers.example_of(answers.VoteOutcome)]}
-)
+_OUTCOMES = Reply(answers.VoteBatch, "An outcome for each vote.")
 _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id": _ID}
 
 
@@ -199,18 +205,11 @@ async def transaction_status(request: web.Request) -> web.Response:
     shown: dict[str, Any] = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
     try:
         found = local_status(gateway, election, transaction_id, shown)
-        if found is None and (transaction_hash := _hash_or_none(transaction_id)) is not None:
+        if found is None and (transaction_hash := hash_or_none(transaction_id)) is not None:
             found = await _status_by_hash(gateway, election, transaction_hash, dict(shown))
         return answer(found or await chain_status(gateway, election, transaction_id, shown))
     except InvalidId as error:
         raise Problem(422, "not-valid", f"{error}.") from None
-
-
-def _hash_or_none(text: str) -> bytes | None:
-    try:
-        return parse_hash(text.strip())
-    except ValueError:
-        return None
 
 
 async def _status_by_hash(
