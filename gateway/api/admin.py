@@ -18,7 +18,7 @@ async def validators_health(request: web.Request) -> web.Response:
     healthy = sum(one.status is ValidatorStatus.HEALTHY for one in pool.validators)
     total = len(pool.validators)
     summary = {"healthy": healthy, "total": total, "health_percentage": round(100 * healthy / total, 2)}
-    return answer({"timestamp": _now(), "validators": validators_view(pool), "summary": summary})
+    return answer({"timestamp": format_time(time.time()), "validators": validators_view(pool), "summary": summary})
 
 
 @operation("POST /api/admin/validators/refresh-status", "admin", "admin", answers.ValidatorsRefreshed)
@@ -26,8 +26,5 @@ async def refresh_status(request: web.Request) -> web.Response:
     """Probe every validator now."""
     pool = request.app[GATEWAY].pool
     await pool.probe_all()
-    return answer({"message": "Validator status refreshed", "validators": validators_view(pool), "timestamp": _now()})
-
-
-def _now() -> str:
-    return format_time(time.time())
+    now = format_time(time.time())
+    return answer({"message": "Validator status refreshed", "validators": validators_view(pool), "timestamp": now})

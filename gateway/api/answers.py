@@ -1,6 +1,6 @@
 """Models of the gateway's answers: they document the HTTP API, and tests check each answer against them."""
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args, get_origin
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -14,10 +14,8 @@ TIME = "2026-11-21T12:00:00Z"
 Source = Literal["poa", "journal"]
 AnchorStatus = Literal["pending", "processing", "completed", "failed"]
 
-_hash = Field(pattern="^0x[0-9a-f]{64}$", examples=[HASH])
-_block_hash = Field(pattern="^0x[0-9a-f]{64}$", examples=[BLOCK])
-Hash = Annotated[str, _hash]
-BlockHash = Annotated[str, _block_hash]
+Hash = Annotated[str, Field(pattern="^0x[0-9a-f]{64}$", examples=[HASH])]
+BlockHash = Annotated[str, Field(pattern="^0x[0-9a-f]{64}$", examples=[BLOCK])]
 OptionalHash = Annotated[str | None, Field(examples=[HASH])]
 OptionalBlockHash = Annotated[str | None, Field(examples=[BLOCK])]
 Height = Annotated[int, Field(ge=0, examples=[1207])]
@@ -480,20 +478,17 @@ def example_of(model: type[BaseModel], **instead: Any) -> dict[str, Any]:
             shown[name] = instead[name]
         elif field.examples:
             shown[name] = field.examples[0]
-        elif isinstance(field.annotation, type) and issubclass(field.annotation, BaseModel):
-            shown[name] = example_of(field.annotation)
-        elif (inner := _model_in(field.annotation)) is not None and field.is_required():
-            is_list = getattr(field.annotation, "__origin__", None) is list
-            shown[name] = [example_of(inner)] if is_list else example_of(inner)
-        elif not field.is_required():
-            continue
-        else:
-            raise TypeError(f"{model.__name__}.{name} has no example")
+        elif field.is_required():
+            inner = _model_in(field.annotation)
+            if inner is None:
+                raise TypeError(f"{model.__name__}.{name} has no example")
+            shown[name] = [example_of(inner)] if get_origin(field.annotation) is list else example_of(inner)
     return shown
 
 
 def _model_in(annotation: Any) -> type[BaseModel] | None:
-    for part in getattr(annotation, "__args__", ()):
+    """The model in a type such as `Model`, `Model | None` or `list[Model]`."""
+    for part in (annotation, *get_args(annotation)):
         if isinstance(part, type) and issubclass(part, BaseModel):
             return part
     return None

@@ -102,7 +102,7 @@ async def issue(request: web.Request) -> web.Response:
             # A request with `first` may be a retry, which gets the same codes again. Other requests get new codes.
             known = None if body.first is None else _issued_lately(gateway, call)
             item = known or await gateway.call(call)
-            await item.wait(wait_s(request, gateway))
+            await item.wait(wait_s(request.headers, gateway))
             # If these codes were already issued and the caller did not set `first`, retry with the next codes.
             if body.first is not None or not (item.reason or "").startswith("CodesTaken"):
                 break

@@ -6,7 +6,7 @@ import re
 import time
 from collections.abc import Callable, Mapping
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import orjson
 from aiohttp import hdrs, web
@@ -117,13 +117,8 @@ def hash_of(text: str, name: str, expected: str = HASH_EXPECTED) -> bytes:
         raise not_valid(name, text, expected) from None
 
 
-def wait_s(request: web.Request, gateway: Gateway) -> float:
+def wait_s(headers: CIMultiDictProxy[str], gateway: Gateway) -> float:
     """Seconds that the caller is willing to wait (RFC 7240, `Prefer: wait=SECONDS`), within the configured bounds."""
-    return waiting_s(request.headers, gateway)
-
-
-def waiting_s(headers: CIMultiDictProxy[str], gateway: Gateway) -> float:
-    """Like `wait_s`, but takes the request's headers instead of the request."""
     preferences = headers.getall("Prefer", None)
     wanted_s = _preferred_s(",".join(preferences)) if preferences else None
     if wanted_s is None:
@@ -227,21 +222,18 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
     except Problem as problem:
         response = problem_answer(problem, request_id)
     except NoValidator as error:
-        response = problem_answer(
-            Problem(503, "no-validator", f"The request cannot be completed now: {error}."), request_id
-        )
+        detail = f"The request cannot be completed now: {error}."
+        response = problem_answer(Problem(503, "no-validator", detail), request_id)
     except web.HTTPException as error:
         code = (error.reason or "error").lower().replace(" ", "-")
-        response = problem_answer(
-            Problem(error.status, code, f"{error.reason}: {request.method} {request.path}."), request_id
-        )
+        detail = f"{error.reason}: {request.method} {request.path}."
+        response = problem_answer(Problem(error.status, code, detail), request_id)
         if "Allow" in error.headers:
             response.headers["Allow"] = error.headers["Allow"]
     except Exception:
         log.exception("a request failed")
-        response = problem_answer(
-            Problem(500, "internal-error", "The gateway failed; its log has the reason."), request_id
-        )
+        detail = "The gateway failed; its log has the reason."
+        response = problem_answer(Problem(500, "internal-error", detail), request_id)
     response.headers[REQUEST_ID_HEADER] = request_id
     return response
 
@@ -249,8 +241,8 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
 def problem_answer(problem: Problem, request_id: str) -> web.Response:
     """A problem document as an answer."""
     log.debug("answered %d %s", problem.status, problem.code)
-    document: dict[str, Any] = problem.document(request_id)
-    response = web.Response(body=orjson.dumps(document), status=problem.status, content_type="application/problem+json")
+    body = orjson.dumps(problem.document(request_id))
+    response = web.Response(body=body, status=problem.status, content_type="application/problem+json")
     if problem.status == 401:
         response.headers["WWW-Authenticate"] = "Bearer"
     if problem.status in (408, 413):

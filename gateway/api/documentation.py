@@ -1,9 +1,9 @@
 """The OpenAPI document of the HTTP API, made from the operations and their models, and a page that shows it."""
 
-import html
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
+from html import escape
 from typing import Any, Literal
 
 from aiohttp import web
@@ -12,7 +12,7 @@ from pydantic.json_schema import models_json_schema
 
 from gateway.api.answers import ProblemDocument, example_of
 from gateway.api.operations import Operation, Parameter, Reply, operation
-from gateway.problems import TITLES
+from gateway.problems import Problem
 from serving.version import VERSION
 
 DOCUMENT: web.AppKey[bytes] = web.AppKey("openapi")
@@ -70,9 +70,8 @@ _CODES = {
 }
 
 
-def openapi(operations: Iterable[Operation], *, body_bytes_max: int) -> dict[str, Any]:
+def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str, Any]:
     """The OpenAPI document."""
-    operations = tuple(operations)
     replies = [reply for one in operations for reply in one.replies.values()]
     models: list[type[BaseModel]] = [reply.model for reply in replies if not isinstance(reply.model, Mapping)]
     bodies = [one.body for one in operations if one.body is not None]
@@ -153,14 +152,11 @@ def _parameter(parameter: Parameter) -> dict[str, Any]:
     }
 
 
-def _headers(**more: Any) -> dict[str, Any]:
-    return {
-        "X-Request-Id": {
-            "schema": {"type": "string"},
-            "required": True,
-            "description": "the request id that the caller sent, or a newly generated id",
-        }
-    } | more
+def _header(type_: str, text: str) -> dict[str, Any]:
+    return {"schema": {"type": type_}, "required": True, "description": text}
+
+
+_HEADERS = {"X-Request-Id": _header("string", "the request id that the caller sent, or a newly generated id")}
 
 
 def _reply(reply: Reply, schemas: _Schemas) -> dict[str, Any]:
@@ -168,24 +164,17 @@ def _reply(reply: Reply, schemas: _Schemas) -> dict[str, Any]:
     content: dict[str, Any] = {"schema": dict(schema)}
     if reply.shown is not None:
         content["example"] = reply.shown
-    return {"description": reply.text, "headers": _headers(), "content": {reply.media_type: content}}
+    return {"description": reply.text, "headers": _HEADERS, "content": {reply.media_type: content}}
 
 
 def _problem(status: int, schemas: _Schemas) -> dict[str, Any]:
     code, detail = _CODES[status]
-    example = example_of(
-        ProblemDocument,
-        type=f"urn:psephos:problem:{code}",
-        title=TITLES[status],
-        status=status,
-        detail=detail,
-        code=code,
-    )
-    headers = _headers()
+    example = Problem(status, code, detail).document(example_of(ProblemDocument)["request_id"])
+    headers = dict(_HEADERS)
     if status == 429:
-        headers["Retry-After"] = {"schema": {"type": "integer"}, "required": True, "description": "seconds"}
+        headers["Retry-After"] = _header("integer", "seconds")
     if status == 401:
-        headers["WWW-Authenticate"] = {"schema": {"type": "string"}, "required": True, "description": "Bearer"}
+        headers["WWW-Authenticate"] = _header("string", "Bearer")
     content = {"application/problem+json": {"schema": dict(schemas[ProblemDocument]), "example": example}}
     return {"description": _PROBLEM_TEXTS[status], "headers": headers, "content": content}
 
@@ -227,11 +216,11 @@ background:#11161c;color:#d8dee6}pre{background:#1b232c}details,td,th,h2{border-
 
 def page(document: Mapping[str, Any]) -> str:
     """The document as one HTML page, with inline style and no script."""
-    parts = [f"<h1>{_text(document['info']['title'])} {_text(document['info']['version'])}</h1>"]
+    parts = [f"<h1>{escape(document['info']['title'])} {escape(document['info']['version'])}</h1>"]
     parts.append(f"<p>{_marked(document['info']['description'])}</p>")
     parts.append('<p>For programs: <a href="openapi.json">openapi.json</a>.</p>')
     for tag in document["tags"]:
-        parts.append(f"<h2>{_text(tag['name'])}</h2><p>{_marked(tag['description'])}</p>")
+        parts.append(f"<h2>{escape(tag['name'])}</h2><p>{_marked(tag['description'])}</p>")
         for path, methods in document["paths"].items():
             for method, call in methods.items():
                 if tag["name"] in call["tags"]:
@@ -239,7 +228,7 @@ def page(document: Mapping[str, Any]) -> str:
     body = "\n".join(parts)
     return (
         '<!doctype html><html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">'
-        f"<title>{_text(document['info']['title'])}</title><style>{_STYLE}</style></head><body>{body}</body></html>"
+        f"<title>{escape(document['info']['title'])}</title><style>{_STYLE}</style></head><body>{body}</body></html>"
     )
 
 
@@ -247,8 +236,8 @@ def _operation_html(method: str, path: str, call: Mapping[str, Any]) -> str:
     parts = [f"<p>{_marked(call['description'])}</p>"]
     if parameters := call.get("parameters"):
         rows = "".join(
-            f"<tr><td><code>{_text(one['name'])}</code></td><td>{_text(one['in'])}{', required' * one['required']}</td>"
-            f"<td>{_marked(one['description'])}</td><td><code>{_text(str(one['example']))}</code></td></tr>"
+            f"<tr><td><code>{escape(one['name'])}</code></td><td>{escape(one['in'])}{', required' * one['required']}</td>"
+            f"<td>{_marked(one['description'])}</td><td><code>{escape(str(one['example']))}</code></td></tr>"
             for one in parameters
         )
         parts.append(f"<table><tr><th>parameter</th><th>in</th><th>what</th><th>example</th></tr>{rows}</table>")
@@ -256,20 +245,16 @@ def _operation_html(method: str, path: str, call: Mapping[str, Any]) -> str:
         parts.append("<p>Request</p>" + _json(call["requestBody"]["content"]["application/json"]["example"]))
     for status, reply in call["responses"].items():
         for media_type, content in reply["content"].items():
-            words = f"<p><b>{status}</b> {_marked(reply['description'])} <code>{_text(media_type)}</code></p>"
+            words = f"<p><b>{status}</b> {_marked(reply['description'])} <code>{escape(media_type)}</code></p>"
             parts.append(words + (_json(content["example"]) if "example" in content else ""))
-    head = f'<span class="m {method}">{method}</span> <code>{_text(path)}</code> {_marked(call["summary"])}'
+    head = f'<span class="m {method}">{method}</span> <code>{escape(path)}</code> {_marked(call["summary"])}'
     return f"<details><summary>{head}</summary>{''.join(parts)}</details>"
 
 
 def _json(value: object) -> str:
-    return f"<pre>{_text(json.dumps(value, indent=2, ensure_ascii=False))}</pre>"
-
-
-def _text(value: str) -> str:
-    return html.escape(value)
+    return f"<pre>{escape(json.dumps(value, indent=2, ensure_ascii=False))}</pre>"
 
 
 def _marked(value: str) -> str:
     """Escape a text for HTML, and turn spans in backticks into <code> elements."""
-    return re.sub(r"`([^`]+)`", r"<code>\1</code>", _text(value))
+    return re.sub(r"`([^`]+)`", r"<code>\1</code>", escape(value))

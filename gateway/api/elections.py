@@ -124,7 +124,7 @@ async def create(request: web.Request) -> web.Response:
         if body.closes_at and body.closes_at <= time.time():
             raise not_valid("closes_at", body.closes_at, "a time in the future")
     item = await gateway.call(elections.creation(body, key.check))
-    await item.wait(wait_s(request, gateway))
+    await item.wait(wait_s(request.headers, gateway))
     if item.reason is not None:
         if item.reason.startswith("ElectionExists"):
             return await _existing(gateway, body, key.check)
@@ -240,7 +240,7 @@ async def _end(request: web.Request, function: str, already: tuple[ElectionState
         reason = describe_error("ElectionNotOpen", (id_, election.state))
         raise _refusal(gateway, election, f"ElectionNotOpen: {reason}")
     item = await gateway.call(gateway.elections.end_call(id_, function))
-    await item.wait(wait_s(request, gateway))
+    await item.wait(wait_s(request.headers, gateway))
     if item.reason is not None:
         election = await require_election(gateway, id_)
         if election.state in already:  # another request has ended the election first

@@ -20,7 +20,7 @@ from pydantic import ValidationError
 from gateway.access import CALLER, Need
 from gateway.anchors import LOOKUPS_MAX
 from gateway.api import anchors
-from gateway.api.common import CALLS, GATEWAY, GUARD, answer, api_key_of, problems, waiting_s
+from gateway.api.common import CALLS, GATEWAY, GUARD, answer, api_key_of, problems, wait_s
 from gateway.api.operations import Handler
 from gateway.api.pages import HOSTS, is_from_web_page
 from gateway.api.requests import AnchorBody, VoteRequest, read_plain_vote
@@ -31,7 +31,6 @@ from gateway.journal.book import Item, add_waiter
 from gateway.problems import Problem
 from gateway.service import Gateway
 from light.records import Anchor
-from serving.connections import ConnectionGuard
 from serving.fast_requests import FastHandler, PendingRequest
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
 
@@ -47,12 +46,11 @@ class FastRecords:
     """Accepts votes and anchors in the fast lane. All HTTP connections of the application share one instance."""
 
     def __init__(self, app: web.Application) -> None:
-        self.gateway: Gateway = app[GATEWAY]
-        self.guard: ConnectionGuard = app[GUARD]
-        self._hosts, self._calls = app[HOSTS], app[CALLS]
+        self.gateway, self.guard, self.calls = app[GATEWAY], app[GUARD], app[CALLS]
+        self._hosts = app[HOSTS]
         self.anchor_groups = AnchorGroups(self.gateway)
 
-    def admits(self, headers: CIMultiDictProxy[str], need: Need = "vote") -> bool:
+    def admits(self, headers: CIMultiDictProxy[str], need: Need) -> bool:
         """Whether a request with these headers may use the fast lane."""
         keeper = self.gateway.gatekeeper
         # Rate limits disable the fast lane, because a request that falls back to `submit` would be counted twice.
@@ -88,19 +86,15 @@ class FastRecords:
             return None
         return anchors.anchor_of(body) if body.callback_url is None else None
 
-    def note(self, answered: "PendingRecord") -> None:
-        """Count an answer, and record how long it took."""
-        self._calls.note(f"{hdrs.METH_POST} {answered.message.path}", time.perf_counter() - answered.began_s)
-
 
 class PendingRecord(PendingRequest):
     """A vote or anchor that has no answer yet."""
 
-    __slots__ = ("began_s", "request_id")
+    __slots__ = ("began_s", "handler", "request_id")
 
     def __init__(self, handler: "FastRecordHandler", message: RawRequestMessage, began_s: float) -> None:
         super().__init__(handler, message)
-        self.began_s = began_s
+        self.handler, self.began_s = handler, began_s
         self.request_id = read_request_id(message.headers.get(_REQUEST_ID)) or new_request_id()
 
     @abstractmethod
@@ -111,13 +105,13 @@ class PendingRecord(PendingRequest):
 class PendingAnchor(PendingRecord):
     """A submitted anchor that has no answer yet. The gateway checks for a duplicate, and then stores the anchor."""
 
-    __slots__ = ("anchor", "caller", "handler", "is_reported", "refusal")
+    __slots__ = ("anchor", "caller", "is_reported", "refusal")
 
     def __init__(
         self, handler: "FastRecordHandler", message: RawRequestMessage, began_s: float, anchor: Anchor
     ) -> None:
         super().__init__(handler, message, began_s)
-        self.handler, self.anchor, self.caller = handler, anchor, CALLER.get()
+        self.anchor, self.caller = anchor, CALLER.get()
         self.is_reported = False  # whether a validator reports an anchor of this batch
         self.refusal: Exception | None = None
 
@@ -198,7 +192,7 @@ class AnchorGroups:
 class PendingVote(PendingRecord):
     """A vote whose caller waits for the ballot's outcome."""
 
-    __slots__ = ("due", "found", "handler")
+    __slots__ = ("due", "found")
 
     def __init__(
         self,
@@ -208,7 +202,7 @@ class PendingVote(PendingRecord):
         found: tuple[Item, VoteRequest, str],
     ) -> None:
         super().__init__(handler, message, began_s)
-        self.handler, self.found = handler, found
+        self.found = found
         self.due: set[Any] = set()
 
     def on_record_final(self) -> None:
@@ -223,11 +217,17 @@ class PendingVote(PendingRecord):
         self._end()
 
     def _end(self) -> None:
+        """Answer the vote, or hand it over to aiohttp if its ballot was refused or is not durable yet."""
+        item, vote, transaction_id = self.found
+        handler = self.handler
         try:
-            self.handler.end(self)
+            if item.reason is None and item.durable:
+                handler.send(self, *vote_answer(handler.records.gateway, item, vote.election_id, transaction_id))
+            else:
+                handler.hand_over(self)
         except Exception:  # do not re-raise, because the code that called this method must notify other waiters
             log.exception("a request failed")
-            self.handler.force_close()
+            handler.force_close()
 
     async def finish(self, _: web.Request) -> web.StreamResponse:
         """Answer the request once the ballot is durable. Raises Problem if the ballot is refused."""
@@ -246,16 +246,16 @@ class FastRecordHandler(RequestHandler, FastHandler):
 
     def begin(self, message: RawRequestMessage, body: bytes) -> PendingRecord | None:
         """Start processing a vote or an anchor. Returns None if aiohttp has to handle the request."""
-        began_s = time.perf_counter()
-        if len(body) > self.records.gateway.config.limits.body_bytes_max:
+        began_s, records = time.perf_counter(), self.records
+        if len(body) > records.gateway.config.limits.body_bytes_max:
             return None
         if message.path == ANCHOR:
             return self._begin_anchor(message, body, began_s)
-        wait_s = waiting_s(message.headers, self.records.gateway)
-        if wait_s <= 0 or not self.records.admits(message.headers) or (found := self.records.take(body)) is None:
+        timeout_s = wait_s(message.headers, records.gateway)
+        if timeout_s <= 0 or not records.admits(message.headers, "vote") or (found := records.take(body)) is None:
             return None
         vote = PendingVote(self, message, began_s, found)
-        vote.due = add_waiter(found[0], vote, wait_s)
+        vote.due = add_waiter(found[0], vote, timeout_s)
         return vote
 
     def _begin_anchor(self, message: RawRequestMessage, body: bytes, began_s: float) -> PendingAnchor | None:
@@ -270,15 +270,7 @@ class FastRecordHandler(RequestHandler, FastHandler):
     def send(self, pending: PendingRecord, document: dict[str, Any], status: int) -> None:
         """Answer a request with a JSON document."""
         self.answer(pending, status, orjson.dumps(document), f"{REQUEST_ID_HEADER}: {pending.request_id}\r\n")
-        self.records.note(pending)
-
-    def end(self, vote: PendingVote) -> None:
-        """Answer a vote, or hand it over to aiohttp if its ballot was refused or is not durable yet."""
-        item, body, transaction_id = vote.found
-        if item.reason is None and item.durable:
-            self.send(vote, *vote_answer(self.records.gateway, item, body.election_id, transaction_id))
-        else:
-            self.hand_over(vote)
+        self.records.calls.note(f"{hdrs.METH_POST} {pending.message.path}", time.perf_counter() - pending.began_s)
 
 
 @web.middleware

@@ -1,16 +1,16 @@
 """HTTP routes for the logs. Monitors get heads, proofs and leaves, and a record's owner gets its receipt."""
 
-from collections.abc import Awaitable, Callable
 from functools import wraps
 from typing import Any
 
 from aiohttp import web
 
 from chain.contracts.elections import KIND_OPEN
+from chain.hexes import data as hex_of
 from gateway.api import answers
 from gateway.api.anchors import BATCH_PATH, batch_in
 from gateway.api.common import GATEWAY, answer, election_id_of, hash_in, number_of
-from gateway.api.operations import Parameter, in_path, in_query, number, operation
+from gateway.api.operations import Handler, Parameter, in_path, in_query, number, operation
 from gateway.api.proof_answers import CONSISTENCY, HEAD, INCLUSION, LEAVES, RECEIPT
 from gateway.api.requests import show_batch_id
 from gateway.api.votes import ELECTION_QUERY
@@ -52,14 +52,12 @@ _CHECKPOINT = in_query(
     "the hash of a block that you trust, or `published` for the first published block at or after the record",
 )
 
-Handler = Callable[[web.Request], Awaitable[web.Response]]
-
 
 def _translate_errors(handler: Handler) -> Handler:
     """Turn the errors of `Logs` into problem documents."""
 
     @wraps(handler)
-    async def named(request: web.Request) -> web.Response:
+    async def translated(request: web.Request) -> web.StreamResponse:
         try:
             return await handler(request)
         except UnknownLog:
@@ -69,7 +67,7 @@ def _translate_errors(handler: Handler) -> Handler:
         except OutOfRange as error:
             raise Problem(422, "out-of-range", f"{error}.") from None
 
-    return named
+    return translated
 
 
 @operation("GET /log/{log}/head", "read", "logs", HEAD, _LOG, problems=(404, 503))
@@ -91,9 +89,9 @@ async def inclusion(request: web.Request) -> web.Response:
             "log": request.match_info["log"],
             "index": found.index,
             "size": found.size,
-            "leaf_hash": _hex(found.leaf_hash),
-            "proof": [_hex(part) for part in found.proof],
-            "root": _hex(found.root),
+            "leaf_hash": hex_of(found.leaf_hash),
+            "proof": [hex_of(part) for part in found.proof],
+            "root": hex_of(found.root),
         }
     )
 
@@ -111,9 +109,9 @@ async def consistency(request: web.Request) -> web.Response:
             "log": request.match_info["log"],
             "from": found.old_size,
             "to": found.new_size,
-            "proof": [_hex(part) for part in found.proof],
-            "from_root": _hex(found.old_root),
-            "to_root": _hex(found.new_root),
+            "proof": [hex_of(part) for part in found.proof],
+            "from_root": hex_of(found.old_root),
+            "to_root": hex_of(found.new_root),
         }
     )
 
@@ -124,7 +122,7 @@ async def leaves(request: web.Request) -> web.Response:
     """List the log's leaves from a given index. Hashing all leaves reproduces the root in the log's head."""
     first, count = number_of(request, _FIRST, 0), number_of(request, _COUNT, LEAVES_MAX)
     size, found = await request.app[LOGS].leaves(_election(request), first, count)
-    shown = [{"index": leaf.index, "block_number": leaf.block_number, "leaf": _hex(leaf.data)} for leaf in found]
+    shown = [{"index": leaf.index, "block_number": leaf.block_number, "leaf": hex_of(leaf.data)} for leaf in found]
     return answer({"log": request.match_info["log"], "size": size, "leaves": shown})
 
 
@@ -255,7 +253,3 @@ async def _receipt(request: web.Request, on_chain: ChainRecord, checkpoint: byte
             raise Problem(404, "not-published", "No block at or after this record is published on a public chain yet.")
         checkpoint = published.named.block_hash
     return await request.app[LOGS].receipt(on_chain, checkpoint=checkpoint)
-
-
-def _hex(value: bytes) -> str:
-    return "0x" + value.hex()

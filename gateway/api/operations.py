@@ -88,7 +88,7 @@ class Operation:
     def name(self) -> str:
         """The call's operationId in the OpenAPI document."""
         module = self.handler.__module__.rpartition(".")[2]
-        return f"{module}_{self.handler.__name__}".replace("__", "_")
+        return f"{module}_{self.handler.__name__}"
 
     @property
     def text(self) -> str:

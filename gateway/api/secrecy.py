@@ -104,7 +104,7 @@ async def credentials(request: web.Request) -> web.Response:
         raise Problem(422, "not-valid", f"credentials: {error}.") from None
     call = CallRecord(SECRET_ELECTIONS, ABI.encode_call("addCredentials", election.id, points, body.final))
     item = await gateway.call(call)
-    await item.wait(wait_s(request, gateway))
+    await item.wait(wait_s(request.headers, gateway))
     if item.reason is None:
         return await changed(gateway, election.id, item)
     found = await gateway.elections.get(election.id, fresh=True)

@@ -72,7 +72,7 @@ async def verify_chain(request: web.Request) -> web.Response:
     except Busy as busy:
         raise Problem(503, "busy", f"{busy}; try again later.") from None
     try:
-        async with asyncio.timeout(wait_s(request, gateway)):
+        async with asyncio.timeout(wait_s(request.headers, gateway)):
             await audit.done.wait()
     except TimeoutError:
         return answer(_audit(audit), 202, {"Location": _progress_url(audit)})

@@ -84,7 +84,7 @@ async def cast(request: web.Request, body: VoteRequest) -> tuple[dict[str, Any],
         item, transaction_id = await find_recorded_ballot(gateway, late), late.transaction_id
     except Conflict as found:
         raise await gateway.confirm_conflict(found) from None
-    await item.wait(wait_s(request, gateway))  # even if this times out, `answer_for` waits for durability
+    await item.wait(wait_s(request.headers, gateway))  # even if this times out, `answer_for` waits for durability
     return await answer_for(gateway, item, body.election_id, transaction_id, repeats=repeats)
 
 
@@ -127,7 +127,7 @@ async def batch(request: web.Request) -> web.Response:
     gateway = request.app[GATEWAY]
     rows = await read_json(request, read_votes)
     votes = [row for row in rows if isinstance(row, VoteRequest)]
-    castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, wait_s(request, gateway))
+    castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, wait_s(request.headers, gateway))
     outcomes = iter(await _outcomes(gateway, castings))
     results = [next(outcomes) if isinstance(row, VoteRequest) else _invalid_outcome(row) for row in rows]
     counts = dict.fromkeys(("confirmed", "pending", "repeated", "rejected", "not_taken"), 0)

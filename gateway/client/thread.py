@@ -61,9 +61,6 @@ class LoopThread:
     def _work(self) -> None:
         try:
             with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
-                runner.run(self._wait())
+                runner.run(self._stopped.wait())
         finally:
             self._ended.set_result(None)
-
-    async def _wait(self) -> None:
-        await self._stopped.wait()
