@@ -1,5 +1,6 @@
 """Describes the contents of verified blocks in plain English: ballots, anchors, and the validators' decisions."""
 
+import contextlib
 from collections import Counter
 from collections.abc import Mapping
 from typing import Any
@@ -67,11 +68,9 @@ class Titles:
         if election not in self._known:
             title = f"election {show_election_id(election)}"
             if len(self._known) < TITLES_MAX:
-                try:
+                with contextlib.suppress(NoValidator):
                     found = await self._core.elections.get(election)
                     title = title if found is None else f"“{found.title}”"
-                except NoValidator:
-                    pass
             self._known[election] = title
         return self._known[election]
 

@@ -3,6 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 import orjson
@@ -19,6 +20,8 @@ BLOCKS_KEPT = 120
 BEAT_S = 0.5  # the interval between updates to a page; faster updates would be too quick to read
 VIEWERS_MAX = 1_000
 READ_WITHIN_S = 10.0  # a viewer that reads nothing for this long is disconnected
+# The public state of a validator for which this gateway has no URL.
+_UNKNOWN = {"name": None, "address": None, "decides": True, "status": "unknown", "why": None, "silent_since": None}
 
 
 class _Seen(NamedTuple):
@@ -52,7 +55,7 @@ def network_view(core: Core) -> dict[str, Any]:
     # all configured nodes are known.
     if None not in known:
         strange = [address for one in head.validators if (address := "0x" + one.hex()) not in known]
-        nodes += [_validator_fields(None, address, "unknown") for address in strange]
+        nodes += [_UNKNOWN | {"address": address} for address in strange]
     return {
         "chain_id": core.domain.chain_id,
         "genesis_hash": "0x" + core.domain.genesis_hash.hex(),
@@ -68,42 +71,24 @@ def network_view(core: Core) -> dict[str, Any]:
 
 
 def _validator_view(one: Validator, deciding: tuple[bytes, ...]) -> dict[str, Any]:
-    silent_since = None if one.reachable or one.last_seen_at is None else int(one.last_seen_at)
-    address = "0x" + one.address.hex() if one.address else None
-    decides = not one.address or one.address in deciding
-    return _validator_fields(one.node.node_id, address, one.status.value, decides, one.inactive_reason, silent_since)
-
-
-def _validator_fields(
-    name: str | None,
-    address: str | None,
-    status: str,
-    decides: bool = True,
-    why: str | None = None,
-    silent_since: int | None = None,
-) -> dict[str, Any]:
-    """A validator's public state.
-
-    `silent_since` is a Unix time. `status` is "unknown" if this gateway has no URL for the validator.
-    """
+    """A validator's public state. `silent_since` is a Unix time."""
     return {
-        "name": name,
-        "address": address,
-        "decides": decides,
-        "status": status,
-        "why": why,
-        "silent_since": silent_since,
+        "name": one.node.node_id,
+        "address": "0x" + one.address.hex() if one.address else None,
+        "decides": not one.address or one.address in deciding,
+        "status": one.status.value,
+        "why": one.inactive_reason,
+        "silent_since": None if one.reachable or one.last_seen_at is None else int(one.last_seen_at),
     }
 
 
+@dataclass(slots=True)
 class _CachedBlock:
     """A recent block with its JSON text, which is encoded at the first use."""
 
-    __slots__ = ("certificate", "header", "text")
-
-    def __init__(self, header: Header, certificate: Certificate) -> None:
-        self.header, self.certificate = header, certificate
-        self.text = b""
+    header: Header
+    certificate: Certificate
+    text: bytes = b""
 
     def encoded(self, core: Core) -> bytes:
         if not self.text:
