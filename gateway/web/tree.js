@@ -6,7 +6,7 @@ import { sha256 } from './hashes.js'
 
 /** @typedef {(left: Uint8Array, right: Uint8Array) => Uint8Array} Join */
 
-/** Hash a leaf as in RFC 6962. @param {Uint8Array} leaf */
+/** Hash a leaf as in RFC 6962. @param {Uint8Array} leaf @returns {Uint8Array} */
 export const leafHash = (leaf) => sha256(joined(Uint8Array.of(0), leaf))
 /** @type {Join} */
 export const node = (left, right) => sha256(joined(Uint8Array.of(1), left, right))
