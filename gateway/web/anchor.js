@@ -2,7 +2,7 @@
 
 import { Refusal, ask, useApiKey } from './api.js'
 import { fragmentOf, productsIn } from './batch.js'
-import { byId, count, h, link, moment, say, short, show } from './dom.js'
+import { byId, count, h, link, moment, pairs, say, short, show, tell } from './dom.js'
 import { qr } from './qr.js'
 
 const MODULE_CM = 0.04 // size of a QR module: the smallest that a phone's camera reads from about 10 cm
@@ -50,15 +50,16 @@ async function load() {
   if (anchor.status === known) return
   say('title', `Batch of ${count(anchor.product_count)} products`)
   const [tone, title, text] = WORDS[/** @type {keyof WORDS} */ (anchor.status)]
-  show('notice', h('strong', {}, title), h('p', {}, text), anchor.error && h('p', {}, anchor.error),
-    anchor.status === 'failed' && again()).className = `notice screen ${tone}`
+  tell(tone, title, text)
+  if (anchor.error) byId('notice').append(h('p', {}, anchor.error))
+  if (anchor.status === 'failed') byId('notice').append(...again())
   /** @type {[string, any][]} */
   const facts = [['Batch', anchor.batch_id], ['Merkle root', short(anchor.merkle_root, 32)], ['Tree', anchor.algorithm]]
   if (anchor.anchored_at) {
     facts.push(['Recorded', moment(Date.parse(anchor.anchored_at) / 1000)], ['Block', link(`/blocks/${anchor.block_number}`, anchor.block_number)],
       ['Receipt', h('a', { href: `/v1/anchor/${batch}/receipt`, download: `anchor-${batch}.json` }, 'Save it, to check it anywhere')])
   }
-  show('facts', h('dl', { class: 'pairs' }, facts.map(([name, value]) => [h('dt', {}, name), h('dd', {}, value)])))
+  show('facts', pairs(facts))
   byId('make').hidden = anchor.status !== 'completed' || !SAFE.test(anchor.algorithm)
 }
 
@@ -69,7 +70,7 @@ async function watch() {
     await load()
   } catch (error) {
     anchor = null
-    show('notice', h('strong', {}, /** @type {Error} */ (error).message), h('p', {}, link('/anchors', 'All anchors'))).className = 'notice screen warn'
+    tell('warn', /** @type {Error} */ (error).message, link('/anchors', 'All anchors'))
     if (error instanceof Refusal && error.status === 404) return
   }
   if (anchor?.status !== 'completed') timer = setTimeout(watch, AGAIN_MS)

@@ -1,11 +1,11 @@
 // The page that lists all product batches with the status of their anchors. Waiting and failed anchors come first.
 
 import { ask } from './api.js'
-import { byId, count, h, link, moment, onPress, say, show } from './dom.js'
+import { byId, count, fact, h, link, moment, onPress, say, show } from './dom.js'
 import { follow, throttle } from './live.js'
 
 /** How an anchor's status is shown: the colour and the word. @type {Record<string, [string, string]>} */
-export const STATES = { pending: ['warn', 'waiting'], processing: ['warn', 'on its way'], completed: ['good', 'final'], failed: ['bad', 'failed'] }
+const STATES = { pending: ['warn', 'waiting'], processing: ['warn', 'on its way'], completed: ['good', 'final'], failed: ['bad', 'failed'] }
 /** @type {string | null} the cursor of the next page */
 let cursor = null
 let isPaged = false
@@ -30,8 +30,8 @@ async function load(from = '') {
 
 async function facts() {
   const found = await ask('/v1/anchors/stats')
-  const shown = { final: found.completed ?? '–', 'on their way': found.pending + found.processing, failed: found.failed }
-  show('facts', Object.entries(shown).map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, typeof value === 'number' ? count(value) : value))))
+  show('facts', fact('final', found.completed === null ? '–' : count(found.completed)),
+    fact('on their way', count(found.pending + found.processing)), fact('failed', count(found.failed)))
 }
 
 const showError = (/** @type {Error} */ error) => say('notice', error.message)

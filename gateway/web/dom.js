@@ -61,6 +61,19 @@ export function say(id, text) {
   if (element.textContent !== text) element.textContent = text
 }
 
+/** Show a notice in the element #notice. If the element is only for the screen, it stays so.
+ * @param {string} tone 'good', 'warn', 'bad', or '' for neutral @param {string} title @param {Children[]} text */
+export function tell(tone, title, ...text) {
+  const notice = show('notice', h('strong', {}, title), text.length ? h('p', {}, ...text) : null)
+  notice.className = notice.classList.contains('screen') ? `notice screen ${tone}` : `notice ${tone}`
+}
+
+/** A list of names, each with its value beside it. @param {[string, Children][]} facts */
+export const pairs = (facts) => h('dl', { class: 'pairs' }, facts.map(([name, value]) => [h('dt', {}, name), h('dd', {}, value)]))
+
+/** A large figure with its name, for a list of the class "facts". @param {string} name @param {Children} value */
+export const fact = (name, value) => h('div', {}, h('dt', {}, name), h('dd', {}, value))
+
 /** Run `work` when a button is pressed, and ignore further presses until it has finished.
  * The promise that `work` returns must not reject.
  * @param {string} id @param {() => Promise<void>} work */
@@ -80,16 +93,8 @@ export const link = (href, ...children) => h('a', { href }, ...children)
 /** A whole number in the format of the page's language. @param {number} value */
 export const count = (value) => new Intl.NumberFormat(document.documentElement.lang).format(value)
 
-/** Format a number with a singular or plural noun: "1 ballot", "2 ballots".
- * @param {number} number @param {string} one @param {string} [many] */
-export const counted = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`
-
-/** A duration in the largest unit that fits, for example "2 hours". @param {number} seconds */
-export function duration(seconds) {
-  const units = /** @type {[number, string][]} */ ([[86400, 'day'], [3600, 'hour'], [60, 'minute'], [1, 'second']])
-  const [size, name] = units.find(([size]) => seconds >= size) ?? [1, 'second']
-  return counted(Math.max(Math.floor(seconds / size), 0), name)
-}
+/** Format a number with a singular or plural noun: "1 ballot", "2 ballots". @param {number} number @param {string} noun */
+export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? '' : 's'}`
 
 /** A short local time, with the exact time as its tooltip. @param {number} seconds since 1970 */
 export function moment(seconds) {

@@ -1,7 +1,7 @@
 // The page of one election: its turnout, the result once it is public, and a recount that anybody can run.
 
 import { Refusal, ask, useApiKey } from './api.js'
-import { byId, copyable, count, counted, h, moment, s, say, show } from './dom.js'
+import { byId, copyable, count, counted, fact, h, moment, s, say, show, tell } from './dom.js'
 import { follow, throttle } from './live.js'
 import { recount } from './recount.js'
 import { stateTag, turnoutOf } from './turnout.js'
@@ -11,14 +11,8 @@ const id = decodeURIComponent(location.pathname.split('/')[2])
 const path = `/api/elections/${encodeURIComponent(id)}`
 let recounting = '', isAway = false
 
-/** @param {'good' | 'warn' | 'bad' | ''} tone @param {string} title @param {string} [text] */
-const tell = (tone, title, text) => {
-  show('notice', h('strong', {}, title), text ? h('p', {}, text) : null).className = `notice ${tone}`
-}
-
 /** @param {any} election @param {any} results */
 function showFacts(election, results) {
-  const fact = (/** @type {string} */ name, /** @type {import('./dom.js').Children} */ value) => h('div', {}, h('dt', {}, name), h('dd', {}, value))
   const codes = election.codes_issued
   show('facts', fact('State', stateTag(election)), fact('Ballots', count(results.total)),
     codes ? fact('Codes', count(codes)) : null, codes ? fact('Turnout', `${Math.round((100 * results.total) / codes)} %`) : null,

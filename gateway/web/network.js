@@ -1,6 +1,6 @@
 // The operators' page: problems, commands that solve them, and what each validator did in the last blocks.
 
-import { byId, copyable, count, h, moment, s, show } from './dom.js'
+import { byId, copyable, count, fact, h, moment, s, show } from './dom.js'
 import { follow } from './live.js'
 import { showUnreachable, showState } from './state.js'
 
@@ -47,9 +47,8 @@ function draw() {
     h('li', {}, h('strong', {}, one.name ?? one.address), statusTag(one), one.address && one.decides && strip(one.address, shown))))
   const last = blocks.at(-1)
   const late = shown.filter((one) => one.round).length
-  const facts = { 'last final block': count(Math.max(network.height, last?.height ?? 0)), 'validators needed': `${network.quorum} of ${network.deciding}`,
-    'records waiting': count(network.waiting), 'turns missed above': count(late) }
-  show('facts', Object.entries(facts).map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))))
+  show('facts', fact('last final block', count(Math.max(network.height, last?.height ?? 0))), fact('validators needed', `${network.quorum} of ${network.deciding}`),
+    fact('records waiting', count(network.waiting)), fact('turns missed above', count(late)))
 }
 
 /** @param {import('./api.js').Network} news */

@@ -1,10 +1,10 @@
 // The page on which an organiser enters a question, previews the ballot, and prints the voters' codes.
 // For a secret election, the browser generates the codes and sends only their public keys to the gateway.
 
-import { Refusal, apiKey, ask, settle, useApiKey } from './api.js'
+import { Refusal, apiKey, ask, pause, settle, useApiKey } from './api.js'
 import { publicCredentials } from './ballot.js'
 import { newCode } from './codes.js'
-import { byId, count, counted, h, say, show } from './dom.js'
+import { byId, count, counted, h, say, show, tell } from './dom.js'
 import { joined, bytesOf, hexOf } from './bytes.js'
 import { sha256 } from './hashes.js'
 import { showSlips, codesCsv } from './slips.js'
@@ -21,11 +21,6 @@ const form = /** @type {HTMLFormElement} */ (byId('form'))
 const field = (name) => /** @type {HTMLInputElement} */ (form.elements.namedItem(name))
 const boxes = () => /** @type {HTMLInputElement[]} */ ([...byId('options').querySelectorAll('input')])
 const options = () => boxes().map((box) => box.value.trim()).filter(Boolean)
-
-/** @param {'good' | 'warn' | 'bad' | ''} tone @param {string} title @param {string} [text] */
-const tell = (tone, title, text) => {
-  show('notice', h('strong', {}, title), text ? h('p', {}, text) : null).className = `notice screen ${tone}`
-}
 
 /** The organiser's own texts for the voters, by name. @returns {Record<string, string>} */
 const texts = () => Object.fromEntries(Object.keys(ENGLISH).map((name) => [name, field(`text-${name}`).value.trim()]).filter(([, text]) => text))
@@ -85,7 +80,7 @@ async function listCodes({ election_id: id, uuid }, wanted) {
     codes.push(...some)
     listed.push(...publicCredentials(uuid, some))
     tell('', `${count(codes.length)} of ${count(wanted)} codes are made …`)
-    await new Promise((resolve) => setTimeout(resolve))
+    await pause(0)
   }
   listed.sort()
   let hash = new Uint8Array(32), found

@@ -9,15 +9,15 @@ const names = (/** @type {Validator[]} */ validators) => {
   const shown = validators.map((one) => one.name ?? one.address)
   return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
 }
-const plural = (/** @type {number} */ number, one = 'is', many = 'are') => (number === 1 ? one : many)
+const isOrAre = (/** @type {number} */ number) => (number === 1 ? 'is' : 'are')
 
 /** Turn the answer of /api/network into a readable description of the network's state.
  * @param {import('./api.js').Network} network @returns {State} */
-export function stateOf(network) {
+function stateOf(network) {
   const deciding = network.validators.filter((one) => one.decides)
   const silent = deciding.filter((one) => one.status === 'unreachable')
   const away = deciding.filter((one) => one.status === 'unreachable' || one.why)
-  const kept = network.waiting ? `${counted(network.waiting, 'record')} ${plural(network.waiting)} kept here and` : 'What comes now is kept here and'
+  const kept = network.waiting ? `${counted(network.waiting, 'record')} ${isOrAre(network.waiting)} kept here and` : 'What comes now is kept here and'
   if (network.level === 5) {
     return { tone: 'bad', away, title: 'No records are taken: this gateway cannot keep any.', text: 'Nothing that was taken is lost. Its disks are full or fail: make room on them, then start the gateway again.' }
   }
@@ -26,7 +26,7 @@ export function stateOf(network) {
   }
   if (network.level === 3) {
     const present = network.deciding - silent.length, isFew = present < network.quorum
-    const why = isFew ? `${present} of ${network.deciding} validators ${plural(present)} here, and ${network.quorum} are needed.` : 'The validators answer, but do not reach one another.'
+    const why = isFew ? `${present} of ${network.deciding} validators ${isOrAre(present)} here, and ${network.quorum} are needed.` : 'The validators answer, but do not reach one another.'
     return { tone: 'bad', away: isFew ? silent : away, title: `The network waits. ${why}`, text: `Nothing is lost. ${kept} counted as soon as there are enough again.` }
   }
   if (away.length) {

@@ -4,7 +4,7 @@
 import { Refusal, ask, pause, settle } from './api.js'
 import { makeBallot, readElection } from './ballot.js'
 import { readCode } from './codes.js'
-import { byId, count, h, moment, s, say, show } from './dom.js'
+import { byId, count, h, moment, s, say, show, tell } from './dom.js'
 import { qr } from './qr.js'
 import { networkMark } from './slips.js'
 import { reader } from './texts.js'
@@ -19,11 +19,6 @@ let text = reader() // the voter's texts, in the organiser's language once the e
  * @typedef {{ title: string, options: string[], min: number, max: number, blank: boolean }} Paper the ballot paper
  * @typedef {{ code?: string, choice?: number, encrypted_vote?: string }} Ballot the request body, reused for retries
  */
-
-/** Show a notice at the top of the page. @param {'good' | 'warn' | 'bad' | ''} tone @param {string} title @param {import('./dom.js').Children[]} text */
-function tell(tone, title, ...text) {
-  show('notice', h('strong', {}, title), text.length ? h('p', {}, ...text) : null).className = `notice ${tone}`
-}
 
 /** Build the ballot paper. In a secret election, the question comes from the text that is used for encryption.
  * @param {any} election @returns {Paper} */
