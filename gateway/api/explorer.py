@@ -52,7 +52,7 @@ class ExplorerState:
     """The explorer's state: cached summaries of recent blocks, and how many lookups each caller may still make."""
 
     def __init__(self) -> None:
-        self.lines: OrderedDict[int, dict[str, Any]] = OrderedDict()
+        self._lines: OrderedDict[int, dict[str, Any]] = OrderedDict()
         self.lookup_slots = asyncio.Semaphore(LOOKUPS_MAX)
         self._prices = Rate(PRICE_PER_S, PRICE_BURST)
 
@@ -62,15 +62,15 @@ class ExplorerState:
             detail = "This caller has made too many lookups in a short time."
             raise Problem(429, "too-many-requests", detail, retry_after_s=round(wait_s, 3))
 
-    def missing(self, first: int, last: int) -> list[int]:
-        """The heights from `first` to `last` whose blocks have no summary in the cache."""
-        return [height for height in range(first, last + 1) if height not in self.lines]
+    def cached(self, heights: range) -> dict[int, dict[str, Any]]:
+        """The summaries that the cache has of these blocks, by height."""
+        return {height: self._lines[height] for height in heights if height in self._lines}
 
     def cache(self, height: int, line: dict[str, Any]) -> None:
         """Add a block's summary to the cache."""
-        self.lines[height] = line
-        while len(self.lines) > CACHED_BLOCKS_MAX:
-            self.lines.popitem(last=False)
+        self._lines[height] = line
+        while len(self._lines) > CACHED_BLOCKS_MAX:
+            self._lines.popitem(last=False)
 
 
 EXPLORER: web.AppKey[ExplorerState] = web.AppKey("explorer", ExplorerState)
@@ -85,16 +85,20 @@ async def blocks(request: web.Request) -> web.Response:
     limit = number_of(request, _LIMIT, 25)
     last = min(before - 1, head)
     first = max(last - limit + 1, 1)
-    if explorer.missing(first, last):
+    heights = range(first, last + 1)
+    lines = explorer.cached(heights)  # a copy, because the cache may evict these blocks while others are fetched
+    if len(lines) < len(heights):
         # Many browsers request a new block at the same time. Check the cache again after waiting, because another
         # request may have fetched the block in the meantime.
         async with explorer.lookup_slots:
-            if missing := explorer.missing(first, last):
+            lines |= explorer.cached(heights)
+            if missing := [height for height in heights if height not in lines]:
                 explorer.charge(request, missing[-1] - missing[0] + 1)
                 for block in await gateway.chain.blocks(missing[0], missing[-1]):
-                    explorer.cache(block.header.number, await summarise_block(gateway, block))
-    lines = [explorer.lines[height] for height in range(last, first - 1, -1)]
-    return answer({"blocks": lines, "next_before": first if first > 1 else None, "height": head})
+                    lines[block.header.number] = line = await summarise_block(gateway, block)
+                    explorer.cache(block.header.number, line)
+    shown = [lines[height] for height in reversed(heights)]
+    return answer({"blocks": shown, "next_before": first if first > 1 else None, "height": head})
 
 
 @operation("GET /api/blocks/{block}", "read", "network", answers.ShownBlock, _BLOCK, _FIRST, problems=(404, 503))

@@ -129,3 +129,16 @@ async def test_searches_are_rate_limited(network: Network, monkeypatch: pytest.M
         assert [(await api.get("/api/search", q="x")).status_code for _ in range(3)] == [200, 200, 429]
         assert (await api.get("/api/network")).status_code == 200
         assert orjson.loads((await api.get("/api/search", q="x")).content)["retry_after_s"] > 1
+
+
+async def test_block_page_is_complete_when_it_evicts_its_own_blocks_from_the_cache(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(explorer, "CACHED_BLOCKS_MAX", 2)
+    async with network.gateway() as (_, api):
+        for number in range(4):
+            await cast(api, f"voter-{number}")
+        for before in (2, 5):  # afterwards, the cache is full, and block 1 is its oldest entry
+            assert (await api.get("/api/blocks", before=before, limit=1)).status_code == 200
+        page = await api.get("/api/blocks", before=3, limit=2)
+        assert [one["height"] for one in page.json()["blocks"]] == [2, 1]
