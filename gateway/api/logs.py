@@ -14,7 +14,6 @@ from gateway.api.operations import Handler, Parameter, in_path, in_query, number
 from gateway.api.proof_answers import CONSISTENCY, HEAD, INCLUSION, LEAVES, RECEIPT
 from gateway.api.requests import show_batch_id
 from gateway.api.votes import ELECTION_QUERY
-from gateway.elections.nullifier import InvalidId
 from gateway.problems import Problem, key_mismatch
 from gateway.service import Gateway
 from light.definitions import option_number
@@ -178,10 +177,7 @@ async def anchor_receipt(request: web.Request) -> web.Response:
 
 async def _by_transaction_id(request: web.Request, gateway: Gateway, election: int) -> ChainRecord | web.Response:
     transaction_id = request.query["transaction_id"]
-    try:
-        record_id = gateway.elections.key(election).record_id(transaction_id)
-    except InvalidId as error:
-        raise Problem(422, "not-valid", f"{error}.") from None
+    record_id = gateway.elections.key(election).record_id(transaction_id)
     item = gateway.book.by_alias(record_id)
     if item is not None and item.durable and isinstance(item.record, Ballot) and item.record.election == election:
         if item.pending:

@@ -14,7 +14,6 @@ from gateway.api.common import GATEWAY, answer, election_id_of, read_body, requi
 from gateway.api.elections import ELECTION_PARAMETER, changed, unchanged
 from gateway.api.operations import Reply, operation
 from gateway.api.requests import Body, TextId
-from gateway.elections.nullifier import InvalidId
 from gateway.problems import Problem, refusal
 from gateway.service import Gateway
 from light.archives import Archives
@@ -70,10 +69,7 @@ async def credential(request: web.Request) -> web.Response:
         raise Problem(409, "has-codes", "The voters of this election have codes, which the gateway does not know.")
     if not secret.is_open or election.state_at(gateway.follower.now_s()).name != "OPEN":
         raise Problem(409, "election-not-open", "The election is not accepting ballots now.")
-    try:
-        code = gateway.elections.key(election.id).voter_code(body.voter_id)
-    except InvalidId as error:
-        raise Problem(422, "not-valid", f"{error}.") from None
+    code = gateway.elections.key(election.id).voter_code(body.voter_id)
     return answer({"credential": code, "uuid": read_election_cached(secret.text).uuid, "election": secret.text})
 
 

@@ -23,7 +23,6 @@ from gateway.api.views import (
 )
 from gateway.casting import Casting, ElectionOver, ballot_of, cast_votes, find_recorded_ballot, refused
 from gateway.core import Conflict, warning_at
-from gateway.elections.nullifier import InvalidId
 from gateway.journal.book import Item
 from gateway.problems import Problem
 from gateway.service import Gateway
@@ -203,13 +202,10 @@ async def transaction_status(request: web.Request) -> web.Response:
     if not transaction_id:
         raise Problem(400, "missing-parameter", "The query parameter 'transaction_id' is missing.")
     shown: dict[str, Any] = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
-    try:
-        found = local_status(gateway, election, transaction_id, shown)
-        if found is None and (transaction_hash := hash_or_none(transaction_id)) is not None:
-            found = await _status_by_hash(gateway, election, transaction_hash, dict(shown))
-        return answer(found or await chain_status(gateway, election, transaction_id, shown))
-    except InvalidId as error:
-        raise Problem(422, "not-valid", f"{error}.") from None
+    found = local_status(gateway, election, transaction_id, shown)
+    if found is None and (transaction_hash := hash_or_none(transaction_id)) is not None:
+        found = await _status_by_hash(gateway, election, transaction_hash, dict(shown))
+    return answer(found or await chain_status(gateway, election, transaction_id, shown))
 
 
 async def _status_by_hash(
