@@ -49,15 +49,7 @@ def answer(document: object, status: int = 200, headers: dict[str, str] | None =
 
 async def read_body(request: web.Request, model: type[Model]) -> Model:
     """The request's JSON body, validated. Raises Problem 400, 408, 413, 415 or 422."""
-    return await read_json(request, model.model_validate)
-
-
-async def read_json(request: web.Request, read: Callable[[object], Body]) -> Body:
-    """Read the JSON body, and convert it with `read`.
-
-    Raises Problem 400, 408, 413 or 415 for an unreadable body, and 422 if `read` raises ValidationError.
-    """
-    return parse_json(await read_raw(request), read)
+    return parse_json(await read_raw(request), model.model_validate)
 
 
 def parse_json(raw: bytes, read: Callable[[object], Body], loads: Callable[[bytes], object] = orjson.loads) -> Body:

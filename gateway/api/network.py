@@ -40,9 +40,8 @@ async def live(request: web.Request) -> web.StreamResponse:
     )
     if not socket.can_prepare(request):
         raise Problem(426, "websocket-only", "Connect to this address by WebSocket (RFC 6455).")
-    refuse_cross_origin(
-        request, "may not subscribe to this gateway's live updates", request.app[GATEWAY].config.pages.url
-    )
+    own_url = request.app[GATEWAY].config.pages.url
+    refuse_cross_origin(request, "may not subscribe to this gateway's live updates", own_url)
     slots, client = request.app[LIVE].viewer_slots, request.remote or ""
     if not slots.take(client):
         raise Problem(503, "too-many-viewers", "Too many viewers are receiving live updates. Reload this page later.")
@@ -57,11 +56,7 @@ async def live(request: web.Request) -> web.StreamResponse:
 
 async def _serve(socket: web.WebSocketResponse, app: web.Application) -> None:
     """Send changes to one viewer until it disconnects or stops reading."""
-
-    async def tell(message: bytes) -> None:
-        await socket.send_frame(message, WSMsgType.TEXT)
-
-    following = asyncio.create_task(app[LIVE].follow(tell))
+    following = asyncio.create_task(app[LIVE].follow(lambda message: socket.send_frame(message, WSMsgType.TEXT)))
     following.add_done_callback(lambda _: app[SOCKETS].discard(socket))
     app[SOCKETS].add(socket)
     reading = asyncio.create_task(_read(socket))
@@ -83,8 +78,7 @@ async def _read(socket: web.WebSocketResponse) -> None:
 
 async def _end(app: web.Application) -> None:
     """Close all viewers' connections when the gateway stops. Their pages reconnect once it runs again."""
-    sockets = app[SOCKETS]
-    for socket in list(sockets):
+    for socket in list(app[SOCKETS]):
         with contextlib.suppress(ConnectionError, TimeoutError):
             async with asyncio.timeout(CLOSING_S):
                 await socket.close(code=WSCloseCode.GOING_AWAY, message=b"the gateway stops", drain=False)

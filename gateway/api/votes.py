@@ -9,7 +9,7 @@ from aiohttp import web
 from chain.contracts.elections import KIND_SECRET
 from chain.transaction import decode_transaction
 from gateway.api import answers
-from gateway.api.common import GATEWAY, answer, election_id_of, read_json, unknown_election, wait_s
+from gateway.api.common import GATEWAY, answer, election_id_of, parse_json, read_raw, unknown_election, wait_s
 from gateway.api.operations import Parameter, Reply, in_query, operation
 from gateway.api.requests import VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
 from gateway.api.views import (
@@ -68,7 +68,8 @@ _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id"
 )
 async def submit(request: web.Request) -> web.Response:
     """Cast one vote. The answer is 200 `confirmed`, 202 `pending`, or an error that says why the vote was refused."""
-    return answer(*await cast(request, await read_json(request, read_vote)))
+    vote = parse_json(await read_raw(request), read_vote)
+    return answer(*await cast(request, vote))
 
 
 async def cast(request: web.Request, body: VoteRequest) -> tuple[dict[str, Any], int]:
@@ -124,7 +125,7 @@ def vote_answer(gateway: Gateway, item: Item, election: int, transaction_id: str
 async def batch(request: web.Request) -> web.Response:
     """Cast up to 1,000 votes. Each is accepted or refused on its own, and the answer has an outcome for each."""
     gateway = request.app[GATEWAY]
-    rows = await read_json(request, read_votes)
+    rows = parse_json(await read_raw(request), read_votes)
     votes = [row for row in rows if isinstance(row, VoteRequest)]
     castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, wait_s(request.headers, gateway))
     outcomes = iter(await _outcomes(gateway, castings))

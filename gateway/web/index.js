@@ -45,8 +45,8 @@ const newRecords = throttle(() => fill('latest', latest))
 byId('search').addEventListener('submit', find)
 fill('elections', elections)
 follow({
-  network: (network) => showState('state', network),
-  away: () => showUnreachable('state'),
+  network: showState,
+  away: showUnreachable,
   blocks(news) {
     if (news.some((one) => !one.empty) || news.length > 1) newRecords()
   },

@@ -57,13 +57,13 @@ function onNetwork(news) {
     show('identity', h('dt', {}, 'Chain'), h('dd', {}, news.chain_id), h('dt', {}, 'Genesis'), h('dd', {}, copyable(news.genesis_hash)))
   }
   network = news
-  showState('state', news, true)
+  showState(news, true)
   draw()
 }
 
 follow({
   network: onNetwork,
-  away: () => showUnreachable('state'),
+  away: showUnreachable,
   blocks(news) {
     blocks = [...blocks, ...news].slice(-BLOCKS_MAX)
     draw()

@@ -124,7 +124,7 @@ async function handOut(election, codes, network) {
       'To try it here, use the links in the table. For real voters, start the network by “psephos up --lan”, or set url under [pages] in gateway.toml to an address that they reach, and create the election there.')
   }
   byId('done').querySelector('h2')?.focus()
-  await showSlips('slips', election, site, codes, field('contact').value.trim(), network, texts())
+  await showSlips(election, site, codes, field('contact').value.trim(), network, texts())
   print.disabled = false
 }
 

@@ -15,13 +15,13 @@ const addressOf = (site, id, code) => `${site}/v/${id}#${code}`
 export const networkMark = ({ genesis_hash: hash }) => hash.slice(0, 18)
 
 /**
- * Draw all slips. Thousands of slips take some time.
- * @param {string} place the id of an element @param {{ election_id: number | string, title: string }} election
+ * Draw all slips into the element #slips. Thousands of slips take some time.
+ * @param {{ election_id: number | string, title: string }} election
  * @param {string} site @param {string[]} codes @param {string} contact a contact for voters' questions; may be empty
  * @param {{ genesis_hash: string }} network @param {Partial<import('./texts.js').Texts>} texts
  */
-export async function showSlips(place, { election_id: id, title }, site, codes, contact, network, texts) {
-  const all = show(place), text = reader(texts)
+export async function showSlips({ election_id: id, title }, site, codes, contact, network, texts) {
+  const all = show('slips'), text = reader(texts)
   const notes = [contact && text('contact', { contact }), `${text('network')} ${networkMark(network)}`]
   const slip = (/** @type {string} */ code) => h('article', { class: 'slip' }, qr(addressOf(site, id, code)),
     h('div', {}, h('strong', { dir: 'auto' }, title), h('span', { dir: 'auto' }, text('scan')),

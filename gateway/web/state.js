@@ -1,6 +1,6 @@
 // The network's state in words: the problem, whether anything is lost, and the commands that help.
 
-import { copyable, counted, h, moment, show } from './dom.js'
+import { byId, copyable, counted, h, moment, show } from './dom.js'
 
 /** @typedef {import('./api.js').Validator} Validator */
 /** @typedef {{ tone: 'good' | 'warn' | 'bad', title: string, text: string, away: Validator[] }} State */
@@ -37,20 +37,19 @@ function stateOf(network) {
   return { tone: 'good', away, title: `All ${network.deciding} validators take part.`, text: 'Records are final within a second.' }
 }
 
-/** Show the network's state in the element `id`. If `commands` is set, also show the recovery commands.
- * @param {string} id @param {import('./api.js').Network} network */
-export function showState(id, network, commands = false) {
+/** Show the network's state in the element #state. If `commands` is set, also show the recovery commands.
+ * @param {import('./api.js').Network} network */
+export function showState(network, commands = false) {
   const { tone, title, text, away } = stateOf(network)
   const lines = away.map((one) => h('li', {},
     one.why ? `${one.name} answers, but ${one.why}.` : h('span', {}, `${one.name} `, one.silent_since ? ['has not answered since ', moment(one.silent_since)] : 'does not answer', '. On its host: '),
     !one.why && copyable(`psephos start ${one.name}`)))
   const notice = h('div', {}, h('strong', {}, title), h('p', {}, text), commands && lines.length ? h('ul', { class: 'list' }, lines) : null)
-  const place = document.getElementById(id)
-  if (place?.textContent === notice.textContent) return // screen readers would repeat an unchanged notice
-  show(id, ...notice.childNodes).className = `notice ${tone}`
+  if (byId('state').textContent === notice.textContent) return // screen readers would repeat an unchanged notice
+  show('state', ...notice.childNodes).className = `notice ${tone}`
 }
 
-/** Say that the gateway does not answer. @param {string} id */
-export function showUnreachable(id) {
-  show(id, h('strong', {}, 'This gateway does not answer.'), h('p', {}, 'This page goes on trying. What the gateway has confirmed is safe with the validators.')).className = 'notice bad'
+/** Say that the gateway does not answer. */
+export function showUnreachable() {
+  show('state', h('strong', {}, 'This gateway does not answer.'), h('p', {}, 'This page goes on trying. What the gateway has confirmed is safe with the validators.')).className = 'notice bad'
 }
