@@ -236,7 +236,8 @@ def _operation_html(method: str, path: str, call: Mapping[str, Any]) -> str:
     parts = [f"<p>{_marked(call['description'])}</p>"]
     if parameters := call.get("parameters"):
         rows = "".join(
-            f"<tr><td><code>{escape(one['name'])}</code></td><td>{escape(one['in'])}{', required' * one['required']}</td>"
+            f"<tr><td><code>{escape(one['name'])}</code></td>"
+            f"<td>{escape(one['in'])}{', required' * one['required']}</td>"
             f"<td>{_marked(one['description'])}</td><td><code>{escape(str(one['example']))}</code></td></tr>"
             for one in parameters
         )

@@ -78,7 +78,7 @@ async def _read(socket: web.WebSocketResponse) -> None:
 
 async def _end(app: web.Application) -> None:
     """Close all viewers' connections when the gateway stops. Their pages reconnect once it runs again."""
-    for socket in list(app[SOCKETS]):
+    for socket in app[SOCKETS].copy():
         with contextlib.suppress(ConnectionError, TimeoutError):
             async with asyncio.timeout(CLOSING_S):
                 await socket.close(code=WSCloseCode.GOING_AWAY, message=b"the gateway stops", drain=False)
