@@ -6,7 +6,7 @@ import re
 import time
 from collections.abc import Callable, Mapping
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import orjson
 from aiohttp import hdrs, web
@@ -15,8 +15,10 @@ from pydantic import BaseModel, ValidationError
 
 from gateway.api.operations import Handler, Operation, Parameter
 from gateway.api.pages import refuse_cross_site, require_json
+from gateway.elections.nullifier import InvalidId
 from gateway.problems import SHOWN_MAX, Problem, invalid_body, not_valid, unknown_name
 from gateway.service import Gateway
+from light.definitions import ElectionDefinition
 from light.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
 from light.pool import NoValidator
 from serving.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused
@@ -47,15 +49,7 @@ def answer(document: object, status: int = 200, headers: dict[str, str] | None =
 
 async def read_body(request: web.Request, model: type[Model]) -> Model:
     """The request's JSON body, validated. Raises Problem 400, 408, 413, 415 or 422."""
-    return await read_json(request, model.model_validate)
-
-
-async def read_json(request: web.Request, read: Callable[[object], Body]) -> Body:
-    """Read the JSON body, and convert it with `read`.
-
-    Raises Problem 400, 408, 413 or 415 for an unreadable body, and 422 if `read` raises ValidationError.
-    """
-    return parse_json(await read_raw(request), read)
+    return parse_json(await read_raw(request), model.model_validate)
 
 
 def parse_json(raw: bytes, read: Callable[[object], Body], loads: Callable[[bytes], object] = orjson.loads) -> Body:
@@ -89,6 +83,19 @@ def election_id_of(text: str | None) -> int:
         raise not_valid("election_id", text, ELECTION_ID_EXPECTED) from None
 
 
+async def require_election(gateway: Gateway, id_: int) -> ElectionDefinition:
+    """Read an election from the chain, not from the cache. Raises Problem 404."""
+    election = await gateway.elections.get(id_, fresh=True)
+    if election is None:
+        raise unknown_election(id_)
+    return election
+
+
+def unknown_election(id_: int) -> Problem:
+    """The answer to a request for an election that does not exist."""
+    return Problem(404, "unknown-election", f"There is no election {id_}.")
+
+
 def hash_in(request: web.Request, name: str) -> bytes | None:
     """The hash or root in a query parameter; None if it is missing. Raises Problem 422."""
     text = request.query.get(name)
@@ -103,13 +110,8 @@ def hash_of(text: str, name: str, expected: str = HASH_EXPECTED) -> bytes:
         raise not_valid(name, text, expected) from None
 
 
-def wait_s(request: web.Request, gateway: Gateway) -> float:
+def wait_s(headers: CIMultiDictProxy[str], gateway: Gateway) -> float:
     """Seconds that the caller is willing to wait (RFC 7240, `Prefer: wait=SECONDS`), within the configured bounds."""
-    return waiting_s(request.headers, gateway)
-
-
-def waiting_s(headers: CIMultiDictProxy[str], gateway: Gateway) -> float:
-    """Like `wait_s`, but takes the request's headers instead of the request."""
     preferences = headers.getall("Prefer", None)
     wanted_s = _preferred_s(",".join(preferences)) if preferences else None
     if wanted_s is None:
@@ -212,22 +214,21 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
         response = await handler(request)
     except Problem as problem:
         response = problem_answer(problem, request_id)
+    except InvalidId as error:
+        response = problem_answer(Problem(422, "not-valid", f"{error}."), request_id)
     except NoValidator as error:
-        response = problem_answer(
-            Problem(503, "no-validator", f"The request cannot be completed now: {error}."), request_id
-        )
+        detail = f"The request cannot be completed now: {error}."
+        response = problem_answer(Problem(503, "no-validator", detail), request_id)
     except web.HTTPException as error:
         code = (error.reason or "error").lower().replace(" ", "-")
-        response = problem_answer(
-            Problem(error.status, code, f"{error.reason}: {request.method} {request.path}."), request_id
-        )
+        detail = f"{error.reason}: {request.method} {request.path}."
+        response = problem_answer(Problem(error.status, code, detail), request_id)
         if "Allow" in error.headers:
             response.headers["Allow"] = error.headers["Allow"]
     except Exception:
         log.exception("a request failed")
-        response = problem_answer(
-            Problem(500, "internal-error", "The gateway failed; its log has the reason."), request_id
-        )
+        detail = "The gateway failed; its log has the reason."
+        response = problem_answer(Problem(500, "internal-error", detail), request_id)
     response.headers[REQUEST_ID_HEADER] = request_id
     return response
 
@@ -235,8 +236,8 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
 def problem_answer(problem: Problem, request_id: str) -> web.Response:
     """A problem document as an answer."""
     log.debug("answered %d %s", problem.status, problem.code)
-    document: dict[str, Any] = problem.document(request_id)
-    response = web.Response(body=orjson.dumps(document), status=problem.status, content_type="application/problem+json")
+    body = orjson.dumps(problem.document(request_id))
+    response = web.Response(body=body, status=problem.status, content_type="application/problem+json")
     if problem.status == 401:
         response.headers["WWW-Authenticate"] = "Bearer"
     if problem.status in (408, 413):

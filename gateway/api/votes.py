@@ -9,17 +9,24 @@ from aiohttp import web
 from chain.contracts.elections import KIND_SECRET
 from chain.transaction import decode_transaction
 from gateway.api import answers
-from gateway.api.common import GATEWAY, answer, election_id_of, read_json, wait_s
+from gateway.api.common import GATEWAY, answer, election_id_of, parse_json, read_raw, unknown_election, wait_s
 from gateway.api.operations import Parameter, Reply, in_query, operation
 from gateway.api.requests import VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
-from gateway.api.views import chain_status, confirmations, local_status, record_view, results_view, vote_view
+from gateway.api.views import (
+    chain_status,
+    confirmations,
+    hash_or_none,
+    local_status,
+    record_view,
+    results_view,
+    vote_view,
+)
 from gateway.casting import Casting, ElectionOver, ballot_of, cast_votes, find_recorded_ballot, refused
 from gateway.core import Conflict, warning_at
-from gateway.elections.nullifier import InvalidId
 from gateway.journal.book import Item
 from gateway.problems import Problem
 from gateway.service import Gateway
-from light.identifiers import ELECTION_ID_PATTERN, parse_hash, show_election_id
+from light.identifiers import ELECTION_ID_PATTERN, show_election_id
 from light.proofs import receipt_at
 from light.records import ballots_of, read_cast_event
 
@@ -45,9 +52,7 @@ _CAST = {
     200: Reply(answers.VoteAnswer, "The ballot is in a final block, which the gateway has verified."),
     202: Reply(answers.VoteAnswer, "The ballot is durable and not final yet: ask again.", PENDING),
 }
-_OUTCOMES = Reply(
-    answers.VoteBatch, "An outcome for each vote.", {"results": [answers.example_of(answers.VoteOutcome)]}
-)
+_OUTCOMES = Reply(answers.VoteBatch, "An outcome for each vote.")
 _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id": _ID}
 
 
@@ -63,7 +68,8 @@ _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id"
 )
 async def submit(request: web.Request) -> web.Response:
     """Cast one vote. The answer is 200 `confirmed`, 202 `pending`, or an error that says why the vote was refused."""
-    return answer(*await cast(request, await read_json(request, read_vote)))
+    vote = parse_json(await read_raw(request), read_vote)
+    return answer(*await cast(request, vote))
 
 
 async def cast(request: web.Request, body: VoteRequest) -> tuple[dict[str, Any], int]:
@@ -78,7 +84,7 @@ async def cast(request: web.Request, body: VoteRequest) -> tuple[dict[str, Any],
         item, transaction_id = await find_recorded_ballot(gateway, late), late.transaction_id
     except Conflict as found:
         raise await gateway.confirm_conflict(found) from None
-    await item.wait(wait_s(request, gateway))  # even if this times out, `answer_for` waits for durability
+    await item.wait(wait_s(request.headers, gateway))  # even if this times out, `answer_for` waits for durability
     return await answer_for(gateway, item, body.election_id, transaction_id, repeats=repeats)
 
 
@@ -119,9 +125,9 @@ def vote_answer(gateway: Gateway, item: Item, election: int, transaction_id: str
 async def batch(request: web.Request) -> web.Response:
     """Cast up to 1,000 votes. Each is accepted or refused on its own, and the answer has an outcome for each."""
     gateway = request.app[GATEWAY]
-    rows = await read_json(request, read_votes)
+    rows = parse_json(await read_raw(request), read_votes)
     votes = [row for row in rows if isinstance(row, VoteRequest)]
-    castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, wait_s(request, gateway))
+    castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, wait_s(request.headers, gateway))
     outcomes = iter(await _outcomes(gateway, castings))
     results = [next(outcomes) if isinstance(row, VoteRequest) else _invalid_outcome(row) for row in rows]
     counts = dict.fromkeys(("confirmed", "pending", "repeated", "rejected", "not_taken"), 0)
@@ -197,20 +203,10 @@ async def transaction_status(request: web.Request) -> web.Response:
     if not transaction_id:
         raise Problem(400, "missing-parameter", "The query parameter 'transaction_id' is missing.")
     shown: dict[str, Any] = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
-    try:
-        found = local_status(gateway, election, transaction_id, shown)
-        if found is None and (transaction_hash := _hash_or_none(transaction_id)) is not None:
-            found = await _status_by_hash(gateway, election, transaction_hash, dict(shown))
-        return answer(found or await chain_status(gateway, election, transaction_id, shown))
-    except InvalidId as error:
-        raise Problem(422, "not-valid", f"{error}.") from None
-
-
-def _hash_or_none(text: str) -> bytes | None:
-    try:
-        return parse_hash(text.strip())
-    except ValueError:
-        return None
+    found = local_status(gateway, election, transaction_id, shown)
+    if found is None and (transaction_hash := hash_or_none(transaction_id)) is not None:
+        found = await _status_by_hash(gateway, election, transaction_hash, dict(shown))
+    return answer(found or await chain_status(gateway, election, transaction_id, shown))
 
 
 async def _status_by_hash(
@@ -251,5 +247,5 @@ async def results(request: web.Request) -> web.Response:
     id_ = election_id_of(request.query.get("election_id"))
     result = await gateway.elections.result(id_)
     if result is None:
-        raise Problem(404, "unknown-election", f"There is no election {id_}.")
+        raise unknown_election(id_)
     return answer(results_view(result, gateway.book.pending_ballots(id_), gateway.follower.now_s()))

@@ -1,6 +1,6 @@
 // The network's state in words: the problem, whether anything is lost, and the commands that help.
 
-import { copyable, counted, h, moment, show } from './dom.js'
+import { byId, copyable, counted, h, moment, show } from './dom.js'
 
 /** @typedef {import('./api.js').Validator} Validator */
 /** @typedef {{ tone: 'good' | 'warn' | 'bad', title: string, text: string, away: Validator[] }} State */
@@ -9,15 +9,15 @@ const names = (/** @type {Validator[]} */ validators) => {
   const shown = validators.map((one) => one.name ?? one.address)
   return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
 }
-const plural = (/** @type {number} */ number, one = 'is', many = 'are') => (number === 1 ? one : many)
+const isOrAre = (/** @type {number} */ number) => (number === 1 ? 'is' : 'are')
 
 /** Turn the answer of /api/network into a readable description of the network's state.
  * @param {import('./api.js').Network} network @returns {State} */
-export function stateOf(network) {
+function stateOf(network) {
   const deciding = network.validators.filter((one) => one.decides)
   const silent = deciding.filter((one) => one.status === 'unreachable')
   const away = deciding.filter((one) => one.status === 'unreachable' || one.why)
-  const kept = network.waiting ? `${counted(network.waiting, 'record')} ${plural(network.waiting)} kept here and` : 'What comes now is kept here and'
+  const kept = network.waiting ? `${counted(network.waiting, 'record')} ${isOrAre(network.waiting)} kept here and` : 'What comes now is kept here and'
   if (network.level === 5) {
     return { tone: 'bad', away, title: 'No records are taken: this gateway cannot keep any.', text: 'Nothing that was taken is lost. Its disks are full or fail: make room on them, then start the gateway again.' }
   }
@@ -26,7 +26,7 @@ export function stateOf(network) {
   }
   if (network.level === 3) {
     const present = network.deciding - silent.length, isFew = present < network.quorum
-    const why = isFew ? `${present} of ${network.deciding} validators ${plural(present)} here, and ${network.quorum} are needed.` : 'The validators answer, but do not reach one another.'
+    const why = isFew ? `${present} of ${network.deciding} validators ${isOrAre(present)} here, and ${network.quorum} are needed.` : 'The validators answer, but do not reach one another.'
     return { tone: 'bad', away: isFew ? silent : away, title: `The network waits. ${why}`, text: `Nothing is lost. ${kept} counted as soon as there are enough again.` }
   }
   if (away.length) {
@@ -37,20 +37,19 @@ export function stateOf(network) {
   return { tone: 'good', away, title: `All ${network.deciding} validators take part.`, text: 'Records are final within a second.' }
 }
 
-/** Show the network's state in the element `id`. If `commands` is set, also show the recovery commands.
- * @param {string} id @param {import('./api.js').Network} network */
-export function showState(id, network, commands = false) {
+/** Show the network's state in the element #state. If `commands` is set, also show the recovery commands.
+ * @param {import('./api.js').Network} network */
+export function showState(network, commands = false) {
   const { tone, title, text, away } = stateOf(network)
   const lines = away.map((one) => h('li', {},
     one.why ? `${one.name} answers, but ${one.why}.` : h('span', {}, `${one.name} `, one.silent_since ? ['has not answered since ', moment(one.silent_since)] : 'does not answer', '. On its host: '),
     !one.why && copyable(`psephos start ${one.name}`)))
   const notice = h('div', {}, h('strong', {}, title), h('p', {}, text), commands && lines.length ? h('ul', { class: 'list' }, lines) : null)
-  const place = document.getElementById(id)
-  if (place?.textContent === notice.textContent) return // screen readers would repeat an unchanged notice
-  show(id, ...notice.childNodes).className = `notice ${tone}`
+  if (byId('state').textContent === notice.textContent) return // screen readers would repeat an unchanged notice
+  show('state', ...notice.childNodes).className = `notice ${tone}`
 }
 
-/** Say that the gateway does not answer. @param {string} id */
-export function showUnreachable(id) {
-  show(id, h('strong', {}, 'This gateway does not answer.'), h('p', {}, 'This page goes on trying. What the gateway has confirmed is safe with the validators.')).className = 'notice bad'
+/** Say that the gateway does not answer. */
+export function showUnreachable() {
+  show('state', h('strong', {}, 'This gateway does not answer.'), h('p', {}, 'This page goes on trying. What the gateway has confirmed is safe with the validators.')).className = 'notice bad'
 }
