@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from chain.domain import Domain
 from chain.finality import quorum
+from light.identifiers import JSON_SAFE_MAX
 from light.rpc_client import Request, RpcClient, RpcFailure, ValidatorRefusal, hex_bytes, hex_int
 
 log = logging.getLogger(__name__)
@@ -20,7 +21,6 @@ T = TypeVar("T")
 LAG_S_MAX = 2.0  # a validator counts as behind if it lacks a block that was verified this long ago
 SLOW_MS = 1_000.0
 REVERTED = 3  # the JSON-RPC error code for a reverted contract call
-HEIGHT_MAX = (1 << 53) - 1
 ADDRESS_BYTES = 20
 PROBE_S_MAX = 1.0
 # The number of recent probe results to keep. A validator is degraded if at least a quarter of them are failures.
@@ -307,7 +307,7 @@ class Pool:
             if genesis_hash != self._domain.genesis_hash:
                 raise RpcFailure(f"belongs to another network (genesis 0x{genesis_hash.hex()})")
             height, address = hex_int(status["height"]), hex_bytes(status.get("address"))
-            if height > HEIGHT_MAX or len(address) != ADDRESS_BYTES:
+            if height > JSON_SAFE_MAX or len(address) != ADDRESS_BYTES:
                 raise RpcFailure("answered poa_status with an impossible height or address")
             connected = {address, *(hex_bytes(peer["address"]) for peer in status["peers"])}
             validator.height, validator.address = height, address

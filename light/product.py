@@ -6,7 +6,8 @@ from typing import Any, Final
 
 from chain.domain import Domain
 from chain.override import Override
-from light.receipt import DOCUMENT_BYTES_MAX, InvalidReceipt, LogHead, Receipt, parse, receipt_document
+from light.identifiers import JSON_SAFE_MAX
+from light.receipt import DOCUMENT_BYTES_MAX, InvalidReceipt, LogHead, Receipt, checking, parse, receipt_document
 from light.receipt_check import Step, check_head, check_receipt
 from light.records import Anchor
 from light.strictjson import Fields, Malformed, loads
@@ -17,7 +18,6 @@ from merkle.leaves import leaf_of
 PROOF_FORMAT: Final = "psephos-tree-proof"
 PRODUCT_FORMAT: Final = "psephos-product-receipt"
 VERSION: Final = 1
-_INDEX_MAX = (1 << 53) - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ def product_document(product: ProductReceipt) -> dict[str, Any]:
 
 def parse_any(document: object) -> Checkable:
     """Parse any document that can be verified, from a JSON value or the bytes of a JSON text. Raises InvalidReceipt."""
-    try:
+    with checking("reading the file"):
         if isinstance(document, (bytes, bytearray)):
             document = loads(bytes(document), bytes_max=DOCUMENT_BYTES_MAX)
         format_ = document.get("format") if isinstance(document, dict) else None
@@ -89,8 +89,6 @@ def parse_any(document: object) -> Checkable:
         _version(fields, PRODUCT_FORMAT)
         proof = _proof(fields.object("proof"))
         fields.end()
-    except Malformed as error:
-        raise InvalidReceipt("reading the file", str(error)) from None
     if not isinstance(anchor, Receipt) or not isinstance(anchor.record, Anchor):
         raise InvalidReceipt("reading the file", "'anchor' is not the receipt of an anchor")
     return ProductReceipt(proof, anchor)
@@ -120,14 +118,12 @@ def check_any(
 
 def check_proof(proof: TreeProof) -> Step:
     """Check that the Merkle proof leads from the leaf to the batch's root. Raises InvalidReceipt."""
-    how = _algorithm(proof.algorithm)
-    try:
+    with checking("the place in the batch"):
+        how = trees.algorithm(proof.algorithm)
         if proof.leaf is not None and how.leaf_hash(leaf_of(proof.leaf)) != proof.leaf_hash:
             raise InvalidProof("the leaf's text does not match the leaf's hash")
         steps = steps_for(how, proof.index, proof.size, proof.proof)
         trees.verify(how, proof.leaf_hash, steps, proof.root)
-    except ValueError as error:
-        raise InvalidReceipt("the place in the batch", str(error)) from None
     words = f"The product is leaf {proof.index} of a batch of {proof.size}."
     if how.weakness is not None:
         words += f" Beware: the batch was built with {how.name}, which is unsafe: {how.weakness}."
@@ -171,7 +167,7 @@ def steps_for(how: trees.Algorithm, index: int, size: int, hashes: Sequence[byte
 def _version(fields: Fields, expected: str) -> None:
     if fields.text("format") != expected:
         raise Malformed(f"'format' is not '{expected}'")
-    version = fields.integer("version", 0, _INDEX_MAX)
+    version = fields.integer("version", 0, JSON_SAFE_MAX)
     if version != VERSION:
         raise Malformed(f"'version' is {version}; this program reads version {VERSION}")
 
@@ -181,18 +177,11 @@ def _proof(fields: Fields) -> TreeProof:
     found = TreeProof(
         fields.text("algorithm"),
         fields.optional_text("leaf"),
-        fields.plain_hex("leaf_hash", 32),
-        fields.integer("index", 0, _INDEX_MAX),
-        fields.integer("tree_size", 1, _INDEX_MAX),
-        tuple(fields.plain_hexes("proof", 0, trees.STEPS_MAX, 32)),
-        fields.plain_hex("root", 32),
+        fields.data("leaf_hash", 32, prefix=""),
+        fields.integer("index", 0, JSON_SAFE_MAX),
+        fields.integer("tree_size", 1, JSON_SAFE_MAX),
+        fields.data_list("proof", 0, trees.STEPS_MAX, 32, prefix=""),
+        fields.data("root", 32, prefix=""),
     )
     fields.end()
     return found
-
-
-def _algorithm(name: str) -> trees.Algorithm:
-    try:
-        return trees.algorithm(name)
-    except ValueError as error:
-        raise InvalidReceipt("the place in the batch", str(error)) from None

@@ -9,18 +9,18 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from chain.domain import Domain
-from chain.errors import InvalidTransaction
+from chain.hexes import data
 from chain.transaction import Transaction, decode_transaction
-from light.receipt import InvalidReceipt
+from light.identifiers import JSON_SAFE_MAX
+from light.receipt import InvalidReceipt, checking
 from light.receipt_check import Step
-from light.strictjson import Fields, Malformed, data, loads
+from light.strictjson import Fields, Malformed, loads
 from merkle import patricia, rlp
 from merkle.keccak import keccak256
 
 FORMAT = "psephos-publication"
 DOCUMENT_BYTES_MAX = 1 << 20
 PROOF_NODES_MAX = 16
-CHAIN_ID_MAX = (1 << 53) - 1
 LATE_S_MAX = 2 * 86_400  # the longest accepted publication delay; a block published later could be a backdated forgery
 _MAGIC = b"psephos\x01"
 _STATEMENT_BYTES = 88
@@ -85,21 +85,19 @@ class Publication:
 
 def parse_publication(document: bytes) -> Publication:
     """Read a document. Raises InvalidReceipt if it is malformed."""
-    try:
+    with checking("reading the publication"):
         fields = Fields(loads(document, bytes_max=DOCUMENT_BYTES_MAX), "the document")
         if (found := fields.text("format")) != FORMAT:
             raise Malformed(f"'format' is {found!r:.60}, expected '{FORMAT}'")
         fields.integer("version", 1, 1)
         publication = Publication(
-            fields.integer("network", 1, CHAIN_ID_MAX),
+            fields.integer("network", 1, JSON_SAFE_MAX),
             fields.data("header"),
             fields.integer("index", 0, 1 << 32),
-            tuple(fields.data_list("proof", 1, PROOF_NODES_MAX)),
-            fields.integer("gas_used", 0, CHAIN_ID_MAX),
+            fields.data_list("proof", 1, PROOF_NODES_MAX),
+            fields.integer("gas_used", 0, JSON_SAFE_MAX),
         )
         fields.end()
-    except Malformed as error:
-        raise InvalidReceipt("reading the publication", str(error)) from None
     return publication
 
 
@@ -159,7 +157,7 @@ def check_publication(publication: Publication, trusted: Domain) -> Published:
 
     The published block must belong to the Psephos network that `trusted` identifies.
     """
-    try:
+    with checking("the publication"):
         header = rlp.decode(publication.header)
         if not isinstance(header, list) or len(header) < _FIELDS_MIN:
             raise ValueError("the public block's header is malformed")
@@ -168,8 +166,6 @@ def check_publication(publication: Publication, trusted: Domain) -> Published:
         transaction = _transaction(publication, header[_TRANSACTIONS_ROOT])
         named = decode_block_name(transaction.data)
         sender = transaction.sender
-    except (ValueError, InvalidTransaction) as error:
-        raise InvalidReceipt("the publication", str(error)) from None
     if (named.chain_id, named.genesis_hash) != (trusted.chain_id or named.chain_id, trusted.genesis_hash):
         raise InvalidReceipt("the publication", "it names a block of another network")
     return Published(

@@ -11,18 +11,20 @@ A log head is a receipt without the record and its inclusion proof. `docs/RECEIP
 `light/schemas/receipt-v1.schema.json` is the JSON Schema.
 """
 
-import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
 from chain.block import Header, decode_header
 from chain.contracts.elections import KIND_NAMES
-from chain.errors import InvalidBlock, PeerError
+from chain.errors import PeerError
 from chain.finality import ROUND_MAX, SEALS_MAX, Certificate
 from chain.genesis import VALIDATORS_MAX
+from chain.hexes import data, quantity
+from light.identifiers import JSON_SAFE_MAX
 from light.records import Anchor, Ballot
-from light.strictjson import Fields, Malformed, data, loads, quantity
+from light.strictjson import Fields, Malformed, loads
 
 RECEIPT_FORMAT: Final = "psephos-receipt"
 HEAD_FORMAT: Final = "psephos-log-head"
@@ -30,7 +32,6 @@ VERSION: Final = 1
 DOCUMENT_BYTES_MAX = 16 << 20
 SETS_MAX = 4_096
 PROOF_NODES_MAX = 64
-_SAFE_MAX = (1 << 53) - 1  # all JSON parsers read integers up to this limit exactly
 _KINDS = {name: number for number, name in KIND_NAMES.items()}
 
 
@@ -41,6 +42,17 @@ class InvalidReceipt(PeerError):
         super().__init__(f"{step}: {reason}")
         self.step = step
         self.reason = reason
+
+
+@contextmanager
+def checking(step: str) -> Iterator[None]:
+    """Re-raise a ValueError from the `with` block as an InvalidReceipt for this step."""
+    try:
+        yield
+    except InvalidReceipt:
+        raise
+    except ValueError as error:  # includes Malformed, PeerError, InvalidProof and RlpError
+        raise InvalidReceipt(step, str(error)) from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,25 +157,20 @@ def without_record(receipt: Receipt) -> Receipt:
     return Receipt(receipt.head, receipt.index, receipt.leaf_hash, receipt.inclusion_proof, None)
 
 
-def encode(document: Mapping[str, Any]) -> bytes:
-    """Serialise a document as JSON text, ready to be written to a file."""
-    return json.dumps(document, indent=1).encode() + b"\n"
-
-
 def parse(document: object) -> Receipt | LogHead:
     """Parse a receipt or a log head, from a JSON value or the bytes of a JSON text. Raises InvalidReceipt.
 
     Parsing is strict: each field must occur exactly once, other fields are refused, and hex digits are in lower case.
     Two files that hold the same receipt can therefore differ only in white space and field order.
     """
-    try:
+    with checking("reading the file"):
         if isinstance(document, (bytes, bytearray)):
             document = loads(bytes(document), bytes_max=DOCUMENT_BYTES_MAX)
         fields = Fields(document, "the document")
         format_ = fields.text("format")
         if format_ not in (RECEIPT_FORMAT, HEAD_FORMAT):
             raise Malformed(f"'format' is {format_!r:.60}, expected '{RECEIPT_FORMAT}' or '{HEAD_FORMAT}'")
-        version = fields.integer("version", 0, _SAFE_MAX)
+        version = fields.integer("version", 0, JSON_SAFE_MAX)
         if version != VERSION:
             raise Malformed(f"'version' is {version}; this program reads version {VERSION}")
         log = fields.object("log")
@@ -175,15 +182,13 @@ def parse(document: object) -> Receipt | LogHead:
         record = fields.optional_object("record")
         receipt = Receipt(
             head,
-            log.integer("index", 0, _SAFE_MAX),
+            log.integer("index", 0, JSON_SAFE_MAX),
             log.data("leafHash", 32),
-            tuple(log.data_list("inclusionProof", 0, PROOF_NODES_MAX, 32)),
+            log.data_list("inclusionProof", 0, PROOF_NODES_MAX, 32),
             None if record is None else _record(record, head.election),
         )
         log.end()
         fields.end()
-    except (Malformed, InvalidBlock) as error:
-        raise InvalidReceipt("reading the file", str(error)) from None
     return receipt
 
 
@@ -196,10 +201,10 @@ def _head(fields: Fields, log: Fields) -> LogHead:
     certificate = _certificate(block.object("certificate"), header)
     block.end()
     return LogHead(
-        chain_id=fields.integer("chainId", 1, _SAFE_MAX),
+        chain_id=fields.integer("chainId", 1, JSON_SAFE_MAX),
         genesis_hash=fields.data("genesisHash", 32),
         election=log.decimal("election", 256) if of == "ballots" else None,
-        size=log.integer("size", 0, _SAFE_MAX),
+        size=log.integer("size", 0, JSON_SAFE_MAX),
         root=log.data("root", 32),
         sets=tuple(_set(one) for one in fields.objects("validatorSets", 1, SETS_MAX)),
         header=header,
@@ -214,7 +219,7 @@ def _set(fields: Fields) -> ValidatorSet:
     found = ValidatorSet(
         header,
         None if certificate is None else _certificate(certificate, header),
-        tuple(fields.data_list("validators", 1, VALIDATORS_MAX, 20)),
+        fields.data_list("validators", 1, VALIDATORS_MAX, 20),
     )
     fields.end()
     return found
@@ -225,7 +230,7 @@ def _certificate(fields: Fields, header: Header) -> Certificate:
     round_ = fields.integer("round", 0, ROUND_MAX)
     seals = fields.data_list("seals", 1, SEALS_MAX, 65)
     fields.end()
-    return Certificate(header.number, round_, header.hash, tuple(seals))
+    return Certificate(header.number, round_, header.hash, seals)
 
 
 def _storage(fields: Fields) -> StorageProof:
@@ -235,7 +240,7 @@ def _storage(fields: Fields) -> StorageProof:
             SlotProof(
                 int.from_bytes(one.data("key", 32), "big"),
                 one.quantity("value"),
-                tuple(one.data_list("proof", 0, PROOF_NODES_MAX)),
+                one.data_list("proof", 0, PROOF_NODES_MAX),
             )
         )
         one.end()
@@ -245,7 +250,7 @@ def _storage(fields: Fields) -> StorageProof:
         fields.quantity("nonce"),
         fields.data("codeHash", 32),
         fields.data("storageHash", 32),
-        tuple(fields.data_list("accountProof", 0, PROOF_NODES_MAX)),
+        fields.data_list("accountProof", 0, PROOF_NODES_MAX),
         tuple(slots),
     )
     fields.end()

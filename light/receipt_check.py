@@ -6,7 +6,6 @@ block, or prove every validator set change after that block.
 """
 
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass
 
 from chain.block import Header
@@ -15,9 +14,11 @@ from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.elections import KIND_OPEN, KIND_SECRET, log_slots
 from chain.domain import Domain
 from chain.finality import Certificate, quorum, verify_certificate
+from chain.hexes import data
 from chain.override import Override
+from light.identifiers import uuid_text
 from light.proofs import check_validators, slot_from_proof
-from light.receipt import InvalidReceipt, LogHead, Receipt, StorageProof
+from light.receipt import InvalidReceipt, LogHead, Receipt, StorageProof, checking
 from light.records import Anchor, Ballot
 from light.validator_sets import required_sealers
 from merkle import log, patricia, rlp
@@ -61,7 +62,7 @@ def check_receipt(
     yield from check_head(receipt.head, trusted, checkpoint=checkpoint, overrides=overrides)
     head = receipt.head
     what = "anchor" if head.election is None else "ballot"
-    with _step("the place in the log"):
+    with checking("the place in the log"):
         log.verify_inclusion(
             index=receipt.index,
             size=head.size,
@@ -71,14 +72,14 @@ def check_receipt(
         )
     yield Step(
         f"Entry {receipt.index} of the list is the {what} with the fingerprint below.",
-        (("leaf hash", _hex(receipt.leaf_hash)), *_numbered("inclusion proof", receipt.inclusion_proof)),
+        (("leaf hash", data(receipt.leaf_hash)), *_numbered("inclusion proof", receipt.inclusion_proof)),
     )
     if receipt.record is None:
         return
     leaf = leaf_data(trusted, receipt.record)
     if log.leaf_hash(leaf) != receipt.leaf_hash:
         raise InvalidReceipt("the record", f"its fingerprint does not match entry {receipt.index} of the log")
-    yield Step(_record_words(receipt.record), (("leaf", _hex(leaf)),))
+    yield Step(_record_words(receipt.record), (("leaf", data(leaf)),))
 
 
 def check_head(
@@ -88,11 +89,11 @@ def check_head(
     if (head.chain_id, head.genesis_hash) != (trusted.chain_id, trusted.genesis_hash):
         raise InvalidReceipt(
             "the network",
-            f"the document belongs to chain {head.chain_id} with genesis {_hex(head.genesis_hash)}, "
-            f"not to chain {trusted.chain_id} with genesis {_hex(trusted.genesis_hash)}",
+            f"the document belongs to chain {head.chain_id} with genesis {data(head.genesis_hash)}, "
+            f"not to chain {trusted.chain_id} with genesis {data(trusted.genesis_hash)}",
         )
     yield Step(
-        f"The network is the one that you named: chain {head.chain_id}.", (("genesis", _hex(head.genesis_hash)),)
+        f"The network is the one that you named: chain {head.chain_id}.", (("genesis", data(head.genesis_hash)),)
     )
     validators = yield from _check_validator_sets(head, trusted, overrides)
     yield from _check_seals(head.header, head.certificate, validators, trusted, "the block", overrides)
@@ -104,10 +105,10 @@ def check_head(
     yield Step(
         f"The block says that the list of {of} has {head.size} {'entry' if head.size == 1 else 'entries'}.",
         (
-            ("state root", _hex(head.header.state_root)),
-            ("contract", _hex(head.storage.address)),
-            ("storage root", _hex(head.storage.storage_hash)),
-            ("log root", _hex(head.root)),
+            ("state root", data(head.header.state_root)),
+            ("contract", data(head.storage.address)),
+            ("storage root", data(head.storage.storage_hash)),
+            ("log root", data(head.root)),
         ),
     )
 
@@ -133,12 +134,12 @@ def _check_validator_sets(
     first, *changes = head.sets
     if first.header.hash != trusted.genesis_hash or first.certificate is not None:
         raise InvalidReceipt("the first validators", "the header that names them is not the network's block 0")
-    with _step("the first validators"):
+    with checking("the first validators"):
         check_validators(first.header, first.validators)
     validators, height = first.validators, first.header.number
     yield Step(
         f"The network began with {_count(validators)}.",
-        (("block 0", _hex(first.header.hash)), *_numbered("validator", validators)),
+        (("block 0", data(first.header.hash)), *_numbered("validator", validators)),
     )
     for change in changes:
         number = change.header.number
@@ -146,7 +147,7 @@ def _check_validator_sets(
         if not height < number < head.header.number or change.certificate is None:
             raise InvalidReceipt(name, "this change of validators is out of order, or has no certificate")
         yield from _check_seals(change.header, change.certificate, validators, trusted, name, overrides)
-        with _step(name):
+        with checking(name):
             check_validators(change.header, change.validators)
         validators, height = change.validators, number
         yield Step(
@@ -169,28 +170,28 @@ def _check_seals(
     if override is not None:
         yield Step(
             f"After a loss of quorum, your override appointed {_count(validators)} for block {header.number}.",
-            (("override", _hex(override.digest)), *_numbered("validator", validators)),
+            (("override", data(override.digest)), *_numbered("validator", validators)),
         )
-    with _step(f"the seals of {name}"):
+    with checking(f"the seals of {name}"):
         verify_certificate(certificate, header, validators, trusted)
     count = len(validators)
     yield Step(
         f"Block {header.number} is final: {len(certificate.seals)} of its {_count(validators)} sealed it, "
         f"and {quorum(count)} {'is' if quorum(count) == 1 else 'are'} enough.",
-        (("block hash", _hex(header.hash)), ("extraData", _hex(header.extra_data))),
+        (("block hash", data(header.hash)), ("extraData", data(header.extra_data))),
     )
 
 
 def _check_checkpoint(head: LogHead, checkpoint: bytes) -> Step:
     if checkpoint == head.header.hash:
-        return Step(f"Block {head.header.number} is the one that you named.", (("checkpoint", _hex(checkpoint)),))
+        return Step(f"Block {head.header.number} is the one that you named.", (("checkpoint", data(checkpoint)),))
     for one in head.sets:
         if checkpoint == one.header.hash:
             words = f"You named block {one.header.number}, and the receipt proves every change of validators after it."
-            return Step(words, (("checkpoint", _hex(checkpoint)),))
+            return Step(words, (("checkpoint", data(checkpoint)),))
     raise InvalidReceipt(
         "the checkpoint",
-        f"the receipt is not linked to block {_hex(checkpoint)}: ask for a receipt made at that block",
+        f"the receipt is not linked to block {data(checkpoint)}: ask for a receipt made at that block",
     )
 
 
@@ -205,7 +206,7 @@ def log_in_state(header: Header, election: int | None, storage: StorageProof) ->
         raise InvalidReceipt(name, f"0x{storage.address.hex()} is not the contract that keeps this log")
     nonce, balance = rlp.encode_int(storage.nonce), rlp.encode_int(storage.balance)
     account = rlp.encode((nonce, balance, storage.storage_hash, storage.code_hash))
-    with _step(name):
+    with checking(name):
         if patricia.verify(header.state_root, keccak256(contract), storage.account_proof) != account:
             raise InvalidReceipt(name, "the account is not what its proof shows")
         for slot, key in zip(storage.slots, slots, strict=True):
@@ -232,10 +233,7 @@ def _record_words(record: Ballot | Anchor) -> str:
 
 
 def _batch(batch_id: bytes) -> str:
-    text = batch_id.hex()
-    if batch_id[16:] != bytes(16):
-        return "0x" + text
-    return "-".join((text[:8], text[8:12], text[12:16], text[16:20], text[20:32]))
+    return uuid_text(batch_id[:16].hex()) if batch_id[16:] == bytes(16) else data(batch_id)
 
 
 def _count(validators: tuple[bytes, ...]) -> str:
@@ -243,19 +241,4 @@ def _count(validators: tuple[bytes, ...]) -> str:
 
 
 def _numbered(name: str, items: tuple[bytes, ...]) -> Iterator[tuple[str, str]]:
-    return ((f"{name} {number}", _hex(item)) for number, item in enumerate(items))
-
-
-def _hex(value: bytes) -> str:
-    return "0x" + value.hex()
-
-
-@contextmanager
-def _step(name: str) -> Iterator[None]:
-    """Re-raise a ValueError from the `with` block as an InvalidReceipt for the step `name`."""
-    try:
-        yield
-    except InvalidReceipt:
-        raise
-    except ValueError as error:  # includes PeerError, InvalidProof and RlpError
-        raise InvalidReceipt(name, str(error)) from None
+    return ((f"{name} {number}", data(item)) for number, item in enumerate(items))

@@ -17,16 +17,6 @@ class Malformed(ValueError):
     """A document does not have the expected form. The message names the field."""
 
 
-def data(value: bytes) -> str:
-    """`value` as "0x" and two lower-case digits per byte."""
-    return "0x" + value.hex()
-
-
-def quantity(value: int) -> str:
-    """Format `value` as "0x" and hex digits, without leading zeros."""
-    return hex(value)
-
-
 def loads(text: bytes, *, bytes_max: int) -> Any:
     """Parse a JSON text strictly.
 
@@ -135,21 +125,16 @@ class Fields:
             raise self._wrong(name, "a number in its shortest lower-case hex form")
         return int(text, 16)
 
-    def data(self, name: str, length: int | None = None) -> bytes:
-        """Read a field of lower-case hex digits as bytes. If `length` is given, there must be that many bytes."""
-        return self._data(name, self._take(name), length)
+    def data(self, name: str, length: int | None = None, prefix: str = "0x") -> bytes:
+        """Read `prefix` and lower-case hex digits as bytes. If `length` is given, there must be that many bytes."""
+        return self._data(name, self._take(name), length, prefix)
 
-    def data_list(self, name: str, low: int, high: int, length: int | None = None) -> list[bytes]:
-        """A list of byte strings, with at least `low` and at most `high` items."""
-        return [self._data(f"{name}[{at}]", item, length) for at, item in enumerate(self._list(name, low, high))]
-
-    def plain_hex(self, name: str, length: int) -> bytes:
-        """Read a field of hex digits without the 0x prefix. A product's Merkle proof writes its hashes this way."""
-        return self._data(name, self._take(name), length, "")
-
-    def plain_hexes(self, name: str, low: int, high: int, length: int) -> list[bytes]:
-        """Read a list of hex strings without 0x. The list must have `low` to `high` items of `length` bytes each."""
-        return [self._data(f"{name}[{at}]", item, length, "") for at, item in enumerate(self._list(name, low, high))]
+    def data_list(
+        self, name: str, low: int, high: int, length: int | None = None, prefix: str = "0x"
+    ) -> tuple[bytes, ...]:
+        """Read a list of `low` to `high` byte strings, each as `data` reads it."""
+        items = self._list(name, low, high)
+        return tuple(self._data(f"{name}[{at}]", item, length, prefix) for at, item in enumerate(items))
 
     def object(self, name: str) -> "Fields":
         """A nested object."""
@@ -175,7 +160,7 @@ class Fields:
             raise self._wrong(name, f"a list of {low} to {high} items")
         return value
 
-    def _data(self, name: str, value: Any, length: int | None, prefix: str = "0x") -> bytes:
+    def _data(self, name: str, value: Any, length: int | None, prefix: str) -> bytes:
         if not isinstance(value, str) or not value.startswith(prefix) or not _DIGITS.fullmatch(value[len(prefix) :]):
             raise self._wrong(name, f"lower-case hex digits, two per byte, {'with' if prefix else 'without'} 0x")
         found = bytes.fromhex(value[len(prefix) :])

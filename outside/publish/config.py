@@ -6,7 +6,8 @@ from typing import Annotated
 from pydantic import Field
 from pydantic_settings import SettingsConfigDict
 
-from light.publication import CHAIN_ID_MAX, network_name
+from chain.genesis import CHAIN_ID_MAX
+from light.publication import network_name
 from serving.settings import Bind, LogConfig, Settings
 
 Url = Annotated[str, Field(pattern=r"^https?://[^\s]+$")]

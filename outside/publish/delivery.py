@@ -7,7 +7,7 @@ from pathlib import Path
 
 import httpx
 
-from light.publication import CHAIN_ID_MAX
+from light.identifiers import JSON_SAFE_MAX
 from outside.publish.endpoints import host_of
 
 log = logging.getLogger(__name__)
@@ -45,7 +45,7 @@ class Deliveries:
     async def _send_missing(self, gateway: str, documents: list[Path]) -> None:
         url = f"{gateway.rstrip('/')}/api/publications"
         if (latest := self._latest[gateway]) is None:
-            answer = await self._http.get(url, params={"network": self._network, "after": CHAIN_ID_MAX})
+            answer = await self._http.get(url, params={"network": self._network, "after": JSON_SAFE_MAX})
             latest = answer.raise_for_status().json()["latest_height"] or 0
         for path in documents:
             if _height([path]) > latest:

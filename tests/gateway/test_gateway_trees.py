@@ -11,12 +11,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from light.product import ProductReceipt, TreeProof, check_any, parse_any, product_document, proof_document
-from light.receipt import InvalidReceipt, encode
+from light.receipt import InvalidReceipt
 from light.records import Anchor
 from merkle import trees
 from merkle.leaves import leaf_of
 from tests.support.gateway_network import Network, until
-from tests.support.receipt_world import World
+from tests.support.receipt_world import World, encode
 
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
 PRODUCTS = [f"product {number}" for number in range(5)]

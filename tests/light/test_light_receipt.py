@@ -18,7 +18,6 @@ from light.receipt import (
     HEAD_FORMAT,
     InvalidReceipt,
     Receipt,
-    encode,
     head_document,
     parse,
     receipt_document,
@@ -26,7 +25,7 @@ from light.receipt import (
 )
 from light.receipt_check import check_head, check_receipt, verify_head, verify_receipt
 from tests.support.forgeries import EVERYBODY, FORGERIES, forged, receipts, world
-from tests.support.receipt_world import FIRST, World, make_ballot
+from tests.support.receipt_world import FIRST, World, encode, make_ballot
 
 SCHEMA = json.loads((Path(light.__path__[0]) / "schemas" / "receipt-v1.schema.json").read_text())
 VALIDATOR = jsonschema_rs.validator_for(SCHEMA)

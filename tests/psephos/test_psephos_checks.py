@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from chain.genesis import genesis_document
-from light.receipt import encode, head_document, receipt_document
+from light.receipt import head_document, receipt_document
 from light.receipt_check import leaf_data
 from light.records import Anchor
 from merkle import log, trees
@@ -24,7 +24,7 @@ from merkle.leaves import leaf_of, older_leaf_of
 from psephos import treefile
 from psephos.cli import main
 from psephos.treefile import TreeFile, TreeFileError, write_tree
-from tests.support.receipt_world import World, make_anchor, make_ballot
+from tests.support.receipt_world import World, encode, make_anchor, make_ballot
 
 OLD = Path(__file__).resolve().parents[1] / "data" / "receipts" / "changing-validators"
 GENESIS = ("--genesis", str(OLD / "genesis.json"))

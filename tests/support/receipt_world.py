@@ -4,7 +4,8 @@ The contract for changing validators is not used. Instead, a block's `extraData`
 which is all that a light client sees of a change.
 """
 
-from collections.abc import Sequence
+import json
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from chain.block import Header
@@ -27,6 +28,11 @@ KEYS = {key.address: key for key in (SigningKey(bytes([number]) * 32) for number
 GATEWAY = SigningKey(bytes([99]) * 32)
 FIRST = tuple(sorted(KEYS))[:3]
 GENESIS = Genesis(chain_id=7770, timestamp=1_700_000_000, validators=FIRST, gateways=(GATEWAY.address,))
+
+
+def encode(document: Mapping[str, object]) -> bytes:
+    """Serialise a document as JSON text, ready to be written to a file."""
+    return json.dumps(document, indent=1).encode() + b"\n"
 
 
 def make_ballot(election: int, number: int, kind: int = 0, content: bytes = b"\x01") -> Ballot:
