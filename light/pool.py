@@ -4,7 +4,7 @@ import asyncio
 import logging
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, TypeVar
@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from chain.domain import Domain
 from chain.finality import quorum
 from light.identifiers import JSON_SAFE_MAX
-from light.rpc_client import Request, RpcClient, RpcFailure, ValidatorRefusal, hex_bytes, hex_int
+from light.rpc_client import Request, RpcClient, RpcFailure, ValidatorRefusal, gather_answers, hex_bytes, hex_int
 
 log = logging.getLogger(__name__)
 
@@ -69,7 +69,7 @@ class Validator:
     reachable: bool = False  # the last probe or call got a valid answer
     inactive_reason: str | None = None  # why the validator cannot take part in consensus despite being reachable
     busy: int = 0  # calls under way
-    recent: list[bool] = field(default_factory=list)  # whether each of the last probes was answered
+    recent: deque[bool] = field(default_factory=lambda: deque(maxlen=PROBE_RESULTS_KEPT))  # True: a probe was answered
     faults: int = 0  # how often this validator served an invalid block, or withheld a block
 
 
@@ -84,14 +84,12 @@ class Pool:
         *,
         timeout_s: float,
         probe_interval_s: float,
-        now_s: Callable[[], float] = time.time,
     ) -> None:
         self.validators = [Validator(node) for node in nodes]
         self._rpc = rpc
         self._domain = domain
         self._timeout_s = timeout_s
         self._probe_interval_s = probe_interval_s
-        self._now_s = now_s
         self._tasks: list[asyncio.Task[None]] = []
         self._changed = asyncio.Event()
         self._summary = ""
@@ -176,6 +174,10 @@ class Pool:
             key=lambda one: (rank[one.status], one.faults, one.busy, -one.height // 4, one.latency_ms or 0.0),
         )
 
+    def _worth_asking(self) -> Iterator[Validator]:
+        """Like `ordered`, but skips a validator that is known to be unreachable, unless all of them are."""
+        return (one for one in self.ordered() if one.reachable or not one.probed or not self.reachable_count())
+
     async def changed(self) -> None:
         """Return at the next change of any validator's status or height."""
         await self._changed.wait()
@@ -189,8 +191,7 @@ class Pool:
         """
         validator.busy += 1
         try:
-            url = validator.node.rpc_url
-            return await self._rpc.call(url, method, parameters, timeout_s or self._timeout_s)
+            return await self._rpc.call(validator.node.rpc_url, method, parameters, timeout_s or self._timeout_s)
         except RpcFailure as failure:
             self._failed(validator, failure)
             raise
@@ -221,9 +222,7 @@ class Pool:
         """
         faults = []
         refusal: ValidatorRefusal | None = None
-        for validator in self.ordered():
-            if not validator.reachable and validator.probed and self.reachable_count():
-                continue
+        for validator in self._worth_asking():
             try:
                 return read(await self.call(validator, method, parameters))
             except RpcFailure as failure:
@@ -242,9 +241,7 @@ class Pool:
         Raises NoValidator if no validator gives a valid proof. `what` describes the requested item in that error.
         """
         faults = []
-        for validator in self.ordered():
-            if not validator.reachable and validator.probed and self.reachable_count():
-                continue
+        for validator in self._worth_asking():
             try:
                 return await ask(validator)
             except (RpcFailure, ValidatorRefusal, NoValidator, KeyError, TypeError, ValueError) as error:
@@ -265,22 +262,13 @@ class Pool:
         Reachable validators are asked first. If fewer than a quorum answer, the unreachable validators are tried too.
         """
         rest = [one for one in self.validators if one.probed and not one.reachable]
-        answers = await self._answers([one for one in self.validators if one not in rest], method, parameters)
+        answers = await gather_answers(self.call(one, method, parameters) for one in self.validators if one not in rest)
         if sum(not isinstance(answer, RpcFailure) for answer in answers) < quorum(self.set_size):
-            answers += await self._answers(rest, method, parameters)
+            answers += await gather_answers(self.call(one, method, parameters) for one in rest)
         given = [answer for answer in answers if not isinstance(answer, RpcFailure)]
         if not given:
             raise NoValidator("no validator answers: " + "; ".join(map(str, answers)))
         return given
-
-    async def _answers(self, asked: Sequence[Validator], method: str, parameters: Sequence[object]) -> list[Any]:
-        """The answers of these validators, with a ValidatorRefusal or RpcFailure for each call that failed."""
-        calls = (self.call(validator, method, parameters) for validator in asked)
-        answers = await asyncio.gather(*calls, return_exceptions=True)
-        for answer in answers:
-            if isinstance(answer, BaseException) and not isinstance(answer, (RpcFailure, ValidatorRefusal)):
-                raise answer
-        return answers
 
     async def ask_quorum(self, method: str, parameters: Sequence[object]) -> list[Any]:
         """Like `ask_all`, but raises NoValidator if fewer than a quorum answer."""
@@ -321,8 +309,8 @@ class Pool:
             self._failed(validator, RpcFailure("answered poa_status without its peers"))
             return
         validator.latency_ms = (time.monotonic() - begin) * 1000
-        validator.last_seen_at = self._now_s()
-        _record_probe(validator, True)
+        validator.last_seen_at = time.time()
+        validator.recent.append(True)
         validator.reachable = True
         validator.inactive_reason = self._explain_inactivity(height, connected)
         partly = validator.recent.count(False) * 4 >= PROBE_RESULTS_KEPT
@@ -343,7 +331,7 @@ class Pool:
 
     def _failed(self, validator: Validator, failure: RpcFailure) -> None:
         validator.last_error = str(failure)
-        _record_probe(validator, False)
+        validator.recent.append(False)
         validator.reachable = False
         # An HTTP error shows that the validator's host still answers, so the validator counts as degraded.
         status = ValidatorStatus.DEGRADED if failure.status else ValidatorStatus.UNREACHABLE
@@ -369,8 +357,3 @@ class Pool:
         if summary != self._summary and all(one.probed for one in self.validators):
             self._summary = summary
             log.info("Validator health check: %s healthy", summary)
-
-
-def _record_probe(validator: Validator, answered: bool) -> None:
-    validator.recent.append(answered)
-    del validator.recent[:-PROBE_RESULTS_KEPT]

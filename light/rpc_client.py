@@ -1,11 +1,12 @@
 """A JSON-RPC 2.0 client with a pool of connections. Every call has a timeout."""
 
+import asyncio
 import itertools
 import logging
 import re
 import uuid
 from binascii import unhexlify
-from collections.abc import Sequence
+from collections.abc import Awaitable, Iterable, Sequence
 from typing import Any
 
 import aiohttp
@@ -86,8 +87,7 @@ class RpcClient:
         body = [_request(number, method, parameters) for number, (method, parameters) in enumerate(requests)]
         answers = await self._post(url, body, timeout_s)
         if isinstance(answers, dict):  # the whole batch was refused
-            outcome = _outcome(answers)
-            raise RpcFailure(f"refused a batch of {len(requests)}: {outcome}")
+            raise RpcFailure(f"refused a batch of {len(requests)}: {_outcome(answers)}")
         if not isinstance(answers, list):
             raise RpcFailure("answered a batch with something other than a list")
         found = [answer for answer in answers if isinstance(answer, dict) and isinstance(answer.get("id"), int)]
@@ -97,15 +97,33 @@ class RpcClient:
         return [by_id[number] for number in range(len(requests))]
 
     async def _post(self, url: str, body: object, timeout_s: float) -> Any:
-        session = self._session or self._open()
         # A call made on behalf of a client reuses the client's request id. Any other call gets a new id.
         request_id = REQUEST_ID.get() or f"{self._name}-{next(self._numbers)}"
-        headers = {"Content-Type": "application/json", REQUEST_ID_HEADER: request_id}
         try:
-            return await _exchange(session, url, orjson.dumps(body), headers, timeout_s, self._answer_bytes_max)
+            return await self._exchange(url, orjson.dumps(body), request_id, timeout_s)
         except RpcFailure as failure:
             log.debug("request %s to %s: %s", request_id, url, failure)
             raise
+
+    async def _exchange(self, url: str, body: bytes, request_id: str, timeout_s: float) -> Any:
+        session = self._session or self._open()
+        headers = {"Content-Type": "application/json", REQUEST_ID_HEADER: request_id}
+        timeout = aiohttp.ClientTimeout(total=timeout_s)
+        try:
+            async with session.post(url, data=body, headers=headers, timeout=timeout, allow_redirects=False) as answer:
+                status, content = answer.status, await _content(answer, self._answer_bytes_max)
+        except TimeoutError:
+            raise RpcFailure(f"no answer within {timeout_s:g} s") from None
+        except aiohttp.ClientConnectorError as error:
+            raise RpcFailure(f"cannot connect: {error.os_error.strerror or error.os_error}") from None
+        except (aiohttp.ClientError, OSError) as error:
+            raise RpcFailure(str(error) or type(error).__name__) from None
+        if status != 200:
+            raise RpcFailure(f"returned status {status}", status)
+        try:
+            return orjson.loads(content)
+        except orjson.JSONDecodeError as error:
+            raise RpcFailure(f"answered with something other than JSON: {error}") from None
 
     def _open(self) -> aiohttp.ClientSession:
         # A call takes 180 µs of CPU with aiohttp, and 1,000 to 1,400 µs with httpx: docs/adr/0005.
@@ -117,32 +135,6 @@ class RpcClient:
             skip_auto_headers=("Accept-Encoding", "User-Agent"),
         )
         return self._session
-
-
-async def _exchange(
-    session: aiohttp.ClientSession,
-    url: str,
-    body: bytes,
-    headers: dict[str, str],
-    timeout_s: float,
-    answer_bytes_max: int,
-) -> Any:
-    timeout = aiohttp.ClientTimeout(total=timeout_s)
-    try:
-        async with session.post(url, data=body, headers=headers, timeout=timeout, allow_redirects=False) as response:
-            status, content = response.status, await _content(response, answer_bytes_max)
-    except TimeoutError:
-        raise RpcFailure(f"no answer within {timeout_s:g} s") from None
-    except aiohttp.ClientConnectorError as error:
-        raise RpcFailure(f"cannot connect: {error.os_error.strerror or error.os_error}") from None
-    except (aiohttp.ClientError, OSError) as error:
-        raise RpcFailure(str(error) or type(error).__name__) from None
-    if status != 200:
-        raise RpcFailure(f"returned status {status}", status)
-    try:
-        return orjson.loads(content)
-    except orjson.JSONDecodeError as error:
-        raise RpcFailure(f"answered with something other than JSON: {error}") from None
 
 
 async def _content(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
@@ -171,6 +163,15 @@ def _outcome(answer: dict[str, Any]) -> Any:
     return ValidatorRefusal(code if type(code) is int else -32603, message, error.get("data"))
 
 
+async def gather_answers(calls: Iterable[Awaitable[Any]]) -> list[Any]:
+    """Make calls concurrently. Returns the result of each, or the RpcFailure or ValidatorRefusal that it raised."""
+    answers = await asyncio.gather(*calls, return_exceptions=True)
+    for answer in answers:
+        if isinstance(answer, BaseException) and not isinstance(answer, (RpcFailure, ValidatorRefusal)):
+            raise answer
+    return answers
+
+
 def hex_int(value: object) -> int:
     """Parse a JSON-RPC quantity (a hex number of up to 256 bits) as an integer. Raises RpcFailure."""
     if isinstance(value, str) and _QUANTITY.fullmatch(value):
@@ -186,3 +187,8 @@ def hex_bytes(value: object) -> bytes:
         except ValueError:
             pass
     raise RpcFailure(f"{str(value)[:80]!r} is not hex data")
+
+
+def hex_list(values: Iterable[object]) -> tuple[bytes, ...]:
+    """Parse a list of JSON-RPC data. Raises RpcFailure, or TypeError if `values` is not iterable."""
+    return tuple(map(hex_bytes, values))

@@ -1,12 +1,11 @@
 """Several JSON-RPC endpoints of one public chain: an answer counts if more than half of them agree."""
 
-import asyncio
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
-from light.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int
+from light.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int
 
 TIMEOUT_S = 10.0
 ANSWER_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, are a few megabytes in size
@@ -40,12 +39,7 @@ class Endpoints:
 
     async def ask_all(self, method: str, *parameters: object) -> list[Any]:
         """Call all endpoints. Returns the answer of each, or the RpcFailure or ValidatorRefusal that it caused."""
-        calls = (self.ask(url, method, *parameters) for url in self.urls)
-        answers = await asyncio.gather(*calls, return_exceptions=True)
-        for answer in answers:
-            if isinstance(answer, BaseException) and not isinstance(answer, (RpcFailure, ValidatorRefusal)):
-                raise answer
-        return answers
+        return await gather_answers(self.ask(url, method, *parameters) for url in self.urls)
 
     async def number(self, method: str, *parameters: object, field: str | None = None) -> int:
         """The largest N for which a majority of the endpoints report at least N. Raises NoMajority.
