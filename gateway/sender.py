@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from operator import attrgetter
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 from chain.domain import Domain
 from chain.finality import proposer, quorum
@@ -17,8 +17,9 @@ from chain.transaction import Transaction, sign_transaction
 from gateway.journal.book import Item
 from light.follower import Follower
 from light.pool import NoValidator, Pool, Validator
-from light.proofs import FinalBlock, account_from_proof, receipt_at
-from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes
+from light.proofs import FinalBlock, receipt_at
+from light.reads import prove_account
+from light.rpc_client import RpcFailure, ValidatorRefusal
 
 RESEND_S_MAX = 30.0
 _NONCE = attrgetter("transaction.nonce")
@@ -359,14 +360,8 @@ class Sender:
             await asyncio.sleep(BUSY_PAUSE_S)
 
     async def _final_nonce(self) -> int:
-        header = self._follower.head.header
-        parameters: tuple[object, ...] = ("0x" + self._key.address.hex(), [], hex(header.number))
-
-        def check(answer: Any) -> int:
-            proof = [hex_bytes(node) for node in answer["accountProof"]]
-            return account_from_proof(header.state_root, self._key.address, proof).nonce
-
-        return await self._pool.ask_checked("eth_getProof", parameters, check)
+        account, _ = await prove_account(self._pool, self._follower.head.header, self._key.address)
+        return account.nonce
 
     def _apply_nonce(self, nonce: int) -> None:
         """Re-sign in-flight transactions whose nonces are below `nonce`, since the chain takes each nonce only once."""

@@ -1,13 +1,15 @@
 """Ballots and anchors in a stored block: read from calldata and event logs, never from the state."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from chain.contracts import anchors
 from chain.contracts.addresses import ANCHORS
 from chain.contracts.ballots import Outcome
 from chain.errors import LedgerError
-from chain.receipt import TransactionReceipt
-from chain.transaction import Transaction
+from chain.receipt import TransactionReceipt, decode_receipt
+from chain.transaction import Transaction, decode_transaction
+from light.proofs import FinalBlock
 from light.records import Ballot, ballots_of, read_cast_event
 
 
@@ -23,7 +25,7 @@ class BallotBatch:
 
 @dataclass(frozen=True, slots=True)
 class Anchored:
-    """The fields of an Anchored event."""
+    """The fields of an Anchored event, in the order of the ABI."""
 
     batch_id: bytes
     index: int
@@ -47,12 +49,21 @@ def read_cast(transaction: Transaction, receipt: TransactionReceipt) -> BallotBa
     return BallotBatch(event.election, event.first_index, ballots, tuple(map(Outcome, event.outcomes)))
 
 
+def accepted_ballots(block: FinalBlock, position: int, election: int) -> Iterator[tuple[int, Ballot]]:
+    """Yield the log index and the ballot for each ballot that a verified block's transaction added to an election."""
+    receipt = decode_receipt(block.receipts[position])
+    cast = read_cast_event(receipt) if receipt.succeeded else None
+    if cast is not None and cast.election == election:
+        transaction = decode_transaction(block.transactions[position])
+        sent = zip(ballots_of(transaction.to, transaction.data), cast.outcomes, strict=True)
+        yield from enumerate((ballot for ballot, outcome in sent if outcome == Outcome.ACCEPTED), cast.first_index)
+
+
 def read_anchored(receipt: TransactionReceipt) -> list[Anchored]:
     """The Anchored events of a transaction."""
     found = []
     for event in receipt.event_logs:
         decoded = anchors.ABI.decode_event(event) if event.address == ANCHORS else None
         if decoded is not None and decoded[0] == "Anchored":
-            batch_id, index, merkle_root, leaf_count, algorithm = decoded[1]
-            found.append(Anchored(batch_id, index, merkle_root, leaf_count, algorithm))
+            found.append(Anchored(*decoded[1]))
     return found

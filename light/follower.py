@@ -13,7 +13,7 @@ from chain.finality import Certificate
 from chain.genesis import validators_hash
 from light.pool import Pool, Validator
 from light.proofs import FinalBlock, NotProven, VerifiedHead, check_final, check_next
-from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int
+from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
 from light.validator_sets import ValidatorSets
 
 log = logging.getLogger(__name__)
@@ -130,6 +130,14 @@ class Follower:
         """
         return [_block(item) for item in await self._get_items(validator, height, count, 0)]
 
+    async def next_validators(self, validator: Validator, height: int) -> tuple[bytes, ...]:
+        """The validator set after block `height`, as one validator names it, unchecked. Raises like `blocks`."""
+        answer = await self._pool.call(validator, "poa_getValidators", (hex(height),))
+        named = answer.get("next") if isinstance(answer, dict) else None
+        if not isinstance(named, list):
+            raise NotProven("answered poa_getValidators without the next validators")
+        return hex_list(named)
+
     async def _run(self) -> None:
         while True:
             validator = self._choose()
@@ -138,7 +146,6 @@ class Follower:
             except (RpcFailure, ValidatorRefusal) as error:
                 log.debug("%s: %s", validator.node.node_id, error)
                 self._avoided = validator
-                await asyncio.sleep(PAUSE_S)
             except PeerError as error:
                 # The validator lies or is broken: from now on, ask others first, and trust its reported height less.
                 validator.faults += 1
@@ -146,16 +153,15 @@ class Follower:
                     log.warning("⚠ %s serves wrong data: %s", validator.node.node_id, error)
                 elif validator.faults == 1:
                     log.warning("⚠ %s %s", validator.node.node_id, error)
-                await asyncio.sleep(PAUSE_S)
             except Exception:
                 # Go on after any error: without the follower, no record would be confirmed.
                 validator.faults += 1
                 log.exception("processing the blocks of %s failed", validator.node.node_id)
-                await asyncio.sleep(PAUSE_S)
             else:
                 self.caught_up = self.head.header.number >= self._pool.best_height()
-                if not advanced and not self.caught_up:
-                    await asyncio.sleep(PAUSE_S)
+                if advanced or self.caught_up:
+                    continue
+            await asyncio.sleep(PAUSE_S)
 
     def _choose(self) -> Validator:
         """Choose the validator to poll. Prefer active validators, then the fewest faults, then the greatest height."""
@@ -274,12 +280,7 @@ class Follower:
         validators = self.sets.latest
         if validators_hash(validators) != block.header.extra_data:
             # The validator set changes at the next height. The header has only the new set's hash: fetch its members.
-            number = hex(block.header.number)
-            answer = await self._pool.call(validator, "poa_getValidators", (number,))
-            named = answer.get("next") if isinstance(answer, dict) else None
-            if not isinstance(named, list):
-                raise NotProven("answered poa_getValidators without the next validators")
-            validators = tuple(hex_bytes(address) for address in named)
+            validators = await self.next_validators(validator, block.header.number)
             self.sets.record_next(block.header, validators)
             log.info("%d validators are active, starting at height %d", len(validators), block.header.number + 1)
         self.sets.apply_override_after(block.header)
@@ -307,8 +308,8 @@ def _block(item: Any, *, contents: bool = True) -> FinalBlock:
     try:
         return FinalBlock(
             decode_header(hex_bytes(item["header"])),
-            tuple(hex_bytes(raw) for raw in item["transactions"]) if contents else (),
-            tuple(hex_bytes(receipt) for receipt in item["receipts"]) if contents else (),
+            hex_list(item["transactions"]) if contents else (),
+            hex_list(item["receipts"]) if contents else (),
             _certificate(item["certificate"]),
         )
     except (KeyError, TypeError) as error:
@@ -320,14 +321,14 @@ def _certificate(seals: Any) -> Certificate:
         hex_int(seals["height"]),
         hex_int(seals["round"]),
         hex_bytes(seals["blockHash"]),
-        tuple(hex_bytes(seal) for seal in seals["seals"]),
+        hex_list(seals["seals"]),
     )
 
 
 def read_change(item: Any) -> tuple[Header, Certificate, tuple[bytes, ...]]:
     """Parse a change from `poa_getValidatorChanges`. Raises NotProven, RpcFailure or InvalidBlock."""
     try:
-        validators = tuple(hex_bytes(address) for address in item["validators"])
+        validators = hex_list(item["validators"])
         return decode_header(hex_bytes(item["header"])), _certificate(item["certificate"]), validators
     except (KeyError, TypeError) as error:
         raise NotProven(f"a served validator set change is malformed: {error!r}") from None

@@ -2,33 +2,23 @@
 
 import contextlib
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Any
 
-from chain.block import Header, decode_header
-from chain.contracts.ballots import Outcome
+from chain import hexes
 from chain.domain import Domain
-from chain.transaction import decode_transaction
+from light.contents import accepted_ballots
 from light.follower import Follower, read_change
 from light.pool import Pool, Validator
-from light.proofs import FinalBlock, NotProven, check_validators, receipt_at
-from light.reads import ChainReader, ChainRecord, effective_gas_price
+from light.proofs import FinalBlock, NotProven, check_validators
+from light.reads import ChainReader, ChainRecord, proof_parameters
 from light.receipt import SETS_MAX, LogHead, Receipt, SlotProof, StorageProof, ValidatorSet
 from light.receipt_check import leaf_data, log_contract, log_in_state, verify_head, verify_receipt
-from light.records import Ballot, Place, accepted_index, ballots_of, read_cast_event
-from light.rpc_client import RpcFailure, hex_bytes, hex_int
-from merkle.keccak import keccak256
-from merkle.log import (
-    EMPTY_ROOT,
-    leaf_hash,
-    root_from_inclusion_proof,
-    verify_consistency,
-    verify_inclusion,
-)
+from light.records import Ballot
+from light.rpc_client import RpcFailure, hex_bytes, hex_int, hex_list
+from merkle.log import EMPTY_ROOT, leaf_hash, root_from_inclusion_proof, verify_consistency, verify_inclusion
 
 LEAVES_MAX = 1_000
 _NO_LOG = bytes(32)
-
-T = TypeVar("T")
 
 
 class UnknownLog(LookupError):
@@ -78,7 +68,8 @@ class Leaf:
 class _State:
     """A log's size and root at the verified head, against which all answers are checked."""
 
-    header: Header
+    election: int | None
+    height: int
     size: int
     root: bytes
 
@@ -115,16 +106,14 @@ class Logs:
             block, trusted = trusted, None
         else:
             block = await self._chain.block(at)
-        record = on_chain.record
+        record, index = on_chain.record, on_chain.index
 
         async def ask(validator: Validator) -> Receipt:
             election = record.election if isinstance(record, Ballot) else None
             head = await self._head(validator, election, block, trusted)
-            parameters = (_log(election), hex(on_chain.index), hex(head.size), hex(block.header.number))
-            answer = await self._pool.call(validator, "poa_getLogProof", parameters)
-            proof = tuple(hex_bytes(part) for part in answer["proof"])
+            answer = await self._ask(validator, "poa_getLogProof", election, index, head.size, head.header.number)
             fingerprint = leaf_hash(leaf_data(self._domain, record))
-            receipt = Receipt(head, on_chain.index, fingerprint, proof, record)
+            receipt = Receipt(head, index, fingerprint, hex_list(answer["proof"]), record)
             verify_receipt(receipt, self._domain, checkpoint=checkpoint, overrides=self._follower.sets.overrides)
             return receipt
 
@@ -136,13 +125,7 @@ class Logs:
         wanted = _require_at_most("size", state.size if size is None else size, state.size)
         if index >= wanted:
             raise OutOfRange(f"a log of {wanted} entries has no entry {index}")
-
-        async def ask(validator: Validator) -> Inclusion:
-            found = await self._inclusion(validator, election, index, wanted, state)
-            await self._check_root(validator, election, wanted, found.root, state)
-            return found
-
-        return await self._pool.first_proof("this entry", ask)
+        return await self._pool.first_proof("this entry", lambda one: self._inclusion(one, state, index, wanted))
 
     async def consistency(self, election: int | None, old_size: int, new_size: int | None = None) -> Consistency:
         """Prove that the log at size `old_size` is a prefix of the log at size `new_size`. Raises OutOfRange."""
@@ -151,10 +134,8 @@ class Logs:
         _require_at_most("from", old_size, wanted)
 
         async def ask(validator: Validator) -> Consistency:
-            old_root, new_root = [await self._root_at(validator, election, size, state) for size in (old_size, wanted)]
-            proof = await self._consistency(validator, election, old_size, wanted, state)
-            verify_consistency(old_size=old_size, new_size=wanted, proof=proof, old_root=old_root, new_root=new_root)
-            return Consistency(old_size, wanted, proof, old_root, new_root)
+            old_root, new_root = [await self._root_at(validator, state, size) for size in (old_size, wanted)]
+            return await self._consistency(validator, state, old_size, wanted, old_root, new_root)
 
         return await self._pool.first_proof("the log's consistency", ask)
 
@@ -166,14 +147,12 @@ class Logs:
 
         async def ask(validator: Validator) -> list[Leaf]:
             wanted = min(count, LEAVES_MAX, state.size - first)
-            parameters = (_log(election), hex(first), hex(wanted), hex(state.header.number))
-            answer = await self._pool.call(validator, "poa_getLogLeaves", parameters)
+            answer = await self._ask(validator, "poa_getLogLeaves", election, first, wanted, state.height)
             leaves = [
                 Leaf(hex_int(one["index"]), hex_int(one["blockNumber"]), hex_bytes(one["leaf"])) for one in answer
             ]
-            if not 0 < len(leaves) <= wanted or [leaf.index for leaf in leaves] != list(
-                range(first, first + len(leaves))
-            ):
+            indexes = [leaf.index for leaf in leaves]
+            if not 0 < len(leaves) <= wanted or indexes != list(range(first, first + len(leaves))):
                 raise NotProven("did not return the requested leaves")
             return leaves
 
@@ -181,10 +160,13 @@ class Logs:
 
     async def ballot_at(self, election: int, transaction_hash: bytes, index: int) -> ChainRecord | None:
         """Find the ballot with log index `index` in the given transaction. Returns None if no final block has it."""
-        for number in await self._heights("eth_getTransactionReceipt", ("0x" + transaction_hash.hex(),), "blockNumber"):
-            found = ballot_in(await self._chain.block(number), election, transaction_hash, index)
-            if found is not None:
-                return found
+        for number in await self._heights("eth_getTransactionReceipt", (hexes.data(transaction_hash),), "blockNumber"):
+            block = await self._chain.block(number)
+            if (position := block.position_of(transaction_hash)) is None:
+                continue
+            for found, ballot in accepted_ballots(block, position, election):
+                if found == index:
+                    return ChainRecord.at(block, position, ballot, index)
         return None
 
     # -- helpers that query one given validator, which may lie -----------------------------------------------------
@@ -212,17 +194,16 @@ class Logs:
 
     async def _storage(self, validator: Validator, election: int | None, height: int) -> StorageProof:
         contract, slots = log_contract(election)
-        keys = ["0x" + slot.to_bytes(32, "big").hex() for slot in slots]
-        answer = await self._pool.call(validator, "eth_getProof", ("0x" + contract.hex(), keys, hex(height)))
+        answer = await self._pool.call(validator, "eth_getProof", proof_parameters(contract, slots, height))
         return StorageProof(
             contract,
             hex_int(answer["balance"]),
             hex_int(answer["nonce"]),
             hex_bytes(answer["codeHash"]),
             hex_bytes(answer["storageHash"]),
-            tuple(hex_bytes(node) for node in answer["accountProof"]),
+            hex_list(answer["accountProof"]),
             tuple(
-                SlotProof(slot, hex_int(one["value"]), tuple(hex_bytes(node) for node in one["proof"]))
+                SlotProof(slot, hex_int(one["value"]), hex_list(one["proof"]))
                 for slot, one in zip(slots, answer["storageProof"], strict=True)
             ),
         )
@@ -248,51 +229,44 @@ class Logs:
         return tuple(sets)
 
     async def _first_set(self, validator: Validator) -> ValidatorSet:
-        """Fetch block 0 and the initial validators, and verify both against the trusted genesis hash."""
+        """Fetch the initial validators, and verify them against the header of block 0."""
         if self._first is None:
-            (block,) = await self._pool.call(validator, "poa_getBlocks", ("0x0", "0x1"))
-            answer = await self._pool.call(validator, "poa_getValidators", ("0x0",))
-            header = decode_header(hex_bytes(block["header"]))
-            validators = tuple(hex_bytes(address) for address in answer["next"])
-            if header.hash != self._domain.genesis_hash:
-                raise NotProven("serves the genesis block of another network")
+            header, validators = self._follower.first_header, await self._follower.next_validators(validator, 0)
             check_validators(header, validators)
             self._first = ValidatorSet(header, None, validators)
         return self._first
 
-    async def _inclusion(
-        self, validator: Validator, election: int | None, index: int, size: int, state: _State
-    ) -> Inclusion:
-        parameters = (_log(election), hex(index), hex(size), hex(state.header.number))
-        answer = await self._pool.call(validator, "poa_getLogProof", parameters)
-        leaf, proof = hex_bytes(answer["leafHash"]), tuple(hex_bytes(part) for part in answer["proof"])
+    async def _inclusion(self, validator: Validator, state: _State, index: int, size: int) -> Inclusion:
+        """Fetch an inclusion proof, and verify that the root to which it leads is consistent with `state`."""
+        answer = await self._ask(validator, "poa_getLogProof", state.election, index, size, state.height)
+        leaf, proof = hex_bytes(answer["leafHash"]), hex_list(answer["proof"])
         root = root_from_inclusion_proof(index=index, size=size, leaf_hash=leaf, proof=proof)
         if size == state.size:
             verify_inclusion(index=index, size=size, leaf_hash=leaf, proof=proof, root=state.root)
+        await self._consistency(validator, state, size, state.size, root, state.root)
         return Inclusion(index, size, leaf, proof, root)
 
-    async def _root_at(self, validator: Validator, election: int | None, size: int, state: _State) -> bytes:
+    async def _root_at(self, validator: Validator, state: _State, size: int) -> bytes:
         """Return the root of the log's first `size` entries, after verifying that it is consistent with `state`."""
         if size == 0:
             return EMPTY_ROOT
         if size == state.size:
             return state.root
-        root = (await self._inclusion(validator, election, size - 1, size, state)).root
-        await self._check_root(validator, election, size, root, state)
-        return root
-
-    async def _check_root(
-        self, validator: Validator, election: int | None, size: int, root: bytes, state: _State
-    ) -> None:
-        proof = await self._consistency(validator, election, size, state.size, state)
-        verify_consistency(old_size=size, new_size=state.size, proof=proof, old_root=root, new_root=state.root)
+        return (await self._inclusion(validator, state, size - 1, size)).root
 
     async def _consistency(
-        self, validator: Validator, election: int | None, old_size: int, new_size: int, state: _State
-    ) -> tuple[bytes, ...]:
-        parameters = (_log(election), hex(old_size), hex(new_size), hex(state.header.number))
-        answer = await self._pool.call(validator, "poa_getLogConsistency", parameters)
-        return tuple(hex_bytes(part) for part in answer["proof"])
+        self, validator: Validator, state: _State, old_size: int, new_size: int, old_root: bytes, new_root: bytes
+    ) -> Consistency:
+        """Fetch and verify the consistency proof between two roots."""
+        answer = await self._ask(validator, "poa_getLogConsistency", state.election, old_size, new_size, state.height)
+        proof = hex_list(answer["proof"])
+        verify_consistency(old_size=old_size, new_size=new_size, proof=proof, old_root=old_root, new_root=new_root)
+        return Consistency(old_size, new_size, proof, old_root, new_root)
+
+    async def _ask(self, validator: Validator, method: str, election: int | None, *numbers: int) -> Any:
+        """Call a method whose parameters are a log and some numbers. The answer is unchecked."""
+        log = "anchors" if election is None else hex(election)
+        return await self._pool.call(validator, method, (log, *map(hex, numbers)))
 
     # -- methods that let the pool choose the validators -----------------------------------------------------------
 
@@ -301,7 +275,7 @@ class Logs:
 
         async def ask(validator: Validator) -> _State:
             storage = await self._storage(validator, election, header.number)
-            return _State(header, *log_in_state(header, election, storage))
+            return _State(election, header.number, *log_in_state(header, election, storage))
 
         state = await self._pool.first_proof("the log", ask)
         if state.root == _NO_LOG:
@@ -313,7 +287,7 @@ class Logs:
 
         At least a quorum of validators is asked. Raises UnknownBlock if none of their answers leads to the block.
         """
-        for number in await self._heights("eth_getBlockByHash", ("0x" + block_hash.hex(), False), "number"):
+        for number in await self._heights("eth_getBlockByHash", (hexes.data(block_hash), False), "number"):
             block = await self._chain.block(number)
             if block.header.hash == block_hash:
                 return block
@@ -334,30 +308,7 @@ class Logs:
         return sorted(height for height in heights if 0 < height <= head)
 
 
-def ballot_in(block: FinalBlock, election: int, transaction_hash: bytes, index: int) -> ChainRecord | None:
-    """Find the ballot with log index `index` in the given transaction of a verified block; None if it is not there."""
-    for position, raw in enumerate(block.transactions):
-        if keccak256(raw) != transaction_hash:
-            continue
-        transaction = decode_transaction(raw)
-        receipt, gas_used = receipt_at(block, position)
-        cast = read_cast_event(receipt)
-        if cast is None or cast.election != election:
-            return None
-        for place, ballot in enumerate(ballots_of(transaction.to, transaction.data)):
-            if cast.outcomes[place] == Outcome.ACCEPTED and accepted_index(cast, place) == index:
-                where = Place(block.header.number, block.header.hash, transaction_hash)
-                return ChainRecord(
-                    ballot, index, where, block.header.timestamp, gas_used, effective_gas_price(block, transaction)
-                )
-    return None
-
-
 def _require_at_most(name: str, value: int, most: int) -> int:
     if value > most:
         raise OutOfRange(f"'{name}' is {value}, but may be at most {most} here")
     return value
-
-
-def _log(election: int | None) -> str:
-    return "anchors" if election is None else hex(election)

@@ -248,14 +248,6 @@ class Pool:
                 faults.append(f"{validator.node.node_id}: {error}")
         raise NoValidator(f"no validator proves {what}: " + "; ".join(faults))
 
-    async def ask_checked(self, method: str, parameters: Sequence[object], check: Callable[[Any], T]) -> T:
-        """Ask the validators in turn, and return `check(answer)` for the first answer that `check` accepts."""
-
-        async def ask(validator: Validator) -> T:
-            return check(await self.call(validator, method, parameters))
-
-        return await self.first_proof(f"an answer to {method}", ask)
-
     async def ask_all(self, method: str, parameters: Sequence[object]) -> list[Any]:
         """The answers of all validators; a refusal is a ValidatorRefusal. Raises NoValidator if none answers.
 

@@ -30,6 +30,10 @@ class FinalBlock:
     receipts: tuple[bytes, ...]
     certificate: Certificate
 
+    def position_of(self, transaction_hash: bytes) -> int | None:
+        """The position of the transaction with this hash, or None if the block does not have it."""
+        return next((at for at, raw in enumerate(self.transactions) if keccak256(raw) == transaction_hash), None)
+
 
 @dataclass(frozen=True, slots=True)
 class VerifiedHead:

@@ -3,11 +3,12 @@
 import asyncio
 import contextlib
 from collections import OrderedDict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
+from chain import hexes
 from chain.block import Header
 from chain.contracts.addresses import ANCHORS, ELECTIONS, SECRET_ELECTIONS, TRUSTEES, VALIDATORS
 from chain.contracts.anchors import SIZE_SLOT
@@ -26,27 +27,32 @@ from chain.contracts.secrecy import (
 )
 from chain.contracts.trustees import ABI as TRUSTEES_ABI
 from chain.finality import quorum
+from chain.receipt import decode_receipt
 from chain.rules import VERSION_SLOT
 from chain.secret.ballot import Ciphertext
 from chain.secret.trustees import InvalidTrustees, check_counts, common_key, parse_decryption, read_trustees
 from chain.transaction import Transaction, decode_transaction
-from light.contents import read_anchored
+from light.contents import accepted_ballots, read_anchored
 from light.definitions import ElectionDefinition, ProvenSlots, Secrecy, read_election, refresh_election
 from light.follower import BLOCKS_MAX, Follower
 from light.pool import REVERTED, NoValidator, Pool, Validator
-from light.proofs import FinalBlock, NotProven, account_from_proof, check_final, receipt_at, slot_from_proof
+from light.proofs import (
+    FinalBlock,
+    NotProven,
+    ProvenAccount,
+    account_from_proof,
+    check_final,
+    receipt_at,
+    slot_from_proof,
+)
 from light.records import (
     ANCHORS_ABI,
     ELECTIONS_ABI,
     Anchor,
     Ballot,
     Place,
-    accepted_index,
-    ballots_of,
-    read_cast_event,
 )
-from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int
-from merkle.keccak import keccak256
+from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
 from serving.workers import compute
 
 T = TypeVar("T")
@@ -76,6 +82,14 @@ class ChainRecord:
     timestamp: int
     gas_used: int
     gas_price: int  # in wei for a unit of gas
+
+    @classmethod
+    def at(cls, block: FinalBlock, position: int, record: Ballot | Anchor, index: int) -> "ChainRecord":
+        """The record that the block's transaction at `position` added to a log."""
+        header, transaction = block.header, decode_transaction(block.transactions[position])
+        _, gas_used = receipt_at(block, position)
+        place = Place(header.number, header.hash, transaction.hash)
+        return cls(record, index, place, header.timestamp, gas_used, effective_gas_price(block, transaction))
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,10 +123,7 @@ class ChainReader:
         end_s = loop.time() + HEAD_WAIT_S
         while True:
             header = self._follower.head.header
-
-            async def prove(contract: bytes, slots: Sequence[int], header: Header = header) -> list[int]:
-                return await self._slots(header, contract, slots)
-
+            prove = partial(self._slots, header)
             if known is not None:
                 return await refresh_election(known, header.timestamp, self._follower.domain, prove)
             found = await read_election(id_, header.timestamp, self._follower.domain, prove)
@@ -141,7 +152,7 @@ class ChainReader:
 
         def find(block: FinalBlock, stored: Any) -> ChainRecord:
             # Prefer the caller's nullifier, because the nullifier in the validator's answer may be wrong.
-            return self._find_ballot(block, election, nullifier or bytes(stored[1]), record_id)
+            return _find_ballot(block, election, nullifier or bytes(stored[1]), record_id)
 
         return await self._look_up(ELECTIONS, name, ELECTIONS_ABI.encode_call(name, election, key), find, by_quorum)
 
@@ -152,7 +163,7 @@ class ChainReader:
         """
 
         def find(block: FinalBlock, stored: Any) -> ChainRecord:
-            return self._find_anchor(block, batch_id)
+            return _find_anchor(block, batch_id)
 
         return await self._look_up(ANCHORS, "anchorOf", ANCHORS_ABI.encode_call("anchorOf", batch_id), find, by_quorum)
 
@@ -183,7 +194,7 @@ class ChainReader:
         async def check(one: Any) -> ChainRecord:
             async with at_once:
                 block = await self.block(int(one[5]))
-            record = self._find_anchor(block, bytes(one[1]))
+            record = _find_anchor(block, bytes(one[1]))
             if record.index != int(one[0]):
                 raise NoValidator("a validator lists an anchor under a wrong index")
             return record
@@ -213,7 +224,7 @@ class ChainReader:
         `record_ids` maps each election id to the record id to look for.
         """
         requests = [
-            ("eth_call", ({"to": _hex(ELECTIONS), "data": _hex(ELECTIONS_ABI.encode_call(_BY_RECORD, *one))}, "latest"))
+            ("eth_call", (_call(ELECTIONS, ELECTIONS_ABI.encode_call(_BY_RECORD, *one)), "latest"))
             for one in record_ids.items()
         ]
         validator = self._pool.ordered()[0]
@@ -231,25 +242,19 @@ class ChainReader:
 
         Raises NoValidator if too few validators answer.
         """
-        denials, faults = 0, []
-        for found in await self._pool.ask_all("eth_getTransactionReceipt", ("0x" + transaction_hash.hex(),)):
-            if found is None:
-                denials += 1
-                continue
-            try:
-                if isinstance(found, ValidatorRefusal):
-                    raise NoValidator(f"a validator refuses to look for a transaction: {found}")
-                block = await self.block(hex_int(found["blockNumber"]))
-                for position, raw in enumerate(block.transactions):
-                    if keccak256(raw) == transaction_hash:
-                        return block, position
-                faults.append(f"a validator wrongly claims that the transaction is in block {block.header.number}")
-            except (NoValidator, RpcFailure, KeyError, TypeError) as fault:
-                faults.append(str(fault))
-        needed = quorum(self._pool.set_size)
-        if denials < needed:
-            raise NoValidator(_too_few_denials("transaction", denials, needed, faults))
-        return None
+
+        async def verify_answer(answer: Any) -> tuple[FinalBlock, int] | None:
+            if answer is None:
+                return None
+            if isinstance(answer, ValidatorRefusal):
+                raise NoValidator(f"a validator refuses to look for a transaction: {answer}")
+            block = await self.block(hex_int(answer["blockNumber"]))
+            if (position := block.position_of(transaction_hash)) is None:
+                raise NoValidator(f"a validator wrongly claims that the transaction is in block {block.header.number}")
+            return block, position
+
+        answers = await self._pool.ask_all("eth_getTransactionReceipt", (hexes.data(transaction_hash),))
+        return await self._first_verified("transaction", answers, verify_answer, by_quorum=True)
 
     async def is_gateway(self, address: bytes) -> bool:
         """Whether an address is one of the network's gateways at the verified head, checked with a storage proof."""
@@ -358,12 +363,12 @@ class ChainReader:
         return await self._pool.first_proof(f"blocks {first} to {last}", ask)
 
     async def _view_at(self, validator: Validator, to: bytes, data: bytes) -> bytes:
-        return hex_bytes(await self._pool.call(validator, "eth_call", ({"to": _hex(to), "data": _hex(data)}, "latest")))
+        return hex_bytes(await self._pool.call(validator, "eth_call", (_call(to, data), "latest")))
 
     async def _view(self, to: bytes, data: bytes, *, sender: bytes = b"", block: str = "latest") -> bytes:
-        call = {"to": "0x" + to.hex(), "data": "0x" + data.hex()}
+        call = _call(to, data)
         if sender:
-            call["from"] = "0x" + sender.hex()
+            call["from"] = hexes.data(sender)
         try:
             return await self._pool.ask("eth_call", (call, block), read=hex_bytes)
         except ValidatorRefusal as error:
@@ -383,7 +388,7 @@ class ChainReader:
 
         The validator's answer only says where to look. `find` reads the record itself from the verified block.
         """
-        parameters = ({"to": "0x" + to.hex(), "data": "0x" + data.hex()}, "latest")
+        parameters = (_call(to, data), "latest")
 
         async def verify_answer(answer: Any) -> ChainRecord | None:
             if isinstance(answer, ValidatorRefusal):
@@ -396,35 +401,34 @@ class ChainReader:
         with contextlib.suppress(NoValidator, ValidatorRefusal, RpcFailure):  # first try a single validator
             if (record := await verify_answer(await self._pool.ask("eth_call", parameters))) is not None:
                 return record
+        answers = await self._pool.ask_all("eth_call", parameters)
+        return await self._first_verified("record", answers, verify_answer, by_quorum)
+
+    async def _first_verified(
+        self, what: str, answers: list[Any], verify: Callable[[Any], Awaitable[T | None]], by_quorum: bool
+    ) -> T | None:
+        """Return the first item that `verify` finds through an answer, or None if enough validators deny having it."""
         denials, faults = 0, []
-        for answer in await self._pool.ask_all("eth_call", parameters):
+        for answer in answers:
             try:
-                if (record := await verify_answer(answer)) is not None:
-                    return record
+                if (found := await verify(answer)) is not None:
+                    return found
                 denials += 1
-            except (RpcFailure, NoValidator) as fault:
+            except (NoValidator, RpcFailure, KeyError, TypeError) as fault:
                 faults.append(str(fault))
         # If a validator pointed to the wrong block, its answer is ignored. The remaining answers may still suffice.
         needed = quorum(self._pool.set_size) if by_quorum else 1
         if denials < needed:
-            raise NoValidator(_too_few_denials("record", denials, needed, faults))
+            too_few = f"only {denials} validators (of {needed} required) confirm that the {what} is missing: "
+            raise NoValidator(too_few + "; ".join(faults))
         return None
 
     async def _slots(self, header: Header, contract: bytes, slots: Sequence[int]) -> list[int]:
         """Read a contract's storage slots, and verify their values against the state root in `header`."""
         values: list[int] = []
         for begin in range(0, len(slots), PROOF_SLOTS_MAX):
-            part = slots[begin : begin + PROOF_SLOTS_MAX]
-            keys = ["0x" + slot.to_bytes(32, "big").hex() for slot in part]
-            parameters = ("0x" + contract.hex(), keys, hex(header.number))
-
-            def check(answer: Any, part: Sequence[int] = part) -> list[int]:
-                proof = [hex_bytes(node) for node in answer["accountProof"]]
-                storage_root = account_from_proof(header.state_root, contract, proof).storage_root
-                proofs = [[hex_bytes(node) for node in entry["proof"]] for entry in answer["storageProof"]]
-                return [slot_from_proof(storage_root, *one) for one in zip(part, proofs, strict=True)]
-
-            values += await self._pool.ask_checked("eth_getProof", parameters, check)
+            _, part = await prove_account(self._pool, header, contract, slots[begin : begin + PROOF_SLOTS_MAX])
+            values += part
         return values
 
     async def block(self, height: int) -> FinalBlock:
@@ -442,46 +446,51 @@ class ChainReader:
             self._blocks.popitem(last=False)
         return block
 
-    def _find_ballot(self, block: FinalBlock, election: int, nullifier: bytes, record_id: bytes) -> ChainRecord:
-        """Find an accepted ballot in a verified block. Raises NoValidator if a validator named the wrong block."""
-        for position, raw in enumerate(block.transactions):
-            transaction = decode_transaction(raw)
-            if transaction.to != ELECTIONS or nullifier not in transaction.data:
-                continue
-            receipt, gas_used = receipt_at(block, position)
-            cast = read_cast_event(receipt)
-            if cast is None or cast.election != election:
-                continue
-            for place, ballot in enumerate(ballots_of(transaction.to, transaction.data)):
-                wanted = ballot.nullifier == nullifier and record_id in (b"", ballot.record_id)
-                if wanted and cast.outcomes[place] == 0:
-                    index = accepted_index(cast, place)
-                    where = Place(block.header.number, block.header.hash, transaction.hash)
-                    price = effective_gas_price(block, transaction)
-                    return ChainRecord(ballot, index, where, block.header.timestamp, gas_used, price)
-        raise NoValidator(f"a validator wrongly claims that the ballot is in block {block.header.number}")
 
-    def _find_anchor(self, block: FinalBlock, batch_id: bytes) -> ChainRecord:
-        for position, raw in enumerate(block.transactions):
-            transaction = decode_transaction(raw)
-            if transaction.to != ANCHORS or batch_id not in transaction.data:
-                continue
-            receipt, gas_used = receipt_at(block, position)
-            for anchored in read_anchored(receipt):
-                if anchored.batch_id == batch_id:
-                    where = Place(block.header.number, block.header.hash, transaction.hash)
-                    record = Anchor(batch_id, anchored.merkle_root, anchored.leaf_count, anchored.algorithm)
-                    price = effective_gas_price(block, transaction)
-                    return ChainRecord(record, anchored.index, where, block.header.timestamp, gas_used, price)
-        raise NoValidator(f"a validator wrongly claims that the anchor is in block {block.header.number}")
+async def prove_account(
+    pool: Pool, header: Header, address: bytes, slots: Sequence[int] = ()
+) -> tuple[ProvenAccount, list[int]]:
+    """Fetch an account and the values of its `slots`, and verify them against `header`. Raises NoValidator."""
+    parameters = proof_parameters(address, slots, header.number)
+
+    async def ask(validator: Validator) -> tuple[ProvenAccount, list[int]]:
+        answer = await pool.call(validator, "eth_getProof", parameters)
+        account = account_from_proof(header.state_root, address, hex_list(answer["accountProof"]))
+        proofs = [hex_list(entry["proof"]) for entry in answer["storageProof"]]
+        return account, [slot_from_proof(account.storage_root, *one) for one in zip(slots, proofs, strict=True)]
+
+    return await pool.first_proof("an answer to eth_getProof", ask)
 
 
-def _too_few_denials(what: str, denials: int, needed: int, faults: list[str]) -> str:
-    return f"only {denials} validators (of {needed} required) confirm that the {what} is missing: " + "; ".join(faults)
+def proof_parameters(address: bytes, slots: Sequence[int], height: int) -> tuple[object, ...]:
+    """The parameters of `eth_getProof`."""
+    return hexes.data(address), [hexes.data(slot.to_bytes(32, "big")) for slot in slots], hex(height)
 
 
-def _hex(data: bytes) -> str:
-    return "0x" + data.hex()
+def _find_ballot(block: FinalBlock, election: int, nullifier: bytes, record_id: bytes) -> ChainRecord:
+    """Find an accepted ballot in a verified block. Raises NoValidator if a validator named the wrong block."""
+    for position, raw in enumerate(block.transactions):
+        if nullifier not in raw:
+            continue
+        for index, ballot in accepted_ballots(block, position, election):
+            if ballot.nullifier == nullifier and record_id in (b"", ballot.record_id):
+                return ChainRecord.at(block, position, ballot, index)
+    raise NoValidator(f"a validator wrongly claims that the ballot is in block {block.header.number}")
+
+
+def _find_anchor(block: FinalBlock, batch_id: bytes) -> ChainRecord:
+    for position, raw in enumerate(block.transactions):
+        if batch_id not in raw:
+            continue
+        for anchored in read_anchored(decode_receipt(block.receipts[position])):
+            if anchored.batch_id == batch_id:
+                record = Anchor(batch_id, anchored.merkle_root, anchored.leaf_count, anchored.algorithm)
+                return ChainRecord.at(block, position, record, anchored.index)
+    raise NoValidator(f"a validator wrongly claims that the anchor is in block {block.header.number}")
+
+
+def _call(to: bytes, data: bytes) -> dict[str, str]:
+    return {"to": hexes.data(to), "data": hexes.data(data)}
 
 
 def effective_gas_price(block: FinalBlock, transaction: Transaction) -> int:

@@ -217,11 +217,6 @@ def ballots_of(to: bytes, calldata: bytes) -> list[Ballot]:
     return []
 
 
-def accepted_index(cast: CastOutcome, position: int) -> int:
-    """Return the log index of a ballot, given its `position` in the batch. The ballot must have been accepted."""
-    return cast.first_index + cast.outcomes[:position].count(0)
-
-
 def read_revert(data: bytes) -> tuple[str, tuple[object, ...]] | None:
     """Decode revert data into the error's name and arguments. Returns None if no ABI in `_ABIS` defines the error."""
     return next((error for abi in _ABIS if (error := abi.decode_error(data))), None)

@@ -7,20 +7,18 @@ from collections import Counter, OrderedDict
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from chain.contracts.ballots import Outcome
 from chain.contracts.elections import KIND_OPEN
 from chain.domain import Domain
-from chain.receipt import decode_receipt
-from chain.transaction import decode_transaction
+from light.contents import accepted_ballots
 from light.definitions import ElectionDefinition
 from light.follower import Follower
 from light.pool import NoValidator, Pool
 from light.proofs import FinalBlock, NotProven, VerifiedHead
 from light.reads import ProvenTally
 from light.receipt_check import leaf_data
-from light.records import ballots_of, read_cast_event
+from light.records import Ballot
 from light.walk import Walk
-from merkle.log import EMPTY_ROOT, Frontier, leaf_hash
+from merkle.log import Frontier, leaf_hash
 
 log = logging.getLogger(__name__)
 
@@ -44,30 +42,21 @@ class Recount:
     sealed_count: int = 0
     log: Frontier = field(default_factory=Frontier)
 
-    def add(self, block: FinalBlock) -> None:
-        """Count the accepted ballots in a checked block."""
+    def add(self, blocks: list[FinalBlock]) -> None:
+        """Count the accepted ballots in checked blocks."""
         number = self.election.to_bytes(32, "big")
-        for position, raw in enumerate(block.transactions):
-            if number not in raw:
-                continue
-            receipt = decode_receipt(block.receipts[position])
-            cast = read_cast_event(receipt) if receipt.succeeded else None
-            if cast is None or cast.election != self.election:
-                continue
-            transaction = decode_transaction(raw)
-            for ballot, outcome in zip(ballots_of(transaction.to, transaction.data), cast.outcomes, strict=True):
-                if outcome != Outcome.ACCEPTED:
-                    continue
-                if ballot.kind == KIND_OPEN:
-                    self.open_counts[ballot.content[0]] += 1
-                else:
-                    self.sealed_count += 1
-                self.log.append(leaf_hash(leaf_data(self.domain, ballot)))
+        for block in blocks:
+            for position, raw in enumerate(block.transactions):
+                if number in raw:  # a quick test, so that most other transactions need not be decoded
+                    for _, ballot in accepted_ballots(block, position, self.election):
+                        self._count(ballot)
 
-    @property
-    def root(self) -> bytes:
-        """The root that the election's log must have."""
-        return self.log.root() if self.log.size else EMPTY_ROOT
+    def _count(self, ballot: Ballot) -> None:
+        if ballot.kind == KIND_OPEN:
+            self.open_counts[ballot.content[0]] += 1
+        else:
+            self.sealed_count += 1
+        self.log.append(leaf_hash(leaf_data(self.domain, ballot)))
 
 
 @dataclass(eq=False, slots=True)
@@ -147,7 +136,7 @@ class Auditor:
             audit.counts = [recount.open_counts[option] for option in range(len(tally.counts))]
             audit.sealed_count, audit.ballots = recount.sealed_count, recount.log.size
             audit.checks["tally"] = audit.counts == list(tally.counts) and audit.sealed_count == tally.sealed_count
-            audit.checks["log_root"] = recount.root == tally.log_root
+            audit.checks["log_root"] = recount.log.root() == tally.log_root
             audit.status = "complete"
             failed = [name for name, holds in audit.checks.items() if not holds]
             if failed:
@@ -179,12 +168,7 @@ class Auditor:
                 await asyncio.sleep(PAUSE_S)
                 continue
             failures = 0
-            await asyncio.to_thread(_count, blocks, recount)
+            await asyncio.to_thread(recount.add, blocks)
             audit.height = walk.head.header.number
             audit.validators = list(walk.served)
         return walk.head
-
-
-def _count(blocks: list[FinalBlock], recount: Recount) -> None:
-    for block in blocks:
-        recount.add(block)

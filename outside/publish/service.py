@@ -6,9 +6,8 @@ import time
 
 from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.signing import SigningKey
-from light.proofs import account_from_proof
 from light.publication import BlockName
-from light.rpc_client import hex_bytes
+from light.reads import prove_account
 from light.source import Source
 from outside.metrics import AFFORDABLE, serve_metric
 from outside.publish.config import PublishConfig
@@ -51,13 +50,8 @@ async def last_block(source: Source) -> Candidate:
     records, but not with empty blocks or transfers of coins.
     """
     domain, header = source.domain, await source.head()
-    roots = [await _storage_root(source, header.state_root, header.number, one) for one in (ELECTIONS, ANCHORS)]
-    return Candidate(BlockName(domain.chain_id, domain.genesis_hash, header.number, header.hash), "".join(roots))
-
-
-async def _storage_root(source: Source, state_root: bytes, height: int, contract: bytes) -> str:
-    def check(answer: dict[str, list[str]]) -> str:
-        proof = [hex_bytes(node) for node in answer["accountProof"]]
-        return account_from_proof(state_root, contract, proof).storage_root.hex()
-
-    return await source.pool.ask_checked("eth_getProof", ("0x" + contract.hex(), [], hex(height)), check)
+    logs = ""
+    for contract in (ELECTIONS, ANCHORS):
+        account, _ = await prove_account(source.pool, header, contract)
+        logs += account.storage_root.hex()
+    return Candidate(BlockName(domain.chain_id, domain.genesis_hash, header.number, header.hash), logs)
