@@ -7,13 +7,14 @@ from collections import Counter, OrderedDict
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
+from chain.block import Header
 from chain.contracts.elections import KIND_OPEN
 from chain.domain import Domain
 from light.contents import accepted_ballots
 from light.definitions import ElectionDefinition
 from light.follower import Follower
 from light.pool import NoValidator, Pool
-from light.proofs import FinalBlock, NotProven, VerifiedHead
+from light.proofs import FinalBlock, NotProven
 from light.reads import ProvenTally
 from light.receipt_check import leaf_data
 from light.records import Ballot
@@ -129,10 +130,10 @@ class Auditor:
         try:
             recount = Recount(audit.election, self._domain)
             head = await self._walk(audit, recount)
-            audit.block_hash = head.header.hash
-            if head.header.number:
+            audit.block_hash = head.hash
+            if head.number:
                 audit.checks |= {"headers_linked": True, "certificates": True, "roots": True}
-            audit.checks["same_chain"] = head.header.hash == tally.block_hash
+            audit.checks["same_chain"] = head.hash == tally.block_hash
             audit.counts = [recount.open_counts[option] for option in range(len(tally.counts))]
             audit.sealed_count, audit.ballots = recount.sealed_count, recount.log.size
             audit.checks["tally"] = audit.counts == list(tally.counts) and audit.sealed_count == tally.sealed_count
@@ -152,13 +153,12 @@ class Auditor:
         finally:
             audit.done.set()
 
-    async def _walk(self, audit: Audit, recount: Recount) -> VerifiedHead:
+    async def _walk(self, audit: Audit, recount: Recount) -> Header:
         """Verify each block after block 0, and add its ballots to `recount`. Raises NoValidator or NotProven."""
-        first = VerifiedHead(self._follower.first_header, self._follower.sets.at(1))
-        walk = Walk(self._pool, self._follower, first, self._domain)
+        walk = Walk(self._pool, self._follower, self._follower.first_header)
         audit.distrusted = walk.distrusted
         failures = 0
-        while walk.head.header.number < audit.target:
+        while walk.head.number < audit.target:
             try:
                 blocks = await walk.next(audit.target)
             except NoValidator:
@@ -169,6 +169,6 @@ class Auditor:
                 continue
             failures = 0
             await asyncio.to_thread(recount.add, blocks)
-            audit.height = walk.head.header.number
+            audit.height = walk.head.number
             audit.validators = list(walk.served)
         return walk.head

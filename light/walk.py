@@ -2,25 +2,22 @@
 
 import asyncio
 
-from chain.domain import Domain
+from chain.block import Header
 from chain.errors import PeerError
-from light.follower import Follower
+from light.follower import BLOCKS_MAX, Follower
 from light.pool import NoValidator, Pool
 from light.proofs import FinalBlock, NotProven, VerifiedHead, check_next
 from light.rpc_client import RpcFailure, ValidatorRefusal
-from light.validator_sets import ValidatorSets
-
-CHUNK_BLOCKS = 64
 
 
 class Walk:
-    """Fetches and verifies blocks in order. `head` is the last block verified so far.
+    """Fetches and verifies blocks in order. `head` is the header of the last block verified so far.
 
     The validator set of each height comes from `follower`. So a walk cannot go beyond the follower's newest block.
     """
 
-    def __init__(self, pool: Pool, follower: Follower, head: VerifiedHead, domain: Domain) -> None:
-        self._pool, self._follower, self._domain = pool, follower, domain
+    def __init__(self, pool: Pool, follower: Follower, head: Header) -> None:
+        self._pool, self._follower = pool, follower
         self.head = head
         self.served: dict[str, None] = {}  # ordered set: names of the validators that served valid blocks
         self.distrusted: dict[str, str] = {}  # validators whose blocks failed a check, and why
@@ -39,24 +36,24 @@ class Walk:
             asked = [one for one in trusted if one.reachable] or trusted
             validator = asked[self._turn % len(asked)]
             self._turn += 1
-            height = self.head.header.number + 1
+            height = self.head.number + 1
             try:
-                blocks = await self._follower.blocks(validator, height, min(CHUNK_BLOCKS, target + 1 - height))
+                blocks = await self._follower.blocks(validator, height, min(BLOCKS_MAX, target + 1 - height))
                 if not blocks:
                     raise RpcFailure("serves no blocks")
-                self.head = await asyncio.to_thread(_check, self.head, blocks, self._follower.sets, self._domain)
+                await asyncio.to_thread(self._check, blocks)
             except (RpcFailure, ValidatorRefusal) as error:
                 raise NoValidator(f"{validator.node.node_id} does not serve block {height}: {error}") from None
             except PeerError as error:
                 self.distrusted[validator.node.node_id] = str(error)
                 continue
+            self.head = blocks[-1].header
             self.served[validator.node.node_id] = None
             return blocks
 
-
-def _check(head: VerifiedHead, blocks: list[FinalBlock], sets: ValidatorSets, domain: Domain) -> VerifiedHead:
-    """Check consecutive blocks that follow `head`, and return the last one as the new head. Raises PeerError."""
-    for block in blocks:
-        check_next(head, block, domain)
-        head = VerifiedHead(block.header, sets.at(block.header.number + 1))
-    return head
+    def _check(self, blocks: list[FinalBlock]) -> None:
+        """Check that the blocks are final, and follow `head` without a gap. Raises PeerError."""
+        parent, follower = self.head, self._follower
+        for block in blocks:
+            check_next(VerifiedHead(parent, follower.validators_at(parent.number + 1)), block, follower.domain)
+            parent = block.header

@@ -6,7 +6,7 @@ import time
 
 from chain.block import decode_header
 from light.pool import NoValidator
-from light.proofs import NotProven, VerifiedHead
+from light.proofs import NotProven
 from light.source import Source
 from light.walk import Walk
 from outside.mirror.publications import PublicationReader
@@ -78,16 +78,16 @@ class Mirror:
         if self._until == HEAD:
             self._until = (await self._source.head()).number
         walk = await self._walk_from(last)
-        self.newest_s = walk.head.header.timestamp
-        log.info("mirroring from block %d on", walk.head.header.number + 1)
+        self.newest_s = walk.head.timestamp
+        log.info("mirroring from block %d on", walk.head.number + 1)
         try:
-            while self._until is None or walk.head.header.number < self._until:
+            while self._until is None or walk.head.number < self._until:
                 rows = await self._next_rows(walk)
                 await self._await_write()
                 if rows is not None:
-                    self._writing = asyncio.create_task(self._write(rows, walk.head.header.timestamp))
+                    self._writing = asyncio.create_task(self._write(rows, walk.head.timestamp))
                     self._log_progress(rows)
-                if 0 <= self._source.pool.best_height() - walk.head.header.number < NEAR_BLOCKS:
+                if 0 <= self._source.pool.best_height() - walk.head.number < NEAR_BLOCKS:
                     await self._finish_loading(walk)
             await self._finish_loading(walk, is_last=True)
         finally:
@@ -108,20 +108,16 @@ class Mirror:
 
     async def _walk_from(self, last: bytes | None) -> Walk:
         follower = self._source.follower
-        if last is None:
-            head = VerifiedHead(follower.first_header, follower.sets.at(1))
-        else:
-            header = decode_header(last)
-            # The follower must reach this block before it knows the validators of the next block.
-            while not await follower.wait_for(header.number, WAIT_S):
-                log.warning("⚠ waiting until the network has block %d, the last one in the database", header.number)
-            head = VerifiedHead(header, follower.sets.at(header.number + 1))
-        return Walk(self._source.pool, follower, head, self._source.domain)
+        header = follower.first_header if last is None else decode_header(last)
+        # The follower must reach this block before it knows the validators of the next block.
+        while not await follower.wait_for(header.number, WAIT_S):
+            log.warning("⚠ waiting until the network has block %d, the last one in the database", header.number)
+        return Walk(self._source.pool, follower, header)
 
     async def _next_rows(self, walk: Walk) -> Rows | None:
         """The rows of the next blocks; None if there are none yet."""
         follower = self._source.follower
-        if not await follower.wait_for(walk.head.header.number + 1, WAIT_S if self._indexed else PAUSE_S):
+        if not await follower.wait_for(walk.head.number + 1, WAIT_S if self._indexed else PAUSE_S):
             return None
         known = follower.head.header.number
         try:
@@ -153,7 +149,7 @@ class Mirror:
             await self._store.make_indexes()
             self._indexed = True
             passed_s = time.monotonic() - self._began_s
-            height = walk.head.header.number
+            height = walk.head.number
             log.info("✓ the database is at block %d: copied %d records in %.1f s", height, self._records, passed_s)
         if self._publications is not None and (is_last or time.monotonic() >= self._publications_due_s):
             self._publications_due_s = time.monotonic() + PUBLICATIONS_EVERY_S
