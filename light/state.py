@@ -1,17 +1,14 @@
 """Saves the last verified head and proven data in a file, so that a restarted gateway can resume from there."""
 
 import asyncio
-import contextlib
 import json
 import logging
-from collections.abc import Iterable
 from dataclasses import asdict, fields
 from pathlib import Path
 from typing import Any
 
 from chain.block import Header, decode_header
 from chain.domain import Domain
-from chain.errors import PeerError
 from chain.genesis import Genesis, build_genesis
 from chain.override import Override, override_after
 from light.definitions import ElectionDefinition, Secrecy
@@ -82,7 +79,7 @@ class VerifiedState:
     def _write(
         self,
         header: Header,
-        sets: Iterable[tuple[int, tuple[bytes, ...]]],
+        sets: list[tuple[int, tuple[bytes, ...]]],
         elections: list[ElectionDefinition],
         tallies: dict[int, ProvenTally],
     ) -> None:
@@ -90,14 +87,14 @@ class VerifiedState:
         if self._path is None:
             return
         document = {
-            "genesisHash": self._domain.genesis_hash.hex(),
-            "header": header.encoded.hex(),
-            "sets": [[height, [one.hex() for one in validators]] for height, validators in sets],
+            "genesisHash": self._domain.genesis_hash,
+            "header": header.encoded,
+            "sets": sets,
             "rules": self.rules,
-            "definitions": [_plain(election) for election in elections],
-            "tallies": {str(id_): _plain(tally) for id_, tally in tallies.items()},
+            "definitions": [asdict(election) for election in elections],
+            "tallies": {str(id_): asdict(tally) for id_, tally in tallies.items()},
         }
-        write_atomically(self._path, json.dumps(document))
+        write_atomically(self._path, json.dumps(document, default=bytes.hex))
 
 
 def genesis_state(
@@ -112,48 +109,33 @@ def genesis_state(
 def load_state(path: Path, domain: Domain, genesis: Genesis, overrides: tuple[Override, ...] = ()) -> VerifiedState:
     """Load the state from the file at `path`. If the file is missing or unusable, return the state at block 0."""
     state = genesis_state(path, domain, genesis, overrides)
-    with contextlib.suppress(FileNotFoundError):
-        try:
-            document = json.loads(path.read_text(encoding="utf-8"))
-            if document["genesisHash"] != domain.genesis_hash.hex():
-                raise ValueError("it belongs to another network")
-            entries = [(height, tuple(map(bytes.fromhex, one))) for height, one in document["sets"]]
-            sets = ValidatorSets(entries, overrides)
-            head = VerifiedHead(decode_header(bytes.fromhex(document["header"])), sets.latest)
-            # Skip this check if an override follows the head: the override replaces the header's validator set.
-            if override_after(head.header, overrides) is None:
-                check_validators(head.header, head.validators)
-            elections = {item["id"]: _election(item) for item in document["definitions"]}
-            tallies = {int(id_): _tally(item) for id_, item in document["tallies"].items()}
-            rules = int(document.get("rules", 1))  # version 0.1.0 did not write this field
-        except (ValueError, KeyError, TypeError, PeerError) as error:
-            log.warning("%s cannot be used (%s); verifying from block 0", path, error)
-        else:
-            state.head, state.sets, state.elections, state.tallies = head, sets, elections, tallies
-            state._durable = dict(tallies)
-            state.rules = max(state.rules, rules)
+    try:
+        document = json.loads(path.read_text(encoding="utf-8"))
+        if document["genesisHash"] != domain.genesis_hash.hex():
+            raise ValueError("it belongs to another network")
+        entries = [(height, tuple(map(bytes.fromhex, one))) for height, one in document["sets"]]
+        sets = ValidatorSets(entries, overrides)
+        head = VerifiedHead(decode_header(bytes.fromhex(document["header"])), sets.latest)
+        # Skip this check if an override follows the head: the override replaces the header's validator set.
+        if override_after(head.header, overrides) is None:
+            check_validators(head.header, head.validators)
+        elections = {item["id"]: _election(item) for item in document["definitions"]}
+        tallies = {int(id_): _tally(item) for id_, item in document["tallies"].items()}
+        rules = int(document.get("rules", 1))  # version 0.1.0 did not write this field
+    except FileNotFoundError:
+        pass
+    except (ValueError, KeyError, TypeError) as error:
+        log.warning("%s cannot be used (%s); verifying from block 0", path, error)
+    else:
+        state.head, state.sets, state.elections, state.tallies = head, sets, elections, tallies
+        state._durable = dict(tallies)
+        state.rules = max(state.rules, rules)
     return state
 
 
-def _plain(value: Any) -> dict[str, Any]:
-    def plain(item: Any) -> Any:
-        if isinstance(item, bytes):
-            return item.hex()
-        if isinstance(item, dict):
-            return {name: plain(part) for name, part in item.items()}
-        return [plain(part) for part in item] if isinstance(item, tuple) else item
-
-    return {name: plain(item) for name, item in asdict(value).items()}
-
-
-_OPTIONAL_FIELDS = ("secret", "codes", "texts")  # election fields that state files of version 0.1.0 lack
-
-
 def _election(item: dict[str, Any]) -> ElectionDefinition:
-    values = {
-        field.name: item[field.name] for field in fields(ElectionDefinition) if field.name not in _OPTIONAL_FIELDS
-    }
-    values |= {"codes": item.get("codes", 0), "texts": item.get("texts", "")}
+    # State files of version 0.1.0 lack `secret`, `codes` and `texts`, which then get their default values.
+    values = {field.name: item[field.name] for field in fields(ElectionDefinition) if field.name in item}
     if (secret := item.get("secret")) is not None:
         counts = secret["counts"]
         values["secret"] = Secrecy(**secret | {"counts": None if counts is None else tuple(counts)})
