@@ -26,14 +26,13 @@ _TRANSIENT_ERRORS = (
 
 
 class PostgresStore:
-    """A mirror's connection to one PostgreSQL database."""
+    """A `MirrorStore` in one PostgreSQL database."""
 
     def __init__(self, url: str) -> None:
         self._url = url
         self._connection: asyncpg.Connection | None = None
 
     async def open(self, domain: Domain) -> bytes | None:
-        """See `MirrorStore`."""
         await self.close()
         try:
             with _wrap_transient_errors():
@@ -42,7 +41,6 @@ class PostgresStore:
             raise MirrorError(f"PostgreSQL says: {error}") from None
 
     async def write(self, rows: Rows) -> None:
-        """See `MirrorStore`."""
         try:
             with _wrap_transient_errors():
                 await self._write(rows)
@@ -52,7 +50,6 @@ class PostgresStore:
             raise StoreUnavailable(f"PostgreSQL says: {error}") from None
 
     async def add_publications(self, found: Sequence[Published]) -> None:
-        """See `MirrorStore`."""
         insert = (
             "INSERT INTO publications SELECT $1::text, $2::bigint, $3::text, $4::bigint, $5::bigint, $6::numeric, "
             "$7::timestamptz WHERE EXISTS (SELECT 1 FROM blocks WHERE number = $2 AND hash = $8) ON CONFLICT DO NOTHING"
@@ -65,7 +62,6 @@ class PostgresStore:
             raise StoreUnavailable(f"PostgreSQL says: {error}") from None
 
     async def make_indexes(self) -> None:
-        """See `MirrorStore`."""
         with _wrap_transient_errors():
             await self._require_connection().execute(_script("indexes.sql"))
 

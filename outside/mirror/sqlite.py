@@ -25,7 +25,7 @@ _INSERTS = {
 
 
 class SqliteStore:
-    """An SQLite file. Other programs may read it at any time, since it uses a write-ahead log."""
+    """A `MirrorStore` in an SQLite file. Other programs may read it at any time, since it uses a write-ahead log."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -36,21 +36,17 @@ class SqliteStore:
         sqlite3.register_adapter(datetime, lambda moment: moment.strftime("%Y-%m-%d %H:%M:%S"))
 
     async def open(self, domain: Domain) -> bytes | None:
-        """See `MirrorStore`."""
         await self.close()
         return await asyncio.to_thread(self._open, domain)
 
     async def write(self, rows: Rows) -> None:
-        """See `MirrorStore`."""
         await asyncio.to_thread(self._write, rows)
 
     async def add_publications(self, found: Sequence[Published]) -> None:
-        """See `MirrorStore`."""
         rows = [(*publication_row(one), one.named.height, one.named.block_hash) for one in found]
         await asyncio.to_thread(self._add_publications, rows)
 
     async def make_indexes(self) -> None:
-        """See `MirrorStore`."""
         await asyncio.to_thread(self._run_script, "indexes.sql")
 
     async def close(self) -> None:

@@ -32,8 +32,9 @@ class Deliveries:
 
     async def deliver(self, documents: list[Path]) -> None:
         """Send each gateway the publications it lacks; failures are retried later. Each file is named by its height."""
+        newest = int(documents[-1].stem) if documents else 0
         for gateway, latest in self._latest.items():
-            if time.monotonic() < self._retry_at_s[gateway] or (latest is not None and latest >= _height(documents)):
+            if time.monotonic() < self._retry_at_s[gateway] or (latest is not None and latest >= newest):
                 continue
             try:
                 await self._send_missing(gateway, documents)
@@ -48,13 +49,9 @@ class Deliveries:
             answer = await self._http.get(url, params={"network": self._network, "after": JSON_SAFE_MAX})
             latest = answer.raise_for_status().json()["latest_height"] or 0
         for path in documents:
-            if _height([path]) > latest:
+            if (height := int(path.stem)) > latest:
                 answer = await self._http.post(url, json=json.loads(path.read_bytes()))
                 if answer.is_error:
                     raise ValueError(f"status {answer.status_code}: {answer.text[:200]}")
-                latest = _height([path])
+                latest = height
         self._latest[gateway] = latest
-
-
-def _height(documents: list[Path]) -> int:
-    return int(documents[-1].stem) if documents else 0

@@ -21,7 +21,7 @@ from outside.publish.endpoints import Endpoints, NoMajority
 from outside.publish.evidence import BadEvidence, encode_transaction, kind_of, make_publication
 from outside.publish.fees import GWEI, Market, Offer, choose_offer
 from outside.publish.state import FinalTransaction, SignedPublication, load_state
-from serving.files import make_folder, sync_folder, write_atomically
+from serving.files import make_folder, write_atomically
 
 log = logging.getLogger(__name__)
 
@@ -211,7 +211,6 @@ class Publisher:
             make_folder(self._config.folder)
             path = self._config.folder / f"{settled.height:012}.json"
             write_atomically(path, json.dumps(publication_document(publication)))
-            sync_folder(path.parent)
             self.state.unproven.remove(settled)
             self.state.save(self._config.state)
 

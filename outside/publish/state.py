@@ -5,7 +5,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from serving.files import sync_folder, write_atomically
+from serving.files import write_atomically
 from serving.settings import ConfigError
 
 
@@ -53,7 +53,6 @@ class PublisherState:
     def save(self, path: Path) -> None:
         """Replace the state file atomically, and sync it to disk. Raises OSError."""
         write_atomically(path, json.dumps(asdict(self), indent=1), mode=0o600)
-        sync_folder(path.parent)
 
 
 def load_state(path: Path, account: str, network: int) -> PublisherState:
