@@ -104,7 +104,8 @@ def option_number(options: Sequence[str], choice: int | str) -> int | None:
 class ProvenSlots:
     """The proven slots of contracts. A slot that is not proven yet reads as 0, and is added to `missing`."""
 
-    def __init__(self) -> None:
+    def __init__(self, prove: Prove) -> None:
+        self._prove = prove
         self.known: dict[tuple[bytes, int], int] = {}
         self.missing: dict[bytes, list[int]] = {}
 
@@ -118,7 +119,7 @@ class ProvenSlots:
         """Refuse: proven slots are read-only. Raises TypeError."""
         raise TypeError("proven slots are read-only")
 
-    async def read(self, prove: Prove, reading: Callable[["ProvenSlots"], T]) -> T:
+    async def read(self, reading: Callable[["ProvenSlots"], T]) -> T:
         """Run the contract code `reading` on proven slots, and return its result.
 
         If the code reads unproven slots, their proofs are fetched and the code runs again.
@@ -129,7 +130,7 @@ class ProvenSlots:
                 return found
             wanted, self.missing = self.missing, {}
             for address, slots in wanted.items():
-                values = await prove(address, slots)
+                values = await self._prove(address, slots)
                 self.known.update(zip([(address, slot) for slot in slots], values, strict=True))
 
 
@@ -138,9 +139,9 @@ async def read_election(id_: int, timestamp: int, domain: Domain, prove: Prove) 
 
     `timestamp` is the time of the block whose state `prove` reads.
     """
-    slots = ProvenSlots()
+    slots = ProvenSlots(prove)
     slots.missing = {ELECTIONS: elections.definition_slots(id_)}
-    found = await slots.read(prove, lambda proven: elections.definition(proven, id_))
+    found = await slots.read(lambda proven: elections.definition(proven, id_))
     if found is None:
         return None
     return ElectionDefinition(
@@ -155,23 +156,23 @@ async def read_election(id_: int, timestamp: int, domain: Domain, prove: Prove) 
         found.election.creator,
         found.registrars,
         found.key_check,
-        await _read_secrecy(slots, id_, found.election.kinds, domain, prove),
-        await _read_codes(slots, id_, found.election.kinds, prove),
-        await slots.read(prove, lambda proven: voter_codes.texts(proven, id_)),
+        await _read_secrecy(slots, id_, found.election.kinds, domain),
+        await _read_codes(slots, id_, found.election.kinds),
+        await slots.read(lambda proven: voter_codes.texts(proven, id_)),
     )
 
 
-async def _read_codes(slots: ProvenSlots, id_: int, kinds: int, prove: Prove) -> int:
+async def _read_codes(slots: ProvenSlots, id_: int, kinds: int) -> int:
     """Return the number of issued voter codes.
 
     The result is 0 if the chain uses an older rules version, which has no voter codes contract.
     """
     if kinds == 1 << elections.KIND_SECRET:
         return 0
-    return await slots.read(prove, lambda proven: voter_codes.issued(proven, id_))
+    return await slots.read(lambda proven: voter_codes.issued(proven, id_))
 
 
-async def _read_secrecy(slots: ProvenSlots, id_: int, kinds: int, domain: Domain, prove: Prove) -> Secrecy | None:
+async def _read_secrecy(slots: ProvenSlots, id_: int, kinds: int, domain: Domain) -> Secrecy | None:
     if kinds != 1 << elections.KIND_SECRET:
         return None
 
@@ -195,7 +196,7 @@ async def _read_secrecy(slots: ProvenSlots, id_: int, kinds: int, domain: Domain
             secrecy.read_credentials_hash(proven, id_)[1].hex(),
         )
 
-    return await slots.read(prove, reading)
+    return await slots.read(reading)
 
 
 def _read_trustees(proven: ProvenSlots, secret: secrecy.SecretElectionInfo) -> tuple[int, int, int]:
@@ -214,13 +215,13 @@ async def refresh_election(
 
     Raises NoValidator. Raises ValueError if the election is gone, which means that the validators serve another chain.
     """
-    slots = ProvenSlots()
+    slots = ProvenSlots(prove)
     slots.missing = {ELECTIONS: elections.definition_slots(known.id)[:2]}
-    found = await slots.read(prove, lambda proven: elections.read_election(proven, known.id))
+    found = await slots.read(lambda proven: elections.read_election(proven, known.id))
     if found is None:
         raise ValueError(f"election {known.id} was on this chain, but does not exist any more")
     secret = known.secret
     if secret is not None and secret.counts is None:
-        secret = await _read_secrecy(slots, known.id, known.kinds, domain, prove)
-    codes = await _read_codes(slots, known.id, known.kinds, prove)
+        secret = await _read_secrecy(slots, known.id, known.kinds, domain)
+    codes = await _read_codes(slots, known.id, known.kinds)
     return replace(known, closes_at=found.closes_at, state=found.state_at(timestamp), secret=secret, codes=codes)

@@ -45,13 +45,7 @@ from light.proofs import (
     receipt_at,
     slot_from_proof,
 )
-from light.records import (
-    ANCHORS_ABI,
-    ELECTIONS_ABI,
-    Anchor,
-    Ballot,
-    Place,
-)
+from light.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, Ballot, Place
 from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
 from serving.workers import compute
 
@@ -161,11 +155,8 @@ class ChainReader:
 
         If `by_quorum` is set, a quorum must confirm that the anchor is missing; otherwise NoValidator is raised.
         """
-
-        def find(block: FinalBlock, stored: Any) -> ChainRecord:
-            return _find_anchor(block, batch_id)
-
-        return await self._look_up(ANCHORS, "anchorOf", ANCHORS_ABI.encode_call("anchorOf", batch_id), find, by_quorum)
+        call = ANCHORS_ABI.encode_call("anchorOf", batch_id)
+        return await self._look_up(ANCHORS, "anchorOf", call, lambda block, _: _find_anchor(block, batch_id), by_quorum)
 
     async def anchor_count(self) -> int:
         """Return the number of anchors at the verified head, checked with a storage proof."""
@@ -179,19 +170,7 @@ class ChainReader:
         """Read `count` anchors starting at log index `first`, and verify each against its block. All must exist."""
         call = ANCHORS_ABI.encode_call("anchors", first, count)
 
-        async def ask(validator: Validator) -> list[ChainRecord]:
-            return await self._check_anchor_list(first, count, await self._view_at(validator, ANCHORS, call))
-
-        return await self._pool.first_proof("these anchors", ask)
-
-    async def _check_anchor_list(self, first: int, count: int, result: bytes) -> list[ChainRecord]:
-        """Verify that a validator's `result` lists `count` anchors, starting at index `first`. Raises NoValidator."""
-        (stored,) = _decoded("anchors", result)
-        if [int(one[0]) for one in stored] != list(range(first, first + count)):
-            raise NoValidator("the validator did not list exactly the requested anchors")
-        at_once = asyncio.Semaphore(BLOCKS_AT_ONCE)
-
-        async def check(one: Any) -> ChainRecord:
+        async def check(one: Any, at_once: asyncio.Semaphore) -> ChainRecord:
             async with at_once:
                 block = await self.block(int(one[5]))
             record = _find_anchor(block, bytes(one[1]))
@@ -199,7 +178,14 @@ class ChainReader:
                 raise NoValidator("a validator lists an anchor under a wrong index")
             return record
 
-        return list(await asyncio.gather(*(check(one) for one in stored)))
+        async def ask(validator: Validator) -> list[ChainRecord]:
+            (stored,) = _decoded("anchors", await self._view_at(validator, ANCHORS, call))
+            if [int(one[0]) for one in stored] != list(range(first, first + count)):
+                raise NoValidator("the validator did not list exactly the requested anchors")
+            at_once = asyncio.Semaphore(BLOCKS_AT_ONCE)
+            return await asyncio.gather(*(check(one, at_once) for one in stored))
+
+        return await self._pool.first_proof("these anchors", ask)
 
     async def election_page(
         self, first: int, count: int, known: Mapping[int, ElectionDefinition]
@@ -284,8 +270,7 @@ class ChainReader:
 
         Every slot that the function reads is proven against the verified head's state root.
         """
-        header = self._follower.head.header
-        return await ProvenSlots().read(partial(self._slots, header), reading)
+        return await ProvenSlots(partial(self._slots, self._follower.head.header)).read(reading)
 
     async def trustees(self, ceremony: int, key: bytes) -> str:
         """Fetch a ceremony's document, and check that the trustees' joint key is `key`. Raises NoValidator."""

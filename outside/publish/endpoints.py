@@ -18,10 +18,9 @@ class NoMajority(RuntimeError):
 class Endpoints:
     """Asks all endpoints at once, so that no single slow, broken or dishonest endpoint can determine the result."""
 
-    def __init__(self, urls: Sequence[str], *, timeout_s: float = TIMEOUT_S) -> None:
+    def __init__(self, urls: Sequence[str]) -> None:
         self.urls = tuple(urls)
         self.majority = len(self.urls) // 2 + 1
-        self._timeout_s = timeout_s
         self._rpc = RpcClient(
             connections_max=4 * len(self.urls),
             hosts=len(self.urls),
@@ -35,7 +34,7 @@ class Endpoints:
 
     async def ask(self, url: str, method: str, *parameters: object) -> Any:
         """One endpoint's answer. Raises RpcFailure or ValidatorRefusal."""
-        return await self._rpc.call(url, method, parameters, self._timeout_s)
+        return await self._rpc.call(url, method, parameters, TIMEOUT_S)
 
     async def ask_all(self, method: str, *parameters: object) -> list[Any]:
         """Call all endpoints. Returns the answer of each, or the RpcFailure or ValidatorRefusal that it caused."""

@@ -32,7 +32,7 @@ class PublisherHarness:
 
     def open(self) -> None:
         """Start a new publisher from the saved files, as after a restart."""
-        self._opened.append(Endpoints(self.config.endpoints, timeout_s=5.0))
+        self._opened.append(Endpoints(self.config.endpoints))
         self.publisher = Publisher(self.config, self._key, self._opened[-1], lambda: self.look())
 
     async def close(self) -> None:
