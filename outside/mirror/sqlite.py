@@ -6,7 +6,8 @@ Hashes are stored as blobs. Times (UTC) are stored as text, and so are numbers t
 import asyncio
 import json
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from datetime import datetime
 from decimal import Decimal
 from importlib import resources
@@ -76,33 +77,35 @@ class SqliteStore:
         return last and bytes(last[0])
 
     def _write(self, rows: Rows) -> None:
-        if self._connection is None:
-            raise StoreUnavailable(f"{self._path} is closed")
         try:
-            with self._connection:
-                self._connection.execute("BEGIN IMMEDIATE")
+            with self._connected() as connection, connection:  # `with connection` commits, or rolls back
+                connection.execute("BEGIN IMMEDIATE")
                 for table, statement in _INSERTS.items():
-                    self._connection.executemany(statement, rows.tables[table])
+                    connection.executemany(statement, rows.tables[table])
                 for column, value, election in rows.changes:
                     update = f"UPDATE elections SET {column} = ? WHERE id = ?"  # nosec B608 # not user input
-                    self._connection.execute(update, (value, election))
+                    connection.execute(update, (value, election))
         except sqlite3.IntegrityError:
             raise concurrent_mirror_error(rows.height) from None
-        except sqlite3.OperationalError as error:
-            raise StoreUnavailable(f"{self._path}: {error}") from None
 
     def _add_publications(self, rows: list[Row]) -> None:
-        if self._connection is None:
-            raise StoreUnavailable(f"{self._path} is closed")
         insert = (
             "INSERT OR IGNORE INTO publications SELECT ?, ?, ?, ?, ?, ?, ? "
             "WHERE EXISTS (SELECT 1 FROM blocks WHERE number = ? AND hash = ?)"
         )
-        try:
-            self._connection.executemany(insert, rows)
-        except sqlite3.OperationalError as error:
-            raise StoreUnavailable(f"{self._path}: {error}") from None
+        with self._connected() as connection:
+            connection.executemany(insert, rows)
 
     def _run_script(self, name: str) -> None:
-        if self._connection is not None:
-            self._connection.executescript(resources.files(__package__).joinpath(name).read_text(encoding="utf-8"))
+        with self._connected() as connection:
+            connection.executescript(resources.files(__package__).joinpath(name).read_text(encoding="utf-8"))
+
+    @contextmanager
+    def _connected(self) -> Iterator[sqlite3.Connection]:
+        """Yield the connection. Raises StoreUnavailable if the file is closed or locked, or if the disk is full."""
+        if self._connection is None:
+            raise StoreUnavailable(f"{self._path} is closed")
+        try:
+            yield self._connection
+        except sqlite3.OperationalError as error:
+            raise StoreUnavailable(f"{self._path}: {error}") from None

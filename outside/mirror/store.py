@@ -34,7 +34,10 @@ class MirrorStore(Protocol):
         """Add each new publication whose block (height and hash) is in `blocks`. Raises StoreUnavailable."""
 
     async def make_indexes(self) -> None:
-        """Create the indexes for queries. Call this after catch-up, because indexes make loading four times slower."""
+        """Create the indexes for queries. Raises StoreUnavailable.
+
+        Call this after catch-up, because indexes make loading four times slower.
+        """
 
     async def close(self) -> None: ...
 

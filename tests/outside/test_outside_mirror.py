@@ -27,12 +27,13 @@ from merkle.log import Frontier, leaf_hash
 from outside.mirror.mirror import Mirror
 from outside.mirror.rows import Rows
 from outside.mirror.sqlite import SqliteStore
-from outside.mirror.store import MirrorError
+from outside.mirror.store import MirrorError, StoreUnavailable
 from psephos.mirror import open_store
 from tests.support.databases import Database
 from tests.support.gateway_network import Network
 from tests.support.lone_node import ALICE, GATEWAY_KEY, LoneNode
 from tests.support.processes import ENVIRONMENT, command
+from tests.support.records import DOMAIN
 
 BALLOTS = "SELECT election, nullifier, record_id, choice, sealed FROM ballots WHERE election = '{}' ORDER BY \"index\""
 ANCHORS_KEPT = 'SELECT batch, merkle_root, product_count, algorithm FROM anchors ORDER BY "index"'
@@ -230,3 +231,15 @@ async def test_mirror_refuses_a_file_that_is_not_a_database(tmp_path: Path) -> N
     with pytest.raises(MirrorError, match="not a database"):
         await notes.open(Domain(1, bytes(32)))
     await notes.close()
+
+
+async def test_full_disk_while_sqlite_makes_indexes_is_a_temporary_failure(tmp_path: Path) -> None:
+    store = SqliteStore(tmp_path / "mirror.db")
+    await store.open(DOMAIN)
+    assert store._connection is not None
+    store._connection.execute("PRAGMA max_page_count = 1")  # the file may not grow
+    with pytest.raises(StoreUnavailable, match="disk is full"):
+        await store.make_indexes()
+    await store.open(DOMAIN)
+    await store.make_indexes()
+    await store.close()
