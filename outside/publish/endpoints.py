@@ -1,12 +1,11 @@
 """Several JSON-RPC endpoints of one public chain: an answer counts if more than half of them agree."""
 
-import asyncio
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
-from light.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int
+from light.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int
 
 TIMEOUT_S = 10.0
 ANSWER_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, are a few megabytes in size
@@ -19,10 +18,9 @@ class NoMajority(RuntimeError):
 class Endpoints:
     """Asks all endpoints at once, so that no single slow, broken or dishonest endpoint can determine the result."""
 
-    def __init__(self, urls: Sequence[str], *, timeout_s: float = TIMEOUT_S) -> None:
+    def __init__(self, urls: Sequence[str]) -> None:
         self.urls = tuple(urls)
         self.majority = len(self.urls) // 2 + 1
-        self._timeout_s = timeout_s
         self._rpc = RpcClient(
             connections_max=4 * len(self.urls),
             hosts=len(self.urls),
@@ -36,16 +34,11 @@ class Endpoints:
 
     async def ask(self, url: str, method: str, *parameters: object) -> Any:
         """One endpoint's answer. Raises RpcFailure or ValidatorRefusal."""
-        return await self._rpc.call(url, method, parameters, self._timeout_s)
+        return await self._rpc.call(url, method, parameters, TIMEOUT_S)
 
     async def ask_all(self, method: str, *parameters: object) -> list[Any]:
         """Call all endpoints. Returns the answer of each, or the RpcFailure or ValidatorRefusal that it caused."""
-        calls = (self.ask(url, method, *parameters) for url in self.urls)
-        answers = await asyncio.gather(*calls, return_exceptions=True)
-        for answer in answers:
-            if isinstance(answer, BaseException) and not isinstance(answer, (RpcFailure, ValidatorRefusal)):
-                raise answer
-        return answers
+        return await gather_answers(self.ask(url, method, *parameters) for url in self.urls)
 
     async def number(self, method: str, *parameters: object, field: str | None = None) -> int:
         """The largest N for which a majority of the endpoints report at least N. Raises NoMajority.
