@@ -25,6 +25,7 @@ from serving.logs import Format, configure
 from serving.metrics import COMMON, DISK_FREE, INFO, Metric, MetricsServer, Page, disk_free_bytes
 from serving.settings import ConfigError, load_genesis, make_folders
 from serving.stopping import StopSignal
+from serving.tasks import wait_at_most
 from serving.version import VERSION
 
 RECORDS = Metric("psephos_bootnode_records", "gauge", "Stored peer records, including expired ones.", ("state",))
@@ -111,11 +112,7 @@ class Bootnode:
             _log.info("%s listens on %s with %d records", self._config.name, bound, len(self._table))
             while not stopping.is_set():
                 await self._save()
-                try:
-                    async with asyncio.timeout(SAVE_EVERY_S):
-                        await stopping.wait()
-                except TimeoutError:
-                    continue
+                await wait_at_most(SAVE_EVERY_S, stopping.wait())
         finally:
             if metrics is not None:
                 await metrics.stop()

@@ -5,7 +5,7 @@ import logging
 import statistics
 import time
 from collections import OrderedDict, deque
-from collections.abc import Coroutine, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -23,6 +23,7 @@ from light.publication import network_name
 from light.reads import ChainRecord
 from light.records import UNSPECIFIED, Anchor, Place
 from light.rpc_client import RpcFailure, ValidatorRefusal
+from serving.tasks import BackgroundTasks, cancel_and_wait
 
 LOOKUPS_MAX = 250  # the maximum number of batch ids to look up in one RPC call
 # After an RPC call with n batch ids, pause for (n - 1) * LOOKUP_PAUSE_S, so that more lookups can join the next call.
@@ -43,9 +44,7 @@ class AnchorLookups:
         self._task: asyncio.Task[None] | None = None
 
     async def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        await cancel_and_wait(self._task)
 
     async def find_anchored(self, batch_ids: Sequence[bytes], within_s: float) -> set[bytes]:
         """Return the batch ids for which a validator reports an anchor. The report is not proven.
@@ -164,7 +163,7 @@ class AnchorService:
         self._times_s: deque[float] = deque(maxlen=TIMES_KEPT)
         self._completions: deque[float] = deque(maxlen=IDS_KEPT)
         self._completed: int | None = None
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks = BackgroundTasks()
         self.lookups = AnchorLookups(core.pool)
         core.delivery.on_end = self._on_outcome
 
@@ -172,25 +171,18 @@ class AnchorService:
         for waiting in self._core.book.anchors():
             if isinstance(waiting.record, Anchor):
                 self.remember(waiting.record.batch_id)
-        self._spawn(self._retry_periodically())
-        self._spawn(self._log_stats_periodically())
+        self._tasks.spawn(self._retry_periodically())
+        self._tasks.spawn(self._log_stats_periodically())
         for batch_id in self._callbacks.waiting():
             item = self._core.book.anchor(batch_id)
             if item is None:  # the anchor may have become final or failed just before the gateway stopped
-                self._spawn(self._notify_from_chain(batch_id))
+                self._tasks.spawn(self._notify_from_chain(batch_id))
             elif not item.pending:
                 self._on_outcome(item)
 
     async def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.stop()
         await self.lookups.stop()
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
     def accept_new(self, anchor: Anchor) -> Item | None:
         """Start to store a new anchor, and return its item without waiting for the disk. Raises Problem 503.
@@ -231,9 +223,9 @@ class AnchorService:
             for batch_id in self._callbacks.waiting():
                 item = self._core.book.anchor(batch_id)
                 if item is None:
-                    self._spawn(self._notify_from_chain(batch_id))
+                    self._tasks.spawn(self._notify_from_chain(batch_id))
                 elif item.place is not None and isinstance(item.record, Anchor):
-                    self._spawn(self._notify(item.record, "completed", item, None))
+                    self._tasks.spawn(self._notify(item.record, "completed", item, None))
 
     def status(self, known: Item | ChainRecord) -> str:
         """The anchor's status: one of STATUSES. The setting `completed` says when an anchor counts as completed."""
@@ -283,7 +275,7 @@ class AnchorService:
             self._times_s.append(max(time.time() - item.received_at_ms / 1000, 0.0))
             self._completions.append(time.monotonic())
         if self._callbacks.url(item.record.batch_id) is not None:
-            self._spawn(self._notify(item.record, status_of(item), item, item.reason or item.failed))
+            self._tasks.spawn(self._notify(item.record, status_of(item), item, item.reason or item.failed))
 
     async def _notify(self, anchor: Anchor, status: str, known: Item | ChainRecord, error: str | None) -> None:
         batch_id, place = anchor.batch_id, known.place

@@ -17,6 +17,7 @@ from gateway.config import CallbacksConfig
 from gateway.problems import Problem
 from serving.files import make_folder, write_atomically
 from serving.keyfiles import read_or_make_secret
+from serving.tasks import cancel_and_wait
 
 log = logging.getLogger(__name__)
 
@@ -67,10 +68,7 @@ class Callbacks:
             self._begin(entry)
 
     async def stop(self) -> None:
-        tasks = [entry.task for entry in self._entries.values() if entry.task is not None]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(*(entry.task for entry in self._entries.values()))
 
     def check(self, url: str) -> None:
         """Raise Problem 403 unless a callback may go to this URL."""

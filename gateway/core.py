@@ -1,7 +1,6 @@
 """Sends records to the chain and reads them back with proofs. The gateway and the client library share this core."""
 
 import asyncio
-import contextlib
 import logging
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -29,6 +28,7 @@ from light.records import Anchor, Ballot, CallRecord, Place, Record, anchor_diff
 from light.rpc_client import RpcClient
 from light.state import VerifiedState
 from serving.logs import fields
+from serving.tasks import cancel_and_wait, wait_at_most
 
 log = logging.getLogger(__name__)
 
@@ -165,9 +165,7 @@ class Core:
     async def begin(self, waiting: Iterable[Item] = ()) -> None:
         """Probe the validators, then start to deliver records. Delivery starts even if no validator answers."""
         # Probe first: otherwise the first callers would be told that there is no quorum.
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(FIRST_PROBE_S):
-                await self.pool.probe_all()
+        await wait_at_most(FIRST_PROBE_S, self.pool.probe_all())
         await self.pool.start()
         await self.follower.start()
         self.delivery.enqueue(waiting)
@@ -177,15 +175,11 @@ class Core:
 
     async def end(self) -> None:
         """Stop everything but the record store."""
-        if self._watcher is not None:
-            self._watcher.cancel()
-            await asyncio.gather(self._watcher, return_exceptions=True)
+        await cancel_and_wait(self._watcher)
         await self.delivery.stop()
         await self._sender.stop()
         await self.follower.stop()
-        if self._membership_check is not None:
-            self._membership_check.cancel()
-            await asyncio.gather(self._membership_check, return_exceptions=True)
+        await cancel_and_wait(self._membership_check)
         await self.pool.stop()
 
     async def close_connections(self) -> None:
@@ -358,9 +352,7 @@ class Core:
     async def _watch_level(self) -> None:
         while True:
             self.log_level()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(1.0):
-                    await self.pool.changed()
+            await wait_at_most(1.0, self.pool.changed())
 
 
 def warning_at(level: int) -> str | None:

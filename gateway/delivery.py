@@ -1,11 +1,10 @@
 """Carries durable records to the chain: gathers ballots into batches, and reads their outcomes from final blocks."""
 
 import asyncio
-import contextlib
 import logging
 import time
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -26,6 +25,7 @@ from light.pool import NoValidator
 from light.reads import ChainReader, ChainRecord
 from light.records import Anchor, Ballot, CallRecord, Place, Record, anchor_difference, same_ballot
 from serving.distribution import Distribution
+from serving.tasks import BackgroundTasks, wait_at_most
 
 T = TypeVar("T")
 
@@ -91,7 +91,7 @@ class Delivery:
         self._again: deque[Parcel] = deque()
         self._secret_pace = SecretPace()
         self._wake = asyncio.Event()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = BackgroundTasks()
         self._query_slots = asyncio.Semaphore(QUERIES_MAX)
         self._ended: deque[Item] = deque()  # items with an outcome, whose callers are still to be notified
         self._has_ended_items = asyncio.Event()
@@ -99,13 +99,11 @@ class Delivery:
         self.finality = Distribution()  # seconds from acceptance to verified finality
 
     async def start(self, sender: Sender) -> None:
-        self._spawn(self._run(sender))
-        self._spawn(self._wake_callers())
+        self._tasks.spawn(self._run(sender))
+        self._tasks.spawn(self._wake_callers())
 
     async def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.stop()
 
     def enqueue(self, items: Iterable[Item]) -> None:
         """Add durable items to the queues, in order."""
@@ -133,11 +131,6 @@ class Delivery:
                     self._ended.popleft().wake()
                 await asyncio.sleep(0)
 
-    def _spawn(self, work: Coroutine[object, object, None]) -> None:
-        task: asyncio.Task[None] = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
     async def _run(self, sender: Sender) -> None:
         while True:
             if not sender.has_capacity:
@@ -150,9 +143,7 @@ class Delivery:
                 self._secret_pace.sent(parcel, asyncio.get_running_loop().time())
                 continue
             self._wake.clear()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(due_s):
-                    await self._wake.wait()
+            await wait_at_most(due_s, self._wake.wait())
 
     def _next_parcel(self, in_flight: int = 0) -> tuple[Parcel | None, float | None]:
         """Return (parcel, None) if a parcel is ready to send, else (None, seconds to wait).
@@ -200,7 +191,7 @@ class Delivery:
         elif refusal is None and election not in self._missing:
             if election not in self._lookups:
                 self._lookups.add(election)
-                self._spawn(self._look_up_election(election))
+                self._tasks.spawn(self._look_up_election(election))
             return False
         return not refusal
 
@@ -271,7 +262,7 @@ class Delivery:
                 return
         receipt = included.receipt
         if not receipt.succeeded:
-            self._spawn(self._find_reason(included))
+            self._tasks.spawn(self._find_reason(included))
         elif isinstance(item.record, Ballot):
             self._apply_outcomes(parcel, receipt, place)
         else:
@@ -293,7 +284,7 @@ class Delivery:
                 accepted.append(item)
             elif code == Outcome.REPEATED:
                 assert isinstance(item.record, Ballot)  # batches hold only ballots
-                self._spawn(self._settle_duplicate(item, item.record))
+                self._tasks.spawn(self._settle_duplicate(item, item.record))
             else:
                 self._refuse(item, Outcome(code))
         if accepted:
@@ -303,7 +294,7 @@ class Delivery:
         """Reject a ballot that the chain refused. A secret ballot that is already on the chain is settled instead."""
         reason = f"{outcome.name}: {records.OUTCOME_REASONS[outcome]}"
         if outcome is Outcome.NULLIFIER_USED and isinstance(item.record, Ballot) and item.record.kind == KIND_SECRET:
-            self._spawn(self._settle_or_reject(item, item.record, reason))
+            self._tasks.spawn(self._settle_or_reject(item, item.record, reason))
         else:
             self._reject(item, reason, outcome)
 
@@ -347,7 +338,7 @@ class Delivery:
             self.on_end(item)
             return
         pause_s = self._anchors.backoff_ms / 1000 * 2 ** (item.attempts - 1)
-        self._spawn(self._enqueue_later(item, pause_s))
+        self._tasks.spawn(self._enqueue_later(item, pause_s))
 
     async def _enqueue_later(self, item: Item, pause_s: float) -> None:
         await asyncio.sleep(pause_s)
@@ -393,7 +384,7 @@ class Delivery:
         left_s = 0 if found is None else found.opens_at - now_s
         for item in parcel.items:
             if 0 < left_s <= OPENING_S:
-                self._spawn(self._enqueue_later(item, max(left_s - 1, ASK_AGAIN_S)))
+                self._tasks.spawn(self._enqueue_later(item, max(left_s - 1, ASK_AGAIN_S)))
             else:  # far too early: the ballot was accepted unchecked while no validator was reachable
                 self._reject(item, reason)
 

@@ -1,7 +1,6 @@
 """Gets transactions into blocks: assigns nonces, signs, sends to every validator, and resends when needed."""
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -19,6 +18,7 @@ from light.follower import Follower
 from light.pool import NoValidator, Pool, Validator
 from light.proofs import FinalBlock, account_from_proof, receipt_at
 from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes
+from serving.tasks import cancel_and_wait, wait_at_most
 
 RESEND_S_MAX = 30.0
 _NONCE = attrgetter("transaction.nonce")
@@ -231,9 +231,7 @@ class Sender:
         self._tasks.append(asyncio.create_task(self._resync_nonces(), name="nonces"))
 
     async def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_and_wait(*self._tasks)
 
     @property
     def has_capacity(self) -> bool:
@@ -402,9 +400,7 @@ class Sender:
             due = queue.due(self._in_flight, now, count_max=POST_COUNT_MAX, bytes_max=POST_BYTES_MAX)
             if not due:
                 wake.clear()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(max(queue.next_s(now) - now, 0.01)):
-                        await wake.wait()
+                await wait_at_most(max(queue.next_s(now) - now, 0.01), wake.wait())
                 continue
             try:
                 calls = [("eth_sendRawTransaction", (sent.text,)) for sent in due]

@@ -26,6 +26,7 @@ from light.state import load_state
 from serving.settings import ConfigError
 from serving.shares import Budget
 from serving.stopping import StopSignal
+from serving.tasks import cancel_and_wait
 
 __all__ = ["LEVELS", "Gateway", "conflict"]
 
@@ -114,9 +115,7 @@ class Gateway(Core):
 
     async def stop(self) -> None:
         """Sync accepted records and stop. Those that are not final stay in the journal."""
-        if self._saver is not None:
-            self._saver.cancel()
-            await asyncio.gather(self._saver, return_exceptions=True)
+        await cancel_and_wait(self._saver)
         await self.auditor.stop()
         await self.anchors.stop()
         await self.callbacks.stop()

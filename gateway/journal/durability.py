@@ -4,7 +4,6 @@ Records are written to the journal in groups (group commit). If the journal fail
 """
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -16,6 +15,7 @@ from gateway.journal.book import Commit, Item, NotDurable, item_of
 from gateway.journal.format import Rejected, Settled, encode_accepted, encode_rejected, encode_settled
 from gateway.journal.segments import Journal, RecordKey, Replayed, other_ids
 from light.records import Place
+from serving.tasks import wait_at_most
 
 log = logging.getLogger(__name__)
 
@@ -134,9 +134,7 @@ class Durability:
                 await self._wake.wait()
             else:
                 interval_s = RECOVER_INTERVAL_S if self.storage is Storage.SPOOL else RETRY_INTERVAL_S
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(interval_s):
-                        await self._wake.wait()
+                await wait_at_most(interval_s, self._wake.wait())
             self._wake.clear()
             if self.storage is not Storage.JOURNAL and (loop.time() >= self._retry_at or self._stopping):
                 self._retry_at = loop.time() + RETRY_INTERVAL_S
