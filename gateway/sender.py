@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from operator import attrgetter
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any
 
 from chain.domain import Domain
 from chain.finality import proposer, quorum
@@ -20,106 +20,9 @@ from light.proofs import FinalBlock, account_from_proof, receipt_at
 from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes
 from serving.tasks import cancel_and_wait, wait_at_most
 
-RESEND_S_MAX = 30.0
-_NONCE = attrgetter("transaction.nonce")
-
-
-class _Signed(Protocol):
-    @property
-    def nonce(self) -> int: ...
-    @property
-    def hash(self) -> bytes: ...
-    @property
-    def raw(self) -> bytes: ...
-
-
-class InFlight(Protocol):
-    """A signed transaction that is not final."""
-
-    @property
-    def transaction(self) -> _Signed: ...
-
-
-F = TypeVar("F", bound=InFlight)
-
-
-class SendQueue(Generic[F]):
-    """The transactions to send to one validator, sorted by time, so that `due` need not search all of them."""
-
-    def __init__(self, resend_s: float) -> None:
-        """`resend_s`: seconds until a transaction is sent again for the first time."""
-        self._resend_s = resend_s
-        self._fresh: dict[F, None] = {}  # transactions to send at once, in the order of signing
-        # Maps each resend time to the (nonce, hash) pairs that are due then. Storing whole transactions here would keep
-        # them in memory after they are final.
-        self._again: dict[float, list[tuple[int, bytes]]] = {}
-        self._times_s: list[float] = []  # the keys of `_again` as a heap; transactions sent in one request share a key
-        self._intervals_s: dict[bytes, float] = {}  # the current back-off of each resent transaction, by hash
-
-    def put(self, sent: F) -> None:
-        """Add a transaction to send."""
-        self._fresh[sent] = None
-
-    def forget(self, sent: F) -> None:
-        """Drop a transaction that is no longer in flight."""
-        self._fresh.pop(sent, None)
-        if self._intervals_s:
-            self._intervals_s.pop(sent.transaction.hash, None)
-
-    def restart(self, in_flight: Iterable[F]) -> None:
-        """Send everything in flight again: the validator may have lost it."""
-        self._fresh = dict.fromkeys(in_flight)
-        self._again.clear()
-        self._times_s.clear()
-        self._intervals_s.clear()
-
-    def due(self, in_flight: Mapping[int, F], now_s: float, *, count_max: int, bytes_max: int) -> list[F]:
-        """Remove and return the next batch of due transactions, sorted by nonce.
-
-        If any transaction is due, the batch has at least one, even if it exceeds `bytes_max`.
-        After sending the batch, the caller must pass each transaction to `schedule_resend`, or else call `restart`.
-        """
-        while self._times_s and self._times_s[0] <= now_s:
-            for nonce, hash_ in self._again.pop(heappop(self._times_s)):
-                sent = in_flight.get(nonce)
-                if sent is not None and sent.transaction.hash == hash_:
-                    self._fresh[sent] = None
-                    interval_s = self._intervals_s.get(hash_, self._resend_s)
-                    self._intervals_s[hash_] = min(interval_s * 2, RESEND_S_MAX)
-        portion: list[F] = []
-        size = 0
-        for sent in self._fresh:
-            size += len(sent.transaction.raw)
-            if portion and (size > bytes_max or len(portion) >= count_max):
-                break
-            portion.append(sent)
-        for sent in portion:
-            del self._fresh[sent]
-        portion.sort(key=_NONCE)
-        return portion
-
-    def schedule_resend(self, group: Iterable[F], now_s: float, pause_s: float | None = None) -> None:
-        """Schedule a resend of these transactions after `pause_s`. The default is each one's current back-off."""
-        for sent in group:
-            transaction, interval_s = sent.transaction, pause_s
-            if interval_s is None:
-                interval_s = self._intervals_s.get(transaction.hash, self._resend_s)
-            at_s = now_s + interval_s
-            again = self._again.get(at_s)
-            if again is None:
-                again = self._again[at_s] = []
-                heappush(self._times_s, at_s)
-            again.append((transaction.nonce, transaction.hash))
-
-    def next_s(self, now_s: float) -> float:
-        """The time at which to send the next transaction, unless a new one is added earlier."""
-        if self._fresh:
-            return now_s
-        return self._times_s[0] if self._times_s else now_s + 60
-
-
 log = logging.getLogger(__name__)
 
+RESEND_S_MAX = 30.0
 POST_BYTES_MAX = 4 << 20
 POST_COUNT_MAX = 500
 BUSY_PAUSE_S = 0.3
@@ -132,6 +35,7 @@ BUSY_COUNT = 256
 BROADCAST_DELAY_S = 0.1
 STALLED_S = 5.0
 _TRANSIENT_CODES = (-32603, -32005, -32029)  # -32603: internal error; the others: a limit was exceeded
+_NONCE = attrgetter("transaction.nonce")
 
 
 @dataclass(eq=False, slots=True)
@@ -182,6 +86,83 @@ class _Sent:
     refused: dict[Validator, str] = field(default_factory=dict)
 
 
+class SendQueue:
+    """The transactions to send to one validator, sorted by time, so that `due` need not search all of them."""
+
+    def __init__(self, resend_s: float) -> None:
+        """`resend_s`: seconds until a transaction is sent again for the first time."""
+        self._resend_s = resend_s
+        self._fresh: dict[_Sent, None] = {}  # transactions to send at once, in the order of signing
+        # Maps each resend time to the (nonce, hash) pairs that are due then. Storing whole transactions here would keep
+        # them in memory after they are final.
+        self._again: dict[float, list[tuple[int, bytes]]] = {}
+        self._times_s: list[float] = []  # the keys of `_again` as a heap; transactions sent in one request share a key
+        self._intervals_s: dict[bytes, float] = {}  # the current back-off of each resent transaction, by hash
+        self.wake = asyncio.Event()  # set by `put`
+
+    def put(self, sent: _Sent) -> None:
+        """Add a transaction to send."""
+        self._fresh[sent] = None
+        self.wake.set()
+
+    def forget(self, sent: _Sent) -> None:
+        """Drop a transaction that is no longer in flight."""
+        self._fresh.pop(sent, None)
+        if self._intervals_s:
+            self._intervals_s.pop(sent.transaction.hash, None)
+
+    def restart(self, in_flight: Iterable[_Sent]) -> None:
+        """Send everything in flight again: the validator may have lost it."""
+        self._fresh = dict.fromkeys(in_flight)
+        self._again.clear()
+        self._times_s.clear()
+        self._intervals_s.clear()
+
+    def due(self, in_flight: Mapping[int, _Sent], now_s: float, *, count_max: int, bytes_max: int) -> list[_Sent]:
+        """Remove and return the next batch of due transactions, sorted by nonce.
+
+        If any transaction is due, the batch has at least one, even if it exceeds `bytes_max`.
+        After sending the batch, the caller must pass each transaction to `schedule_resend`, or else call `restart`.
+        """
+        while self._times_s and self._times_s[0] <= now_s:
+            for nonce, hash_ in self._again.pop(heappop(self._times_s)):
+                sent = in_flight.get(nonce)
+                if sent is not None and sent.transaction.hash == hash_:
+                    self._fresh[sent] = None
+                    interval_s = self._intervals_s.get(hash_, self._resend_s)
+                    self._intervals_s[hash_] = min(interval_s * 2, RESEND_S_MAX)
+        portion: list[_Sent] = []
+        size = 0
+        for sent in self._fresh:
+            size += len(sent.transaction.raw)
+            if portion and (size > bytes_max or len(portion) >= count_max):
+                break
+            portion.append(sent)
+        for sent in portion:
+            del self._fresh[sent]
+        portion.sort(key=_NONCE)
+        return portion
+
+    def schedule_resend(self, group: Iterable[_Sent], now_s: float, pause_s: float | None = None) -> None:
+        """Schedule a resend of these transactions after `pause_s`. The default is each one's current back-off."""
+        for sent in group:
+            transaction, interval_s = sent.transaction, pause_s
+            if interval_s is None:
+                interval_s = self._intervals_s.get(transaction.hash, self._resend_s)
+            at_s = now_s + interval_s
+            again = self._again.get(at_s)
+            if again is None:
+                again = self._again[at_s] = []
+                heappush(self._times_s, at_s)
+            again.append((transaction.nonce, transaction.hash))
+
+    def next_s(self, now_s: float) -> float:
+        """The time at which to send the next transaction, unless a new one is added earlier."""
+        if self._fresh:
+            return now_s
+        return self._times_s[0] if self._times_s else now_s + 60
+
+
 class Sender:
     """Signs and sends transactions, and manages the nonces of the gateway's account.
 
@@ -217,11 +198,7 @@ class Sender:
         self._proposer_only: _Sent | None = None  # the transaction that only the next proposer has
         self._resync = asyncio.Event()
         self._resync_at_next_block = False
-        self._wakes = {validator: asyncio.Event() for validator in pool.validators}
-        self._queues: dict[Validator, SendQueue[_Sent]] = {
-            validator: SendQueue(resend_s) for validator in pool.validators
-        }
-        self._queues_and_wakes = [(self._queues[validator], self._wakes[validator]) for validator in pool.validators]
+        self._queues = {validator: SendQueue(resend_s) for validator in pool.validators}
         self._tasks: list[asyncio.Task[None]] = []
         self.capacity_freed = asyncio.Event()  # set when a transaction is no longer in flight
 
@@ -285,13 +262,11 @@ class Sender:
         else:
             self._proposer_only = sent
             self._queues[first].put(sent)
-            self._wakes[first].set()
             asyncio.get_running_loop().call_later(BROADCAST_DELAY_S, self._broadcast_lone, sent)
 
     def _broadcast(self, sent: _Sent) -> None:
-        for queue, wake in self._queues_and_wakes:
+        for queue in self._queues.values():
             queue.put(sent)
-            wake.set()
 
     def _broadcast_lone(self, sent: _Sent) -> None:
         """Broadcast a transaction that was sent only to the proposer, if it is still in flight."""
@@ -338,7 +313,7 @@ class Sender:
         self._bytes -= len(sent.transaction.raw)
         if self._proposer_only is sent:
             self._proposer_only = None
-        for queue, _ in self._queues_and_wakes:
+        for queue in self._queues.values():
             queue.forget(sent)
         self.capacity_freed.set()
 
@@ -390,7 +365,7 @@ class Sender:
 
     async def _push(self, validator: Validator) -> None:
         """Send and resend all in-flight transactions to one validator, until cancelled."""
-        wake, queue, loop = self._wakes[validator], self._queues[validator], asyncio.get_running_loop()
+        queue, loop = self._queues[validator], asyncio.get_running_loop()
         while True:
             if validator.probed and not validator.reachable:
                 queue.restart(self._in_flight.values())
@@ -399,8 +374,8 @@ class Sender:
             now = loop.time()
             due = queue.due(self._in_flight, now, count_max=POST_COUNT_MAX, bytes_max=POST_BYTES_MAX)
             if not due:
-                wake.clear()
-                await wait_at_most(max(queue.next_s(now) - now, 0.01), wake.wait())
+                queue.wake.clear()
+                await wait_at_most(max(queue.next_s(now) - now, 0.01), queue.wake.wait())
                 continue
             try:
                 calls = [("eth_sendRawTransaction", (sent.text,)) for sent in due]

@@ -63,7 +63,7 @@ ROUND = [("post", 1), ("answer", None), ("wait", 2.0)]
 @example([("sign", 0), *ROUND, *ROUND, ("post", 1)])  # the resend delay doubles each time
 @example([("sign", 0), *ROUND, *ROUND, ("fail", None), *ROUND, ("post", 1)])
 def test_due_transactions_match_a_full_scan(steps: list[tuple[str, Any]]) -> None:
-    queue: SendQueue[Sent] = SendQueue(RESEND_S)
+    queue: Any = SendQueue(RESEND_S)  # Any: `Sent` has only the fields that the queue reads
     oracle = Oracle()
     in_flight: dict[int, Sent] = {}
     now, signed = 100.0, 0
@@ -102,7 +102,7 @@ def test_due_transactions_match_a_full_scan(steps: list[tuple[str, Any]]) -> Non
 
 
 def test_transaction_above_the_byte_limit_is_sent_alone() -> None:
-    queue: SendQueue[Sent] = SendQueue(RESEND_S)
+    queue: Any = SendQueue(RESEND_S)  # Any: `Sent` has only the fields that the queue reads
     in_flight = {number: Sent(Signed(number, bytes([number]), bytes(100))) for number in (1, 2)}
     queue.restart(in_flight.values())
     assert queue.due(in_flight, 0, count_max=10, bytes_max=50) == [in_flight[1]]
