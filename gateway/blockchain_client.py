@@ -19,7 +19,6 @@ import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from functools import wraps
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 from pydantic import ValidationError
@@ -46,8 +45,7 @@ from gateway.problems import Problem, invalid_body
 from light.identifiers import show_election_id
 from light.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
 from light.records import Place
-from light.recount import Auditor
-from light.state import VerifiedState, genesis_state
+from light.state import genesis_state
 from serving.keyfiles import SecretError, load_key, read_secret
 from serving.settings import ConfigError, load_genesis
 
@@ -93,12 +91,6 @@ class _Memory:
     def __init__(self, on_kept: Callable[[Sequence[Item]], None]) -> None:
         self._on_kept = on_kept
 
-    async def start(self) -> None:
-        """Do nothing: there is no file to open."""
-
-    async def stop(self) -> None:
-        """Do nothing: there is no file to close."""
-
     def accept(self, item: Item) -> Commit:
         commit = Commit()
         commit.finish()
@@ -116,10 +108,6 @@ class _Core(Core):
     """The gateway's core without a journal."""
 
     levels = LEVELS | {3: NO_QUORUM}
-
-    def __init__(self, core_settings: CoreSettings, state: VerifiedState) -> None:
-        super().__init__(core_settings, state, _Memory)
-        self.auditor = Auditor(self.pool, self.follower, self.domain)
 
 
 class _ClientRuntime:
@@ -181,7 +169,7 @@ class BlockchainClient:
         domain = domain_of(genesis)
         self.validators = tuple(validators) if validators is not None else settings.validators
         self._submit_wait_s, self._deadline_s = submit_wait_s, deadline_s
-        core_settings = CoreSettings(
+        self._core_settings = CoreSettings(
             domain,
             load_key(settings.key, settings.key_password_file, what="the client's key"),
             read_secret(settings.master_secret, "the master secret"),
@@ -192,9 +180,8 @@ class BlockchainClient:
             AnchorsConfig(),
             PENDING_MAX,
             PENDING_BYTES_MAX,
-            ballots_min=genesis.ballots_min,
+            genesis.ballots_min,
         )
-        self._core_settings = core_settings
         self._state = genesis_state(None, domain, genesis)
         self._runtime: _ClientRuntime | None = None
         self._parent_runtime: _ClientRuntime | None = None
@@ -213,9 +200,7 @@ class BlockchainClient:
         await self.start()
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_error: object) -> None:
         await self.close()
 
     @_in_its_thread
@@ -241,7 +226,6 @@ class BlockchainClient:
             return
         core = await runtime.starting
         runtime.warn()
-        await core.auditor.stop()
         await core.end()
         await core.close_connections()
 
@@ -257,7 +241,7 @@ class BlockchainClient:
         return await asyncio.shield(runtime.starting)  # cancelling one caller must not abort the startup
 
     async def _begin(self, runtime: _ClientRuntime) -> _Core:
-        core = _Core(self._core_settings, self._state)
+        core = _Core(self._core_settings, self._state, _Memory)
         await core.begin()
         runtime.core = core
         return core

@@ -9,12 +9,11 @@ from pathlib import Path
 from typing import Protocol
 
 from chain.contracts.refusals import describe_error
-from chain.contracts.secret_elections import BALLOTS_MIN
 from chain.domain import Domain
 from chain.signing import SigningKey
 from gateway.access import CALLER
 from gateway.config import AnchorsConfig, BatchConfig, ElectionsConfig, ValidatorCallsConfig
-from gateway.delivery import Delivery
+from gateway.delivery import Delivery, OutcomeListener
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.registry import Elections
 from gateway.journal.book import Book, Commit, Item, NotDurable
@@ -22,9 +21,9 @@ from gateway.problems import Problem, anchor_exists, refusal
 from gateway.sender import Sender
 from light.follower import Follower
 from light.pool import NoValidator, Pool, ValidatorNode
-from light.proofs import FinalBlock
 from light.reads import ChainReader
-from light.records import Anchor, Ballot, CallRecord, Place, Record, anchor_difference, same_ballot
+from light.records import Anchor, Ballot, CallRecord, Record, anchor_difference, same_ballot
+from light.recount import Auditor
 from light.rpc_client import RpcClient
 from light.state import VerifiedState
 from serving.logs import fields
@@ -46,19 +45,11 @@ LEVELS = {
 }
 
 
-class RecordStore(Protocol):
+class RecordStore(OutcomeListener, Protocol):
     """Stores accepted records until they are final. The gateway uses its journal; the client library uses memory."""
-
-    async def start(self) -> None: ...
-
-    async def stop(self) -> None: ...
 
     def accept(self, item: Item) -> Commit:
         """Store an item, and pass it to the core once it is stored. Raises NotDurable."""
-
-    def settle(self, place: Place, items: list[Item]) -> None: ...
-
-    def reject(self, item: Item) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +69,8 @@ class CoreSettings:
     anchors: AnchorsConfig
     pending_max: int
     pending_bytes_max: int
+    ballots_min: int  # from the genesis document: secret elections with fewer ballots are not counted
     election_keys: Path | None = None  # where random keys of elections are kept
-    ballots_min: int = BALLOTS_MIN  # from the genesis document: secret elections with fewer ballots are not counted
 
 
 class Core:
@@ -95,11 +86,10 @@ class Core:
     ):
         """`make_store(on_durable)` must return a store that calls `on_durable` with the items that it has stored."""
         self._settings = settings
-        self._state = state
         self.domain = settings.domain
         self.address = settings.key.address
         self.book = Book(charge_min=settings.pending_bytes_max // settings.pending_max)
-        self.store = make_store(self._on_durable)
+        self.store = make_store(lambda items: self.delivery.enqueue(items))
         self._rpc = RpcClient(connections_max=CONNECTIONS_MAX, hosts=len(settings.nodes))
         self.pool = Pool(
             settings.nodes,
@@ -115,42 +105,20 @@ class Core:
             state.sets,
             state.first_header,
             poll_s=settings.rpc.poll_ms / 1000,
-            on_block=self._on_block,
-            on_jump=self._on_jump,
-            wants_blocks=lambda: self._sender.wants_blocks,
+            on_block=lambda block: self.sender.on_block(block),
+            on_jump=lambda: self.sender.on_jump(),
+            wants_blocks=lambda: self.sender.wants_blocks,
         )
         self.chain = ChainReader(self.pool, self.follower)
         keys = ElectionKeys(settings.secret, settings.domain, settings.election_keys)
         self.elections = Elections(
             self.chain, state, keys, self.book, self.accept, settings.elections, settings.ballots_min
         )
-        self.delivery = self._make_delivery()
-        self._sender = self._make_sender()
-        self.touched: set[int] = set()  # elections with new ballots since their tallies were last read
-        # Ballots that arrive after their election has ended are looked up on the chain. Without this limit, these
-        # lookups could use up all connections, and validators would seem unreachable.
-        self.late_lookup_slots = asyncio.Semaphore(LATE_LOOKUPS_MAX)
-        self._watcher: asyncio.Task[None] | None = None
-        self._logged_level = 0
-        self._gateway_until_s = 0.0
-        self._membership_check: asyncio.Task[bool | None] | None = None
-
-    def _make_delivery(self) -> Delivery:
-        return Delivery(
-            self.address,
-            self.book,
-            self.store,
-            self.chain,
-            self._settings.batch,
-            self._settings.anchors,
-            make_election=self.elections.ensure,
-            refusal_of=self.elections.refusal_of,
-            secret_gas=lambda count, bytes_count: self.elections.rules.secret_gas(count, bytes_count),
+        self.auditor = Auditor(self.pool, self.follower, self.domain)
+        self.delivery: Delivery = Delivery(
+            self.address, self.book, self.store, self.chain, self.elections, settings.batch, settings.anchors
         )
-
-    def _make_sender(self) -> Sender:
-        settings = self._settings
-        return Sender(
+        self.sender: Sender = Sender(
             settings.key,
             settings.domain,
             self.pool,
@@ -161,6 +129,13 @@ class Core:
             on_included=self.delivery.on_included,
             on_refused=self.delivery.on_refused,
         )
+        self.touched: set[int] = set()  # elections with new ballots since their tallies were last read
+        # Ballots that arrive after their election has ended are looked up on the chain. Without this limit, these
+        # lookups could use up all connections, and validators would seem unreachable.
+        self.late_lookup_slots = asyncio.Semaphore(LATE_LOOKUPS_MAX)
+        self._watcher: asyncio.Task[None] | None = None
+        self._gateway_until_s = 0.0
+        self._membership_check: asyncio.Task[bool | None] | None = None
 
     async def begin(self, waiting: Iterable[Item] = ()) -> None:
         """Probe the validators, then start to deliver records. Delivery starts even if no validator answers."""
@@ -169,15 +144,16 @@ class Core:
         await self.pool.start()
         await self.follower.start()
         self.delivery.enqueue(waiting)
-        await self._sender.start()
-        await self.delivery.start(self._sender)
+        await self.sender.start()
+        await self.delivery.start(self.sender)
         self._watcher = asyncio.create_task(self._watch_level(), name="level")
 
     async def end(self) -> None:
         """Stop everything but the record store."""
+        await self.auditor.stop()
         await cancel_and_wait(self._watcher)
         await self.delivery.stop()
-        await self._sender.stop()
+        await self.sender.stop()
         await self.follower.stop()
         await cancel_and_wait(self._membership_check)
         await self.pool.stop()
@@ -186,16 +162,11 @@ class Core:
         """Close the connections to the validators. Call this last."""
         await self._rpc.close()
 
-    @property
-    def sender(self) -> Sender:
-        """The sender of transactions to the chain."""
-        return self._sender
-
     def level(self) -> int:
         """The level of degradation, from 1 to 3: see LEVELS."""
         # A stalled sender also means level 3. Validators that cannot reach each other still answer this gateway's
         # probes, although they cannot finalise blocks.
-        return 3 if self._sender.stalled else self.pool.level()
+        return 3 if self.sender.stalled else self.pool.level()
 
     def warning(self) -> str | None:
         """Return the warning for the current degradation level (see LEVELS), or None at levels 1 and 2."""
@@ -330,28 +301,17 @@ class Core:
             raise Problem(503, "not-durable", f"The record was not accepted: {error}.", level=5) from None
         return item
 
-    def _on_durable(self, items: Sequence[Item]) -> None:
-        self.delivery.enqueue(items)
-
-    def _on_block(self, block: FinalBlock) -> None:
-        self._sender.on_block(block)
-
-    def _on_jump(self) -> None:
-        self._sender.on_jump()
-
-    def log_level(self) -> None:
-        """Log the degradation level (see LEVELS) if it has changed."""
-        level = self.level()
-        if level != self._logged_level:
-            before, self._logged_level = self._logged_level, level
-            changed = f" (before: {before})" if before else ""
-            importance = logging.INFO if level <= 2 else logging.WARNING
-            extra = fields(event="level", gateway_level=level, before=before or None)
-            log.log(importance, "level %d: %s%s", level, self.levels[level], changed, extra=extra)
-
     async def _watch_level(self) -> None:
+        """Log each change of the degradation level (see LEVELS)."""
+        before: int | None = None
         while True:
-            self.log_level()
+            level = self.level()
+            if level != before:
+                changed = f" (before: {before})" if before else ""
+                importance = logging.INFO if level <= 2 else logging.WARNING
+                extra = fields(event="level", gateway_level=level, before=before)
+                log.log(importance, "level %d: %s%s", level, self.levels[level], changed, extra=extra)
+                before = level
             await wait_at_most(1.0, self.pool.changed())
 
 

@@ -15,6 +15,7 @@ from chain.receipt import TransactionReceipt
 from chain.rules import NEWEST, rules
 from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.config import AnchorsConfig, BatchConfig
+from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
 from gateway.gathering import Gathering
 from gateway.journal.book import Book, Item
@@ -54,12 +55,7 @@ class OutcomeListener(Protocol):
 
 
 class Delivery:
-    """Delivers every durable record that is not settled, in the order of arrival.
-
-    `make_election` returns whether an election exists. If `auto_create` is set, it first creates a missing election.
-    `refusal_of` returns a reason to reject a ballot, "" if there is no reason, or None if the election is unknown.
-    `secret_gas` returns the gas for a batch of secret ballots (see `chain.rules`).
-    """
+    """Delivers every durable record that is not settled, in the order of arrival."""
 
     def __init__(
         self,
@@ -67,19 +63,15 @@ class Delivery:
         book: Book,
         durability: OutcomeListener,
         chain: ChainReader,
+        elections: Elections,
         batch: BatchConfig,
         anchors: AnchorsConfig,
-        *,
-        make_election: Callable[[int], Awaitable[bool]],
-        refusal_of: Callable[[Ballot], str | None],
-        secret_gas: Callable[[int, int], int],
     ) -> None:
         self._address = sender_address
-        self._book, self._durability, self._chain = book, durability, chain
+        self._book, self._durability, self._chain, self._elections = book, durability, chain, elections
         self._ballots_max, self._bytes_max = batch.ballots_max, batch.bytes_max
         self._anchors = anchors
         self.on_end: Callable[[Item], None] = lambda item: None  # called for each final, refused or failed anchor
-        self._make_election, self._refusal_of, self._secret_gas = make_election, refusal_of, secret_gas
         self._calls: deque[Item] = deque()  # each is sent in a transaction of its own
         self._anchors_waiting: deque[Item] = deque()  # each is sent in a transaction of its own
         self._turns: list[type[Record]] = [CallRecord, Anchor, Ballot]  # round-robin order of the record types
@@ -180,11 +172,11 @@ class Delivery:
 
     def _may_cast(self, election: int) -> bool:
         """Whether an election's ballots may be sent now. May also reject ballots, or start a lookup of the election."""
-        refusal = self._refusal_of(_ballot_in(self._ballots[election][0]))
+        refusal = self._elections.refusal_of(_ballot_in(self._ballots[election][0]))
         if refusal:
             del self._since_s[election]
             for item in self._ballots.pop(election):
-                if reason := self._refusal_of(_ballot_in(item)):
+                if reason := self._elections.refusal_of(_ballot_in(item)):
                     self._reject(item, reason)
                 else:
                     self.enqueue([item])
@@ -196,7 +188,7 @@ class Delivery:
         return not refusal
 
     async def _look_up_election(self, election: int) -> None:
-        if not await self._retry_query(lambda: self._make_election(election)):
+        if not await self._retry_query(lambda: self._elections.ensure(election)):
             self._missing.add(election)
         self._lookups.discard(election)
         self._wake.set()
@@ -215,13 +207,13 @@ class Delivery:
 
     def _batch(self, election: int, queue: deque[Item]) -> Parcel:
         items: list[Item] = []
-        size, ballots_max = 0, self._ballots_max
+        size, ballots_max, secret_gas = 0, self._ballots_max, self._elections.rules.secret_gas
         is_secret = _ballot_in(queue[0]).kind == KIND_SECRET
         if is_secret:
             ballots_max = min(ballots_max, self._secret_pace.ballots_max)
         while queue and len(items) < ballots_max:
             size += records.PACKED_HEAD_BYTES + len(_ballot_in(queue[0]).content)
-            if items and (size > self._bytes_max or (is_secret and self._secret_gas(len(items) + 1, size) > GAS_MAX)):
+            if items and (size > self._bytes_max or (is_secret and secret_gas(len(items) + 1, size) > GAS_MAX)):
                 break
             items.append(queue.popleft())
         self._missing.discard(election)
@@ -238,7 +230,7 @@ class Delivery:
         """Pack ballots of one election into one transaction. Secret ballots must not be mixed with other kinds."""
         first, packed = _ballot_in(items[0]), [_ballot_in(item).packed() for item in items]
         calldata = records.cast_batch(first.election, packed)
-        gas = self._secret_gas(len(items), sum(map(len, packed))) if first.kind == KIND_SECRET else 0
+        gas = self._elections.rules.secret_gas(len(items), sum(map(len, packed))) if first.kind == KIND_SECRET else 0
         return Parcel(ELECTIONS, calldata, records.cast_batch_gas(calldata, len(items), gas), items)
 
     def _parcel_of(self, item: Item) -> Parcel:
@@ -439,7 +431,7 @@ class Delivery:
         elif (
             name == "UnknownElection"
             and isinstance(record, Ballot)
-            and await self._retry_query(lambda: self._make_election(record.election))
+            and await self._retry_query(lambda: self._elections.ensure(record.election))
         ):
             self._retry(parcel, reason)
         elif name in _BATCHWIDE or len(parcel.items) == 1:

@@ -13,7 +13,7 @@ from gateway.access import Gatekeeper
 from gateway.anchors import AnchorService
 from gateway.callbacks import Callbacks
 from gateway.config import GatewayConfig, load_overrides
-from gateway.core import LEVELS, Core, CoreSettings, conflict
+from gateway.core import Core, CoreSettings
 from gateway.journal.disk import Disk, FileLock, lock_folder
 from gateway.journal.durability import Durability, Storage
 from gateway.journal.segments import Journal
@@ -21,14 +21,11 @@ from gateway.problems import Problem
 from gateway.publications import Publications
 from light.pool import NoValidator, ValidatorNode
 from light.records import Anchor, anchor_call
-from light.recount import Auditor
 from light.state import load_state
 from serving.settings import ConfigError
 from serving.shares import Budget
 from serving.stopping import StopSignal
 from serving.tasks import cancel_and_wait
-
-__all__ = ["LEVELS", "Gateway", "conflict"]
 
 log = logging.getLogger(__name__)
 
@@ -66,24 +63,22 @@ class Gateway(Core):
             config.anchors,
             config.limits.pending_max,
             config.limits.pending_bytes_max,
-            config.election_keys,
             genesis.ballots_min,
+            config.election_keys,
         )
-        state = load_state(config.state, domain, genesis, load_overrides(config.overrides, genesis))
+        self._state = state = load_state(config.state, domain, genesis, load_overrides(config.overrides, genesis))
         try:
             state.sets.check_overrides_fit(state.head.header)
         except OverrideError as error:
             raise ConfigError(f"{error}") from None
         super().__init__(core_settings, state, lambda on_durable: Durability(journal, spool, on_durable))
         assert isinstance(self.store, Durability)
-        self._durability = self.store
-        self._http = httpx.AsyncClient(
-            trust_env=False, limits=httpx.Limits(max_connections=None)
-        )  # for callbacks; no connection limit, so that one slow server does not delay callbacks to others
+        self.durability = self.store  # writes records to the journal, or to the spool as a fallback
+        # Callbacks have no connection limit, so that one slow server does not delay callbacks to others.
+        self._http = httpx.AsyncClient(trust_env=False, limits=httpx.Limits(max_connections=None))
         self.callbacks = Callbacks(config.callbacks, self._http)
         self.publications = Publications(config.publications, domain)
         self.anchors = AnchorService(self, config.anchors, self.callbacks, self.publications)
-        self.auditor = Auditor(self.pool, self.follower, self.domain)
         self.gatekeeper = Gatekeeper(config.api_keys, config.rates)
         self.long_work = Budget(LONG_WORK_SHARE)
         self._saver: asyncio.Task[None] | None = None
@@ -94,13 +89,13 @@ class Gateway(Core):
 
     async def start(self) -> None:
         """Recover the records from the journal, and start the gateway, even if no validator answers."""
-        items = self._durability.recover()
+        items = self.durability.recover()
         for item in items:
             self.book.add(item)
         waiting = [item for item in items if item.pending]
         if waiting:
             log.info("the journal holds %d records that are not final yet", len(waiting))
-        await self._durability.start()
+        await self.durability.start()
         await self.begin(waiting)
         await self.callbacks.start()
         await self.anchors.start()
@@ -116,11 +111,10 @@ class Gateway(Core):
     async def stop(self) -> None:
         """Sync accepted records and stop. Those that are not final stay in the journal."""
         await cancel_and_wait(self._saver)
-        await self.auditor.stop()
         await self.anchors.stop()
         await self.callbacks.stop()
         await self.end()
-        await self._durability.stop()
+        await self.durability.stop()
         with contextlib.suppress(OSError):
             await self._save()
         await self.close_connections()
@@ -128,14 +122,9 @@ class Gateway(Core):
         for lock in self._locks:
             lock.release()
 
-    @property
-    def durability(self) -> Durability:
-        """The object that writes records to the journal, or to the spool as a fallback."""
-        return self._durability
-
     def level(self) -> int:
         """The level of degradation, from 1 to 5: see LEVELS."""
-        storage = self._durability.storage
+        storage = self.durability.storage
         if storage is Storage.JOURNAL:
             return super().level()
         return 4 if storage is Storage.SPOOL else 5

@@ -5,7 +5,7 @@ from aiohttp import web
 from gateway.api import answers
 from gateway.api.common import GATEWAY, answer, number_of
 from gateway.api.operations import Reply, number, operation
-from gateway.service import LEVELS
+from gateway.core import LEVELS
 
 _LEVEL = number("max_level", (1, 4), 4, "the highest level of degradation that counts as ready")
 _NOT_READY = {"ready": False, "level": 5, "meaning": LEVELS[5], "journal_depth": 12}

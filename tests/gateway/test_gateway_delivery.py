@@ -52,8 +52,8 @@ def make_delivery(
 
     chain: Any = None
     config = BatchConfig(gather_ms=gather_ms, ballots_max=ballots_max)
-    options: Any = {"make_election": never, "refusal_of": refusal_of, "secret_gas": rules(version).secret_gas}
-    return Delivery(bytes(20), book, NullDurability(), chain, config, AnchorsConfig(), **options)
+    elections: Any = SimpleNamespace(ensure=never, refusal_of=refusal_of, rules=rules(version))
+    return Delivery(bytes(20), book, NullDurability(), chain, elections, config, AnchorsConfig())
 
 
 @pytest.mark.parametrize(("version", "count"), [(2, 48), (3, 226)])
@@ -257,7 +257,7 @@ async def test_election_creation_is_retried_while_no_validator_answers(
             raise NoValidator("all are gone")
         return False
 
-    delivery._make_election = make
+    monkeypatch.setattr(delivery._elections, "ensure", make)
     items = pending_items(book, [make_ballot(n) for n in range(4)])
     await failed(delivery, items, ELECTIONS)
     await until(lambda: book.pending_count == 0, "their end is known")

@@ -168,7 +168,7 @@ async def test_junk_answers_do_not_stop_the_gateway(network: Network, junk: byte
         network.proxies[0].junk = None
         await until(lambda: gateway.pool.validators[0].reachable, "it is asked again")
         assert (await api.vote("dan", wait=20)).status_code == 200
-        assert all(not task.done() for task in (gateway.follower._task, *gateway._sender._tasks) if task is not None)
+        assert all(not task.done() for task in (gateway.follower._task, *gateway.sender._tasks) if task is not None)
 
 
 async def test_validator_answers_have_a_size_limit(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
