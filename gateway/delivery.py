@@ -275,20 +275,14 @@ class Delivery:
             if code == _ACCEPTED:
                 accepted.append(item)
             elif code == Outcome.REPEATED:
-                assert isinstance(item.record, Ballot)  # batches hold only ballots
-                self._tasks.spawn(self._settle_duplicate(item, item.record))
+                self._tasks.spawn(self._settle_duplicate(item))
+            elif code == Outcome.NULLIFIER_USED and _ballot_in(item).kind == KIND_SECRET:
+                # The voter's ballot on the chain may be this very ballot, from an earlier attempt.
+                self._tasks.spawn(self._settle_or_reject(item, _reason_for(Outcome.NULLIFIER_USED)))
             else:
-                self._refuse(item, Outcome(code))
+                self._reject(item, _reason_for(Outcome(code)), Outcome(code))
         if accepted:
             self._settle(place, accepted, Outcome.ACCEPTED, cast.first_index)
-
-    def _refuse(self, item: Item, outcome: Outcome) -> None:
-        """Reject a ballot that the chain refused. A secret ballot that is already on the chain is settled instead."""
-        reason = f"{outcome.name}: {records.OUTCOME_REASONS[outcome]}"
-        if outcome is Outcome.NULLIFIER_USED and isinstance(item.record, Ballot) and item.record.kind == KIND_SECRET:
-            self._tasks.spawn(self._settle_or_reject(item, item.record, reason))
-        else:
-            self._reject(item, reason, outcome)
 
     def _settle(self, place: Place, items: list[Item], outcome: Outcome, first_index: int) -> None:
         """Record that the items of one transaction are on the chain, at consecutive positions in their log."""
@@ -342,8 +336,9 @@ class Delivery:
         item.updated_at_ms = time.time_ns() // 1_000_000
         self.enqueue([item])
 
-    async def _settle_duplicate(self, item: Item, ballot: Ballot) -> None:
+    async def _settle_duplicate(self, item: Item) -> None:
         """Settle a ballot that is on the chain already, from an earlier attempt or another gateway."""
+        ballot = _ballot_in(item)
 
         async def ask() -> ChainRecord:
             on_chain = await self._chain.ballot(ballot.election, nullifier=ballot.nullifier)
@@ -351,7 +346,9 @@ class Delivery:
                 raise NoValidator("the ballot is in a final block, but no reachable validator has it")
             return on_chain
 
-        on_chain = await self._retry_query(ask)
+        self._settle_as_repeated(item, await self._retry_query(ask))
+
+    def _settle_as_repeated(self, item: Item, on_chain: ChainRecord) -> None:
         if isinstance(on_chain.record, Ballot):
             self._book.adopt_recorded(item, on_chain.record)
         self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
@@ -364,7 +361,7 @@ class Delivery:
         elif (difference := anchor_difference(on_chain.record, anchor)) is not None:
             self._reject(item, f"AnchorExists: the batch is anchored with {difference}")
         else:
-            self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
+            self._settle_as_repeated(item, on_chain)
 
     async def _wait_for_opening(self, parcel: Parcel, election: int, now_s: int, reason: str) -> None:
         """Handle ballots that were refused as too early: retry them if their election opens soon, else reject them.
@@ -380,23 +377,17 @@ class Delivery:
             else:  # far too early: the ballot was accepted unchecked while no validator was reachable
                 self._reject(item, reason)
 
-    async def _resolve_late(self, parcel: Parcel, reason: str) -> None:
-        """Settle or reject ballots that were refused as too late. An earlier attempt may have arrived in time."""
-        for item in parcel.items:
-            await self._settle_or_reject(item, _ballot_in(item), reason)
-
-    async def _settle_or_reject(self, item: Item, ballot: Ballot, reason: str) -> None:
+    async def _settle_or_reject(self, item: Item, reason: str) -> None:
         """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
+        ballot = _ballot_in(item)
         ask = partial(self._chain.ballot, ballot.election, nullifier=ballot.nullifier, by_quorum=True)
         on_chain = await self._retry_query(ask)
         if on_chain is None or not isinstance(on_chain.record, Ballot):
             self._reject(item, reason)
         elif same_ballot(on_chain.record, ballot):
-            self._book.adopt_recorded(item, on_chain.record)
-            self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
+            self._settle_as_repeated(item, on_chain)
         else:
-            used = Outcome.NULLIFIER_USED
-            self._reject(item, f"{used.name}: {records.OUTCOME_REASONS[used]}", used)
+            self._reject(item, _reason_for(Outcome.NULLIFIER_USED), Outcome.NULLIFIER_USED)
 
     async def _find_reason(self, included: Included) -> None:
         """Find out why a transaction failed in its block; then retry, split, settle or reject its parcel."""
@@ -426,41 +417,39 @@ class Delivery:
         elif name == "ElectionNotOpen" and isinstance(record, Ballot):
             if records.is_too_early(data):
                 await self._wait_for_opening(parcel, record.election, included.block.header.timestamp, reason)
-            else:
-                await self._resolve_late(parcel, reason)
+            else:  # too late, but an earlier attempt may have arrived in time
+                for item in parcel.items:
+                    await self._settle_or_reject(item, reason)
         elif (
             name == "UnknownElection"
             and isinstance(record, Ballot)
             and await self._retry_query(lambda: self._elections.ensure(record.election))
         ):
             self._retry(parcel, reason)
-        elif name in _BATCHWIDE or len(parcel.items) == 1:
+        elif name in _BATCHWIDE:
             self._reject_all(parcel, reason)
         else:
-            self._bisect(parcel)
+            self._split_or_reject(parcel, reason)
 
     def on_refused(self, parcel: Parcel, reason: str) -> None:
         """Split, retry or reject a parcel that a quorum of validators will not take into a block."""
         self._on_parcel_done(parcel)
-        if len(parcel.items) > 1:
-            self._bisect(parcel)
-        else:
-            self._reject_all(parcel, f"Refused: {reason}")
+        self._split_or_reject(parcel, f"Refused: {reason}")
 
     def _retry(self, parcel: Parcel, reason: str) -> None:
         parcel.attempts += 1
         if parcel.attempts >= ATTEMPTS_MAX:
-            if len(parcel.items) > 1:
-                self._bisect(parcel)
-            else:
-                self._reject_all(parcel, reason)
+            self._split_or_reject(parcel, reason)
             return
         log.debug("sending a transaction again: %s", reason)
         self._again.append(parcel)
         self._wake.set()
 
-    def _bisect(self, parcel: Parcel) -> None:
-        """Send a batch again in two halves, so that one bad record does not fail the others."""
+    def _split_or_reject(self, parcel: Parcel, reason: str) -> None:
+        """Send a batch again in two halves, so that one bad record does not fail the others. Reject a lone record."""
+        if len(parcel.items) == 1:
+            self._reject_all(parcel, reason)
+            return
         middle = len(parcel.items) // 2
         for items in (parcel.items[:middle], parcel.items[middle:]):
             self._again.append(self._parcel_of_ballots(items))
@@ -472,6 +461,10 @@ class Delivery:
                 self._back_off(item, reason)
             else:
                 self._reject(item, reason)
+
+
+def _reason_for(outcome: Outcome) -> str:
+    return f"{outcome.name}: {records.OUTCOME_REASONS[outcome]}"
 
 
 def _ballot_in(item: Item) -> Ballot:
