@@ -1,9 +1,9 @@
 """Turns votes into ballots, and builds the problem documents for refused ballots."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 from chain.contracts.elections import KIND_OPEN, KIND_SEALED, KIND_SECRET, OPTIONS_RANGE, ElectionState
 from chain.contracts.refusals import describe_error
@@ -12,13 +12,15 @@ from gateway.api.requests import VoteRequest
 from gateway.api.views import format_time, record_view
 from gateway.core import Conflict, Core, conflict
 from gateway.elections.nullifier import InvalidId
-from gateway.elections.secret_ballots import secret_ballot
+from gateway.elections.secret_ballots import Admit, secret_ballot
 from gateway.journal.book import Item, wait_for_outcomes
 from gateway.problems import Problem, key_mismatch, refusal
 from light.definitions import ElectionDefinition, option_number
 from light.pool import NoValidator
 from light.reads import ChainRecord
 from light.records import Ballot, same_ballot
+
+T = TypeVar("T")
 
 # If `auto_create` is set, a ballot waits this long for its election to be created. If the wait times out, the
 # ballot is accepted without being checked against the election's definition.
@@ -29,29 +31,14 @@ def _admit_all(nullifier: bytes) -> None:
     """Admit every voter."""
 
 
-async def ballot_of(core: Core, vote: VoteRequest, admit: Callable[[bytes], None] = _admit_all) -> tuple[Ballot, str]:
+async def ballot_of(core: Core, vote: VoteRequest, admit: Admit = _admit_all) -> tuple[Ballot, str]:
     """Turn a vote into (ballot, transaction id). `admit` may refuse the voter.
 
     Raises Problem if the election is certain to refuse the ballot. Raises ElectionOver if the election has ended; pass
     that error to `find_recorded_ballot`.
     """
-    id_ = vote.election_id
-    return await _ballot(core, _BallotBuilder(core, id_, await _election(core, id_)), vote, admit)
-
-
-async def _ballot(
-    core: Core, builder: "_BallotBuilder", vote: VoteRequest, admit: Callable[[bytes], None]
-) -> tuple[Ballot, str]:
-    """Like `ballot_of`. Encrypting or checking a secret ballot takes milliseconds, so it is done in a thread."""
-    election = builder.election
-    if election is None or election.secret is None:
-        return builder.ballot(vote, admit)
-    state, key = _check_election(core, election, KIND_SECRET), core.elections.key(election.id)
-    voters, checks = core.elections.voters, core.elections.packed_checks
-    ballot, transaction_id = await secret_ballot(key, voters, checks, election, election.secret, vote, admit)
-    if state is not None:
-        raise ElectionOver(state, ballot, transaction_id)
-    return ballot, transaction_id
+    builder = _BallotBuilder(core, vote.election_id, await _election(core, vote.election_id), admit)
+    return await builder.secret_ballot(vote) if builder.is_secret else builder.ballot(vote)
 
 
 def ballot_from_cache(core: Core, vote: VoteRequest) -> tuple[Ballot, str] | None:
@@ -62,7 +49,7 @@ def ballot_from_cache(core: Core, vote: VoteRequest) -> tuple[Ballot, str] | Non
     election = core.elections.cached(vote.election_id)
     if election is None or election.secret is not None or not (core.is_gateway or election.registrars):
         return None
-    return _BallotBuilder(core, vote.election_id, election).ballot(vote, _admit_all)
+    return _BallotBuilder(core, vote.election_id, election, _admit_all).ballot(vote)
 
 
 class ElectionOver(Problem):
@@ -84,7 +71,12 @@ async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
     known = core.book.ballot(ballot.nullifier)
     if known is not None and known.reason is None:
         return await core.cast(ballot)
-    on_chain = await _find_on_chain(core, ballot)
+    try:
+        async with core.late_lookup_slots:
+            on_chain = await core.chain.ballot(ballot.election, nullifier=ballot.nullifier, by_quorum=True)
+    except NoValidator as error:
+        detail = f"The election has ended, and no validator can confirm whether this ballot was recorded: {error}."
+        raise Problem(503, "no-validator", detail) from None
     if on_chain is None:
         raise late
     item = Item(on_chain.record, on_chain.timestamp * 1000)
@@ -92,15 +84,6 @@ async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
     if not same_ballot(on_chain.record, ballot):
         raise conflict(item)
     return item
-
-
-async def _find_on_chain(core: Core, ballot: Ballot) -> ChainRecord | None:
-    try:
-        async with core.late_lookup_slots:
-            return await core.chain.ballot(ballot.election, nullifier=ballot.nullifier, by_quorum=True)
-    except NoValidator as error:
-        detail = f"The election has ended, and no validator can confirm whether this ballot was recorded: {error}."
-        raise Problem(503, "no-validator", detail) from None
 
 
 @dataclass(slots=True)
@@ -114,18 +97,16 @@ class Casting:
     repeats: bool = False  # True if this vote repeats the voter's earlier vote in the same request
 
 
-async def cast_votes(
-    core: Core, votes: Sequence[VoteRequest], admit: Callable[[bytes], None], wait_s: float
-) -> list[Casting]:
+async def cast_votes(core: Core, votes: Sequence[VoteRequest], admit: Admit, wait_s: float) -> list[Casting]:
     """Cast a batch of votes: store their ballots durably, and wait up to `wait_s` for the outcomes."""
     ids = list({vote.election_id: None for vote in votes})
-    found = await asyncio.gather(*(_election_or_problem(core, id_) for id_ in ids))
+    found = await asyncio.gather(*(_or_problem(_election, core, id_) for id_ in ids))
     # Do not `await` anything while creating the builders: an election's key could change during the wait.
     builders = {
-        id_: one if isinstance(one, Problem) else _BallotBuilder(core, id_, one)
+        id_: one if isinstance(one, Problem) else _BallotBuilder(core, id_, one, admit)
         for id_, one in zip(ids, found, strict=True)
     }
-    castings = await _store_ballots(core, [(builders[vote.election_id], vote) for vote in votes], admit)
+    castings = await _store_ballots(core, [(builders[vote.election_id], vote) for vote in votes])
     await _find_late(core, castings)
     await wait_for_outcomes([casting.item for casting in castings if casting.item is not None], wait_s)
     for casting in castings:
@@ -144,9 +125,7 @@ async def cast_votes(
     return castings
 
 
-async def _store_ballots(
-    core: Core, votes: Sequence[tuple["_BallotBuilder | Problem", VoteRequest]], admit: Callable[[bytes], None]
-) -> list[Casting]:
+async def _store_ballots(core: Core, votes: Sequence[tuple["_BallotBuilder | Problem", VoteRequest]]) -> list[Casting]:
     """Store the ballots in request order. If a voter has several ballots in the request, the first one is counted.
 
     Secret ballots are encrypted or checked in parallel.
@@ -154,7 +133,7 @@ async def _store_ballots(
     castings = []
     async with asyncio.TaskGroup() as tasks:
         secret = {
-            place: tasks.create_task(_ballot_or_problem(core, builder, vote, admit))
+            place: tasks.create_task(_or_problem(builder.secret_ballot, vote))
             for place, (builder, vote) in enumerate(votes)
             if isinstance(builder, _BallotBuilder) and builder.is_secret
         }
@@ -164,7 +143,7 @@ async def _store_ballots(
                 if isinstance(builder, Problem):
                     raise builder
                 if place not in secret:
-                    ballot, transaction_id = builder.ballot(vote, admit)
+                    ballot, transaction_id = builder.ballot(vote)
                 elif isinstance(made := await secret[place], Problem):
                     raise made
                 else:
@@ -175,11 +154,10 @@ async def _store_ballots(
     return castings
 
 
-async def _ballot_or_problem(
-    core: Core, builder: "_BallotBuilder", vote: VoteRequest, admit: Callable[[bytes], None]
-) -> tuple[Ballot, str] | Problem:
+async def _or_problem(function: Callable[..., Awaitable[T]], *arguments: object) -> T | Problem:
+    """Call a function, and return its Problem instead of raising it, so that the other votes of a batch go on."""
     try:
-        return await _ballot(core, builder, vote, admit)
+        return await function(*arguments)
     except Problem as problem:
         return problem
 
@@ -206,29 +184,32 @@ async def _find_late(core: Core, castings: Sequence[Casting]) -> None:
     await asyncio.gather(*(find(one, one.problem) for one in castings if isinstance(one.problem, ElectionOver)))
 
 
-async def _election_or_problem(core: Core, id_: int) -> ElectionDefinition | Problem | None:
-    try:
-        return await _election(core, id_)
-    except Problem as problem:
-        return problem
-
-
 class _BallotBuilder:
     """Builds the ballots that one request casts in one election.
 
     The check that the election accepts a kind of ballot is not repeated once it has passed for that kind.
     """
 
-    __slots__ = ("_core", "_id", "_key", "_open_to", "election", "is_secret")
+    __slots__ = ("_admit", "_core", "_id", "_key", "_open_to", "election", "is_secret")
 
-    def __init__(self, core: Core, id_: int, election: ElectionDefinition | None) -> None:
+    def __init__(self, core: Core, id_: int, election: ElectionDefinition | None, admit: Admit) -> None:
         """`election` is None if its definition is unavailable now. The ballots are then checked only by the chain."""
-        self._core, self._id, self.election = core, id_, election
+        self._core, self._id, self.election, self._admit = core, id_, election, admit
         self._key = core.elections.key(id_)
         self._open_to: set[int] = set()  # kinds of ballots that the election takes
         self.is_secret = election is not None and election.secret is not None
 
-    def ballot(self, vote: VoteRequest, admit: Callable[[bytes], None]) -> tuple[Ballot, str]:
+    async def secret_ballot(self, vote: VoteRequest) -> tuple[Ballot, str]:
+        """Like `ballot`, for a secret election. Encrypting or checking takes milliseconds, so a thread does it."""
+        election, elections = self.election, self._core.elections
+        assert election is not None  # the caller has checked `is_secret`
+        state, key = _check_election(self._core, election, KIND_SECRET), elections.key(election.id)
+        made = await secret_ballot(key, elections.voters, elections.packed_checks, election, vote, self._admit)
+        if state is not None:
+            raise ElectionOver(state, *made)
+        return made
+
+    def ballot(self, vote: VoteRequest) -> tuple[Ballot, str]:
         """Turn a vote into (ballot, transaction id). Raises Problem if the election is certain to refuse it."""
         if vote.choices is not None:
             raise Problem(422, "not-valid", "'choices' are for secret elections.")
@@ -238,7 +219,7 @@ class _BallotBuilder:
             record_id = self._key.record_id(transaction_id)
         except InvalidId as error:
             raise Problem(422, "not-valid", f"{error}.") from None
-        admit(nullifier)
+        self._admit(nullifier)
         if vote.encrypted_vote is not None:
             kind, content = KIND_SEALED, vote.encrypted_vote.encode()
             if len(content) > (rules := self._core.elections.rules).sealed_bytes_max:
@@ -259,18 +240,14 @@ class _BallotBuilder:
         """
         if vote.code is not None:
             if (nullifier := self._key.holder_nullifier(vote.code)) is None:
-                raise unknown_code()
+                detail = "This code is not valid for this election: look for a mistyped letter."
+                raise Problem(422, "unknown-code", detail)
             return nullifier
         if self.election is not None and self.election.codes:
             raise Problem(422, "has-codes", "This election identifies voters by their codes, not by 'voter_id'.")
         if vote.voter_id is None:
             raise Problem(422, "not-valid", "Votes without 'voter_id' are for secret elections.")
         return self._key.nullifier(vote.voter_id)
-
-
-def unknown_code() -> Problem:
-    """The refusal of a code that nobody has issued."""
-    return Problem(422, "unknown-code", "This code is not valid for this election: look for a mistyped letter.")
 
 
 def _too_large(size: int, rules: Rules) -> Problem:

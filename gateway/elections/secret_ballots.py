@@ -26,6 +26,8 @@ from serving.workers import compute
 
 AT_ONCE = 200  # maximum number of packed ballots checked in one batch, which takes about 0.1 s
 
+Admit = Callable[[bytes], None]  # takes a nullifier, and raises Problem to refuse the voter
+
 
 class PackedChecks:
     """Checks packed ballots in batches: a large batch takes only slightly longer than a small one.
@@ -72,46 +74,49 @@ async def secret_ballot(
     voters: Voters,
     checks: PackedChecks,
     election: ElectionDefinition,
-    secret: Secrecy,
     vote: VoteRequest,
-    admit: Callable[[bytes], None],
+    admit: Admit,
 ) -> tuple[Ballot, str]:
-    """Return a vote's packed ballot and transaction id. The callback `admit` may raise an error to refuse the voter.
+    """Return a vote's packed ballot and transaction id. `election` must be a secret election.
 
     Encryption is randomised, so the same choices give a different ballot each time. A retry is therefore recognised
     only if it has the same transaction id or the same `encrypted_vote`. Raises Problem.
     """
+    secret = election.secret
+    assert secret is not None
     if not secret.is_open:
         raise Problem(409, "election-not-open", _why_closed(secret), state="scheduled")
     encryption = read_election_cached(secret.text)
     transaction_id = vote.transaction_id or str(uuid.uuid4())
     try:
         code, record_id = _code(key, secret, vote), key.record_id(transaction_id)
+        # Check the voter's eligibility first, because checking the proofs is the slowest step.
+        if vote.encrypted_vote is None:
+            credential = derive_credential(encryption.uuid, code)
+            nullifier = multiply_base(credential)
+            admit(nullifier)
+            choices = _chosen(election.options, vote)
+            content = await compute(_encrypt, encryption, credential, choices)
+        elif (packed := decode_packed(encryption, vote.encrypted_vote)) is None:
+            made = await compute(_read, encryption, code, vote.encrypted_vote)
+            nullifier = made.credential
+            await _check_listed(voters, election, secret, nullifier)
+            admit(nullifier)
+            content = await compute(check_and_pack, encryption, made)
+        else:
+            nullifier, content = packed[:32], packed
+            # Credentials are public. Without this check, a stranger's ballots could use up the voter's rate limit.
+            if secret.has_codes:
+                await compute(_check_signature, encryption, packed)
+            elif not _belongs_to_voter(encryption, nullifier, code):
+                raise _wrong_credential()
+            await _check_listed(voters, election, secret, nullifier)
+            admit(nullifier)
+            await checks.check(encryption, packed)
     except InvalidId as error:
         raise Problem(422, "not-valid", f"{error}.") from None
-    # Check the voter's eligibility first, because checking the proofs is the slowest step.
-    if vote.encrypted_vote is None:
-        credential = derive_credential(encryption.uuid, code)
-        nullifier = multiply_base(credential)
-        admit(nullifier)
-        choices = _chosen(election.options, vote)
-        content = await compute(_encrypt, encryption, credential, choices)
-    elif (packed := _decode_packed(encryption, vote.encrypted_vote)) is None:
-        made = await compute(_read, encryption, code, vote.encrypted_vote)
-        nullifier = made.credential
-        await _check_listed(voters, election, secret, nullifier)
-        admit(nullifier)
-        content = await compute(_check, encryption, made)
-    else:
-        nullifier, content = packed[:32], packed
-        # Credentials are public. Without this check, a stranger could send ballots and use up the voter's rate limit.
-        if secret.has_codes:
-            await compute(_check_signature, encryption, packed)
-        elif not _belongs_to_voter(encryption, nullifier, code):
-            raise _wrong_credential()
-        await _check_listed(voters, election, secret, nullifier)
-        admit(nullifier)
-        await checks.check(encryption, packed)
+    except InvalidBallot as error:
+        raise _invalid(error) from None
     return Ballot(election.id, nullifier, record_id, KIND_SECRET, content), transaction_id
 
 
@@ -161,13 +166,6 @@ def _encrypt(encryption: Encryption, credential: int, choices: Sequence[int]) ->
         raise Problem(422, "choice-outside", f"{error}.") from None
 
 
-def _decode_packed(encryption: Encryption, text: str) -> bytes | None:
-    try:
-        return decode_packed(encryption, text)
-    except InvalidBallot as error:
-        raise _invalid(error) from None
-
-
 def _find_problems(encryption: Encryption, ballots: Sequence[bytes]) -> dict[int, Exception]:
     """Return a dict that maps the index of each invalid ballot to its error."""
     return {place: _invalid(fault) for place, fault in check_all_packed(encryption, ballots)}
@@ -190,29 +188,16 @@ def _wrong_credential() -> Problem:
 
 
 def _read(encryption: Encryption, code: str, text: str) -> SecretBallot:
-    """Read a ballot that was encrypted elsewhere, and check that it belongs to the voter."""
-    try:
-        made = read_ballot_leniently(encryption, text)
-        check_signature(encryption, made)
-    except InvalidBallot as error:
-        raise _invalid(error) from None
+    """Read a ballot that was encrypted elsewhere, and check that it is the voter's. Raises InvalidBallot or Problem."""
+    made = read_ballot_leniently(encryption, text)
+    check_signature(encryption, made)
     if not _belongs_to_voter(encryption, made.credential, code):
         raise _wrong_credential()
     return made
 
 
 def _check_signature(encryption: Encryption, packed: bytes) -> None:
-    try:
-        check_signature(encryption, unpack_ballot(encryption, packed))
-    except InvalidBallot as error:
-        raise _invalid(error) from None
-
-
-def _check(encryption: Encryption, made: SecretBallot) -> bytes:
-    try:
-        return check_and_pack(encryption, made)
-    except InvalidBallot as error:
-        raise _invalid(error) from None
+    check_signature(encryption, unpack_ballot(encryption, packed))
 
 
 def _invalid(error: InvalidBallot) -> Problem:

@@ -62,7 +62,7 @@ async def test_only_a_voters_own_ballots_count_against_the_voters_rate_limit() -
     async def send(voter: str) -> None:
         vote = VoteRequest(voter, 1, None, base64.b64encode(packed).decode(), "id")
         voters: Any = None  # needed only if voters have codes
-        await secret_ballot(key, voters, PackedChecks(), about, secret, vote, admitted.append)
+        await secret_ballot(key, voters, PackedChecks(), about, vote, admitted.append)
 
     with pytest.raises(Problem, match="not this voter's"):
         await send("bob")
