@@ -3,6 +3,7 @@
 import asyncio
 import re
 import secrets
+from functools import lru_cache
 from pathlib import Path
 
 from chain.domain import Domain
@@ -28,7 +29,7 @@ class ElectionKeys:
     def __init__(self, master_secret: bytes, domain: Domain, folder: Path | None) -> None:
         """Load the random keys from `folder`. Pass None to disable random keys. Raises SecretError, OSError."""
         self._master_secret, self._domain, self._folder = master_secret, domain, folder
-        self._derived: dict[int, ElectionKey] = {}
+        self.derived = lru_cache(KEPT)(self._derive)
         self._random: dict[int, ElectionKey] = {}
         self._making = asyncio.Lock()
         if folder is not None and folder.is_dir():
@@ -37,15 +38,9 @@ class ElectionKeys:
                     id_ = int(match[1])
                     self._random[id_] = ElectionKey(read_secret(path, "an election's key"), id_)
 
-    def derived(self, id_: int) -> ElectionKey:
+    def _derive(self, id_: int) -> ElectionKey:
         """Derive the election's key from the master secret. All gateways with that secret get the same key."""
-        key = self._derived.get(id_)
-        if key is None:
-            key = ElectionKey(election_key(self._master_secret, self._domain, id_), id_)
-            if len(self._derived) >= KEPT:
-                self._derived.pop(next(iter(self._derived)))
-            self._derived[id_] = key
-        return key
+        return ElectionKey(election_key(self._master_secret, self._domain, id_), id_)
 
     def random(self, id_: int) -> ElectionKey | None:
         """The election's random key, if this gateway has one."""

@@ -229,23 +229,10 @@ class Elections:
             return "shared"
         return "random" if self.key_fits(election) else "elsewhere"
 
-    def create_call(
-        self,
-        id_: int,
-        title: str,
-        options: list[str],
-        *,
-        kinds: str = "both",
-        opens_at: int = 0,
-        closes_at: int = 0,
-        delivery_grace_s: int = DELIVERY_GRACE_S,
-        registrars: tuple[bytes, ...] = (),
-        key_check: bytes | None = None,
-    ) -> CallRecord:
-        """Build the call that creates an election. `key_check` defaults to the check value of the derived key."""
-        schedule = (KINDS[kinds], opens_at, closes_at, delivery_grace_s)
-        check = self.keys.derived(id_).check if key_check is None else key_check
-        arguments = (id_, title, options, *schedule, list(registrars), check)
+    def create_call(self, id_: int, title: str, options: list[str]) -> CallRecord:
+        """Build the call that creates an election with the derived key, no schedule and no registrars."""
+        schedule = (0, 0, DELIVERY_GRACE_S)
+        arguments = (id_, title, options, KINDS["both"], *schedule, list[bytes](), self.keys.derived(id_).check)
         return CallRecord(ELECTIONS, ELECTIONS_ABI.encode_call("create", *arguments))
 
     def codes_call(self, function: str, *arguments: object) -> CallRecord:
@@ -261,31 +248,19 @@ class Elections:
         return self.codes_call("create", write_texts(body.texts), record.data) if body.texts else record
 
     def _creation(self, body: ElectionBody, key_check: bytes) -> CallRecord:
-        if body.kinds == "secret":
-            return self._secret_creation(body, key_check)
-        return self.create_call(
-            body.election_id,
-            body.title,
-            body.options,
-            kinds=body.kinds,
-            opens_at=body.opens_at or 0,
-            closes_at=body.closes_at or 0,
-            delivery_grace_s=self.grace_s(body),
-            registrars=tuple(map(parse_address, body.registrars)),
-            key_check=key_check,
-        )
-
-    def _secret_creation(self, body: ElectionBody, key_check: bytes) -> CallRecord:
+        about = (body.election_id, body.title, body.options)
+        schedule = (body.opens_at or 0, body.closes_at or 0, self._grace_s(body))
+        access = (list(map(parse_address, body.registrars)), key_check)
+        if body.kinds != "secret":
+            data = ELECTIONS_ABI.encode_call("create", *about, KINDS[body.kinds], *schedule, *access)
+            return CallRecord(ELECTIONS, data)
         if not body.min <= body.max <= len(body.options):
             raise not_valid("max", body.max, f"a number from 'min' to {len(body.options)}, the number of options")
         least = self._ballots_min if body.ballots_min is None else body.ballots_min
         rules = (body.min, body.max, body.blank, body.credentials == "codes", least)
-        schedule = (body.opens_at or 0, body.closes_at or 0, self.grace_s(body))
-        registrars = list(map(parse_address, body.registrars))
-        arguments = (body.election_id, body.title, body.options, *rules, *schedule, registrars, key_check)
-        return CallRecord(SECRET_ELECTIONS, SECRET_ABI.encode_call("create", *arguments))
+        return CallRecord(SECRET_ELECTIONS, SECRET_ABI.encode_call("create", *about, *rules, *schedule, *access))
 
-    def grace_s(self, body: ElectionBody) -> int:
+    def _grace_s(self, body: ElectionBody) -> int:
         """A new election's grace period, in seconds: how long gateways may still deliver ballots after it closes."""
         if body.delivery_grace_s is not None:
             return body.delivery_grace_s
@@ -371,9 +346,8 @@ class Elections:
             remembered = self._state.tallies.get(id_)
             if remembered is None:
                 raise
-            return TallyResult(
-                election, await self._state.save_tally(id_, remembered), False, self._is_verified(election)
-            )
+            tally = await self._state.save_tally(id_, remembered)
+            return TallyResult(election, tally, False, self._is_verified(election))
         if id_ not in self._state.tallies and len(self._state.tallies) >= ELECTIONS_KEPT:
             self._state.tallies.pop(next(iter(self._state.tallies)))
         if not self._is_verified(election) and election.secret is not None:
