@@ -123,19 +123,6 @@ def status_of(item: Item) -> str:
     return "processing" if item.queued or item.attempts else "pending"
 
 
-class BadCursor(ValueError):
-    """The pagination cursor is invalid: it is not the `next_cursor` of any page."""
-
-
-@dataclass(frozen=True, slots=True)
-class Entry:
-    """An anchor in a listing. `on_chain` is its record on the chain, and `item` is its entry in this gateway."""
-
-    anchor: Anchor
-    item: Item | None
-    on_chain: ChainRecord | None
-
-
 @dataclass(frozen=True, slots=True)
 class Stats:
     """Statistics on anchors. `completed` is the number of anchors on the chain, or None if that is not known yet."""
@@ -297,9 +284,8 @@ class AnchorService:
             "job_id": job_id(batch_id),
         }
         if public:
-            body |= {name: public[name] for name in ("transaction_id", "block_number", "network")} | {
-                "block_hash": None
-            }
+            body |= {name: public[name] for name in ("transaction_id", "block_number", "network")}
+            body["block_hash"] = None
         may_change = isinstance(known, Item) and known.failed is not None
         await self._callbacks.notify(anchor.batch_id, body, ended=not may_change)
 
@@ -333,19 +319,19 @@ class AnchorService:
             await asyncio.sleep(self._config.stats_refresh_s)
             log.info("anchors: %s", await self.stats())
 
-    async def page(self, status: str | None, cursor: str | None, limit: int) -> tuple[list[Entry], str | None]:
-        """One page of anchors, and the next page's cursor.
+    async def page(self, status: str | None, cursor: str | None, limit: int) -> tuple[list[dict[str, Any]], str | None]:
+        """One page of anchors, formatted for the API, and the next page's cursor.
 
         Anchors that are not on the chain come first, then final anchors. Both groups are sorted newest first. Raises
-        BadCursor, or NoValidator if the chain is needed and cannot be read.
+        Problem 422 for an invalid cursor, or NoValidator if the chain is needed and cannot be read.
         """
-        kind, waiting_below, index_below = _read_cursor(cursor)
-        entries: list[Entry] = []
-        if kind == "waiting" and status != "completed":
+        waiting_below, index_below = _read_cursor(cursor)
+        entries: list[dict[str, Any]] = []
+        if index_below is None and status != "completed":
             waiting = [item for item in reversed(self._core.book.anchors()) if status in (None, status_of(item))]
             if waiting_below is not None:
                 waiting = [item for item in waiting if anchor_order(item) < waiting_below]
-            entries = [Entry(one.record, one, None) for one in waiting[:limit] if isinstance(one.record, Anchor)]
+            entries = [self.view(one.record, one, None) for one in waiting[:limit] if isinstance(one.record, Anchor)]
             if len(waiting) > limit:
                 received_ms, batch_id = anchor_order(waiting[limit - 1])
                 return entries, f"w.{received_ms}.{batch_id.hex()}"
@@ -359,7 +345,7 @@ class AnchorService:
         for on_chain in reversed(found):
             if isinstance(on_chain.record, Anchor):
                 item = self._core.book.anchor(on_chain.record.batch_id)
-                entries.append(Entry(on_chain.record, item, on_chain))
+                entries.append(self.view(on_chain.record, item, on_chain))
         return entries, f"c.{first}" if first > 0 else None
 
     async def stats(self) -> Stats:
@@ -388,20 +374,21 @@ class AnchorService:
         )
 
 
-def _read_cursor(cursor: str | None) -> tuple[str, tuple[int, bytes] | None, int | None]:
+def _read_cursor(cursor: str | None) -> tuple[tuple[int, bytes] | None, int | None]:
+    """Return where a page begins: below a waiting anchor's `anchor_order`, or below an index of the anchor log."""
     if cursor is None:
-        return "waiting", None, None
+        return None, None
     try:
         kind, *rest = cursor.split(".")
         if kind == "w" and cursor.isascii():
             received_ms, batch_id = rest
-            return "waiting", (int(received_ms), bytes.fromhex(batch_id)), None
+            return (int(received_ms), bytes.fromhex(batch_id)), None
         (index,) = rest
         if kind == "c" and index.isascii() and index.isdecimal() and len(index) < 16:
-            return "chain", None, int(index)
+            return None, int(index)
     except ValueError:
         pass
-    raise BadCursor(f"cursor {cursor[:64]!r} is not the `next_cursor` of any page")
+    raise Problem(422, "not-valid", f"cursor {cursor[:64]!r} is not the `next_cursor` of any page.")
 
 
 def format_anchor(chain_id: int, anchor: Anchor, item: Item | None, on_chain: ChainRecord | None) -> dict[str, Any]:
@@ -415,7 +402,6 @@ def format_anchor(chain_id: int, anchor: Anchor, item: Item | None, on_chain: Ch
     # Use the item's last update or the block's timestamp, whichever is later. A block's timestamp has only whole
     # seconds, so it can seem earlier than the anchor's arrival.
     updated_s = max(0 if item is None else item.updated_at_ms / 1000, 0 if on_chain is None else on_chain.timestamp)
-    failed = item is not None and on_chain is None
     return {
         "anchor_id": anchor_id(batch_id),
         "id": anchor_id(batch_id),
@@ -428,7 +414,7 @@ def format_anchor(chain_id: int, anchor: Anchor, item: Item | None, on_chain: Ch
         "gas_used": on_chain.gas_used if on_chain is not None else None,
         "gas_price_gwei": on_chain.gas_price / 10**9 if on_chain is not None else None,
         "network": f"psephos-{chain_id}",
-        "error": (item.reason or item.failed) if failed and item is not None else None,
+        "error": (item.reason or item.failed) if item is not None and on_chain is None else None,
         "retry_count": None if item is None else item.attempts,
         "created_at": final if item is None else format_time(item.received_at_ms / 1000),
         "updated_at": format_time(updated_s) if updated_s else None,

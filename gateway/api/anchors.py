@@ -6,7 +6,7 @@ from typing import Any
 
 from aiohttp import web
 
-from gateway.anchors import STATUSES, BadCursor, status_of
+from gateway.anchors import STATUSES, status_of
 from gateway.api import answers
 from gateway.api.common import GATEWAY, answer, number_of, read_body
 from gateway.api.operations import Parameter, Reply, in_path, in_query, number, operation
@@ -171,11 +171,7 @@ async def listing(request: web.Request) -> web.Response:
     if status is not None and status not in STATUSES:
         raise not_valid("status", status, f"one of {', '.join(STATUSES)}")
     limit = number_of(request, _LIMIT, 20)
-    try:
-        entries, cursor = await gateway.anchors.page(status, request.query.get("cursor"), limit)
-    except BadCursor as error:
-        raise Problem(422, "not-valid", f"{error}.") from None
-    shown = [gateway.anchors.view(entry.anchor, entry.item, entry.on_chain) for entry in entries]
+    shown, cursor = await gateway.anchors.page(status, request.query.get("cursor"), limit)
     return answer({"anchors": shown, "next_cursor": cursor})
 
 
