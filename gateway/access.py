@@ -38,11 +38,6 @@ class Rate:
         self._per_s, self._burst, self._now_s = per_s, burst, now_s
         self._buckets: OrderedDict[object, tuple[float, float]] = OrderedDict()  # key → (tokens, time of last use)
 
-    @property
-    def is_limited(self) -> bool:
-        """Whether there is a limit."""
-        return self._per_s > 0
-
     def take(self, key: object, price: float = 1) -> float:
         """Take `price` tokens and return 0. If there are too few, take none and return the seconds to wait."""
         if not self._per_s:
@@ -65,21 +60,9 @@ class Gatekeeper:
         self._keys = [(bytes.fromhex(key.sha256), key) for key in keys]
         self._clients = Rate(rates.client_per_s, rates.client_burst)
         self._voters = Rate(rates.voter_per_minute / 60, rates.voter_burst)
-
-    @property
-    def can_refuse(self) -> bool:
-        """Whether `admit` can refuse a request."""
-        return bool(self._keys) or self._clients.is_limited
-
-    @property
-    def has_rate_limits(self) -> bool:
-        """Whether clients or voters have a rate limit."""
-        return self._clients.is_limited or self._voters.is_limited
-
-    @property
-    def requires_keys(self) -> bool:
-        """Whether callers must have an API key."""
-        return bool(self._keys)
+        self.requires_keys = bool(keys)
+        self.has_rate_limits = rates.client_per_s > 0 or rates.voter_per_minute > 0
+        self.can_refuse = self.requires_keys or rates.client_per_s > 0  # whether `admit` can refuse a request
 
     def admit(self, presented: str | None, address: str, need: Need, *, public: bool = False) -> None:
         """Check a request's API key, the key's scope and the client's rate. A `public` call needs no key.

@@ -11,7 +11,7 @@ from gateway.problems import Problem
 from light.publication import Publication, Published, check_publication, parse_publication, publication_document
 from light.reads import ChainReader
 from light.receipt import InvalidReceipt
-from serving.files import make_folder, sync_folder, write_atomically
+from serving.files import make_folder, write_atomically
 
 log = logging.getLogger(__name__)
 
@@ -65,7 +65,6 @@ class Publications:
                 return False
         make_folder(self._folder)
         write_atomically(self._path(found), json.dumps(publication_document(publication)))
-        sync_folder(self._folder)
         self._kept = sorted([*self._kept, found], key=_order)
         log.info("our block %d is published in block %d of public chain %d", height, found.block_number, found.network)
         return True
