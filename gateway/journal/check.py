@@ -35,7 +35,7 @@ def check_journal(folder: Path, domain: Domain | None = None) -> Report:
     disk, report = Disk(), Report(folder)
     if not folder.is_dir():
         raise JournalCorrupt(f"{folder} is not a folder")
-    for number in sorted(segment_numbers(disk.names(folder))):
+    for number in segment_numbers(folder, disk):
         name = segment_name(number)
         data = disk.read(folder / name)
         found = scan(data, name)

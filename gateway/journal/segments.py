@@ -102,14 +102,11 @@ class Journal:
         self._salted = 0  # the open file's salt
         self._written = 0
         # Maps each kept segment, oldest first, to its number of pending records.
-        self._unsettled = dict.fromkeys(self._numbers(), 0)
+        self._unsettled = dict.fromkeys(segment_numbers(folder, disk), 0)
         self._segment_of: dict[int, int] = {}  # pending records: sequence number → segment
         for replayed in self.replay.records.values():
             if replayed.pending:
                 self._note_accepted((replayed.accepted.sequence,), replayed.segment)
-
-    def _numbers(self) -> list[int]:
-        return sorted(segment_numbers(self._disk.names(self.folder)))
 
     def _note_accepted(self, sequences: Sequence[int], segment: int) -> None:
         self._segment_of.update(dict.fromkeys(sequences, segment))
@@ -125,11 +122,11 @@ class Journal:
         The next write begins a new file, which follows the last synced group.
         """
         if self._descriptor is not None and self._written >= self._segment_bytes:
-            self._end_segment()
+            self.close()
         try:
             self._append(entries)
         except OSError:
-            self._end_segment()
+            self.close()
             raise
         self._note_accepted(range(self.next_sequence, self.next_sequence + accepted), self._segment - 1)
         self.next_sequence += accepted
@@ -164,7 +161,8 @@ class Journal:
         self._disk.sync_folder(self.folder)
         self._written, self._link, self._salted = len(data), link, salt
 
-    def _end_segment(self) -> None:
+    def close(self) -> None:
+        """Close the current segment. A later write begins a new one."""
         if self._descriptor is not None:
             descriptor, self._descriptor = self._descriptor, None
             self._disk.close(descriptor)
@@ -200,31 +198,28 @@ class Journal:
 
     def clear(self) -> None:
         """Delete every segment, oldest first. Their records must be durable elsewhere."""
-        self._end_segment()
+        self.close()
         # Forget the pending records first. Then, if a deletion below fails, a later write can delete the
         # remaining segments.
         self.forget_unsettled(before=self.next_sequence)
-        for number in self._numbers():
+        for number in segment_numbers(self.folder, self._disk):
             self._delete(number)
         self._disk.sync_folder(self.folder)
-
-    def close(self) -> None:
-        self._end_segment()
 
 
 def segment_name(number: int) -> str:
     return f"{number:012d}.journal"
 
 
-def segment_numbers(names: Sequence[str]) -> list[int]:
-    """The numbers of the segments among these file names."""
-    return [int(match[1]) for name in names if (match := _NAME.match(name))]
+def segment_numbers(folder: Path, disk: Disk) -> list[int]:
+    """The numbers of a folder's segments, in ascending order."""
+    return sorted(int(match[1]) for name in disk.names(folder) if (match := _NAME.match(name)))
 
 
 def replay_folder(folder: Path, domain: Domain, disk: Disk) -> Replay:
     """Read the segments of a folder. Raises JournalCorrupt on damage, gaps, or another network's journal."""
     replay = Replay()
-    numbers = sorted(segment_numbers(disk.names(folder)))
+    numbers = segment_numbers(folder, disk)
     if not numbers:
         return replay
     by_sequence: dict[int, Replayed] = {}
