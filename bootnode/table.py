@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass
 
 from bootnode.records import PeerRecord, parse_record, record_document
 from chain.domain import Domain
@@ -27,14 +26,6 @@ class InvalidRecordTable(ValueError):
     """A stored table is damaged, belongs to another network, or has an unknown format."""
 
 
-@dataclass(slots=True)
-class _Entry:
-    record: PeerRecord
-    # Insertion order, taken from the table's change counter. The oldest record has the lowest value.
-    stored_order: int
-    source: str  # the network address that the record came from; empty after a restart
-
-
 class RecordTable:
     """The peer records of one network. Records of `reserved` addresses are never evicted.
 
@@ -50,9 +41,9 @@ class RecordTable:
         self._reserved = frozenset(reserved)
         self._open_seats = open_seats
         self._record_life_s_max = record_life_s_max
-        self._entries: dict[bytes, _Entry] = {}
-        self._open_count = 0
-        self._changes = 0
+        self._records: dict[bytes, PeerRecord] = {}  # by address
+        # The host that sent each record in an open seat, by address, oldest record first. A restart sets it to "".
+        self._sources: dict[bytes, str] = {}
 
     def put(self, document: object, *, now_s: int, source: str = "") -> bool:
         """Store a record given as JSON. Returns False if it is stored already. Raises InvalidRecord or RecordRefused.
@@ -67,39 +58,34 @@ class RecordTable:
         return self._store_record(record, source)
 
     def _store_record(self, record: PeerRecord, source: str) -> bool:
-        stored = self._entries.get(record.address)
-        if stored is not None:
-            if stored.record == record:
-                return False
-            if stored.record.sequence >= record.sequence:
-                raise OutdatedRecord(stored.record.sequence)
-        elif record.address not in self._reserved:
+        stored = self._records.get(record.address)
+        if stored == record:
+            return False
+        if stored is not None and stored.sequence >= record.sequence:
+            raise OutdatedRecord(stored.sequence)
+        if record.address not in self._reserved:
+            self._sources.pop(record.address, None)  # a renewed record gives up its seat, and takes the newest one
             self._make_room(source)
-            self._open_count += 1
-        self._changes += 1
-        self._entries[record.address] = _Entry(record, self._changes, source)
+            self._sources[record.address] = source
+        self._records[record.address] = record
         return True
 
     def _make_room(self, source: str) -> None:
         if self._open_seats == 0:
             raise RecordRefused("address: this bootnode accepts only genesis validators and allowed addresses")
-        if self._open_count < self._open_seats:
+        if len(self._sources) < self._open_seats:
             return
-        strangers = {address: entry for address, entry in self._entries.items() if address not in self._reserved}
-        counts = Counter(entry.source for entry in strangers.values())
-        counts[source] += 1
+        counts = Counter([*self._sources.values(), source])
         most = max(counts.values())
-        crowd = (address for address, entry in strangers.items() if counts[entry.source] == most)
-        del self._entries[min(crowd, key=lambda address: strangers[address].stored_order)]
-        self._open_count -= 1
+        oldest = next(address for address, host in self._sources.items() if counts[host] == most)
+        del self._records[oldest], self._sources[oldest]
 
     def __len__(self) -> int:
-        return len(self._entries)
+        return len(self._records)
 
     def records(self) -> list[PeerRecord]:
         """All records: first those of reserved addresses, then the others, each group sorted by address."""
-        entries = sorted(self._entries.items(), key=lambda item: (item[0] not in self._reserved, item[0]))
-        return [entry.record for _, entry in entries]
+        return sorted(self._records.values(), key=lambda record: (record.address not in self._reserved, record.address))
 
     def document(self) -> dict[str, object]:
         """The table as a JSON object, for GET /records and for the file on disk."""
