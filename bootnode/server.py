@@ -5,12 +5,13 @@ import logging
 import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
 from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 
 import orjson
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from bootnode.config import BootnodeConfig, load_config
 from bootnode.records import RECORD_DOCUMENT_BYTES_MAX
@@ -42,7 +43,6 @@ CONNECTIONS_PER_ADDRESS_MAX = 64  # several nodes may share an address
 BACKLOG = 512
 SAVE_EVERY_S = 1.0
 _log = logging.getLogger(__name__)
-Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class Bootnode:
@@ -94,33 +94,25 @@ class Bootnode:
         await runner.setup()
         if runner.server is None:
             raise RuntimeError("the runner has no server")
-        await self._guard.start()
-        bind = self._config.endpoint
-        metrics: MetricsServer | None = None
-        server: asyncio.Server | None = None
-        if self._config.metrics.bind is not None:
-            endpoint = parse_bind(self._config.metrics.bind)
-            metrics = MetricsServer(endpoint, METRICS, self._fill_metrics, self._config.metrics.url_file)
-        try:
-            make = self._guard.factory(runner.server)
+        async with AsyncExitStack() as running:  # calls the callbacks in reverse order
+            running.push_async_callback(self._save)
+            await self._guard.start()
+            running.push_async_callback(self._guard.stop)
+            running.push_async_callback(runner.cleanup)
             server = await asyncio.get_running_loop().create_server(
-                make, bind.host, bind.port, reuse_address=True, backlog=BACKLOG
+                self._guard.factory(runner.server), *self._config.endpoint, reuse_address=True, backlog=BACKLOG
             )
-            bound = server.sockets[0].getsockname()
-            if metrics is not None:
+            running.push_async_callback(stop_listening, server)
+            if self._config.metrics.bind is not None:
+                endpoint = parse_bind(self._config.metrics.bind)
+                metrics = MetricsServer(endpoint, METRICS, self._fill_metrics, self._config.metrics.url_file)
+                running.push_async_callback(metrics.stop)
                 await metrics.start()
+            bound = server.sockets[0].getsockname()
             _log.info("%s listens on %s with %d records", self._config.name, bound, len(self._table))
             while not stopping.is_set():
                 await self._save()
                 await wait_at_most(SAVE_EVERY_S, stopping.wait())
-        finally:
-            if metrics is not None:
-                await metrics.stop()
-            if server is not None:
-                await stop_listening(server)
-            await runner.cleanup()
-            await self._guard.stop()
-            await self._save()
 
     @web.middleware
     async def _track_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:

@@ -6,6 +6,8 @@ import json
 import logging
 import re
 import sys
+from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import uvloop
@@ -180,27 +182,19 @@ async def serve(config: GatewayConfig) -> None:
     await gateway.start()
     app = make_app(gateway)
     server = HttpServer(app)
-    metrics: MetricsServer | None = None
-    if config.metrics.bind is not None:
-        metrics = MetricsServer(
-            parse_bind(config.metrics.bind),
-            METRICS,
-            lambda page: fill(page, gateway, app[CALLS], app[GUARD]),
-            config.metrics.url_file,
-        )
-    try:
+    async with AsyncExitStack() as running:  # calls the callbacks in reverse order
+        running.push_async_callback(gateway.stop)
+        running.push_async_callback(server.stop)
         await server.start(*config.endpoint)
-        if metrics is not None:
+        if config.metrics.bind is not None:
+            fill_page = partial(fill, gateway=gateway, calls=app[CALLS], guard=app[GUARD])
+            metrics = MetricsServer(parse_bind(config.metrics.bind), METRICS, fill_page, config.metrics.url_file)
+            running.push_async_callback(metrics.stop)
             await metrics.start()
         log.info("%s serves http://%s, account 0x%s", config.name, config.bind, gateway.address.hex())
         if not config.api_keys:
             log.warning("no api_keys are set: anyone who can reach %s has full access", config.bind)
         await gateway.stop_signal.over.wait()
-    finally:
-        if metrics is not None:
-            await metrics.stop()
-        await server.stop()
-        await gateway.stop()
 
 
 def _tune_garbage_collector() -> None:
