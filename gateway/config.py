@@ -21,85 +21,83 @@ from serving.settings import Bind, ConfigError, Host, LogConfig, MetricsConfig, 
 class ValidatorConfig(Table):
     """One validator that the gateway talks to."""
 
-    name: Annotated[str, Field(min_length=1, max_length=64)]
-    rpc_url: Annotated[str, Field(pattern=r"^https?://[^\s]+$", description="the validator's JSON-RPC URL")]
-    p2p_url: Annotated[str, Field(description="the validator's p2p host:port; used only for display")] = ""
+    name: str = Field(min_length=1, max_length=64)
+    rpc_url: str = Field(pattern=r"^https?://[^\s]+$", description="the validator's JSON-RPC URL")
+    p2p_url: str = Field(default="", description="the validator's p2p host:port; used only for display")
 
 
 class ElectionsConfig(Table):
     """The automatic creation of elections, for development."""
 
-    auto_create: Annotated[
-        bool, Field(description="create an unknown election on its first ballot: for development only")
-    ] = False
-    auto_create_options: Annotated[int, Field(ge=2, le=64, description="how many options `auto_create` makes")] = 10
+    auto_create: bool = Field(
+        default=False, description="create an unknown election on its first ballot: for development only"
+    )
+    auto_create_options: int = Field(default=10, ge=2, le=64, description="how many options `auto_create` makes")
 
 
 class BatchConfig(Table):
     """How records are gathered into transactions."""
 
-    gather_ms: Annotated[
-        int,
-        Field(
-            ge=0,
-            le=10_000,
-            description="how long to collect ballots for a batch; up to 5 times as long under load",
-        ),
-    ] = 5
-    ballots_max: Annotated[int, Field(ge=1, le=RECORDS_MAX, description="maximum ballots per transaction")] = 500
-    bytes_max: Annotated[
-        int, Field(ge=100_000, le=TRANSACTION_BYTES_MAX - 4096, description="maximum ballot bytes per transaction")
-    ] = 500_000
-    in_flight_max: Annotated[int, Field(ge=1, le=4096, description="maximum transactions in flight")] = 2048
-    in_flight_bytes_max: Annotated[int, Field(ge=1 << 20, description="maximum total bytes in flight")] = 16 << 20
+    gather_ms: int = Field(
+        default=5,
+        ge=0,
+        le=10_000,
+        description="how long to collect ballots for a batch; up to 5 times as long under load",
+    )
+    ballots_max: int = Field(default=500, ge=1, le=RECORDS_MAX, description="maximum ballots per transaction")
+    bytes_max: int = Field(
+        default=500_000, ge=100_000, le=TRANSACTION_BYTES_MAX - 4096, description="maximum ballot bytes per transaction"
+    )
+    in_flight_max: int = Field(default=2048, ge=1, le=4096, description="maximum transactions in flight")
+    in_flight_bytes_max: int = Field(default=16 << 20, ge=1 << 20, description="maximum total bytes in flight")
 
 
 class LimitsConfig(Table):
     """Limits on requests to the gateway."""
 
-    wait_s: Annotated[
-        float, Field(ge=0, le=60, description="seconds to wait for finality if a request has no `Prefer: wait` header")
-    ] = 2.0
-    wait_s_max: Annotated[float, Field(ge=0, le=300, description="the longest wait that a caller may request")] = 30.0
-    body_bytes_max: Annotated[int, Field(ge=1 << 17, le=64 << 20, description="largest request body")] = 8 << 20
-    connections_max: Annotated[int, Field(ge=8, le=60_000, description="maximum open client connections")] = 4096
-    sender_s: Annotated[
-        float,
-        Field(gt=0, le=60, description="a connection is closed if a request takes more seconds than this to arrive"),
-    ] = 8.0
-    idle_s: Annotated[float, Field(gt=0, le=600, description="how long an idle connection is kept open")] = 75.0
-    pending_max: Annotated[int, Field(ge=1, description="maximum number of pending records")] = 200_000
-    pending_bytes_max: Annotated[int, Field(ge=1 << 20, description="maximum bytes of pending records in memory")] = (
-        256 << 20
+    wait_s: float = Field(
+        default=2.0, ge=0, le=60, description="seconds to wait for finality if a request has no `Prefer: wait` header"
+    )
+    wait_s_max: float = Field(default=30.0, ge=0, le=300, description="the longest wait that a caller may request")
+    body_bytes_max: int = Field(default=8 << 20, ge=1 << 17, le=64 << 20, description="largest request body")
+    connections_max: int = Field(default=4096, ge=8, le=60_000, description="maximum open client connections")
+    sender_s: float = Field(
+        default=8.0,
+        gt=0,
+        le=60,
+        description="a connection is closed if a request takes more seconds than this to arrive",
+    )
+    idle_s: float = Field(default=75.0, gt=0, le=600, description="how long an idle connection is kept open")
+    pending_max: int = Field(default=200_000, ge=1, description="maximum number of pending records")
+    pending_bytes_max: int = Field(
+        default=256 << 20, ge=1 << 20, description="maximum bytes of pending records in memory"
     )
 
 
 class ValidatorCallsConfig(Table):
     """The timing of calls to validators."""
 
-    timeout_ms: Annotated[int, Field(ge=50, le=60_000, description="deadline of one call")] = 2_000
-    probe_interval_ms: Annotated[int, Field(ge=50, le=60_000, description="how often each validator is probed")] = 500
-    poll_ms: Annotated[
-        int, Field(ge=50, le=30_000, description="timeout of the long poll that asks a validator for a new block")
-    ] = 2_000
-    resend_ms: Annotated[int, Field(ge=100, le=60_000, description="time until a pending transaction is resent")] = (
-        1_000
+    timeout_ms: int = Field(default=2_000, ge=50, le=60_000, description="deadline of one call")
+    probe_interval_ms: int = Field(default=500, ge=50, le=60_000, description="how often each validator is probed")
+    poll_ms: int = Field(
+        default=2_000, ge=50, le=30_000, description="timeout of the long poll that asks a validator for a new block"
     )
+    resend_ms: int = Field(default=1_000, ge=100, le=60_000, description="time until a pending transaction is resent")
 
 
 class AnchorsConfig(Table):
     """Settings for anchors: when the gateway reports an anchor as completed, and how it retries refused anchors."""
 
-    attempts_max: Annotated[int, Field(ge=1, le=20, description="number of refusals until an anchor fails")] = 5
-    backoff_ms: Annotated[
-        int, Field(ge=1, le=60_000, description="pause after the first refusal; doubles with each further refusal")
-    ] = 500
-    retry_failed_s: Annotated[float, Field(gt=0, description="how often failed anchors are tried again")] = 900.0
-    stats_refresh_s: Annotated[float, Field(gt=0, description="how often the statistics are logged")] = 600.0
-    completed: Annotated[
-        Literal["final", "published"],
-        Field(description="when to report an anchor as completed: once it is final, or only after `psephos publish`"),
-    ] = "final"
+    attempts_max: int = Field(default=5, ge=1, le=20, description="number of refusals until an anchor fails")
+    backoff_ms: int = Field(
+        default=500, ge=1, le=60_000, description="pause after the first refusal; doubles with each further refusal"
+    )
+    retry_failed_s: float = Field(default=900.0, gt=0, description="how often failed anchors are tried again")
+    stats_refresh_s: float = Field(default=600.0, gt=0, description="how often the statistics are logged")
+    completed: Literal["final", "published"] = Field(
+        default="final",
+        description="when to report an anchor as completed: once it is final, or only after `psephos publish`",
+    )
 
 
 def _callback_host(text: str) -> str:
@@ -113,20 +111,19 @@ def _callback_host(text: str) -> str:
 class CallbacksConfig(Table):
     """Settings for anchor callbacks: the allowed hosts, the signing key and the retries."""
 
-    hosts: Annotated[
-        tuple[Annotated[str, AfterValidator(_callback_host)], ...],
-        Field(
-            max_length=100, description="hosts allowed in a callback_url; write host:port if the port is not 80 or 443"
-        ),
-    ] = ()
-    secret: Annotated[
-        Path,
-        Field(description="the key that signs callbacks: 32 bytes of hex, mode 0600; created if missing"),
-    ] = Path("callback.secret")
-    folder: Annotated[Path, Field(description="folder of callbacks that are not sent yet")] = Path("callbacks")
-    timeout_ms: Annotated[int, Field(ge=50, le=60_000, description="deadline of one callback")] = 5_000
-    attempts_max: Annotated[int, Field(ge=1, le=50, description="maximum attempts to send a callback")] = 10
-    backoff_ms: Annotated[int, Field(ge=1, description="pause after the first failure; doubles up to an hour")] = 1_000
+    hosts: tuple[Annotated[str, AfterValidator(_callback_host)], ...] = Field(
+        default=(),
+        max_length=100,
+        description="hosts allowed in a callback_url; write host:port if the port is not 80 or 443",
+    )
+    secret: Path = Field(
+        default=Path("callback.secret"),
+        description="the key that signs callbacks: 32 bytes of hex, mode 0600; created if missing",
+    )
+    folder: Path = Field(default=Path("callbacks"), description="folder of callbacks that are not sent yet")
+    timeout_ms: int = Field(default=5_000, ge=50, le=60_000, description="deadline of one callback")
+    attempts_max: int = Field(default=10, ge=1, le=50, description="maximum attempts to send a callback")
+    backoff_ms: int = Field(default=1_000, ge=1, description="pause after the first failure; doubles up to an hour")
 
 
 Scope = Literal["vote", "anchor", "read", "admin"]
@@ -135,18 +132,18 @@ Scope = Literal["vote", "anchor", "read", "admin"]
 class ApiKeyConfig(Table):
     """An API key. Only its hash is stored. The hash needs no salt, because the key is 32 random bytes."""
 
-    name: Annotated[str, Field(min_length=1, max_length=64, description="the key holder's name, as shown in logs")]
-    sha256: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", description="SHA-256 of the key")]
-    scopes: Annotated[tuple[Scope, ...], Field(min_length=1, description="the holder's permissions; admin: everything")]
+    name: str = Field(min_length=1, max_length=64, description="the key holder's name, as shown in logs")
+    sha256: str = Field(pattern=r"^[0-9a-f]{64}$", description="SHA-256 of the key")
+    scopes: tuple[Scope, ...] = Field(min_length=1, description="the holder's permissions; admin: everything")
 
 
 class RatesConfig(Table):
     """Rate limits. The default is 0 (no limit), because a backend sends all its users' requests as one caller."""
 
-    client_per_s: Annotated[float, Field(ge=0, description="requests per second for each API key or IP address")] = 0.0
-    client_burst: Annotated[int, Field(ge=1, description="maximum number of requests in a burst")] = 100
-    voter_per_minute: Annotated[float, Field(ge=0, description="votes per minute for each voter in an election")] = 0.0
-    voter_burst: Annotated[int, Field(ge=1, description="maximum number of votes in a burst")] = 5
+    client_per_s: float = Field(default=0.0, ge=0, description="requests per second for each API key or IP address")
+    client_burst: int = Field(default=100, ge=1, description="maximum number of requests in a burst")
+    voter_per_minute: float = Field(default=0.0, ge=0, description="votes per minute for each voter in an election")
+    voter_burst: int = Field(default=5, ge=1, description="maximum number of votes in a burst")
 
 
 # Calls that the web pages make. They read public data, and send no API key.
@@ -180,20 +177,15 @@ def _page_url(text: str) -> str:
 class PagesConfig(Table):
     """`[pages]`: the web pages, which this gateway serves at `/`."""
 
-    public: Annotated[
-        tuple[str, ...],
-        Field(
-            max_length=100,
-            description="read-only API paths that need no API key; by default, the paths that the web pages use",
-        ),
-    ] = PUBLIC
-    url: Annotated[
-        str,
-        AfterValidator(_page_url),
-        Field(
-            description="public address of the pages, for printed links; by default the address that the caller used"
-        ),
-    ] = ""
+    public: tuple[str, ...] = Field(
+        default=PUBLIC,
+        max_length=100,
+        description="read-only API paths that need no API key; by default, the paths that the web pages use",
+    )
+    url: Annotated[str, AfterValidator(_page_url)] = Field(
+        default="",
+        description="public address of the pages, for printed links; by default the address that the caller used",
+    )
 
 
 class GatewayConfig(Settings):
@@ -203,55 +195,55 @@ class GatewayConfig(Settings):
         env_prefix="PSEPHOS_GATEWAY_", env_nested_delimiter="__", extra="forbid", frozen=True
     )
 
-    name: Annotated[Name, Field(description="the gateway's name in logs")] = "gateway"
-    genesis: Annotated[Path, Field(description="the network's genesis document")] = Path("genesis.json")
-    key: Annotated[
-        Path,
-        Field(description="file (mode 0600) with the gateway's private key, as one line of 0x-hex or as a V3 keystore"),
-    ] = Path("gateway.key")
-    key_password_file: Annotated[
-        Path | None, Field(description="file (mode 0600) whose first line is the keystore's password")
-    ] = None
-    master_secret: Annotated[
-        Path, Field(description="file (mode 0600) with the secret for deriving voters' nullifiers: 32 bytes in hex")
-    ] = Path("master.secret")
-    election_keys: Annotated[Path, Field(description="folder of random per-election keys")] = Path("election-keys")
-    journal: Annotated[Path, Field(description="folder of accepted records that are not final yet")] = Path("journal")
-    spool: Annotated[Path, Field(description="folder for records if the journal's disk fails")] = Path("spool")
-    state: Annotated[Path, Field(description="file with the last verified head and tallies")] = Path("verified.json")
-    publications: Annotated[Path, Field(description="folder of publications that `psephos publish` has delivered")] = (
-        Path("publications")
+    name: Name = Field(default="gateway", description="the gateway's name in logs")
+    genesis: Path = Field(default=Path("genesis.json"), description="the network's genesis document")
+    key: Path = Field(
+        default=Path("gateway.key"),
+        description="file (mode 0600) with the gateway's private key, as one line of 0x-hex or as a V3 keystore",
     )
-    bind: Annotated[Bind, Field(description="host:port of the HTTP API")] = "127.0.0.1:8000"
-    hosts: Annotated[
-        tuple[Host, ...],
-        Field(
-            max_length=100,
-            description='host names that callers without an API key may use for this gateway ("*" allows any); '
-            "IP addresses, localhost and names without a dot are always allowed",
-        ),
-    ] = ()
-    validators: Annotated[tuple[ValidatorConfig, ...], Field(min_length=1, max_length=100)]
-    overrides: Annotated[
-        tuple[Path, ...],
-        Field(max_length=100, description="trusted files that name new validators after a permanent loss of quorum"),
-    ] = ()
-    drain_s: Annotated[
-        float,
-        Field(
-            ge=0, le=300, description="seconds to keep serving after SIGTERM, while /ready sends 503 to load balancers"
-        ),
-    ] = 0
+    key_password_file: Path | None = Field(
+        default=None, description="file (mode 0600) whose first line is the keystore's password"
+    )
+    master_secret: Path = Field(
+        default=Path("master.secret"),
+        description="file (mode 0600) with the secret for deriving voters' nullifiers: 32 bytes in hex",
+    )
+    election_keys: Path = Field(default=Path("election-keys"), description="folder of random per-election keys")
+    journal: Path = Field(default=Path("journal"), description="folder of accepted records that are not final yet")
+    spool: Path = Field(default=Path("spool"), description="folder for records if the journal's disk fails")
+    state: Path = Field(default=Path("verified.json"), description="file with the last verified head and tallies")
+    publications: Path = Field(
+        default=Path("publications"), description="folder of publications that `psephos publish` has delivered"
+    )
+    bind: Bind = Field(default="127.0.0.1:8000", description="host:port of the HTTP API")
+    hosts: tuple[Host, ...] = Field(
+        default=(),
+        max_length=100,
+        description='host names that callers without an API key may use for this gateway ("*" allows any); '
+        "IP addresses, localhost and names without a dot are always allowed",
+    )
+    validators: tuple[ValidatorConfig, ...] = Field(min_length=1, max_length=100)
+    overrides: tuple[Path, ...] = Field(
+        default=(),
+        max_length=100,
+        description="trusted files that name new validators after a permanent loss of quorum",
+    )
+    drain_s: float = Field(
+        default=0,
+        ge=0,
+        le=300,
+        description="seconds to keep serving after SIGTERM, while /ready sends 503 to load balancers",
+    )
     elections: ElectionsConfig = ElectionsConfig()
     batch: BatchConfig = BatchConfig()
     limits: LimitsConfig = LimitsConfig()
     rpc: ValidatorCallsConfig = ValidatorCallsConfig()
     anchors: AnchorsConfig = AnchorsConfig()
     callbacks: CallbacksConfig = CallbacksConfig()
-    api_keys: Annotated[tuple[ApiKeyConfig, ...], Field(max_length=1000)] = ()
-    allow_anonymous: Annotated[
-        bool, Field(description="allow running without API keys even if `bind` is not a loopback address")
-    ] = False
+    api_keys: tuple[ApiKeyConfig, ...] = Field(default=(), max_length=1000)
+    allow_anonymous: bool = Field(
+        default=False, description="allow running without API keys even if `bind` is not a loopback address"
+    )
     rates: RatesConfig = RatesConfig()
     pages: PagesConfig = PagesConfig()
     log: LogConfig = LogConfig()
