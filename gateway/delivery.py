@@ -1,11 +1,10 @@
 """Carries durable records to the chain: gathers ballots into batches, and reads their outcomes from final blocks."""
 
 import asyncio
-import contextlib
 import logging
 import time
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -16,6 +15,7 @@ from chain.receipt import TransactionReceipt
 from chain.rules import NEWEST, rules
 from chain.transaction import TRANSACTION_BYTES_MAX
 from gateway.config import AnchorsConfig, BatchConfig
+from gateway.elections.registry import Elections
 from gateway.elections.secret_pace import SecretPace
 from gateway.gathering import Gathering
 from gateway.journal.book import Book, Item
@@ -26,6 +26,7 @@ from light.pool import NoValidator
 from light.reads import ChainReader, ChainRecord
 from light.records import Anchor, Ballot, CallRecord, Place, Record, anchor_difference, same_ballot
 from serving.distribution import Distribution
+from serving.tasks import BackgroundTasks, wait_at_most
 
 T = TypeVar("T")
 
@@ -54,12 +55,7 @@ class OutcomeListener(Protocol):
 
 
 class Delivery:
-    """Delivers every durable record that is not settled, in the order of arrival.
-
-    `make_election` returns whether an election exists. If `auto_create` is set, it first creates a missing election.
-    `refusal_of` returns a reason to reject a ballot, "" if there is no reason, or None if the election is unknown.
-    `secret_gas` returns the gas for a batch of secret ballots (see `chain.rules`).
-    """
+    """Delivers every durable record that is not settled, in the order of arrival."""
 
     def __init__(
         self,
@@ -67,19 +63,15 @@ class Delivery:
         book: Book,
         durability: OutcomeListener,
         chain: ChainReader,
+        elections: Elections,
         batch: BatchConfig,
         anchors: AnchorsConfig,
-        *,
-        make_election: Callable[[int], Awaitable[bool]],
-        refusal_of: Callable[[Ballot], str | None],
-        secret_gas: Callable[[int, int], int],
     ) -> None:
         self._address = sender_address
-        self._book, self._durability, self._chain = book, durability, chain
+        self._book, self._durability, self._chain, self._elections = book, durability, chain, elections
         self._ballots_max, self._bytes_max = batch.ballots_max, batch.bytes_max
         self._anchors = anchors
         self.on_end: Callable[[Item], None] = lambda item: None  # called for each final, refused or failed anchor
-        self._make_election, self._refusal_of, self._secret_gas = make_election, refusal_of, secret_gas
         self._calls: deque[Item] = deque()  # each is sent in a transaction of its own
         self._anchors_waiting: deque[Item] = deque()  # each is sent in a transaction of its own
         self._turns: list[type[Record]] = [CallRecord, Anchor, Ballot]  # round-robin order of the record types
@@ -91,7 +83,7 @@ class Delivery:
         self._again: deque[Parcel] = deque()
         self._secret_pace = SecretPace()
         self._wake = asyncio.Event()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = BackgroundTasks()
         self._query_slots = asyncio.Semaphore(QUERIES_MAX)
         self._ended: deque[Item] = deque()  # items with an outcome, whose callers are still to be notified
         self._has_ended_items = asyncio.Event()
@@ -99,13 +91,11 @@ class Delivery:
         self.finality = Distribution()  # seconds from acceptance to verified finality
 
     async def start(self, sender: Sender) -> None:
-        self._spawn(self._run(sender))
-        self._spawn(self._wake_callers())
+        self._tasks.spawn(self._run(sender))
+        self._tasks.spawn(self._wake_callers())
 
     async def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.stop()
 
     def enqueue(self, items: Iterable[Item]) -> None:
         """Add durable items to the queues, in order."""
@@ -133,11 +123,6 @@ class Delivery:
                     self._ended.popleft().wake()
                 await asyncio.sleep(0)
 
-    def _spawn(self, work: Coroutine[object, object, None]) -> None:
-        task: asyncio.Task[None] = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
     async def _run(self, sender: Sender) -> None:
         while True:
             if not sender.has_capacity:
@@ -150,9 +135,7 @@ class Delivery:
                 self._secret_pace.sent(parcel, asyncio.get_running_loop().time())
                 continue
             self._wake.clear()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(due_s):
-                    await self._wake.wait()
+            await wait_at_most(due_s, self._wake.wait())
 
     def _next_parcel(self, in_flight: int = 0) -> tuple[Parcel | None, float | None]:
         """Return (parcel, None) if a parcel is ready to send, else (None, seconds to wait).
@@ -189,23 +172,23 @@ class Delivery:
 
     def _may_cast(self, election: int) -> bool:
         """Whether an election's ballots may be sent now. May also reject ballots, or start a lookup of the election."""
-        refusal = self._refusal_of(_ballot_in(self._ballots[election][0]))
+        refusal = self._elections.refusal_of(_ballot_in(self._ballots[election][0]))
         if refusal:
             del self._since_s[election]
             for item in self._ballots.pop(election):
-                if reason := self._refusal_of(_ballot_in(item)):
+                if reason := self._elections.refusal_of(_ballot_in(item)):
                     self._reject(item, reason)
                 else:
                     self.enqueue([item])
         elif refusal is None and election not in self._missing:
             if election not in self._lookups:
                 self._lookups.add(election)
-                self._spawn(self._look_up_election(election))
+                self._tasks.spawn(self._look_up_election(election))
             return False
         return not refusal
 
     async def _look_up_election(self, election: int) -> None:
-        if not await self._retry_query(lambda: self._make_election(election)):
+        if not await self._retry_query(lambda: self._elections.ensure(election)):
             self._missing.add(election)
         self._lookups.discard(election)
         self._wake.set()
@@ -224,13 +207,13 @@ class Delivery:
 
     def _batch(self, election: int, queue: deque[Item]) -> Parcel:
         items: list[Item] = []
-        size, ballots_max = 0, self._ballots_max
+        size, ballots_max, secret_gas = 0, self._ballots_max, self._elections.rules.secret_gas
         is_secret = _ballot_in(queue[0]).kind == KIND_SECRET
         if is_secret:
             ballots_max = min(ballots_max, self._secret_pace.ballots_max)
         while queue and len(items) < ballots_max:
             size += records.PACKED_HEAD_BYTES + len(_ballot_in(queue[0]).content)
-            if items and (size > self._bytes_max or (is_secret and self._secret_gas(len(items) + 1, size) > GAS_MAX)):
+            if items and (size > self._bytes_max or (is_secret and secret_gas(len(items) + 1, size) > GAS_MAX)):
                 break
             items.append(queue.popleft())
         self._missing.discard(election)
@@ -247,7 +230,7 @@ class Delivery:
         """Pack ballots of one election into one transaction. Secret ballots must not be mixed with other kinds."""
         first, packed = _ballot_in(items[0]), [_ballot_in(item).packed() for item in items]
         calldata = records.cast_batch(first.election, packed)
-        gas = self._secret_gas(len(items), sum(map(len, packed))) if first.kind == KIND_SECRET else 0
+        gas = self._elections.rules.secret_gas(len(items), sum(map(len, packed))) if first.kind == KIND_SECRET else 0
         return Parcel(ELECTIONS, calldata, records.cast_batch_gas(calldata, len(items), gas), items)
 
     def _parcel_of(self, item: Item) -> Parcel:
@@ -271,7 +254,7 @@ class Delivery:
                 return
         receipt = included.receipt
         if not receipt.succeeded:
-            self._spawn(self._find_reason(included))
+            self._tasks.spawn(self._find_reason(included))
         elif isinstance(item.record, Ballot):
             self._apply_outcomes(parcel, receipt, place)
         else:
@@ -292,20 +275,14 @@ class Delivery:
             if code == _ACCEPTED:
                 accepted.append(item)
             elif code == Outcome.REPEATED:
-                assert isinstance(item.record, Ballot)  # batches hold only ballots
-                self._spawn(self._settle_duplicate(item, item.record))
+                self._tasks.spawn(self._settle_duplicate(item))
+            elif code == Outcome.NULLIFIER_USED and _ballot_in(item).kind == KIND_SECRET:
+                # The voter's ballot on the chain may be this very ballot, from an earlier attempt.
+                self._tasks.spawn(self._settle_or_reject(item, _reason_for(Outcome.NULLIFIER_USED)))
             else:
-                self._refuse(item, Outcome(code))
+                self._reject(item, _reason_for(Outcome(code)), Outcome(code))
         if accepted:
             self._settle(place, accepted, Outcome.ACCEPTED, cast.first_index)
-
-    def _refuse(self, item: Item, outcome: Outcome) -> None:
-        """Reject a ballot that the chain refused. A secret ballot that is already on the chain is settled instead."""
-        reason = f"{outcome.name}: {records.OUTCOME_REASONS[outcome]}"
-        if outcome is Outcome.NULLIFIER_USED and isinstance(item.record, Ballot) and item.record.kind == KIND_SECRET:
-            self._spawn(self._settle_or_reject(item, item.record, reason))
-        else:
-            self._reject(item, reason, outcome)
 
     def _settle(self, place: Place, items: list[Item], outcome: Outcome, first_index: int) -> None:
         """Record that the items of one transaction are on the chain, at consecutive positions in their log."""
@@ -347,7 +324,7 @@ class Delivery:
             self.on_end(item)
             return
         pause_s = self._anchors.backoff_ms / 1000 * 2 ** (item.attempts - 1)
-        self._spawn(self._enqueue_later(item, pause_s))
+        self._tasks.spawn(self._enqueue_later(item, pause_s))
 
     async def _enqueue_later(self, item: Item, pause_s: float) -> None:
         await asyncio.sleep(pause_s)
@@ -359,8 +336,9 @@ class Delivery:
         item.updated_at_ms = time.time_ns() // 1_000_000
         self.enqueue([item])
 
-    async def _settle_duplicate(self, item: Item, ballot: Ballot) -> None:
+    async def _settle_duplicate(self, item: Item) -> None:
         """Settle a ballot that is on the chain already, from an earlier attempt or another gateway."""
+        ballot = _ballot_in(item)
 
         async def ask() -> ChainRecord:
             on_chain = await self._chain.ballot(ballot.election, nullifier=ballot.nullifier)
@@ -368,7 +346,9 @@ class Delivery:
                 raise NoValidator("the ballot is in a final block, but no reachable validator has it")
             return on_chain
 
-        on_chain = await self._retry_query(ask)
+        self._settle_as_repeated(item, await self._retry_query(ask))
+
+    def _settle_as_repeated(self, item: Item, on_chain: ChainRecord) -> None:
         if isinstance(on_chain.record, Ballot):
             self._book.adopt_recorded(item, on_chain.record)
         self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
@@ -381,7 +361,7 @@ class Delivery:
         elif (difference := anchor_difference(on_chain.record, anchor)) is not None:
             self._reject(item, f"AnchorExists: the batch is anchored with {difference}")
         else:
-            self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
+            self._settle_as_repeated(item, on_chain)
 
     async def _wait_for_opening(self, parcel: Parcel, election: int, now_s: int, reason: str) -> None:
         """Handle ballots that were refused as too early: retry them if their election opens soon, else reject them.
@@ -393,27 +373,21 @@ class Delivery:
         left_s = 0 if found is None else found.opens_at - now_s
         for item in parcel.items:
             if 0 < left_s <= OPENING_S:
-                self._spawn(self._enqueue_later(item, max(left_s - 1, ASK_AGAIN_S)))
+                self._tasks.spawn(self._enqueue_later(item, max(left_s - 1, ASK_AGAIN_S)))
             else:  # far too early: the ballot was accepted unchecked while no validator was reachable
                 self._reject(item, reason)
 
-    async def _resolve_late(self, parcel: Parcel, reason: str) -> None:
-        """Settle or reject ballots that were refused as too late. An earlier attempt may have arrived in time."""
-        for item in parcel.items:
-            await self._settle_or_reject(item, _ballot_in(item), reason)
-
-    async def _settle_or_reject(self, item: Item, ballot: Ballot, reason: str) -> None:
+    async def _settle_or_reject(self, item: Item, reason: str) -> None:
         """Settle a refused ballot if the chain already has an identical ballot. Otherwise, reject it."""
+        ballot = _ballot_in(item)
         ask = partial(self._chain.ballot, ballot.election, nullifier=ballot.nullifier, by_quorum=True)
         on_chain = await self._retry_query(ask)
         if on_chain is None or not isinstance(on_chain.record, Ballot):
             self._reject(item, reason)
         elif same_ballot(on_chain.record, ballot):
-            self._book.adopt_recorded(item, on_chain.record)
-            self._settle(on_chain.place, [item], Outcome.REPEATED, on_chain.index)
+            self._settle_as_repeated(item, on_chain)
         else:
-            used = Outcome.NULLIFIER_USED
-            self._reject(item, f"{used.name}: {records.OUTCOME_REASONS[used]}", used)
+            self._reject(item, _reason_for(Outcome.NULLIFIER_USED), Outcome.NULLIFIER_USED)
 
     async def _find_reason(self, included: Included) -> None:
         """Find out why a transaction failed in its block; then retry, split, settle or reject its parcel."""
@@ -443,41 +417,39 @@ class Delivery:
         elif name == "ElectionNotOpen" and isinstance(record, Ballot):
             if records.is_too_early(data):
                 await self._wait_for_opening(parcel, record.election, included.block.header.timestamp, reason)
-            else:
-                await self._resolve_late(parcel, reason)
+            else:  # too late, but an earlier attempt may have arrived in time
+                for item in parcel.items:
+                    await self._settle_or_reject(item, reason)
         elif (
             name == "UnknownElection"
             and isinstance(record, Ballot)
-            and await self._retry_query(lambda: self._make_election(record.election))
+            and await self._retry_query(lambda: self._elections.ensure(record.election))
         ):
             self._retry(parcel, reason)
-        elif name in _BATCHWIDE or len(parcel.items) == 1:
+        elif name in _BATCHWIDE:
             self._reject_all(parcel, reason)
         else:
-            self._bisect(parcel)
+            self._split_or_reject(parcel, reason)
 
     def on_refused(self, parcel: Parcel, reason: str) -> None:
         """Split, retry or reject a parcel that a quorum of validators will not take into a block."""
         self._on_parcel_done(parcel)
-        if len(parcel.items) > 1:
-            self._bisect(parcel)
-        else:
-            self._reject_all(parcel, f"Refused: {reason}")
+        self._split_or_reject(parcel, f"Refused: {reason}")
 
     def _retry(self, parcel: Parcel, reason: str) -> None:
         parcel.attempts += 1
         if parcel.attempts >= ATTEMPTS_MAX:
-            if len(parcel.items) > 1:
-                self._bisect(parcel)
-            else:
-                self._reject_all(parcel, reason)
+            self._split_or_reject(parcel, reason)
             return
         log.debug("sending a transaction again: %s", reason)
         self._again.append(parcel)
         self._wake.set()
 
-    def _bisect(self, parcel: Parcel) -> None:
-        """Send a batch again in two halves, so that one bad record does not fail the others."""
+    def _split_or_reject(self, parcel: Parcel, reason: str) -> None:
+        """Send a batch again in two halves, so that one bad record does not fail the others. Reject a lone record."""
+        if len(parcel.items) == 1:
+            self._reject_all(parcel, reason)
+            return
         middle = len(parcel.items) // 2
         for items in (parcel.items[:middle], parcel.items[middle:]):
             self._again.append(self._parcel_of_ballots(items))
@@ -489,6 +461,10 @@ class Delivery:
                 self._back_off(item, reason)
             else:
                 self._reject(item, reason)
+
+
+def _reason_for(outcome: Outcome) -> str:
+    return f"{outcome.name}: {records.OUTCOME_REASONS[outcome]}"
 
 
 def _ballot_in(item: Item) -> Ballot:
