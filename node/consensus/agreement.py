@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from chain.block import Block
 from chain.finality import ROUND_MAX, Certificate, MessageKind, Statement
 from node.consensus.blocks import CandidateBlocks
-from node.consensus.events import Policy, ReadyBuilder
+from node.consensus.events import Build, Decided, Policy, Ready, Send
 from node.consensus.guard import Prepared, Signer
 from node.consensus.justification import (
     Committee,
@@ -116,7 +116,7 @@ class Agreement:
 
     # --- input ----------------------------------------------------------------------------------------------------
 
-    def resume(self, out: ReadyBuilder) -> None:
+    def resume(self, out: Ready) -> None:
         """After a restart, re-sign the statements that the guard has recorded for the current round."""
         guard = self._signer.guard
         if guard is None or guard.height != self.height or not self.signing:
@@ -134,13 +134,13 @@ class Agreement:
             # An operators' override moved the guard to this round. Nothing is signed in it yet, so send a ROUND-CHANGE.
             self._change_round(self.round, self._began_ms, out)
 
-    def receive(self, message: Message, sender: bytes, now_ms: int, out: ReadyBuilder) -> None:
+    def receive(self, message: Message, sender: bytes, now_ms: int, out: Ready) -> None:
         """Process an authenticated message that a validator sent for this height. Raises InvalidMessage."""
         if self.decided:
             return
         evidence = self._pool.add(message.signed, sender)
         if evidence is not None:
-            out.evidence(evidence)
+            out.evidence.append(evidence)
         if sender == self._signer.address:
             self._now.keep_own(message)
         else:
@@ -150,7 +150,7 @@ class Agreement:
         elif message.statement.kind is MessageKind.ROUND_CHANGE:
             self._receive_round_change(message, sender, out)
 
-    def receive_built(self, round_: int, block: Block | None, now_ms: int, out: ReadyBuilder) -> None:
+    def receive_built(self, round_: int, block: Block | None, now_ms: int, out: Ready) -> None:
         """Propose the block that was built for this round."""
         if self.decided or round_ != self.round or self._now.awaited is None:
             return
@@ -165,12 +165,12 @@ class Agreement:
         """Record the result of executing a block."""
         self._blocks.record_verdict(block_hash, valid=valid)
 
-    def send_own_messages(self, address: bytes, out: ReadyBuilder) -> None:
+    def send_own_messages(self, address: bytes, out: Ready) -> None:
         """Send this node's current messages to a validator that may have missed them."""
         for message in self._now.own_messages():
-            out.send(message, address)
+            out.send.append(Send(message, address))
 
-    def advance(self, now_ms: int, out: ReadyBuilder) -> None:
+    def advance(self, now_ms: int, out: Ready) -> None:
         """Apply the rules until none applies any more."""
         while not self.decided and (
             self._decide(out)
@@ -215,7 +215,7 @@ class Agreement:
         self._now.proposal, self._now.block, self._now.fresh = message, block, justified.prepared_round is None
         self._now.timer_ms = now_ms  # a proposal restarts the round's timer (Algorithm 2)
 
-    def _receive_round_change(self, message: Message, sender: bytes, out: ReadyBuilder) -> None:
+    def _receive_round_change(self, message: Message, sender: bytes, out: Ready) -> None:
         statement = message.statement
         if statement.prepared_round is not None and message.attachments.block is None:
             return  # without the prepared block, a ROUND-CHANGE only shows which round its sender has reached
@@ -243,7 +243,7 @@ class Agreement:
 
     # --- the rules ------------------------------------------------------------------------------------------------
 
-    def _decide(self, out: ReadyBuilder) -> bool:
+    def _decide(self, out: Ready) -> bool:
         """Finalise a valid block once it has a quorum of COMMITs (Algorithm 2; EEA: UponCommit).
 
         The COMMITs must all be from the same round, but that need not be the current round.
@@ -255,12 +255,12 @@ class Agreement:
                 self._ask_for_final_block(out)
             elif self._blocks.is_valid(block, out, fresh=False):
                 seals = tuple(commit.signature for commit in commits)
-                out.decide(block, Certificate(self.height, round_, block_hash, seals))
+                out.decided = Decided(block, Certificate(self.height, round_, block_hash, seals))
                 self.decided = True
                 return True
         return False
 
-    def _join_higher_round(self, now_ms: int, out: ReadyBuilder) -> bool:
+    def _join_higher_round(self, now_ms: int, out: Ready) -> bool:
         """Move to a higher round if f + 1 validators are ahead (Algorithm 3; EEA: UponRoundChange).
 
         The target is the highest round that f + 1 validators have reached; at least one of them is correct. Any signed
@@ -275,7 +275,7 @@ class Agreement:
         self._change_round(sorted(ahead, reverse=True)[self.committee.tolerance], now_ms, out)
         return True
 
-    def _expire(self, now_ms: int, out: ReadyBuilder) -> bool:
+    def _expire(self, now_ms: int, out: Ready) -> bool:
         """Change to the next round if the round's timer has expired (Algorithm 3; EEA: UponRoundTimeout)."""
         if not self.signing or self.round >= ROUND_MAX:
             return False
@@ -291,7 +291,7 @@ class Agreement:
         self._change_round(self.round + 1, now_ms, out)
         return True
 
-    def _start_proposing(self, now_ms: int, out: ReadyBuilder) -> bool:
+    def _start_proposing(self, now_ms: int, out: Ready) -> bool:
         """Propose a block if it is this node's turn (Algorithms 2 and 3; EEA: UponBlockTimeout, UponRoundChange).
 
         In round 0, the node builds a block when one is due. In a later round, it first needs a quorum of ROUND-CHANGEs.
@@ -306,7 +306,7 @@ class Agreement:
         basis = tuple(message.signed for message in justification)
         if not claims:
             self._now.awaited = basis
-            out.build(self.height, self.round)
+            out.build = Build(self.height, self.round)
             return True
         attached = next(each.attachments for each in justification if each.statement == claims[0])
         if attached.block is None:
@@ -314,7 +314,7 @@ class Agreement:
         block = self._blocks.add(attached.block, self._pinned_hashes())
         return self._propose(Attachments(block, basis, attached.prepares), out)
 
-    def _prepare(self, out: ReadyBuilder) -> bool:
+    def _prepare(self, out: Ready) -> bool:
         """Send PREPARE once the round has a justified proposal of a valid block (Algorithm 2; EEA: UponProposal)."""
         if self._now.proposal is None or self._now.block is None:
             return False
@@ -324,7 +324,7 @@ class Agreement:
             return False
         return self._signer.sign(out, [Unsigned(statement)])
 
-    def _commit(self, out: ReadyBuilder) -> bool:
+    def _commit(self, out: Ready) -> bool:
         """Send COMMIT once a quorum has sent PREPARE for the proposed block (Algorithm 2; EEA: UponPrepare).
 
         The guard records the block, its PREPAREs and the COMMIT together, before the COMMIT is sent. This node
@@ -354,7 +354,7 @@ class Agreement:
     def _begin_round(self, round_: int, now_ms: int) -> None:
         self._now = CurrentRound(round_, sent_ms=now_ms, retry_ms=now_ms)
 
-    def _change_round(self, round_: int, now_ms: int, out: ReadyBuilder) -> None:
+    def _change_round(self, round_: int, now_ms: int, out: Ready) -> None:
         self._begin_round(round_, now_ms)
         if self.prepared is None:
             statement = Statement(MessageKind.ROUND_CHANGE, self.height, round_, None)
@@ -363,7 +363,7 @@ class Agreement:
             statement = Statement(MessageKind.ROUND_CHANGE, self.height, round_, block_hash, self.prepared.round)
         self._signer.sign(out, [Unsigned(statement, _attachments_of(self.prepared))])
 
-    def _propose(self, attachments: Attachments, out: ReadyBuilder) -> bool:
+    def _propose(self, attachments: Attachments, out: Ready) -> bool:
         """Sign a PROPOSAL. If its block is known to be valid, also sign the PREPARE, which saves a disk sync."""
         if attachments.block is None:
             return False
@@ -387,11 +387,11 @@ class Agreement:
         blocks = (self._now.block, None if self.prepared is None else self.prepared.block)
         return tuple(block.hash for block in blocks if block is not None)
 
-    def _ask_for_final_block(self, out: ReadyBuilder) -> None:
+    def _ask_for_final_block(self, out: Ready) -> None:
         """Ask a peer for this height's block, which is final elsewhere but never arrived here."""
         for signer in self._pool.reached:
             if signer != self._signer.address and self._peers.note_new_height(signer, self.height + 1):
-                out.behind(signer, self.height + 1)
+                out.note_behind(signer, self.height + 1)
                 return
 
     # --- timers ---------------------------------------------------------------------------------------------------
@@ -450,13 +450,13 @@ class Agreement:
     def _resend_due_ms(self) -> int | None:
         return self._now.sent_ms + backoff_ms(self._policy, self._now.sent_times) if self._now.own else None
 
-    def _resend(self, now_ms: int, out: ReadyBuilder) -> None:
+    def _resend(self, now_ms: int, out: Ready) -> None:
         """Resend this node's messages if the round is slow. A full queue or a broken link may have lost them."""
         due_ms = self._resend_due_ms()
         if self.decided or due_ms is None or now_ms < due_ms or not self.signing:
             return
         for message in self._now.own_messages():
-            out.send(message, None)
+            out.send.append(Send(message, None))
         self._now.sent_ms, self._now.sent_times = now_ms, self._now.sent_times + 1
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from chain.block import Block
-from node.consensus.events import ReadyBuilder
+from node.consensus.events import Ready, Validate
 from node.consensus.justification import check_body
 
 
@@ -51,7 +51,7 @@ class CandidateBlocks:
         """Whether the block failed a validation that included the timestamp check (see `is_valid`)."""
         return block_hash in self._refused_as_fresh
 
-    def is_valid(self, block: Block, out: ReadyBuilder, *, fresh: bool) -> bool:
+    def is_valid(self, block: Block, out: Ready, *, fresh: bool) -> bool:
         """Whether execution found the block valid. If that is not known yet, requests the execution.
 
         `fresh` means that no quorum has vouched for the block yet, so its timestamp is checked, too. If a block was
@@ -62,7 +62,7 @@ class CandidateBlocks:
             return verdict
         if block.hash not in self._asked and not (fresh and block.hash in self._refused_as_fresh):
             self._asked[block.hash] = fresh
-            out.validate(block, fresh=fresh)
+            out.validate.append(Validate(block, fresh))
         return False
 
     def record_verdict(self, block_hash: bytes, *, valid: bool) -> None:

@@ -15,13 +15,15 @@ from node.consensus.events import (
     Event,
     Head,
     HeadAdvanced,
+    Lagging,
     MessageReceived,
+    MessageRefused,
     PeerConnected,
     PeerGone,
     PeerStatus,
     Policy,
     Ready,
-    ReadyBuilder,
+    Send,
     Tick,
     Validated,
     WorkChanged,
@@ -81,14 +83,14 @@ class Engine:
 
     def step(self, *events: Event, now_ms: int) -> Ready:
         """Process the events, and return the actions that the caller must perform. `now_ms` is monotonic time."""
-        out = ReadyBuilder()
+        out = Ready()
         for event in events:
             self._handle(event, now_ms, out)
         self._recover_guard()
         if self._signer.enabled_for != self._head.validators:
             self._enable_signing(now_ms, out)
         self._agreement.advance(now_ms, out)
-        return out.ready()
+        return out
 
     def can_skip_verification(self, statement: Statement, sender: bytes, *, now_ms: int) -> bool:
         """Whether a late statement can be dropped without a signature check. If so, marks `sender` as alive.
@@ -137,7 +139,7 @@ class Engine:
             deadline_ms=self.deadline_ms(),
         )
 
-    def _handle(self, event: Event, now_ms: int, out: ReadyBuilder) -> None:
+    def _handle(self, event: Event, now_ms: int, out: Ready) -> None:
         match event:
             case MessageReceived(message, sender):
                 self._receive(message, sender, now_ms, out)
@@ -166,7 +168,7 @@ class Engine:
         agreement.has_work = self._has_work
         return agreement
 
-    def _advance_head(self, head: Head, now_ms: int, out: ReadyBuilder) -> None:
+    def _advance_head(self, head: Head, now_ms: int, out: Ready) -> None:
         if head.header.number <= self._head.header.number:
             return
         self._head = head
@@ -180,15 +182,15 @@ class Engine:
         for message, sender in self._future.take(self.height):
             self._receive(message, sender, now_ms, out)
 
-    def _connect(self, address: bytes, out: ReadyBuilder) -> None:
+    def _connect(self, address: bytes, out: Ready) -> None:
         """Send our current messages to a newly connected validator. Also echo the newest statement that it signed."""
         self._peers.connect(address)
         latest = self._peers.latest(address)
         if latest is not None:
-            out.send(latest, address)
+            out.send.append(Send(latest, address))
         self._agreement.send_own_messages(address, out)
 
-    def _receive(self, message: Message, sender: bytes, now_ms: int, out: ReadyBuilder) -> None:
+    def _receive(self, message: Message, sender: bytes, now_ms: int, out: Ready) -> None:
         statement = message.statement
         if sender == self._signer.address:
             if not self._check_own_message(message):
@@ -203,12 +205,13 @@ class Engine:
             # Do not check membership yet: the sender may become a validator before the message's height.
             self._keep_future(message, sender, out)
         elif sender not in self._head.validators:
-            out.refuse(sender, f"a {statement.kind.name} of height {statement.height} came from a non-validator")
+            reason = f"a {statement.kind.name} of height {statement.height} came from a non-validator"
+            out.refused.append(MessageRefused(sender, reason))
         else:
             try:
                 self._agreement.receive(message, sender, now_ms, out)
             except InvalidMessage as error:
-                out.refuse(sender, str(error))
+                out.refused.append(MessageRefused(sender, str(error)))
 
     def _check_own_message(self, message: Message) -> bool:
         """Given a message with our own signature, return whether the sign guard accounts for it.
@@ -223,7 +226,7 @@ class Engine:
             guard.note_lost()
         return False
 
-    def _help_lagging_peer(self, message: Message, sender: bytes, now_ms: int, out: ReadyBuilder) -> None:
+    def _help_lagging_peer(self, message: Message, sender: bytes, now_ms: int, out: Ready) -> None:
         """If a peer is still working on a decided height, send it that block and its certificate.
 
         This rule is from Algorithm 3 of arXiv 2002.03613.
@@ -232,7 +235,7 @@ class Engine:
         if sender == self._signer.address or self._is_late(message.statement, now_ms):
             return
         if self._peers.may_send_block(sender, height, now_ms, self._policy.lagging_grace_ms):
-            out.lagging(sender, height)
+            out.lagging.append(Lagging(sender, height))
 
     def _is_late(self, statement: Statement, now_ms: int) -> bool:
         """Whether the statement is only slightly late: its height was just decided, and it is not a ROUND-CHANGE."""
@@ -240,14 +243,14 @@ class Engine:
         is_recent = final_ms is not None and now_ms - final_ms < self._policy.lagging_grace_ms
         return is_recent and statement.kind is not MessageKind.ROUND_CHANGE
 
-    def _keep_future(self, message: Message, sender: bytes, out: ReadyBuilder) -> None:
+    def _keep_future(self, message: Message, sender: bytes, out: Ready) -> None:
         height = message.statement.height
         if height <= self.height + self._policy.future_heights_max:
             self._future.add(message, sender)
         # This node is not behind if it has decided the current height and is only writing the block to disk.
         expected = self._agreement.decided and height == self.height + 1
         if not expected and self._peers.note_new_height(sender, height):
-            out.behind(sender, height)
+            out.note_behind(sender, height)
 
     def _begin_override(self) -> None:
         """Record the operators' override in the guard, which then forgets any block prepared by the old validators."""
@@ -255,7 +258,7 @@ class Engine:
         if guard is not None and override is not None:
             guard.note_override(override.height + 1, override.digest)
 
-    def _enable_signing(self, now_ms: int, out: ReadyBuilder) -> None:
+    def _enable_signing(self, now_ms: int, out: Ready) -> None:
         """Allow signing once the other validators have had the chance to show that our sign guard is out of date.
 
         This check runs after a start and after a change of validators. On connecting, each validator echoes the newest

@@ -1,6 +1,6 @@
 """The engine's input (events) and output (`Ready`), as plain data."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from chain.block import Block, Header
@@ -177,22 +177,29 @@ class MessageRefused:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Ready:
     """The actions that the consensus engine asks its caller to perform, in the order of the fields.
 
-    The caller must sync the guard's new entries to disk (`GuardState.flush`) before it sends any new signature.
+    The engine fills a new `Ready` in each step. The caller must sync the guard's new entries to disk
+    (`GuardState.flush`) before it sends any new signature.
     """
 
-    sign: tuple[Unsigned, ...] = ()  # sign each, send it to everyone, and feed it back as a `MessageReceived`
-    send: tuple[Send, ...] = ()
+    # Sign each, send it to everyone, and feed it back as a `MessageReceived`.
+    sign: list[Unsigned] = field(default_factory=list)
+    send: list[Send] = field(default_factory=list)
     build: Build | None = None
-    validate: tuple[Validate, ...] = ()
+    validate: list[Validate] = field(default_factory=list)
     decided: Decided | None = None
     behind: Behind | None = None
-    lagging: tuple[Lagging, ...] = ()
-    evidence: tuple[Evidence, ...] = ()
-    refused: tuple[MessageRefused, ...] = ()
+    lagging: list[Lagging] = field(default_factory=list)
+    evidence: list[Evidence] = field(default_factory=list)
+    refused: list[MessageRefused] = field(default_factory=list)
+
+    def note_behind(self, peer: bytes, height: int) -> None:
+        """Record that `peer` is working on a later height. Only the peer that is furthest ahead is kept."""
+        if self.behind is None or height > self.behind.height:
+            self.behind = Behind(peer, height)
 
     @property
     def can_defer_sync(self) -> bool:
@@ -217,60 +224,3 @@ class EngineStatus:
     heard_ms: dict[bytes, int]  # when each validator's last message arrived
     heads: dict[bytes, int]  # the newest final height that each peer has reported
     deadline_ms: int | None
-
-
-class ReadyBuilder:
-    """Collects the `Ready` of one step."""
-
-    def __init__(self) -> None:
-        self._sign: list[Unsigned] = []
-        self._send: list[Send] = []
-        self._build: Build | None = None
-        self._validate: list[Validate] = []
-        self._decided: Decided | None = None
-        self._behind: Behind | None = None
-        self._lagging: list[Lagging] = []
-        self._evidence: list[Evidence] = []
-        self._refused: list[MessageRefused] = []
-
-    def sign(self, unsigned: Unsigned) -> None:
-        self._sign.append(unsigned)
-
-    def send(self, message: Message, to: bytes | None) -> None:
-        self._send.append(Send(message, to))
-
-    def build(self, height: int, round_: int) -> None:
-        self._build = Build(height, round_)
-
-    def validate(self, block: Block, *, fresh: bool) -> None:
-        self._validate.append(Validate(block, fresh))
-
-    def decide(self, block: Block, certificate: Certificate) -> None:
-        self._decided = Decided(block, certificate)
-
-    def behind(self, peer: bytes, height: int) -> None:
-        if self._behind is None or height > self._behind.height:
-            self._behind = Behind(peer, height)
-
-    def lagging(self, peer: bytes, height: int) -> None:
-        self._lagging.append(Lagging(peer, height))
-
-    def evidence(self, evidence: Evidence) -> None:
-        self._evidence.append(evidence)
-
-    def refuse(self, peer: bytes, reason: str) -> None:
-        self._refused.append(MessageRefused(peer, reason))
-
-    def ready(self) -> Ready:
-        """Return the collected actions as a `Ready`."""
-        return Ready(
-            sign=tuple(self._sign),
-            send=tuple(self._send),
-            build=self._build,
-            validate=tuple(self._validate),
-            decided=self._decided,
-            behind=self._behind,
-            lagging=tuple(self._lagging),
-            evidence=tuple(self._evidence),
-            refused=tuple(self._refused),
-        )

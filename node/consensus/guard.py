@@ -14,7 +14,7 @@ from chain.domain import Domain
 from chain.errors import OperatorError, PeerError
 from chain.finality import MessageKind, Statement
 from node.consensus.codec import pack_signed, pack_statement, unpack_bytes, unpack_signed, unpack_statement
-from node.consensus.events import ReadyBuilder
+from node.consensus.events import Ready
 from node.consensus.messages import SignedStatement, Unsigned
 
 MAGIC = b"PSG1"
@@ -442,7 +442,7 @@ class Signer:
             return None
         return self.guard.signed.get(kind)
 
-    def sign(self, out: ReadyBuilder, unsigned: Sequence[Unsigned], prepared: Prepared | None = None) -> bool:
+    def sign(self, out: Ready, unsigned: Sequence[Unsigned], prepared: Prepared | None = None) -> bool:
         """Request these signatures, and record `prepared` in the guard.
 
         If the guard forbids any of the statements, does nothing and returns False.
@@ -453,6 +453,5 @@ class Signer:
         new = [each.statement for each in unsigned if not guard.has_signed(each.statement)]
         if new:
             guard.note_signed(new, prepared)
-        for each in unsigned:
-            out.sign(each)
+        out.sign.extend(unsigned)
         return True

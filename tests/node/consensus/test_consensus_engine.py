@@ -303,7 +303,7 @@ def test_proposer_retries_when_building_yields_no_block(signers: Signers) -> Non
     assert bench.step(Built(1, 0, None)).build is None
     bench.now_ms += POLICY.block_interval_min_ms
     assert bench.step(Tick()).build == Build(1, 0)
-    assert bench.step(Built(1, 1, signers.block(0))).sign == ()
+    assert bench.step(Built(1, 1, signers.block(0))).sign == []
     bench.step(Built(1, 0, signers.block(0)))
     assert bench.kinds() == [MessageKind.PROPOSAL, MessageKind.PREPARE]
 
@@ -325,7 +325,7 @@ def test_equivocation_is_kept_as_evidence_once_and_only_the_first_counts(signers
     (evidence,) = ready.evidence
     assert_proves_equivocation(evidence, signers.domain)
     assert evidence.validator == signers.validators[1]
-    assert bench.hear(1, signers.proposal(0, signers.block(0, salt=2))).evidence == ()
+    assert bench.hear(1, signers.proposal(0, signers.block(0, salt=2))).evidence == []
     bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, other.hash))
     assert (
         bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash)).evidence[0].validator == signers.validators[3]
@@ -339,7 +339,7 @@ def test_proposal_with_correct_header_but_wrong_body_is_refused(signers: Signers
     wrong = Block(replace(signers.block(0).header, transactions_root=bytes(32)))
     ready = bench.hear(1, signers.proposal(0, wrong))
     assert "transactions" in ready.refused[0].reason
-    assert ready.validate == ()
+    assert ready.validate == []
 
 
 def test_lagging_peer_is_sent_the_final_block_unless_its_commit_is_merely_late(signers: Signers) -> None:
@@ -348,22 +348,22 @@ def test_lagging_peer_is_sent_the_final_block_unless_its_commit_is_merely_late(s
     second = make_header(block.header, signers.validators[2])
     bench.step(HeadAdvanced(Head(block.header, signers.validators)))
     late = signers.say(1, MessageKind.COMMIT, 0, block.hash)
-    assert bench.hear(1, late).lagging == ()
-    assert bench.hear(2, signers.round_change(2, 1)).lagging == (Lagging(signers.validators[2], 1),)
-    assert bench.hear(2, signers.round_change(2, 1)).lagging == (), "not too often"
+    assert bench.hear(1, late).lagging == []
+    assert bench.hear(2, signers.round_change(2, 1)).lagging == [Lagging(signers.validators[2], 1)]
+    assert bench.hear(2, signers.round_change(2, 1)).lagging == [], "not too often"
     bench.now_ms += POLICY.lagging_grace_ms
-    assert bench.hear(1, late).lagging == (Lagging(signers.validators[1], 1),)
+    assert bench.hear(1, late).lagging == [Lagging(signers.validators[1], 1)]
     bench.step(HeadAdvanced(Head(second, signers.validators)))
-    assert bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash)).lagging == (
-        Lagging(signers.validators[3], 1),
-    )
+    assert bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash)).lagging == [
+        Lagging(signers.validators[3], 1)
+    ]
 
 
 def test_a_slower_validator_is_not_sent_blocks_that_it_is_about_to_finish(signers: Signers) -> None:
     bench, block = EngineHarness(signers, 0), signers.block(0)
     for header in (block.header, make_header(block.header, signers.validators[2])):
         bench.step(HeadAdvanced(Head(header, signers.validators)))
-    assert bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash)).lagging == ()
+    assert bench.hear(3, signers.say(3, MessageKind.PREPARE, 0, block.hash)).lagging == []
 
 
 def test_late_statement_skips_verification_if_its_sender_was_verified_at_that_height(signers: Signers) -> None:
