@@ -109,11 +109,6 @@ class Agreement:
             return "prepared"
         return "waiting" if self._now.proposal is None else "proposed"
 
-    def knows(self, statement: Statement, signer: bytes) -> bool:
-        """Whether this statement has arrived and is counted."""
-        signed = self._pool.get(statement.kind, statement.round, signer)
-        return signed is not None and signed.statement == statement
-
     # --- input ----------------------------------------------------------------------------------------------------
 
     def resume(self, out: Ready) -> None:

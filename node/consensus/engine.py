@@ -106,15 +106,6 @@ class Engine:
         self._peers.note_alive(sender, now_ms)
         return True
 
-    def knows(self, statement: Statement, signer: bytes) -> bool:
-        """Whether this statement by `signer` has already been received and counted at the current height."""
-        return self._agreement.knows(statement, signer)
-
-    def latest(self, signer: bytes) -> Statement | None:
-        """The newest statement of `signer` that this node knows, by (height, round)."""
-        message = self._peers.latest(signer)
-        return None if message is None else message.statement
-
     def deadline_ms(self) -> int | None:
         """The time at which to call `step(Tick())` if no other event comes first. None if no timer is pending."""
         deadlines = (self._agreement.deadline_ms(), self._status_wait_until_ms)

@@ -309,7 +309,8 @@ class Process:
             validators = self.ledger.validators(height)
             for sender, statement in early if height == engine.height and not self.machine.overrides else ():
                 few = sum(each == sender for each, _ in early) <= EARLY_KEPT_MIN
-                if few and sender in validators and not engine.knows(statement, sender):
+                counted = engine._agreement._pool.get(statement.kind, statement.round, sender)
+                if few and sender in validators and (counted is None or counted.statement != statement):
                     raise Violation("what comes early is kept", f"{self.machine.name} has forgotten {statement}")
 
     def _set_alarm(self, delay_us: int) -> None:
@@ -399,8 +400,8 @@ class Process:
         validators = world.referee.set_model.at(statement.height)
         known, _ = replay(old_guard, world.foundation.domain, self.address)
         honest = [each for each in world.honest_processes() if each.address in {*validators} - world.referee.faulty]
-        held = [each.runtime.engine.latest(self.address) for each in honest]
-        unknown = [each for each in held if each is not None and not known.covers(each)]
+        held = [each.runtime.engine._peers.latest(self.address) for each in honest]
+        unknown = [each.statement for each in held if each is not None and not known.covers(each.statement)]
         liars_count = len(world.referee.faulty.intersection(validators) - {self.address})
         enough = len(validators) - quorum(len(validators)) + 1 + liars_count
         is_safe = engine.guard is not None and all(each.height <= engine.guard.floor for each in unknown)
