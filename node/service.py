@@ -154,7 +154,7 @@ class Service:
         self._gossip = Gossip(self.mempool, self._is_gateway, self._network.broadcast, _call_later)
         self._started_at_height = self.chain.head.number
         self._trustee = self._make_trustee(key)
-        self._watchers: set[Watcher] = set()
+        self.watchers: set[Watcher] = set()
         self._concerns = Concerns()
         self._rules_logger = RulesLogger(self.chain.rules)
 
@@ -300,7 +300,7 @@ class Service:
         self._advanced = asyncio.Event()
         if self._trustee is not None:
             self._trustee.head_advanced()
-        for watcher in self._watchers:
+        for watcher in self.watchers:
             watcher.head_advanced()
 
     def _record_block(self, executed: Executed, certificate: Certificate) -> None:
@@ -382,7 +382,7 @@ class Service:
     def _on_added(self, transactions: list[Transaction], from_client: bool) -> None:
         if not self._runtime.has_work:
             self._inbox.wake()
-        for watcher in self._watchers:
+        for watcher in self.watchers:
             watcher.transactions_added(transactions)
         if from_client:  # a peer that sent transactions has already announced them to everyone
             self._gossip.put(transactions)
@@ -417,14 +417,6 @@ class Service:
     def consensus(self) -> consensus.EngineStatus:
         """The engine's state."""
         return self._runtime.engine.status()
-
-    def watch(self, watcher: Watcher) -> None:
-        """From now on, notify `watcher` of each new head and of transactions that enter the mempool."""
-        self._watchers.add(watcher)
-
-    def unwatch(self, watcher: Watcher) -> None:
-        """Stop notifying `watcher` of events."""
-        self._watchers.discard(watcher)
 
     async def wait_for_height(self, height: int, timeout_s: float) -> bool:
         """Wait until this node has the final block at `height`."""

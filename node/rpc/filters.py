@@ -102,7 +102,7 @@ class LogMethods(MethodGroup):
     def new_transaction_filter(self) -> str:
         """Make a filter that reports the hash of each transaction entering this node's mempool."""
         filter_id = self._add(Filter(None, 0, self._arrivals.count))
-        self._node.watch(self._arrivals)
+        self._node.watchers.add(self._arrivals)
         return filter_id
 
     @rpc("eth_uninstallFilter", _ID, result=BOOLEAN)
@@ -183,5 +183,5 @@ class LogMethods(MethodGroup):
             return False
         self._filter_slots.give_back(filter_.client)
         if filter_.next_arrival >= 0 and all(other.next_arrival < 0 for other in self._filters.values()):
-            self._node.unwatch(self._arrivals)
+            self._node.watchers.discard(self._arrivals)
         return True

@@ -206,11 +206,11 @@ class RpcListener:
         dispatcher = self._make_dispatcher(self._methods | methods_of(subscriptions))
         connection = WebSocketCaller(dispatcher, subscriptions, self._limits)
         self._connections.add(connection)
-        self._node.watch(subscriptions)
+        self._node.watchers.add(subscriptions)
         try:
             return await connection.serve(request)
         finally:
-            self._node.unwatch(subscriptions)
+            self._node.watchers.discard(subscriptions)
             self._connections.discard(connection)
 
     async def _end_connections(self, _app: web.Application) -> None:

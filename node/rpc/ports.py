@@ -34,16 +34,12 @@ class Watcher(Protocol):
 class NodePort(Protocol):
     """The part of the running node that the JSON-RPC methods may use."""
 
-    @property
-    def name(self) -> str: ...
-    @property
-    def address(self) -> bytes: ...
-    @property
-    def client_version(self) -> str: ...
-    @property
-    def chain(self) -> Ledger: ...
-    @property
-    def mempool(self) -> Mempool: ...
+    name: str
+    address: bytes
+    client_version: str
+    chain: Ledger
+    mempool: Mempool
+    watchers: set[Watcher]  # the node notifies each watcher for as long as it is in this set
 
     async def submit(self, transactions: Sequence[bytes]) -> list[bytes | InvalidTransaction]:
         """Add raw signed transactions to the mempool and gossip them. For each, returns its hash or an error."""
@@ -54,12 +50,6 @@ class NodePort(Protocol):
         """The progress of syncing; None when no peer is known to be more than one block ahead."""
 
     def consensus(self) -> EngineStatus: ...
-
-    def watch(self, watcher: Watcher) -> None:
-        """Notify `watcher` of events from now on."""
-
-    def unwatch(self, watcher: Watcher) -> None:
-        """Stop notifying `watcher`. Does nothing if `watcher` is not registered."""
 
     async def wait_for_height(self, height: int, timeout_s: float) -> bool:
         """Wait until this node has the final block at `height`. Returns False on timeout."""

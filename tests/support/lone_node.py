@@ -155,12 +155,6 @@ class LoneNode:
             deadline_ms=None,
         )
 
-    def watch(self, watcher: Watcher) -> None:
-        self.watchers.add(watcher)
-
-    def unwatch(self, watcher: Watcher) -> None:
-        self.watchers.discard(watcher)
-
     def _added(self, transactions: list[Transaction], _from_client: bool) -> None:
         for watcher in self.watchers:
             watcher.transactions_added(transactions)
