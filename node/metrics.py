@@ -11,9 +11,8 @@ from chain.contracts.ballots import Outcome
 from chain.finality import Certificate
 from chain.outcome import Executed
 from chain.receipt import EMPTY_BLOOM, TransactionReceipt
-from node.p2p.events import PeerInfo
 from node.rpc.poa import RecordCounts
-from node.rpc.ports import NodePort
+from node.rpc.ports import NodePort, count_reachable
 from node.storage.leveldb import LevelDB
 from node.storage.store import KEY_CLASSES
 from serving.distribution import Calls, Distribution, Distributions
@@ -182,13 +181,13 @@ class NodeMetrics:
         self._anchors += anchored
         return outcomes.total(), anchored
 
-    async def fill(self, page: Page, node: NodePort, peers: Sequence[PeerInfo], database: LevelDB) -> None:
+    async def fill(self, page: Page, node: NodePort, database: LevelDB) -> None:
         """Put all metrics on a page."""
         chain, head = node.chain, node.chain.head
         page.put(INFO, 1, node.client_version.split("/")[1], "node", node.name, "0x" + node.address.hex())
         page.put(HEIGHT, head.number)
         page.put(HEAD_TIME, head.timestamp)
-        self._fill_consensus(page, node, peers)
+        self._fill_consensus(page, node)
         ready = node.mempool.ready_count
         page.put(MEMPOOL, ready, "pending")
         page.put(MEMPOOL, len(node.mempool) - ready, "queued")
@@ -209,17 +208,16 @@ class NodeMetrics:
         page.put(FILES, files_bytes)
         page.put(DISK_FREE, disk_free_bytes(database.path), "chain")
 
-    def _fill_consensus(self, page: Page, node: NodePort, peers: Sequence[PeerInfo]) -> None:
+    def _fill_consensus(self, page: Page, node: NodePort) -> None:
         status, now_ms = node.consensus(), int(self._now_s() * 1000)
-        validators = status.validators
+        validators, peers = status.validators, node.peers()
         page.put(ROUND, status.round)
         page.put_distribution(ROUNDS, self._rounds)
         page.put_distributions(STEPS, self._steps)
         page.put_distribution(FINALITY, self._finality)
         page.put(VALIDATORS, len(validators))
         page.put(QUORUM, node.chain.quorum(status.height))
-        within_reach = {peer.address for peer in peers} | {node.address}
-        page.put(REACH, len(within_reach.intersection(validators)))
+        page.put(REACH, count_reachable(node))
         page.put(SIGNS, int(status.signs))
         page.put(GUARD_LOST, int(status.guard_lost))
         page.put(EVIDENCE, self.equivocations)

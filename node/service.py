@@ -36,7 +36,7 @@ from node.p2p.kinds import FrameKind
 from node.p2p.network import PeerNetwork
 from node.readiness import RulesLogger, describe_upgrade
 from node.rpc.pacing import Pace
-from node.rpc.ports import Syncing, Watcher
+from node.rpc.ports import Syncing, Watcher, count_reachable
 from node.rpc.server import Operators, RpcServer
 from node.runtime import Runtime
 from node.storage.filedisk import FileDisk
@@ -355,7 +355,7 @@ class Service:
 
     def _log_quorum_change(self) -> None:
         """Log when a quorum of validators becomes reachable, and when that quorum is lost."""
-        count, needed = self._count_reachable(), self.chain.quorum(self.chain.head.number + 1)
+        count, needed = count_reachable(self), self.chain.quorum(self.chain.head.number + 1)
         if (count >= needed) == self._is_quorum_in_reach:
             return
         self._is_quorum_in_reach = count >= needed
@@ -368,7 +368,7 @@ class Service:
 
     async def _fill_metrics(self, page: Page) -> None:
         self.concerns()
-        await self._metrics.fill(page, self, self._network.peers(), self._database)
+        await self._metrics.fill(page, self, self._database)
 
     def _on_evidence(self, evidence: Evidence) -> None:
         self._metrics.equivocations += 1
@@ -437,7 +437,7 @@ class Service:
             return False, "stopping"
         if (syncing := self.syncing()) is not None:
             return False, f"catching up: at height {syncing.current} of {syncing.highest}"
-        count, needed = self._count_reachable(), self.chain.quorum(self.chain.head.number + 1)
+        count, needed = count_reachable(self), self.chain.quorum(self.chain.head.number + 1)
         total = len(self.chain.next_validators)
         if count < needed:
             return False, f"only {count} of {total} validators are reachable, but a quorum needs {needed}"
@@ -450,11 +450,6 @@ class Service:
                 "must be final"
             )
         return True, f"at height {self.chain.head.number} with {count} of {total} validators reachable"
-
-    def _count_reachable(self) -> int:
-        """Count the next height's validators that are connected. This node counts as connected."""
-        within_reach = {peer.address for peer in self.peers()} | {self.address}
-        return len(within_reach.intersection(self.chain.next_validators))
 
 
 def _call_later(delay_s: float, callback: Callable[[], None]) -> None:

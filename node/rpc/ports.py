@@ -59,3 +59,9 @@ class NodePort(Protocol):
 
     def ready(self) -> tuple[bool, str]:
         """Whether this node can serve, and one sentence that says why or why not."""
+
+
+def count_reachable(node: NodePort) -> int:
+    """Count the next height's validators that are connected to `node`. The node itself counts as connected."""
+    within_reach = {peer.address for peer in node.peers()} | {node.address}
+    return len(within_reach.intersection(node.chain.next_validators))

@@ -3,6 +3,7 @@
 from collections import Counter
 from itertools import pairwise
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
@@ -128,7 +129,8 @@ async def test_metrics_page_has_samples_for_every_metric(tmp_path: Path) -> None
     metrics.syncs.observe("block", 0.01)
     metrics.calls.note("eth_call", 0.01)
     page = Page(METRICS)
-    await metrics.fill(page, node, [peer], database)
+    with patch.object(node, "peers", return_value=[peer]):
+        await metrics.fill(page, node, database)
     database.close()
     found = {family.name: family for family in text_string_to_metric_families(page.text().decode())}
     empty = [name for name, family in found.items() if not family.samples]
