@@ -1,6 +1,7 @@
-"""Tracks which rules versions the validators support, and informs operators of upcoming upgrades."""
+"""Checks whether the validators support a rules version, and informs operators of upcoming upgrades."""
 
 import logging
+from collections.abc import Mapping, Sequence
 
 from chain.contracts.upgrade import Upgrade
 from chain.finality import quorum
@@ -9,24 +10,12 @@ from chain.rules import NEWEST, Rules
 log = logging.getLogger(__name__)
 
 
-class Readiness:
-    """Tracks the newest rules version that each connected peer claims to support."""
+def is_quorum_ready(newest_rules: Mapping[bytes, int], validators: Sequence[bytes], version: int) -> bool:
+    """Whether a quorum of the validators supports this rules version.
 
-    def __init__(self, address: bytes) -> None:
-        """`address` is this node's address."""
-        self._newest = {address: NEWEST}
-
-    def connected(self, peer: bytes, newest: int) -> None:
-        """Record the newest version that a newly connected peer supports."""
-        self._newest[peer] = newest
-
-    def disconnected(self, peer: bytes) -> None:
-        """Forget the peer's version, since it may reconnect with different software."""
-        self._newest.pop(peer, None)
-
-    def is_quorum_ready(self, validators: tuple[bytes, ...], version: int) -> bool:
-        """Whether a quorum of the validators is connected and supports this rules version."""
-        return sum(self._newest.get(validator, 0) >= version for validator in validators) >= quorum(len(validators))
+    `newest_rules` has the newest version that each connected node claims to support.
+    """
+    return sum(newest_rules.get(validator, 0) >= version for validator in validators) >= quorum(len(validators))
 
 
 class RulesLogger:

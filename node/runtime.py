@@ -16,7 +16,7 @@ from chain.execution import HEADER_BYTES_MAX, NeedsNewerRules
 from chain.finality import Certificate, Statement, pack_certificate, sealers
 from chain.finality import MessageKind as Step
 from chain.outcome import Executed
-from chain.rules import rules_of
+from chain.rules import NEWEST, rules_of
 from chain.signing import SigningKey
 from chain.transaction import Transaction
 from node import payloads
@@ -36,7 +36,7 @@ from node.mempool import Mempool, MempoolLimits
 from node.p2p.events import Connected, Disconnected, FrameReceived
 from node.p2p.kinds import FrameKind
 from node.ports import DurableDisk, Peers
-from node.readiness import Readiness
+from node.readiness import is_quorum_ready
 from node.recoverer import Recoverer
 from node.storage.ledger import Ledger
 
@@ -127,7 +127,7 @@ class Runtime:
         self._notify_added = on_added
         self._on_evidence = on_evidence
         self._on_progress = on_progress
-        self.readiness = Readiness(key.address)
+        self._newest_rules = {key.address: NEWEST}  # the newest rules version of this node and of each connected peer
         self._position = (-1, -1, "")
         self.has_work = False  # the engine knows that transactions are waiting, so new ones need not wake it
         self._greeted: dict[bytes, None] = {}  # the connected peers to which a STATUS may be sent
@@ -153,14 +153,14 @@ class Runtime:
             case Woken():
                 await self._handle_wakeup()
             case Connected(peer=peer, info=info):
-                self.readiness.connected(peer, info.newest_rules)
+                self._newest_rules[peer] = info.newest_rules
                 await self._step(consensus.PeerConnected(peer))
                 self._greeted[peer] = None  # send STATUS only after `_step` has sent the peer its own newest statement
                 self._peers.send(peer, FrameKind.STATUS, self._status())
                 self._announce_mempool(peer)
             case Disconnected(peer=peer):
                 self._greeted.pop(peer, None)
-                self.readiness.disconnected(peer)
+                self._newest_rules.pop(peer, None)  # the peer may come back with other software
                 await self._step(consensus.PeerGone(peer))
                 await self._sync(consensus.PeerGone(peer))
             case FrameReceived(peer=peer):
@@ -305,7 +305,7 @@ class Runtime:
         )
         if genesis.evm is not None:
             selected = self._code_throttle.put_code_last(selected, self.intake.state(), request.round)
-        ready = partial(self.readiness.is_quorum_ready, self._ledger.next_validators)
+        ready = partial(is_quorum_ready, self._newest_rules, self._ledger.next_validators)
         time = BuildTimeLimit(self._now_ms, self._build_ms_max)
         built = self._ledger.build(
             time.limit(selected),
