@@ -17,6 +17,7 @@ from node.rpc.poa import PoaMethods
 from node.rpc.poa_history import HistoryMethods
 from node.rpc.poa_logs import ProofMethods
 from node.rpc.ports import NodePort
+from node.rpc.results import STRING, map_of
 from node.rpc.signing import SigningMethods, TransactionMethods
 from node.rpc.subscriptions import Subscriptions
 from node.rpc.traces import TraceMethods
@@ -118,7 +119,7 @@ class MethodList:
         """The OpenRPC document of this node: every method, its parameters and its result, with JSON schemas."""
         return openrpc_document(self._methods, self._version)
 
-    @rpc("rpc_modules", result=JsonType({"type": "object", "additionalProperties": {"type": "string"}}))
+    @rpc("rpc_modules", result=map_of(STRING))
     def modules(self) -> dict[str, str]:
         """The method namespaces that this listener serves, with their versions."""
         return dict.fromkeys(sorted({group_of(name) for name in self._methods}), "1.0")

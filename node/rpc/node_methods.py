@@ -11,7 +11,7 @@ from node.rpc.group import MethodGroup
 from node.rpc.methods import JsonType, Param, rpc
 from node.rpc.pacing import Pace
 from node.rpc.params import ADDRESS, BOOLEAN, DATA, HASH, QUANTITY
-from node.rpc.results import PROGRESS, STRING, TRANSACTION, list_of, record
+from node.rpc.results import PROGRESS, STRING, TRANSACTION, list_of, map_of, record
 from node.rpc.views import View, syncing_view, transaction_view
 
 
@@ -89,9 +89,9 @@ class AdminMethods(MethodGroup):
         ]
 
 
-_BY_NONCE = JsonType({"type": "object", "additionalProperties": TRANSACTION.schema})
-_BY_SENDER = JsonType({"type": "object", "additionalProperties": _BY_NONCE.schema})
-_TEXTS = JsonType({"type": "object", "additionalProperties": {"type": "object"}})
+_BY_NONCE = map_of(TRANSACTION)
+_BY_SENDER = map_of(_BY_NONCE)
+_TEXTS = map_of(JsonType({"type": "object"}))
 ClassifiedTransaction = tuple[str, Transaction]  # "pending" or "queued", and the transaction
 
 

@@ -18,7 +18,7 @@ from node.rpc.methods import JsonType, Param, optional, rpc
 from node.rpc.pacing import Pace
 from node.rpc.params import ADDRESS, BLOCK, BOOLEAN, COUNT, DATA, HASH, LATEST, QUANTITY, BlockRef
 from node.rpc.ports import NodePort
-from node.rpc.results import CERTIFICATE, STRING, list_of, nullable, record
+from node.rpc.results import CERTIFICATE, STRING, list_of, map_of, nullable, record
 from node.rpc.views import View, certificate_view, syncing_view
 from node.storage.ledger import Ledger
 from serving.shares import CLIENT, FairSlots
@@ -39,7 +39,7 @@ _CERTIFICATE = record(
     seals=list_of(record("seal", validator=ADDRESS, signature=DATA)),
 )
 _ABI = JsonType({"type": "array", "title": "Solidity's JSON ABI", "items": {"type": "object"}})
-_CONTRACTS = JsonType({"type": "object", "additionalProperties": record("contract", address=ADDRESS, abi=_ABI).schema})
+_CONTRACTS = map_of(record("contract", address=ADDRESS, abi=_ABI))
 _STATUS = record(
     "status",
     name=STRING,

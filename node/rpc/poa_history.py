@@ -13,7 +13,7 @@ from node.rpc.group import MethodGroup
 from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError
 from node.rpc.methods import JsonType, Param, optional, rpc
 from node.rpc.params import ADDRESS, BLOCK_NUMBER, BOOLEAN, COUNT, DATA, HASH, QUANTITY, BlockRef
-from node.rpc.results import STRING, list_of, nullable, record
+from node.rpc.results import STRING, list_of, map_of, nullable, record
 from node.rpc.views import View
 
 ROUND_MAX = 2**32 - 1
@@ -33,7 +33,7 @@ _STATISTICS = record(
     toBlock=QUANTITY,
     blocks=QUANTITY,
     transactions=QUANTITY,
-    rounds=JsonType({"type": "object", "additionalProperties": QUANTITY.schema}),
+    rounds=map_of(QUANTITY),
     validators=list_of(_OF_VALIDATOR),
 )
 _STATEMENT = record(

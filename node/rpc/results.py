@@ -18,6 +18,11 @@ def list_of(kind: JsonType) -> JsonType:
     return JsonType({"type": "array", "items": kind.schema})
 
 
+def map_of(kind: JsonType) -> JsonType:
+    """An object with any keys, whose values are of `kind`."""
+    return JsonType({"type": "object", "additionalProperties": kind.schema})
+
+
 def record(title: str, **fields: JsonType) -> JsonType:
     """An object that has all these fields."""
     properties: JsonSchema = {name: kind.schema for name, kind in fields.items()}
