@@ -13,7 +13,7 @@ from chain.block import Block, Header
 from chain.errors import LedgerError
 from chain.receipt import EventLog, TransactionReceipt
 from merkle.keccak import keccak256
-from node.rpc.jsonrpc import SERVER_ERROR, RpcError, invalid_params
+from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, invalid_params
 from node.rpc.limits import Limits
 from node.rpc.pacing import OnTick, Turns, make_gil_yielder
 from node.rpc.params import BlockRef
@@ -92,12 +92,12 @@ class Blocks:
             return 0 if ref.tag == "earliest" else head
         return ref.height if ref.height <= head else None
 
-    def span(self, first: BlockRef, last: BlockRef) -> range:
+    def span(self, first: BlockRef, last: BlockRef, blocks_max: int) -> range:
         """Return the range of heights from block `first` to block `last`, inclusive.
 
         Raises RpcError -32602 if the range is reversed or ends beyond the head. Without this error, a caller could
         mistake missing blocks for empty ones. The rule comes from eth_getLogs in the execution-apis specification, and
-        the error messages match geth's.
+        the error messages match geth's. Raises RpcError -32005 if the range has more than `blocks_max` blocks.
         """
         head = self._chain.head.number
         heights = []
@@ -109,7 +109,14 @@ class Blocks:
         start, end = heights
         if start > end:
             raise invalid_params(f"invalid block range params: from {start} to {end}")
-        return range(start, end + 1)
+        span = range(start, end + 1)
+        if len(span) > blocks_max:
+            raise RpcError(
+                LIMIT_EXCEEDED,
+                f"block range too wide: {len(span)} blocks, but the limit is {blocks_max}; "
+                f"try {start:#x} to {start + blocks_max - 1:#x}",
+            )
+        return span
 
     def locate(self, transaction_hash: bytes) -> tuple[int, int] | None:
         """Height and index of a final transaction."""

@@ -47,13 +47,6 @@ class LogSearch:
     async def all(self, query: LogQuery) -> list[Fragment]:
         """Return all matching event logs. Raises RpcError if the query covers too many blocks or logs."""
         span = self._span(query)
-        blocks_max = self._limits.log_blocks_max
-        if len(span) > blocks_max:
-            raise RpcError(
-                LIMIT_EXCEEDED,
-                f"block range too wide: {len(span)} blocks, but the limit is {blocks_max}; "
-                f"try {span.start:#x} to {span.start + blocks_max - 1:#x}",
-            )
         found, next_height = await self._scan(LogMatcher(query), span)
         if next_height < span.stop:
             raise RpcError(
@@ -110,4 +103,4 @@ class LogSearch:
             if height is None:
                 raise RpcError(SERVER_ERROR, "unknown block")
             return range(height, height + 1)
-        return self._blocks.span(first, last)
+        return self._blocks.span(first, last, self._limits.log_blocks_max)

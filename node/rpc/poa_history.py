@@ -1,22 +1,20 @@
 """`poa_` methods that report on validators: the proposer schedule, proposed blocks, seals and equivocations."""
 
-import time
 from collections import Counter
 from functools import partial
 
 from chain.domain import Domain
-from chain.finality import sealers
+from chain.finality import ROUND_MAX, sealers
 from chain.hexes import data, quantity
 from node.consensus.evidence import Evidence
 from node.consensus.messages import SignedStatement
+from node.p2p.connection import monotonic_ms
 from node.rpc.group import MethodGroup
-from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError
+from node.rpc.jsonrpc import SERVER_ERROR, RpcError
 from node.rpc.methods import JsonType, Param, optional, rpc
 from node.rpc.params import ADDRESS, BLOCK_NUMBER, BOOLEAN, COUNT, DATA, HASH, QUANTITY, BlockRef
 from node.rpc.results import STRING, list_of, map_of, nullable, record
 from node.rpc.views import View
-
-ROUND_MAX = 2**32 - 1
 
 _FIRST = Param("fromBlock", BLOCK_NUMBER, "The first block.")
 _LAST = Param("toBlock", BLOCK_NUMBER, "The last block.")
@@ -79,7 +77,7 @@ class HistoryMethods(MethodGroup):
     @rpc("poa_getStatistics", _FIRST, _LAST, result=_STATISTICS)
     async def statistics(self, first_ref: BlockRef, last_ref: BlockRef) -> View:
         """Each validator's blocks, seals and turns as round-0 proposer, and how many blocks each round decided."""
-        span = self._span(first_ref, last_ref)
+        span = self._blocks.span(first_ref, last_ref, self._limits.statistics_blocks_max)
         proposals: Counter[bytes] = Counter()
         seals: Counter[bytes] = Counter()
         turns: Counter[bytes] = Counter()
@@ -118,7 +116,7 @@ class HistoryMethods(MethodGroup):
     @rpc("poa_getEvidence", _FIRST, _LAST, result=list_of(_EVIDENCE))
     async def evidence(self, first_ref: BlockRef, last_ref: BlockRef) -> list[View]:
         """Equivocations that this node has seen: two different statements that one validator signed at one step."""
-        span = self._span(first_ref, last_ref)
+        span = self._blocks.span(first_ref, last_ref, self._limits.statistics_blocks_max)
         # If the range ends at a tag such as `latest`, include the next height, which may already have equivocations.
         last = span.stop if last_ref.tag else span.stop - 1
         return await self._blocks.read_in_thread(partial(self._evidence, span.start, last))
@@ -130,7 +128,7 @@ class HistoryMethods(MethodGroup):
     def consensus(self) -> View:
         """This node's consensus state: height, round, step, sign guard, and when it last heard from each validator."""
         status = self._node.consensus()
-        now_ms = time.monotonic_ns() // 1_000_000
+        now_ms = monotonic_ms()
         return {
             "height": quantity(status.height),
             "round": quantity(status.round),
@@ -149,13 +147,6 @@ class HistoryMethods(MethodGroup):
             "guardFloor": quantity(status.guard_floor),
             "deadlineMs": None if status.deadline_ms is None else status.deadline_ms - now_ms,
         }
-
-    def _span(self, first_ref: BlockRef, last_ref: BlockRef) -> range:
-        span, at_most = self._blocks.span(first_ref, last_ref), self._limits.statistics_blocks_max
-        if len(span) > at_most:
-            hint = f"try {span.start:#x} to {span.start + at_most - 1:#x}"
-            raise RpcError(LIMIT_EXCEEDED, f"block range too wide: {len(span)} blocks, at most {at_most}; {hint}")
-        return span
 
 
 def _evidence_view(evidence: Evidence, domain: Domain) -> View:

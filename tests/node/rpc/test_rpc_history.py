@@ -45,7 +45,7 @@ async def test_statistics_count_proposals_seals_turns_and_rounds(node: LoneNode,
 async def test_statistics_are_bounded(node: LoneNode, rpc: Caller) -> None:
     for _ in range(5):
         node.include()
-    with pytest.raises(RpcFailure, match="6 blocks, at most 3; try 0x0 to 0x2"):
+    with pytest.raises(RpcFailure, match="6 blocks, but the limit is 3; try 0x0 to 0x2"):
         await rpc("poa_getStatistics", "0x0", "latest")
     assert (await rpc("poa_getStatistics", "0x3", "latest"))["toBlock"] == "0x5"
     with pytest.raises(RpcFailure, match="beyond current head block: requested 6, head 5"):
