@@ -31,16 +31,10 @@ class BlockMethods(MethodGroup):
         return quantity(self._chain.head.number)
 
     @rpc("eth_getBlockByNumber", _NUMBER, _FULL, result=nullable(BLOCK_VIEW))
-    async def block_by_number(self, ref: BlockRef, full: bool) -> View | None:
+    async def block(self, ref: BlockRef, full: bool) -> View | None:
         """The block at a height; for `pending`, the empty block that this node would build on the head now."""
-        return self._pending_block() if ref.tag == "pending" else await self._block(ref, full)
-
-    @rpc("eth_getBlockByHash", _HASH, _FULL, result=nullable(BLOCK_VIEW))
-    async def block_by_hash(self, block_hash: bytes, full: bool) -> View | None:
-        """The block with this hash."""
-        return await self._block(BlockRef(hash=block_hash), full)
-
-    async def _block(self, ref: BlockRef, full: bool) -> View | None:
+        if ref.tag == "pending":
+            return self._pending_block()
         loaded = await self._load(ref)
         if loaded is None:
             return None
@@ -52,6 +46,11 @@ class BlockMethods(MethodGroup):
             range(len(block.transactions)),
         )
         return block_view(block, views)
+
+    @rpc("eth_getBlockByHash", _HASH, _FULL, result=nullable(BLOCK_VIEW))
+    async def block_by_hash(self, block_hash: bytes, full: bool) -> View | None:
+        """The block with this hash."""
+        return await self.block(BlockRef(hash=block_hash), full)
 
     def _pending_block(self) -> View:
         chain = self._chain
@@ -67,20 +66,17 @@ class BlockMethods(MethodGroup):
         return block_view(built.executed.block, []) | {"hash": None, "nonce": None, "miner": None}
 
     @rpc("eth_getBlockTransactionCountByNumber", _NUMBER, result=nullable(QUANTITY))
-    async def transaction_count_by_number(self, ref: BlockRef) -> str | None:
+    async def transaction_count(self, ref: BlockRef) -> str | None:
         """The number of transactions in the block at this height."""
-        return await self._transaction_count(ref)
-
-    @rpc("eth_getBlockTransactionCountByHash", _HASH, result=nullable(QUANTITY))
-    async def transaction_count_by_hash(self, block_hash: bytes) -> str | None:
-        """The number of transactions in the block with this hash."""
-        return await self._transaction_count(BlockRef(hash=block_hash))
-
-    async def _transaction_count(self, ref: BlockRef) -> str | None:
         if ref.tag == "pending":
             return quantity(0)
         loaded = await self._load(ref)
         return None if loaded is None else quantity(len(loaded.block.transactions))
+
+    @rpc("eth_getBlockTransactionCountByHash", _HASH, result=nullable(QUANTITY))
+    async def transaction_count_by_hash(self, block_hash: bytes) -> str | None:
+        """The number of transactions in the block with this hash."""
+        return await self.transaction_count(BlockRef(hash=block_hash))
 
     @rpc("eth_getUncleCountByBlockNumber", _NUMBER, result=nullable(QUANTITY))
     def uncle_count_by_number(self, ref: BlockRef) -> str | None:
@@ -105,22 +101,19 @@ class BlockMethods(MethodGroup):
         """The transaction with this hash, whether it is in a final block or still in this node's mempool."""
         place = self._blocks.locate(transaction_hash)
         if place is not None:
-            return await self._transaction(BlockRef(height=place[0]), place[1])
+            return await self.transaction_at(BlockRef(height=place[0]), place[1])
         waiting = self._node.mempool.get(transaction_hash)
         return None if waiting is None else transaction_view(waiting)
 
     @rpc("eth_getTransactionByBlockHashAndIndex", _HASH, _INDEX, result=nullable(TRANSACTION))
     async def transaction_by_block_hash(self, block_hash: bytes, index: int) -> View | None:
         """The transaction with this index in the block with this hash."""
-        return await self._transaction(BlockRef(hash=block_hash), index)
+        return await self.transaction_at(BlockRef(hash=block_hash), index)
 
     @rpc("eth_getTransactionByBlockNumberAndIndex", _NUMBER, _INDEX, result=nullable(TRANSACTION))
-    async def transaction_by_block_number(self, ref: BlockRef, index: int) -> View | None:
+    async def transaction_at(self, ref: BlockRef, index: int) -> View | None:
         """The transaction with this index in the block at this height."""
-        return None if ref.tag == "pending" else await self._transaction(ref, index)
-
-    async def _transaction(self, ref: BlockRef, index: int) -> View | None:
-        loaded = await self._load(ref)
+        loaded = None if ref.tag == "pending" else await self._load(ref)
         if loaded is None or index >= len(loaded.block.transactions):
             return None
         return transaction_view(loaded.block.transactions[index], loaded.block.header, index)
@@ -172,7 +165,7 @@ class RawMethods(MethodGroup):
         """The signed bytes of a final or pending transaction. The transaction hash is the Keccak-256 of these bytes."""
         place = self._blocks.locate(transaction_hash)
         if place is not None:
-            return self._at(BlockRef(height=place[0]), place[1])
+            return self.transaction_at(BlockRef(height=place[0]), place[1])
         waiting = self._node.mempool.get(transaction_hash)
         return None if waiting is None else data(waiting.raw)
 
@@ -184,14 +177,11 @@ class RawMethods(MethodGroup):
     @rpc("eth_getRawTransactionByBlockHashAndIndex", _HASH, _INDEX, result=nullable(DATA))
     def transaction_by_block_hash(self, block_hash: bytes, index: int) -> str | None:
         """The signed bytes of a transaction, selected by block hash and index in the block."""
-        return self._at(BlockRef(hash=block_hash), index)
+        return self.transaction_at(BlockRef(hash=block_hash), index)
 
     @rpc("eth_getRawTransactionByBlockNumberAndIndex", _NUMBER, _INDEX, result=nullable(DATA))
-    def transaction_by_block_number(self, ref: BlockRef, index: int) -> str | None:
+    def transaction_at(self, ref: BlockRef, index: int) -> str | None:
         """The signed bytes of a transaction, selected by block height and index in the block."""
-        return self._at(ref, index)
-
-    def _at(self, ref: BlockRef, index: int) -> str | None:
         encoded = self._encoded(ref)
         return None if encoded is None or index >= len(encoded[1]) else data(encoded[1][index])
 
