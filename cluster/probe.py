@@ -1,14 +1,16 @@
 """Checks the health of a network's processes, all at the same time and with a short timeout."""
 
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import Any
 
 import httpx
 
-from cluster.network import NODES, Process
+from cluster.network import NODES, ClusterError, Process
+from cluster.processes import POLL_S, ProcessTable
 
 TIMEOUT_S = 1.0
 
@@ -85,6 +87,21 @@ class Prober:
         call = {"jsonrpc": "2.0", "id": 1, "method": "poa_status", "params": []}
         result = _object(self._client.post(process.url, json=call)).get("result")
         return result if isinstance(result, dict) else {}
+
+
+def wait_for_start(
+    table: ProcessTable, processes: Sequence[Process], has_started: Callable[[Health], bool], within_s: float
+) -> None:
+    """Wait until `has_started` is true for each process. Raises ClusterError if one ends, or takes too long."""
+    deadline = time.monotonic() + within_s
+    with closing(Prober()) as prober:
+        while waiting := [name for name, health in prober.ask(processes).items() if not has_started(health)]:
+            for name in waiting:
+                table.check_alive(name)
+            if time.monotonic() > deadline:
+                late = (f"{name} (see {table.log_file(name)})" for name in waiting)
+                raise ClusterError(f"{', '.join(late)} did not finish starting within {within_s:.0f} s")
+            time.sleep(POLL_S)
 
 
 def _object(response: httpx.Response) -> dict[str, Any]:

@@ -219,6 +219,11 @@ class ProcessTable:
         last = self.last_log_line(name)
         return f"{how}; its log ends: {last}" if last and code != -signal.SIGKILL else how
 
+    def check_alive(self, name: str) -> None:
+        """Raise ClusterError, with the `exit_reason`, if the process has ended."""
+        if self.alive(name) is None:
+            raise ClusterError(f"{name} {self.exit_reason(name)}") from None
+
     def last_log_line(self, name: str) -> str:
         """The last non-empty line of the process's log, cut to 300 characters."""
         try:
@@ -230,11 +235,13 @@ class ProcessTable:
         return lines[-1][:300] if lines and not lines[-1].startswith("--- psephos") else ""
 
     def signal(self, name: str, number: signal.Signals) -> ProcessIdentity:
-        """Signal the process of this name. Raises ClusterError if it is not running."""
+        """Signal a process. After SIGKILL, wait until it has ended. Raises ClusterError if it is not running."""
         identity = self.alive(name)
         if identity is None:
             raise ClusterError(f"{name} is not running: `psephos start {name} --data-dir {self.data_dir}` starts it")
         send(identity, number)
+        if number == signal.SIGKILL:
+            self.wait_gone([identity])
         return identity
 
     def stop(

@@ -20,6 +20,4 @@ def signal_process(options: argparse.Namespace, number: signal.Signals, done: st
     """Send a signal to the named process, then print its name and `done`. Raises ClusterError if it is not running."""
     process, table = require(options.data_dir).named(options.name), ProcessTable(options.data_dir)
     identity = table.signal(process.name, number)
-    if number == signal.SIGKILL:
-        table.wait_gone([identity])
     print(f"{process.name} (pid {identity.pid}) {done}")

@@ -1,11 +1,9 @@
 """`psephos start`: starts one stopped process."""
 
 import argparse
-import time
-from contextlib import closing
 
 from cluster.network import ClusterError, require
-from cluster.probe import Prober
+from cluster.probe import wait_for_start
 from cluster.processes import ProcessTable
 from psephos.options import add_process_name
 
@@ -22,16 +20,6 @@ def run(options: argparse.Namespace) -> int:
     if running is not None:
         raise ClusterError(f"{process.name} runs already (pid {running.pid})")
     identity = table.start(process)
-    deadline = time.monotonic() + START_TIMEOUT_S
-    with closing(Prober()) as prober:
-        while not prober.ask([process])[process.name].healthy:
-            if table.alive(process.name) is None:
-                raise ClusterError(f"{process.name} {table.exit_reason(process.name)}")
-            if time.monotonic() > deadline:
-                raise ClusterError(
-                    f"{process.name} (pid {identity.pid}) runs but does not answer after {START_TIMEOUT_S:.0f} s: "
-                    f"see {table.log_file(process.name)}"
-                )
-            time.sleep(0.1)
+    wait_for_start(table, [process], lambda health: health.healthy, START_TIMEOUT_S)
     print(f"{process.name} runs (pid {identity.pid}) and answers at {process.url}")
     return 0

@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import signal
 import time
 from typing import Any
 
@@ -64,7 +65,7 @@ async def _transfer(bed: Testbed, count: int) -> None:
 async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
     network, table = bed.own
     victim = network.named(bed.victim)
-    bed.kill(victim.name)
+    table.signal(victim.name, signal.SIGKILL)
     shutil.rmtree(bed.folders()[victim.name])
     head = int(await bed.call("eth_blockNumber"), 16)
     pids = bed.validator_pids()
@@ -82,8 +83,7 @@ async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
                 height, moved = seen, time.perf_counter()
                 heights.append((moved - began, height))
         except RpcFailed:
-            if table.alive(victim.name) is None:
-                raise ClusterError(f"{victim.name} {table.exit_reason(victim.name)}") from None
+            table.check_alive(victim.name)
         if time.perf_counter() - moved > CATCH_UP_STALLED_S:
             raise ClusterError(f"{victim.name} is stuck at height {height} of {head}")
         await asyncio.sleep(POLL_S)

@@ -100,8 +100,7 @@ async def _restart(bed: Testbed) -> dict[str, Any]:
                     if (await client.get(f"{process.url}/{path}")).is_success:
                         moments[path] = time.perf_counter() - began
                 except httpx.HTTPError:
-                    if table.alive(process.name) is None:
-                        raise ClusterError(f"{process.name} {table.exit_reason(process.name)}") from None
+                    table.check_alive(process.name)
                 if time.perf_counter() - began > START_WITHIN_S:
                     raise ClusterError(f"{process.name} does not answer /{path} after {START_WITHIN_S:.0f} s")
                 await asyncio.sleep(START_POLL_S)

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import gc
 import os
+import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
@@ -192,7 +193,8 @@ async def _fail_validator(
     await follower.wait_until_final(records, stalled_s=10 * STALLED_S)
     clock.victim_usage = machine.process_usage(follower.pids[bed.victim])
     clock.victim, clock.killed_s = bed.victim, time.perf_counter()
-    await asyncio.to_thread(bed.hang if pace.hangs else bed.kill, bed.victim)
+    _, table = bed.own
+    await asyncio.to_thread(table.signal, bed.victim, signal.SIGSTOP if pace.hangs else signal.SIGKILL)
     follower.drop(bed.victim)
 
 

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import os
 import random
-import signal
 import tempfile
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -15,14 +14,13 @@ from typing import Any
 from cluster.bench.machine import folder_bytes
 from cluster.bench.wire import RpcCaller
 from cluster.creation import create
-from cluster.network import ClusterError, Network, Ports, Process, ProcessKind, local_network
-from cluster.probe import Health, Prober
+from cluster.network import ClusterError, Network, Ports, ProcessKind, local_network
+from cluster.probe import Health, wait_for_start
 from cluster.processes import ProcessTable, port_is_free
 from cluster.supervisor import stop_all
 
 CHAIN_ID = 7770
 READY_WITHIN_S = 60.0
-POLL_S = 0.05
 # The size of a network's port range. The gateway's port is at offset 0, and the bootnode's port is at offset 15.
 # The RPC ports start at offset 1, and the p2p ports start at offset 8.
 PORTS = 20
@@ -100,16 +98,6 @@ class Testbed:
         """Whether a process should answer; False once a benchmark has killed it."""
         return self.table is None or self.table.state(name) == "running"
 
-    def kill(self, name: str) -> None:
-        """SIGKILL a process."""
-        _, table = self.own
-        table.wait_gone([table.signal(name, signal.SIGKILL)])
-
-    def hang(self, name: str) -> None:
-        """SIGSTOP a process: its connections stay open, but it does not answer."""
-        _, table = self.own
-        table.signal(name, signal.SIGSTOP)
-
 
 def free_ports(count: int = PORTS) -> int:
     """The first of `count` consecutive free ports."""
@@ -120,27 +108,9 @@ def free_ports(count: int = PORTS) -> int:
             return first
 
 
-async def await_ready(table: ProcessTable, processes: Sequence[Process]) -> None:
-    """Wait until all processes report that they are ready. Raises ClusterError if one ends, or takes too long."""
-    deadline = time.monotonic() + READY_WITHIN_S
-    with contextlib.closing(Prober()) as prober:
-        while True:
-            health = await asyncio.to_thread(prober.ask, processes)
-            waiting = [process.name for process in processes if not _ready(process, health[process.name])]
-            if not waiting:
-                return
-            for process in processes:
-                if table.alive(process.name) is None:
-                    raise ClusterError(f"{process.name} {table.exit_reason(process.name)}")
-            if time.monotonic() > deadline:
-                raise ClusterError(
-                    f"{', '.join(waiting)} did not become ready within {READY_WITHIN_S:.0f} s: see {table.data_dir}"
-                )
-            await asyncio.sleep(POLL_S)
-
-
-def _ready(process: Process, health: Health) -> bool:
-    return health.ready and (process.kind != "gateway" or health.level == 1)
+def _is_ready(health: Health) -> bool:
+    """Whether a process is ready. A gateway, which alone reports a `level`, must also reach all validators."""
+    return health.ready and health.level in (None, 1)
 
 
 @contextlib.asynccontextmanager
@@ -167,7 +137,7 @@ async def fresh_network(
         try:
             for process in started:
                 table.start(process)
-            await await_ready(table, started)
+            await asyncio.to_thread(wait_for_start, table, started, _is_ready, READY_WITHIN_S)
             gateway = network.gateway
             urls = {process.name: process.url for process in network.of_kind("validator")}
             yield Testbed(gateway.url if gateway else "", urls, network, table)

@@ -78,9 +78,7 @@ class Injector:
 
     def _signal(self, name: str, number: signal.Signals) -> None:
         with contextlib.suppress(ClusterError):  # the process may have exited already; `watch` reports such exits
-            identity = self._table.signal(name, number)
-            if number == signal.SIGKILL:
-                self._table.wait_gone([identity])
+            self._table.signal(name, number)
 
     async def _undo(self, fault: Fault, name: str) -> None:
         if fault.action == "pause":

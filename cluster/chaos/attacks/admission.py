@@ -2,11 +2,10 @@
 
 import contextlib
 import json
-import time
 from collections.abc import Iterator
 
-from cluster.network import CONFIG_FILES, ClusterError, Network, Process
-from cluster.probe import Prober
+from cluster.network import CONFIG_FILES, Network
+from cluster.probe import wait_for_start
 from cluster.processes import ProcessTable
 from node.config import load_config
 
@@ -30,20 +29,9 @@ def admitted(address: bytes, network: Network, table: ProcessTable) -> Iterator[
     table.environment[VARIABLE] = json.dumps(sorted({*known, "0x" + address.hex()}))
     try:
         for validator in validators:
-            _restart(validator, table)
+            table.stop([validator.name])
+            table.start(validator)
+            wait_for_start(table, [validator], lambda health: health.ready, READY_S)
         yield
     finally:
         del table.environment[VARIABLE]
-
-
-def _restart(validator: Process, table: ProcessTable) -> None:
-    table.stop([validator.name])
-    table.start(validator)
-    deadline = time.monotonic() + READY_S
-    with contextlib.closing(Prober()) as prober:
-        while not prober.ask([validator])[validator.name].ready:
-            if time.monotonic() > deadline:
-                raise ClusterError(
-                    f"{validator.name} did not become ready after a restart: see {table.log_file(validator.name)}"
-                )
-            time.sleep(0.1)
