@@ -1,26 +1,28 @@
 """`psephos bench`: runs a benchmark one or more times, each time on a new network, and shows the medians."""
 
 import argparse
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import uvloop
 from rich.console import Console
 
-from cluster.bench import anchors, catchup, growth, report, secretvotes, transactions, votes
-from cluster.bench.run import Run, SendingPace, Workload, measure, reserve_files
+from cluster.bench import catchup, growth, report
+from cluster.bench.run import Run, SendingPace, measure, reserve_files
 from cluster.bench.testbed import Testbed, existing_network, fresh_network
+from cluster.bench.workloads import SIZES, workload_of
 from cluster.chart import require_library
-from cluster.network import ClusterError, ProcessKind
+from cluster.network import ClusterError
 
-BATCHES = {"votes": 500, "transactions": 50}
-BATCHES_MAX = {"votes": 1_000, "transactions": 1_000}
+Result = TypeVar("Result")
+
+BATCH_MAX = 1_000
 CLIENTS_MAX = 8_192
 COUNT_MAX = 10_000_000
 RUNS_MAX = 100
-KINDS: tuple[ProcessKind, ...] = ("bootnode", "validator", "gateway")
 CHAIN_BENCHMARKS: dict[str, tuple[Callable[[Console, dict[str, Any]], None], Callable[[dict[str, Any]], bytes]]] = {
     "growth": (growth.show, report.plot_growth),
     "catch-up": (catchup.show, report.plot_catch_up),
@@ -36,7 +38,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = DESCRIPTION
     # Each kind has only some of these options. The others keep these values.
     parser.set_defaults(clients=None, rate=None, in_flight=None, batch=None, ballot_bytes=None)
-    parser.set_defaults(kill_at=None, hang=False, gateway=None, rpc=[])
+    parser.set_defaults(kill_at=None, hang=False, gateway=None, rpc=[], mode="single", ballots="open")
     kinds = parser.add_subparsers(dest="kind", required=True, metavar="KIND")
     votes = kinds.add_parser("votes", help="send ballots through the gateway, and wait until they are confirmed")
     votes.add_argument(
@@ -133,7 +135,7 @@ def check(options: argparse.Namespace) -> None:
         ("clients", options.clients, 1, CLIENTS_MAX),
         ("rate", options.rate, 0.1, 1e6),
         ("in-flight", options.in_flight, 1, COUNT_MAX),
-        ("batch", options.batch, 1, BATCHES_MAX.get(options.kind, 1)),
+        ("batch", options.batch, 1, BATCH_MAX),
         ("kill-at", options.kill_at, 0.01, 0.99),
         ("ballot-bytes", options.ballot_bytes, 70, 4_000),
         ("block-interval-ms", options.block_interval_ms, 1, 60_000),
@@ -152,65 +154,52 @@ def check(options: argparse.Namespace) -> None:
         raise ClusterError("to measure a running network, pass --gateway and one --rpc for each validator")
 
 
-async def workload_of(bed: Testbed, options: argparse.Namespace, clients: int, count: int) -> Workload:
-    """Build the workload that the options select."""
-    batch = options.batch or BATCHES.get(options.kind, 1)
-    if options.kind == "votes":
-        batch = min(batch, secretvotes.BATCH) if options.ballots == "secret" else batch
-        return await votes.workload(bed, kind=options.ballots, mode=options.mode, count=count, batch=batch)
-    if options.kind == "transactions":
-        urls = list(bed.rpc_urls.values())
-        return await transactions.workload(urls, mode=options.mode, count=count, batch=batch, clients=clients)
-    return await anchors.workload(bed, count=count)
-
-
-def _fresh(options: argparse.Namespace, kinds: Sequence[ProcessKind] = KINDS) -> AbstractAsyncContextManager[Testbed]:
+def _testbed(options: argparse.Namespace) -> AbstractAsyncContextManager[Testbed]:
+    if options.rpc:
+        return existing_network(options.gateway or "", options.rpc)
     return fresh_network(
         folder=options.folder,
         validators=options.validators,
         block_interval_ms=options.block_interval_ms,
         first_port=options.port,
-        kinds=kinds,
+        has_gateway=options.kind not in CHAIN_BENCHMARKS,
     )
+
+
+async def _repeat(
+    run_once: Callable[[Testbed], Awaitable[Result]], options: argparse.Namespace, console: Console
+) -> list[Result]:
+    """Run a benchmark --runs times, and return the result of each run."""
+    runs = []
+    for number in range(options.runs):
+        with console.status(f"run {number + 1} of {options.runs} …"):
+            async with _testbed(options) as bed:
+                runs.append(await run_once(bed))
+    return runs
 
 
 async def run_loads(options: argparse.Namespace, console: Console) -> list[Run]:
     """Run the votes, transactions or anchors benchmark, and return the result of each run."""
-    clients, count = {
-        "votes": lambda: votes.sizes(options.ballots, options.mode),
-        "transactions": lambda: transactions.sizes(options.mode),
-        "anchors": anchors.sizes,
-    }[options.kind]()
+    kind = "secret votes" if options.ballots == "secret" else options.kind
+    clients, count = SIZES[kind, options.mode]
     clients, count = options.clients or clients, options.count or count
     reserve_files(clients)
     # Voting clients wait until their ballots are final, so they need no limit on pending records.
     in_flight = None if options.kind == "votes" else options.in_flight
     pace = SendingPace(clients, options.rate, in_flight, options.kill_at, options.hang)
 
-    async def one(bed: Testbed) -> Run:
-        return await measure(bed, await workload_of(bed, options, clients, count), pace)
+    async def run_once(bed: Testbed) -> Run:
+        work = await workload_of(bed, kind, options.mode, count=count, clients=clients, batch=options.batch)
+        return await measure(bed, work, pace)
 
-    runs = []
-    for number in range(options.runs):
-        with console.status(f"run {number + 1} of {options.runs} …"):
-            if options.rpc:
-                runs.append(await one(await existing_network(options.gateway or "", options.rpc)))
-            else:
-                async with _fresh(options) as bed:
-                    runs.append(await one(bed))
-    return runs
+    return await _repeat(run_once, options, console)
 
 
 async def run_chain_benchmark(options: argparse.Namespace, console: Console) -> list[tuple[dict[str, Any], list[str]]]:
     """Run the catch-up or growth benchmark, and return the result of each run. Neither benchmark uses a gateway."""
     reserve_files(0)
-    runs = []
-    for number in range(options.runs):
-        with console.status(f"run {number + 1} of {options.runs} …"):
-            async with _fresh(options, ("bootnode", "validator")) as bed:
-                if options.kind == "growth":
-                    runs.append(await growth.run(bed, options.count or growth.COUNT, options.ballot_bytes))
-                else:
-                    count = options.count or catchup.COUNTS[options.of]
-                    runs.append(await catchup.run(bed, options.of, count))
-    return runs
+    if options.kind == "growth":
+        run_once = partial(growth.run, count=options.count or growth.COUNT, ballot_bytes=options.ballot_bytes)
+    else:
+        run_once = partial(catchup.run, kind=options.of, count=options.count or catchup.COUNTS[options.of])
+    return await _repeat(run_once, options, console)

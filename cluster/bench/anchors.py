@@ -2,7 +2,6 @@
 
 import hashlib
 import uuid
-from collections.abc import Sequence
 
 import orjson
 
@@ -107,8 +106,3 @@ async def workload(bed: Testbed, *, count: int) -> Workload:
         check=log.check,
         latencies=log.latencies,
     )
-
-
-def sizes() -> Sequence[int]:
-    """The default numbers of connections and anchors."""
-    return 128, 15_000

@@ -19,7 +19,6 @@ from node.rpc.dev_accounts import COUNT as SENDERS
 
 COUNTS = {"ballots": 200_000, "transactions": 60_000}
 CHUNK = 50_000
-BATCH = 50
 IN_FLIGHT_MAX = 10_000
 POLL_S = 0.02
 CATCH_UP_STALLED_S = 60.0
@@ -53,8 +52,8 @@ async def _cast(bed: Testbed, count: int) -> tuple[int, int]:
 
 async def _transfer(bed: Testbed, count: int) -> None:
     """Send `count` transfers, and wait until they are final."""
-    urls = list(bed.rpc_urls.values())
-    work = await transactions.workload(urls, mode="batch", count=count, batch=min(BATCH, count), clients=SENDERS)
+    batch = min(transactions.BATCH, count)
+    work = await transactions.workload(bed, mode="batch", count=count, clients=SENDERS, batch=batch)
     async with FinalityWatcher(bed.rpc_urls, work.read, {}) as follower:
         for requests in (work.warmup, work.requests):
             await make_final(

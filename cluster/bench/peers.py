@@ -127,10 +127,9 @@ async def _answers(bed: Testbed) -> bool:
 
 async def run_once(found: Comparison, node: str, mode: str, number: int, count: int) -> None:
     """Measure one run on a fresh node. Raises ClusterError unless every transaction was included and took effect."""
-    async with anvil() if node == ANVIL else testbed.fresh_network(kinds=("bootnode", "validator")) as bed:
+    async with anvil() if node == ANVIL else testbed.fresh_network(has_gateway=False) as bed:
         found.versions[node] = str(await bed.call("web3_clientVersion"))
-        urls = list(bed.rpc_urls.values())
-        work = await transactions.workload(urls, mode=mode, count=count, batch=BATCH, clients=CLIENTS)
+        work = await transactions.workload(bed, mode=mode, count=count, clients=CLIENTS, batch=BATCH)
         bodies = b"".join(request.partition(b"\r\n\r\n")[2] for request in work.requests.data)
         found.signed[mode].add(hashlib.sha256(bodies).hexdigest())
         run = await measure(bed, work, SendingPace(CLIENTS, in_flight_max=IN_FLIGHT_MAX))

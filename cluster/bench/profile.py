@@ -19,10 +19,10 @@ from typing import Any
 
 import uvloop
 
-from cluster.bench import anchors, catchup, tables, testbed, transactions, votes
-from cluster.bench.run import Run, SendingPace, Workload, measure, reserve_files
+from cluster.bench import catchup, tables, testbed
+from cluster.bench.run import Run, SendingPace, measure, reserve_files
 from cluster.bench.sampled import FROM_START, START
-from cluster.bench.testbed import Testbed
+from cluster.bench.workloads import workload_of
 from cluster.network import ClusterError, Process
 from cluster.processes import ProcessTable
 
@@ -130,7 +130,7 @@ async def profile(kind: str, mode: str, count: int, clients: int) -> tuple[str, 
         return await profile_catch_up(mode, count)
     async with testbed.fresh_network(table_of=SampledTable) as bed:
         network, table = bed.own
-        work = await _workload(bed, kind, mode, count, clients)
+        work = await workload_of(bed, kind, mode, count=count, clients=clients)
 
         def toggle() -> None:
             for process in network:
@@ -149,22 +149,13 @@ async def profile(kind: str, mode: str, count: int, clients: int) -> tuple[str, 
 
 async def profile_catch_up(kind: str, count: int) -> tuple[str, list[str]]:
     """Profile a validator that catches up from a wiped database. Returns its table, and the checks that failed."""
-    async with testbed.fresh_network(kinds=("bootnode", "validator"), table_of=SampledTable) as bed:
+    async with testbed.fresh_network(has_gateway=False, table_of=SampledTable) as bed:
         figures, problems = await catchup.run(bed, kind, count)
         network, table = bed.own
         table.signal(bed.victim, signal.SIGUSR2)
         rows = await _read_samples(table, network.named(bed.victim))
     spent = parts_us(rows, figures["us_a_record"] * figures["records"])
     return table_of_catch_up(figures, {part: us / figures["records"] for part, us in spent.items()}), problems
-
-
-async def _workload(bed: Testbed, kind: str, mode: str, count: int, clients: int) -> Workload:
-    if kind == "votes":
-        return await votes.workload(bed, kind="open", mode=mode, count=count, batch=500)
-    if kind == "transactions":
-        urls = list(bed.rpc_urls.values())
-        return await transactions.workload(urls, mode=mode, count=count, batch=50, clients=clients)
-    return await anchors.workload(bed, count=count)
 
 
 def columns_of(run: Run, spent: Mapping[str, Mapping[str, float]]) -> dict[str, dict[str, float]]:

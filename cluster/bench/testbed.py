@@ -120,7 +120,7 @@ async def fresh_network(
     validators: int = 3,
     block_interval_ms: int = 100,
     first_port: int | None = None,
-    kinds: Sequence[ProcessKind] = ("bootnode", "validator", "gateway"),
+    has_gateway: bool = True,
     table_of: type[ProcessTable] = ProcessTable,
 ) -> AsyncIterator[Testbed]:
     """Run a new development network during the `with` block.
@@ -133,7 +133,7 @@ async def fresh_network(
     with tempfile.TemporaryDirectory(prefix="psephos-bench-", dir=folder, ignore_cleanup_errors=True) as place:
         data_dir = Path(place) / "data"
         network, table = create(data_dir, planned), table_of(data_dir)
-        started = network.of_kind(*kinds)
+        started = network.processes if has_gateway else network.of_kind("bootnode", "validator")
         try:
             for process in started:
                 table.start(process)
@@ -145,9 +145,10 @@ async def fresh_network(
             await asyncio.to_thread(stop_all, table, network)
 
 
-async def existing_network(gateway_url: str, rpc_urls: Sequence[str]) -> Testbed:
+@contextlib.asynccontextmanager
+async def existing_network(gateway_url: str, rpc_urls: Sequence[str]) -> AsyncIterator[Testbed]:
     """The testbed for a network that is already running. Raises ClusterError when a validator does not answer."""
     bed = Testbed(gateway_url, {f"node-{number}": url for number, url in enumerate(rpc_urls, 1)})
     for name in bed.rpc_urls:
         await bed.call("eth_chainId", at=name)
-    return bed
+    yield bed

@@ -12,6 +12,7 @@ from chain.transaction import sign_transaction
 from cluster.bench.follower import FinalityWatcher, transactions_reader
 from cluster.bench.generator import Generator, Requests
 from cluster.bench.run import Workload
+from cluster.bench.testbed import Testbed
 from cluster.bench.wire import HttpTarget, RpcCaller, RpcFailed
 from cluster.network import ClusterError
 from merkle.keccak import keccak256
@@ -19,6 +20,7 @@ from node.rpc.dev_accounts import COUNT as SENDERS
 from node.rpc.dev_accounts import MNEMONIC, derive
 
 SINKS = tuple(keccak256(b"psephos benchmark %d" % number)[12:] for number in range(16))
+BATCH = 50  # the default number of transfers in a batch
 GAS = 21_000
 MAX_FEE_WEI = 10_000_000_000  # above the base fee of any development node; psephos charges no fee
 VALUE_WEI = 1
@@ -139,9 +141,10 @@ async def _check(urls: Sequence[str], before_wei: int, expected: int) -> list[st
     return problems
 
 
-async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, clients: int) -> Workload:
+async def workload(bed: Testbed, *, mode: str, count: int, clients: int, batch: int | None = None) -> Workload:
     """Build a workload of transfers from the development accounts. Raises ClusterError if an account has no funds."""
-    size = batch if mode == "batch" else 1
+    urls = list(bed.rpc_urls.values())
+    size = (batch or BATCH) if mode == "batch" else 1
     senders = min(clients, SENDERS)
     count -= count % size
     with RpcCaller(urls[0]) as caller:
@@ -170,8 +173,3 @@ async def workload(urls: Sequence[str], *, mode: str, count: int, batch: int, cl
         check=partial(_check, urls, before_wei, warmup_count + count),
         latencies=partial(_latencies, transfers.hashes, urls[0], first_height),
     )
-
-
-def sizes(mode: str) -> Sequence[int]:
-    """Return the default number of connections and the default number of transactions."""
-    return (64, 20_000) if mode == "single" else (64, 40_000)

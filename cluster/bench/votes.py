@@ -20,6 +20,7 @@ from cluster.bench.wire import HttpTarget, RpcFailed
 from cluster.network import ClusterError
 
 OPTIONS = ("red", "green", "blue")
+BATCH = 500  # the default number of votes in a batch
 WAIT = "Prefer: wait=30\r\n"
 WARMUP_SHARE, WARMUP_MAX = 0.1, 2_000
 CREATE_TIMEOUT_S = 30.0
@@ -110,10 +111,12 @@ async def _check(bed: Testbed, election: int, expected: Counter[int]) -> list[st
     return problems
 
 
-async def workload(bed: Testbed, *, kind: str, mode: str, count: int, batch: int) -> Workload:
-    """Create an election (`kind`: open or secret), and return the workload for it. Raises ClusterError."""
-    options = secretvotes.OPTIONS if kind == "secret" else OPTIONS
-    if kind == "secret":
+async def workload(bed: Testbed, *, is_secret: bool, mode: str, count: int, batch: int | None) -> Workload:
+    """Create an open or a secret election, and return the workload for it. Raises ClusterError."""
+    options = secretvotes.OPTIONS if is_secret else OPTIONS
+    batch = batch or BATCH
+    if is_secret:
+        batch = min(batch, secretvotes.BATCH)
         election = await create_election(bed.gateway_url, options, **secretvotes.definition())
         await secretvotes.wait_for_key(bed.gateway_url, election)
     else:
@@ -122,24 +125,17 @@ async def workload(bed: Testbed, *, kind: str, mode: str, count: int, batch: int
     count -= count % batch if size else 0
     warmup_count = max(size or 1, min(int(count * WARMUP_SHARE), WARMUP_MAX))
     warmup_count -= warmup_count % (size or 1)
-    encrypt = secretvotes.Encrypter(bed, election) if kind == "secret" and size else None
+    encrypt = secretvotes.Encrypter(bed, election) if is_secret and size else None
     make = partial(prepare, bed.gateway_url, election, batch=size, options=len(options), encrypt=encrypt)
     warmup, warmup_counts = await asyncio.to_thread(make, warmup_count, name="warm")
     requests, counts = await asyncio.to_thread(make, count, name="voter")
     return Workload(
-        kind="secret votes" if kind == "secret" else "votes",
+        kind="secret votes" if is_secret else "votes",
         mode=mode,
         endpoints=[HttpTarget.of(bed.gateway_url)],
         warmup=warmup,
         requests=requests,
         judge=judge_batch if size else judge_one,
         read=log_reader(election),
-        check=partial(secretvotes.check if kind == "secret" else _check, bed, election, warmup_counts + counts),
+        check=partial(secretvotes.check if is_secret else _check, bed, election, warmup_counts + counts),
     )
-
-
-def sizes(kind: str, mode: str) -> Sequence[int]:
-    """Return the default number of connections and the default number of votes."""
-    if kind == "secret":
-        return (64, 1_000) if mode == "single" else (12, 10_000)
-    return (2_048, 60_000) if mode == "single" else (48, 200_000)
