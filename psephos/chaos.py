@@ -17,7 +17,7 @@ from cluster.chaos.attacks.catalogue import OBSERVER, TOGETHER, parse_attacks
 from cluster.chaos.attacks.runner import AttackRunner
 from cluster.chaos.attacks.target import attack_target_of
 from cluster.chaos.chaos import Chaos
-from cluster.chaos.faults import draw_plan, parse_kinds
+from cluster.chaos.faults import KINDS, draw_plan, parse_kinds
 from cluster.chaos.injector import Injector
 from cluster.chaos.load import Load
 from cluster.chaos.report import RunResult
@@ -25,7 +25,7 @@ from cluster.network import LOCAL, ClusterError, require
 from cluster.processes import ProcessTable
 from psephos.options import add_data_dir
 
-FAULTS = "kill,pause,restart,blackout,gateway,gateway-pause,bootnode"
+FAULTS = ",".join(KINDS)
 RATE, CLIENTS = 40.0, 8
 ATTACKED_RATE, ATTACKED_CLIENTS = 50.0, 48  # more clients, because each one waits for finality
 ATTACKED_WAITS_S = (10,)  # clients wait for finality, so that every ballot's latency is measured

@@ -20,17 +20,18 @@ class FaultKind:
     everyone: bool  # whether it affects all processes of that kind at once
     lasts_s: tuple[float, float]
     weight: float
+    colour: str  # marks these faults in the chart
 
 
 KINDS: Mapping[str, FaultKind] = MappingProxyType(
     {
-        "kill": FaultKind("kill", "validator", False, (0.0, 8.0), 4),
-        "pause": FaultKind("pause", "validator", False, (0.3, 9.0), 3),  # sometimes until its peers time out
-        "restart": FaultKind("stop", "validator", False, (0.0, 2.0), 1),
-        "blackout": FaultKind("kill", "validator", True, (0.0, 3.0), 1),
-        "gateway": FaultKind("kill", "gateway", False, (0.0, 3.0), 2),
-        "gateway-pause": FaultKind("pause", "gateway", False, (0.3, 4.0), 1),
-        "bootnode": FaultKind("kill", "bootnode", False, (0.0, 15.0), 1),
+        "kill": FaultKind("kill", "validator", False, (0.0, 8.0), 4, "#d62728"),
+        "pause": FaultKind("pause", "validator", False, (0.3, 9.0), 3, "#ff7f0e"),  # sometimes until its peers time out
+        "restart": FaultKind("stop", "validator", False, (0.0, 2.0), 1, "#e3be1e"),
+        "blackout": FaultKind("kill", "validator", True, (0.0, 3.0), 1, "#000000"),
+        "gateway": FaultKind("kill", "gateway", False, (0.0, 3.0), 2, "#9467bd"),
+        "gateway-pause": FaultKind("pause", "gateway", False, (0.3, 4.0), 1, "#c5b0d5"),
+        "bootnode": FaultKind("kill", "bootnode", False, (0.0, 15.0), 1, "#7f7f7f"),
     }
 )
 
@@ -54,8 +55,7 @@ class Fault:
 def parse_kinds(text: str) -> tuple[str, ...]:
     """Parse a list of fault kinds such as `kill,pause`. Raises ClusterError for an unknown kind."""
     kinds = tuple(dict.fromkeys(part.strip() for part in text.split(",") if part.strip()))
-    unknown = [kind for kind in kinds if kind not in KINDS]
-    if unknown or not kinds:
+    if not kinds or not set(kinds) <= set(KINDS):
         raise ClusterError(f"--faults {text}: expected a comma-separated list of {', '.join(KINDS)}")
     return kinds
 

@@ -22,15 +22,6 @@ from cluster.network import ClusterError, Network
 from serving.files import write_atomically
 
 SHOWN_MAX = 20
-_FAULT_COLOURS = {
-    "kill": "#d62728",
-    "pause": "#ff7f0e",
-    "restart": "#e3be1e",
-    "blackout": "#000000",
-    "gateway": "#9467bd",
-    "gateway-pause": "#c5b0d5",
-    "bootnode": "#7f7f7f",
-}
 _CONFIRMED, _TALLY = COLOURS[:2]
 
 
@@ -56,7 +47,7 @@ def make(result: RunResult, network: Network) -> dict[str, Any]:
     submitted = [request for request in load.requests if request.kind == "submit"]
     waits_ms = sorted(1000 * (r.ended_s - r.started_s) for r in submitted if r.outcome == "ok")
     longest_s, at_s = _longest_wait(result)
-    attacks = verdict.judge(result.phases, load.requests, load.anchors, result.usages, result.disks)
+    attacks = [verdict.judge(one, load.requests, load.anchors, result.usages, result.disks) for one in result.phases]
     violations = [*result.violations, *verdict.violations(attacks)]
     return {
         "verdict": "broken" if violations else "kept",
@@ -152,12 +143,12 @@ def picture(result: RunResult, network: Network, report: dict[str, Any]) -> byte
         Panel("ballots", [Curve("in the tally", tallies, _TALLY), Curve("confirmed", confirmed, _CONFIRMED)]),
     ]
     bands = [
-        Band(target, injected.began_s, injected.ended_s, _FAULT_COLOURS[injected.fault.kind])
+        Band(target, injected.began_s, injected.ended_s, KINDS[injected.fault.kind].colour)
         for injected in result.injected
         for target in injected.fault.targets
     ]
     used = {injected.fault.kind for injected in result.injected}
-    legend = [(kind, _FAULT_COLOURS[kind]) for kind in KINDS if kind in used]
+    legend = [(name, kind.colour) for name, kind in KINDS.items() if name in used]
     kept = "BROKEN" if report["violations_count"] else "kept"
     title = f"psephos chaos, seed {result.load.seed}: {len(result.load.requests)} requests, promises {kept}"
     return draw(title, panels, [process.name for process in network], bands, legend, result.ended_s)

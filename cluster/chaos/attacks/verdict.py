@@ -21,23 +21,13 @@ Row = dict[str, Any]
 
 
 def judge(
-    phases: Sequence[AttackPhase],
-    requests: Sequence[BallotRequest],
-    anchors: Sequence[AnchorRequest],
-    usages: Sequence[Usage],
-    disks: Sequence[DiskContents],
-) -> list[Row]:
-    """Return one report row for each attack phase. A row's `breaches` lists the limits that were exceeded."""
-    return [_row(phase, requests, anchors, usages, disks) for phase in phases]
-
-
-def _row(
     phase: AttackPhase,
     requests: Sequence[BallotRequest],
     anchors: Sequence[AnchorRequest],
     usages: Sequence[Usage],
     disks: Sequence[DiskContents],
 ) -> Row:
+    """Return the report's row for one attack phase. The row's `breaches` lists the limits that were exceeded."""
     begin_s, end_s = phase.began_s, phase.ended_s
     waits = ballot_latencies(requests, begin_s, end_s)
     p99 = waits[int(len(waits) * 0.99)] if waits else float("inf")

@@ -76,8 +76,8 @@ def test_each_exceeded_limit_is_reported_as_a_breach() -> None:
     phase = AttackPhase("gas", 1.0, 2.0, 0.5, {"transactions": 1})
 
     def breaches(**changed: object) -> list[str]:
-        given = {"phases": [phase], "requests": requests, "anchors": anchors, "usages": [usage], "disks": [disk]}
-        (row,) = judge(**{**given, **changed})  # type: ignore[arg-type]
+        given = {"phase": phase, "requests": requests, "anchors": anchors, "usages": [usage], "disks": [disk]}
+        row = judge(**{**given, **changed})  # type: ignore[arg-type]
         assert len(violations([row])) == len(row["breaches"])
         found: list[str] = row["breaches"]
         return found
@@ -87,5 +87,5 @@ def test_each_exceeded_limit_is_reported_as_a_breach() -> None:
     assert breaches(disks=[replace(disk, ballots=tuple(ballots[1:]))]) == ["lost"]
     assert breaches(disks=[disk, replace(disk, anchors=())]) == ["lost"]
     assert breaches(usages=[replace(usage, resident_bytes=MEMORY_MAX + 1)]) == ["memory"]
-    assert breaches(phases=[replace(phase, sent={})]) == ["idle"]
-    assert breaches(phases=[replace(phase, recovery_s=None)]) == ["recovery"]
+    assert breaches(phase=replace(phase, sent={})) == ["idle"]
+    assert breaches(phase=replace(phase, recovery_s=None)) == ["recovery"]
