@@ -4,8 +4,8 @@ import argparse
 from contextlib import closing
 
 from chain.contracts.upgrade import read_marker
-from psephos.governance import add_member_options, name_address, read_change, show_votes, vote, voting_keys
-from psephos.nodeclient import NodeClient, find_node, known_names
+from psephos.governance import add_member_options, read_change, show_votes, vote, voting_keys
+from psephos.nodeclient import NodeClient, find_node
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -25,13 +25,13 @@ def _propose(options: argparse.Namespace, node: NodeClient) -> None:
     keys = voting_keys(options, sets["next"])
     if not change.apply(sets["gateways"]):
         print("warning: this removes the last gateway. No votes or anchors are accepted until a gateway is added")
-    vote(node, keys, change, known_names(options.data_dir))
+    vote(node, keys, change)
 
 
 def _show_gateways(options: argparse.Namespace, node: NodeClient) -> None:
-    sets, names = node.ask("poa_getValidators"), known_names(options.data_dir)
+    sets = node.ask("poa_getValidators")
     # Nodes of version 0.1.0 also return rule upgrade markers, which look like gateway addresses. Filter them out.
     gateways = [each for each in sets["gateways"] if not read_marker(bytes.fromhex(each[2:]))]
     print(f"{len(gateways)} gateways after height {int(sets['height'], 16)}")
     for address in gateways:
-        print(f"  {name_address(address, names)}")
+        print(f"  {node.name(address)}")

@@ -12,7 +12,7 @@ from chain.signing import SigningKey
 from cluster.creation import KEY_FILES
 from cluster.network import ClusterError, as_cluster_error
 from psephos.keys import open_key
-from psephos.nodeclient import ContractRefusal, NodeClient, known_names
+from psephos.nodeclient import ContractRefusal, NodeClient
 from psephos.options import add_key_options, add_node_options
 
 KINDS = {
@@ -90,41 +90,32 @@ def voting_keys(options: argparse.Namespace, validators: Iterable[str]) -> list[
     return voters
 
 
-def vote(node: NodeClient, keys: Iterable[SigningKey], change: Change, names: dict[str, str]) -> None:
+def vote(node: NodeClient, keys: Iterable[SigningKey], change: Change) -> None:
     """Vote for the change with each key in turn until it is decided. The first vote creates the proposal if needed."""
     for key in keys:
-        if _cast_vote(node, key, change, names):
-            return
-
-
-def _cast_vote(node: NodeClient, key: SigningKey, change: Change, names: dict[str, str]) -> bool:
-    """Vote with one key. Returns whether the change is decided."""
-    voter = name_address("0x" + key.address.hex(), names)
-    try:
-        events = node.send(key, "propose", int(change.kind), change.account, change.replacement)
-    except ContractRefusal as refusal:
-        if refusal.name != "AlreadyVoted":
-            raise
-        print(f"{voter} has voted for this already")
-        return False
-    decided = False
-    for name, values in events:
-        if name == "Voted":
-            print(f"{voter} voted for proposal {values[0]}: {values[2]} of {values[3]} votes needed")
-        elif name == "Decided":
-            print("decided" if read_marker(change.account) else f"decided: in force from height {values[4]} on")
-            decided = True
-    return decided
+        voter = node.name("0x" + key.address.hex())
+        try:
+            events = node.send(key, "propose", int(change.kind), change.account, change.replacement)
+        except ContractRefusal as refusal:
+            if refusal.name != "AlreadyVoted":
+                raise
+            print(f"{voter} has voted for this already")
+            continue
+        for name, values in events:
+            if name == "Voted":
+                print(f"{voter} voted for proposal {values[0]}: {values[2]} of {values[3]} votes needed")
+            elif name == "Decided":
+                print("decided" if read_marker(change.account) else f"decided: in force from height {values[4]} on")
+                return
 
 
 def show_votes(options: argparse.Namespace, node: NodeClient) -> None:
     """Print the open proposals, and the most recently closed ones."""
-    names = known_names(options.data_dir)
     rows = [row for row in read_proposals(node) if _WORDS[ProposalKind(row[1])][0] == options.command]
     is_open = [row for row in rows if row[6] == ProposalStatus.OPEN]
     closed = [row for row in rows if row[6] != ProposalStatus.OPEN]
     for row in (*closed[-CLOSED_SHOWN:], *is_open):
-        print_proposal(node, row, names)
+        print_proposal(node, row)
     if not rows:
         print("nothing has been proposed yet")
 
@@ -135,14 +126,14 @@ def read_proposals(node: NodeClient) -> Iterable[tuple[Any, ...]]:
         yield from node.view("proposals", start, PAGE)
 
 
-def print_proposal(node: NodeClient, row: tuple[Any, ...], names: dict[str, str]) -> None:
+def print_proposal(node: NodeClient, row: tuple[Any, ...]) -> None:
     """Print one proposal and its votes."""
     index, kind, account, replacement, _, _, status, decided_at, counted, needed = row
-    what = f"{_WORDS[ProposalKind(kind)][1]} {name_address(account, names)}"
+    what = f"{_WORDS[ProposalKind(kind)][1]} {node.name(account)}"
     if (upgrade := read_marker(bytes.fromhex(account[2:]))) is not None:
         what = f"{'change to' if ProposalKind(kind).adds else 'withdraw'} {describe_upgrade(upgrade)}"
     if ProposalKind(kind).replaces:
-        what += f" by {name_address(replacement, names)}"
+        what += f" by {node.name(replacement)}"
     if status == ProposalStatus.DECIDED:
         print(f"{index}: {what}: decided at height {decided_at}")
     elif status == ProposalStatus.STALE:
@@ -150,15 +141,9 @@ def print_proposal(node: NodeClient, row: tuple[Any, ...], names: dict[str, str]
     else:
         print(f"{index}: {what}: {counted} of {needed} votes needed")
         for voter, counts in node.view("votes", index):
-            print(f"     {name_address(voter, names)}{'' if counts else ' (no longer counts)'}")
+            print(f"     {node.name(voter)}{'' if counts else ' (no longer counts)'}")
 
 
 def describe_upgrade(upgrade: Upgrade) -> str:
     """Describe an upgrade by its version and its height."""
     return f"version {upgrade.version} of the rules from height {upgrade.height} on"
-
-
-def name_address(address: str, names: dict[str, str]) -> str:
-    """The address, prefixed with its process's name if `names` has an entry for it."""
-    name = names.get(address)
-    return f"{name} {address}" if name else address

@@ -13,7 +13,7 @@ from chain.hexes import parse_data
 from chain.receipt import EventLog
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
-from cluster.network import ClusterError, load, require
+from cluster.network import ClusterError, Network, load, require
 
 GAS = 5_000_000
 TIMEOUT_S = 10.0
@@ -31,13 +31,19 @@ class ContractRefusal(ClusterError):
 class NodeClient:
     """A JSON-RPC client for one node. Every failure raises a ClusterError that tells the user what to do."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, network: Network | None = None) -> None:
+        """`network` supplies the names of accounts."""
         self.url = url
+        self._names = {process.address: process.name for process in network or ()}
         self._http = httpx.Client(timeout=TIMEOUT_S, trust_env=False)
 
     def close(self) -> None:
         """Close the connection."""
         self._http.close()
+
+    def name(self, address: str) -> str:
+        """The address (0x-hex, lower case), prefixed with the name of its process if that is known."""
+        return f"{self._names[address]} {address}" if address in self._names else address
 
     def ask(self, method: str, *parameters: object) -> Any:
         """Call a JSON-RPC method and return its result."""
@@ -124,9 +130,10 @@ def _event_log(log: dict[str, Any]) -> EventLog:
 def find_node(data_dir: Path, url: str | None) -> NodeClient:
     """Return a client for the node at `url` (--rpc). Without a URL, use the first validator that answers."""
     if url:
-        return NodeClient(url)
-    for process in require(data_dir).of_kind("validator"):
-        client = NodeClient(process.url)
+        return NodeClient(url, load(data_dir))
+    network = require(data_dir)
+    for process in network.of_kind("validator"):
+        client = NodeClient(process.url, network)
         try:
             client.ask("eth_chainId")
         except ClusterError:
@@ -134,12 +141,3 @@ def find_node(data_dir: Path, url: str | None) -> NodeClient:
         else:
             return client
     raise ClusterError(f"no validator of {data_dir} answers: start one, or name a node with --rpc")
-
-
-def known_names(data_dir: Path) -> dict[str, str]:
-    """Return a dict that maps each process's address (0x-hex, lower case) to its name.
-
-    The dict is empty if the data directory does not exist.
-    """
-    network = load(data_dir) if data_dir.exists() else None
-    return {process.address: process.name for process in network or () if process.address}

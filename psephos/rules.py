@@ -9,8 +9,8 @@ from chain.contracts.upgrade import HEIGHT_MAX, NOTICE_BLOCKS, Upgrade, marker, 
 from chain.finality import quorum
 from chain.rules import NEWEST
 from cluster.network import ClusterError
-from psephos.governance import Change, describe_upgrade, name_address, print_proposal, read_proposals, vote, voting_keys
-from psephos.nodeclient import NodeClient, find_node, known_names
+from psephos.governance import Change, describe_upgrade, print_proposal, read_proposals, vote, voting_keys
+from psephos.nodeclient import NodeClient, find_node
 from psephos.options import add_key_options, add_node_options
 
 # By default, new rules take effect this many blocks after the proposal. That delay is a matter of seconds under load,
@@ -40,23 +40,23 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     with closing(find_node(options.data_dir, options.rpc)) as node:
-        network = _Network(node, known_names(options.data_dir))
+        network = _Network(node)
         if options.action == "show":
             _show(node, network)
         else:
             change = _propose(options, node, network) if options.action == "propose" else _withdraw(options, node)
-            vote(node, voting_keys(options, network.validators), change, network.names)
+            vote(node, voting_keys(options, network.validators), change)
     return 0
 
 
 class _Network:
     """One node's view of the network: the current rules, and the newest version that each validator supports."""
 
-    def __init__(self, node: NodeClient, names: dict[str, str]) -> None:
+    def __init__(self, node: NodeClient) -> None:
         status = node.ask("poa_status")
         rules = status.get("rules", _LEGACY_RULES)
         decided = rules["decided"]
-        self.names = names
+        self._node = node
         self.height = int(status["height"], 16)
         self.version = int(rules["version"], 16)
         self.decided = decided and Upgrade(int(decided["version"], 16), int(decided["height"], 16))
@@ -70,7 +70,7 @@ class _Network:
 
     def describe(self, address: str, version: int) -> str:
         """Format a line with the validator's name and whether it supports this version of the rules."""
-        newest, name = self._newest.get(address), name_address(address, self.names)
+        newest, name = self._newest.get(address), self._node.name(address)
         if newest is None:
             return f"{name}  not connected"
         if newest < version:
@@ -89,7 +89,7 @@ def _show(node: NodeClient, network: _Network) -> None:
     for address in network.validators:
         print(f"  {network.describe(address, wanted)}")
     for row, _ in _open_proposals(node):
-        print_proposal(node, row, network.names)
+        print_proposal(node, row)
 
 
 def _propose(options: argparse.Namespace, node: NodeClient, network: _Network) -> Change:

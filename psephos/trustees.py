@@ -10,8 +10,8 @@ from chain.contracts import trustees
 from chain.contracts.trustees import CONTRACT, Phase
 from chain.signing import SigningKey
 from cluster.network import ClusterError, as_cluster_error
-from psephos.governance import name_address, voting_keys
-from psephos.nodeclient import NodeClient, find_node, known_names
+from psephos.governance import voting_keys
+from psephos.nodeclient import NodeClient, find_node
 from psephos.options import add_key_options, add_node_options
 
 ROUNDS = {
@@ -61,13 +61,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Show the trustees, or send the votes of validators."""
     with closing(find_node(options.data_dir, options.rpc)) as node:
-        names = known_names(options.data_dir)
         if options.action == "list":
-            show(node, names)
+            show(node)
             return 0
         members, threshold = _read_proposed_set(options, node)
         keys = voting_keys(options, node.ask("poa_getValidators")["next"])
-        _vote(node, keys, members, threshold, names)
+        _vote(node, keys, members, threshold)
     return 0
 
 
@@ -84,7 +83,7 @@ def newest_ceremonies(node: NodeClient) -> tuple[CeremonyStatus | None, Ceremony
     return read_ceremony(node, in_force) if in_force else None, read_ceremony(node, newest) if newest else None
 
 
-def show(node: NodeClient, names: dict[str, str]) -> None:
+def show(node: NodeClient) -> None:
     """Print the trustees, and the state of a running key ceremony."""
     in_force, newest = newest_ceremonies(node)
     if newest is None:
@@ -92,23 +91,23 @@ def show(node: NodeClient, names: dict[str, str]) -> None:
         return
     if in_force is not None:
         print(f"Key {in_force.number} is in force. Any {in_force.threshold} of these trustees can decrypt a tally:")
-        _print_members(in_force.members, names)
+        _print_members(node, in_force.members)
     if newest == in_force:
         return
     print(f"Ceremony {newest.number} is generating a new key ({ROUNDS[newest.phase]}). It is waiting for:")
-    _print_members(newest.awaited, names)
+    _print_members(node, newest.awaited)
     made, met = node.read(CONTRACT, "complaints", newest.number)
     for member, complained, accused in zip(newest.members, made, met, strict=True):
         if complained or accused:
-            name = name_address(member, names)
+            name = node.name(member)
             print(f"  {name} made {complained} complaints and received {accused}. Each complaint restarts the ceremony")
     if max(made) >= trustees.COMPLAINTS_MAX:
         print("  Key shares keep failing checks: a trustee named above is faulty or dishonest. Vote to replace it")
 
 
-def _print_members(members: Iterable[str], names: dict[str, str]) -> None:
+def _print_members(node: NodeClient, members: Iterable[str]) -> None:
     for member in members:
-        print(f"  {name_address(member, names)}")
+        print(f"  {node.name(member)}")
 
 
 def _read_proposed_set(options: argparse.Namespace, node: NodeClient) -> tuple[tuple[bytes, ...], int]:
@@ -126,13 +125,11 @@ def _read_proposed_set(options: argparse.Namespace, node: NodeClient) -> tuple[t
     return members, threshold
 
 
-def _vote(
-    node: NodeClient, keys: Iterable[SigningKey], members: tuple[bytes, ...], threshold: int, names: dict[str, str]
-) -> None:
+def _vote(node: NodeClient, keys: Iterable[SigningKey], members: tuple[bytes, ...], threshold: int) -> None:
     for key in keys:
         for name, values in node.send(key, "propose", members, threshold, contract=CONTRACT):
             if name == "Proposed":
-                voter = name_address("0x" + key.address.hex(), names)
+                voter = node.name("0x" + key.address.hex())
                 print(f"{voter} voted for {len(members)} trustees: {values[3]} of {values[4]} votes needed")
             elif name == "CeremonyBegun":
                 print(f"decided: ceremony {values[0]} has begun. `psephos trustees list` shows its progress")

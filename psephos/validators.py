@@ -5,8 +5,8 @@ from collections.abc import Collection
 from contextlib import closing
 
 from chain.finality import crash_tolerance, quorum, tolerance
-from psephos.governance import add_member_options, name_address, read_change, show_votes, vote, voting_keys
-from psephos.nodeclient import NodeClient, find_node, known_names
+from psephos.governance import add_member_options, read_change, show_votes, vote, voting_keys
+from psephos.nodeclient import NodeClient, find_node
 from psephos.reach import check_quorum, find_absent
 
 
@@ -38,7 +38,7 @@ def _propose(options: argparse.Namespace, node: NodeClient) -> None:
     print(f"now:   {describe_fault_tolerance(len(now))}")
     print(f"after: {describe_fault_tolerance(len(after))}")
     _check_active_quorum(options, node, after, now)
-    vote(node, keys, change, known_names(options.data_dir))
+    vote(node, keys, change)
 
 
 def _check_active_quorum(options: argparse.Namespace, node: NodeClient, after: set[str], now: Collection[str]) -> None:
@@ -46,21 +46,21 @@ def _check_active_quorum(options: argparse.Namespace, node: NodeClient, after: s
 
     Raises ClusterError if the active validators are not a quorum, unless --yes is given.
     """
-    absent, names = find_absent(node, after), known_names(options.data_dir)
+    absent = find_absent(node, after)
     for address, reason in sorted(absent.items()):
         advice = ". First add it to the validators' [p2p] observers, start it, and let it sync"
-        warning = f"{name_address(address, names)} {reason}, so it counts as crashed until it takes part"
+        warning = f"{node.name(address)} {reason}, so it counts as crashed until it takes part"
         print(f"warning: {warning}{'' if address in now else advice}")
     if warning := check_quorum(len(after), len(after) - len(absent), is_sure=options.yes):
         print(f"warning: {warning}")
 
 
 def _show_validators(options: argparse.Namespace, node: NodeClient) -> None:
-    sets, names = node.ask("poa_getValidators"), known_names(options.data_dir)
+    sets = node.ask("poa_getValidators")
     status = node.ask("poa_status")
     heights = {peer["address"]: peer.get("height") for peer in status["peers"]} | {status["address"]: status["height"]}
     print(f"height {int(sets['height'], 16) + 1}: {describe_fault_tolerance(len(sets['next']))}")
     for address in sets["next"]:
         height = heights.get(address)
         seen = f"at height {int(height, 16)}" if height else "connected" if address in heights else "not connected"
-        print(f"  {name_address(address, names)}  {seen}")
+        print(f"  {node.name(address)}  {seen}")
