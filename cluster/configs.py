@@ -32,7 +32,7 @@ peers_file = "peers.json"     # remembers peers, in case the bootnode fails
 {observers}         # accounts of nodes that may follow the chain without being validators
 
 [rpc]
-bind = {rpc_bind}             # JSON-RPC over HTTP and WebSocket, GET /health, GET /ready
+bind = {bind}             # JSON-RPC over HTTP and WebSocket, GET /health, GET /ready
 dev_accounts = {dev_accounts}         # let callers send from the development accounts; on loopback only
 hosts = {hosts}                    # host names that callers may use, besides IP addresses and localhost
 # [rpc.limits] has the limits for each caller; docs/RPC.md lists them
@@ -130,35 +130,31 @@ def _monitoring(network: Network, process: Process) -> str:
     return _MONITORING.format(metrics=_text(f"{host}:{port}"))
 
 
-def _hosts(process: Process) -> str:
-    """The host names under which clients may reach the process's JSON-RPC or HTTP API, in addition to IP addresses."""
-    return json.dumps([] if is_address(process.host) else [process.host])
+def _shared(network: Network, process: Process) -> dict[str, str]:
+    """The values that the templates have in common."""
+    return {
+        "name": _text(process.name),
+        "bind": _listen(process, process.port),
+        "hosts": json.dumps([] if is_address(process.host) else [process.host]),
+        "drain": "" if network.dev else _DRAIN,
+        "monitoring": _monitoring(network, process),
+    }
 
 
-def _node(network: Network, process: Process, *, is_trustee: bool = False) -> str:
+def _node(network: Network, process: Process, *, is_trustee: bool) -> str:
     """The configuration of a validator or observer. The validators of development networks are always trustees."""
     is_trustee = is_trustee or (network.dev and process.kind == "validator")
     observers = [observer.address for observer in network.of_kind("observer") if observer != process]
     return _COMMON.format(prefix="PSEPHOS_NODE", example="PSEPHOS_NODE_RPC__BIND") + _NODE.format(
-        name=_text(process.name),
+        **_shared(network, process),
         p2p_bind=_listen(process, process.p2p_port),
         p2p_advertise=_text(f"{process.host}:{process.p2p_port}"),
         bootnodes=json.dumps([bootnode.url for bootnode in network.of_kind("bootnode")]),
-        rpc_bind=_listen(process, process.port),
         sign="false" if process.kind == "observer" else "true",
         observers=f"observers = {json.dumps(observers)}" if observers else '# observers = ["0x…"]',
         dev_accounts="true" if network.dev else "false",
-        monitoring=_monitoring(network, process),
-        hosts=_hosts(process),
         interval=network.block_interval_ms,
-        drain="" if network.dev else _DRAIN,
         trustee=("" if is_trustee else "# ") + 'secrets = "trustee.json"',
-    )
-
-
-def _bootnode(network: Network, process: Process) -> str:
-    return _COMMON.format(prefix="PSEPHOS_BOOTNODE", example="PSEPHOS_BOOTNODE_LOG__LEVEL") + _BOOTNODE.format(
-        name=_text(process.name), bind=_listen(process, process.port), monitoring=_monitoring(network, process)
     )
 
 
@@ -180,27 +176,22 @@ def _gateway(network: Network, process: Process) -> str:
         for validator in network.of_kind("validator")
     )
     return _COMMON.format(prefix="PSEPHOS_GATEWAY", example="PSEPHOS_GATEWAY_BATCH__GATHER_MS") + _GATEWAY.format(
-        name=_text(process.name),
-        bind=_listen(process, process.port),
+        **_shared(network, process),
         key=_text(f"{secrets_folder(network, process)}gateway.key"),
         secret=_text(f"{secrets_folder(network, process)}master.secret"),
-        hosts=_hosts(process),
         auto_create="true" if network.dev else "false",
-        drain="" if network.dev else _DRAIN,
-        monitoring=_monitoring(network, process),
         validators=validators,
     )
 
 
-def render(network: Network, process: Process) -> str:
-    """The configuration file of one process of `network`."""
-    writers = {"bootnode": _bootnode, "validator": _node, "observer": _node, "gateway": _gateway}
-    return writers[process.kind](network, process)
-
-
-def render_trustee(network: Network, process: Process) -> str:
-    """The configuration file of an observer that is a trustee."""
-    return _node(network, process, is_trustee=True)
+def render(network: Network, process: Process, *, is_trustee: bool = False) -> str:
+    """The configuration file of one process of `network`. `is_trustee` makes a node a trustee."""
+    if process.kind == "bootnode":
+        head = _COMMON.format(prefix="PSEPHOS_BOOTNODE", example="PSEPHOS_BOOTNODE_LOG__LEVEL")
+        return head + _BOOTNODE.format(**_shared(network, process))
+    if process.kind == "gateway":
+        return _gateway(network, process)
+    return _node(network, process, is_trustee=is_trustee)
 
 
 def render_client(network: Network) -> str:

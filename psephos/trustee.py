@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from chain.contracts.trustees import CONTRACT, Phase
 from chain.secret.group import multiply_base
 from chain.secret.trustees import InvalidTrustees, read_trustees
-from cluster.configs import render_trustee
+from cluster.configs import render
 from cluster.creation import KEY_FILES, join, new_keys
 from cluster.network import CONFIG_FILES, LOCAL, ClusterError, Network, Ports, Process, as_cluster_error
 from node.config import NodeConfig, load_config
@@ -59,7 +59,7 @@ def _init(options: argparse.Namespace) -> int:
     join(folder, "observer", address, options.genesis)
     me = Process("trustee", "observer", LOCAL, LOCAL, options.rpc_port, options.p2p_port, address)
     network = Network(0, False, 100, (*bootnodes, me))
-    write_atomically(folder / CONFIG_FILES["observer"], render_trustee(network, me))
+    write_atomically(folder / CONFIG_FILES["observer"], render(network, me, is_trustee=True))
     print(f"{folder} is ready. Give the validators' operators this address, over a channel that you trust:")
     print(f"\n  {address}\n")
     print(f"Then start the node, and leave it running: psephos node --config {folder / CONFIG_FILES['observer']}")
