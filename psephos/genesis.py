@@ -5,17 +5,9 @@ import re
 from typing import Any
 
 from chain.address import parse_address
-from cluster.creation import create
 from cluster.network import ANYWHERE, ClusterError, Network, Ports, Process, ProcessKind, as_cluster_error, load
-from psephos.options import (
-    add_closed_options,
-    add_data_dir,
-    add_network_options,
-    read_accounts,
-    read_chain_id,
-    read_evm_settings,
-    read_interval_ms,
-)
+from psephos.init import write_network
+from psephos.options import add_closed_options, add_network_options, read_chain_id, read_interval_ms
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -24,7 +16,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "the folder where `psephos keys new` made its key. Copy a validator's sign guard only once: a second copy "
         "would erase the record of what the validator has signed in the meantime."
     )
-    add_data_dir(parser)
     add_network_options(parser)
     add_closed_options(parser)
     member: dict[str, Any] = {"action": "append", "metavar": "ADDRESS@HOST", "default": []}
@@ -54,11 +45,7 @@ def run(options: argparse.Namespace) -> int:
         raise ClusterError("an address is given twice: each validator and each gateway must have its own key")
     interval_ms = read_interval_ms(options)
     network = Network(read_chain_id(options), options.dev, interval_ms, tuple(processes))
-    network = create(
-        options.data_dir, network, keys=False, accounts=read_accounts(options), evm=read_evm_settings(options)
-    )
-    print(f"{options.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}")
-    for process in network:
+    for process in write_network(options, network, keys=False):
         print(f"  copy {options.data_dir / process.name} to {process.host} (into the key's folder, if it has a key)")
     return 0
 

@@ -4,10 +4,9 @@ import argparse
 import os
 
 from cluster.creation import create
-from cluster.network import ClusterError, load
+from cluster.network import ClusterError, Network, load
 from psephos.options import (
     add_closed_options,
-    add_data_dir,
     add_local_options,
     add_network_options,
     read_accounts,
@@ -17,7 +16,6 @@ from psephos.options import (
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    add_data_dir(parser)
     add_network_options(parser)
     add_local_options(parser)
     add_closed_options(parser)
@@ -36,9 +34,7 @@ def run(options: argparse.Namespace) -> int:
     existing = load(options.data_dir)
     if existing is None:
         network = read_new_network(options, dev=options.dev, containers=options.containers, observer=options.observer)
-        network = create(options.data_dir, network, accounts=read_accounts(options), evm=read_evm_settings(options))
-        print(f"{options.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}")
-        for process in network:
+        for process in write_network(options, network, keys=True):
             print(f"  {process.name:<12} {process.url}  {process.address}".rstrip())
     elif options.if_missing:
         print(f"{options.data_dir} holds chain {existing.chain_id} already")
@@ -47,6 +43,14 @@ def run(options: argparse.Namespace) -> int:
     if options.containers:
         _show_addresses()
     return 0
+
+
+def write_network(options: argparse.Namespace, network: Network, *, keys: bool) -> Network:
+    """Write a new network into --data-dir with `create`, and print its chain id and genesis hash."""
+    accounts, evm = read_accounts(options), read_evm_settings(options)
+    network = create(options.data_dir, network, keys=keys, accounts=accounts, evm=evm)
+    print(f"{options.data_dir}: chain {network.chain_id}, genesis {network.genesis_hash}")
+    return network
 
 
 def _show_addresses() -> None:

@@ -69,7 +69,8 @@ def add_database_options(parser: argparse.ArgumentParser) -> None:
 
 
 def add_network_options(parser: argparse.ArgumentParser) -> None:
-    """Add --chain-id, --block-interval-ms and --evm. An existing network keeps its value for any omitted option."""
+    """Add --data-dir, --chain-id, --block-interval-ms and --evm. An existing network keeps the values not given."""
+    add_data_dir(parser)
     parser.add_argument("--chain-id", type=int, metavar="N", help=f"EIP-155 chain id (default: {DEFAULT_CHAIN_ID})")
     parser.add_argument(
         "--block-interval-ms", type=int, metavar="MS", help="minimum time from a full block to the next (default: 100)"

@@ -12,7 +12,6 @@ from cluster.supervisor import Supervisor, stop_all
 from cluster.terminal import own_foreground
 from cluster.view import make_console
 from psephos.options import (
-    add_data_dir,
     add_local_options,
     add_network_options,
     read_evm_settings,
@@ -23,7 +22,6 @@ from psephos.options import (
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    add_data_dir(parser)
     add_network_options(parser)
     add_local_options(parser)
     parser.add_argument("--lan", action="store_true", help="let other devices on the LAN open the gateway's web pages")
