@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import signal
 import time
 from typing import Any
 
@@ -18,7 +19,6 @@ from node.rpc.dev_accounts import COUNT as SENDERS
 
 COUNTS = {"ballots": 200_000, "transactions": 60_000}
 CHUNK = 50_000
-BATCH = 50
 IN_FLIGHT_MAX = 10_000
 POLL_S = 0.02
 CATCH_UP_STALLED_S = 60.0
@@ -52,8 +52,8 @@ async def _cast(bed: Testbed, count: int) -> tuple[int, int]:
 
 async def _transfer(bed: Testbed, count: int) -> None:
     """Send `count` transfers, and wait until they are final."""
-    urls = list(bed.rpc_urls.values())
-    work = await transactions.workload(urls, mode="batch", count=count, batch=min(BATCH, count), clients=SENDERS)
+    batch = min(transactions.BATCH, count)
+    work = await transactions.workload(bed, mode="batch", count=count, clients=SENDERS, batch=batch)
     async with FinalityWatcher(bed.rpc_urls, work.read, {}) as follower:
         for requests in (work.warmup, work.requests):
             await make_final(
@@ -64,7 +64,7 @@ async def _transfer(bed: Testbed, count: int) -> None:
 async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
     network, table = bed.own
     victim = network.named(bed.victim)
-    bed.kill(victim.name)
+    table.signal(victim.name, signal.SIGKILL)
     shutil.rmtree(bed.folders()[victim.name])
     head = int(await bed.call("eth_blockNumber"), 16)
     pids = bed.validator_pids()
@@ -82,8 +82,7 @@ async def _catch_up(bed: Testbed, count: int) -> dict[str, Any]:
                 height, moved = seen, time.perf_counter()
                 heights.append((moved - began, height))
         except RpcFailed:
-            if table.alive(victim.name) is None:
-                raise ClusterError(f"{victim.name} {table.exit_reason(victim.name)}") from None
+            table.check_alive(victim.name)
         if time.perf_counter() - moved > CATCH_UP_STALLED_S:
             raise ClusterError(f"{victim.name} is stuck at height {height} of {head}")
         await asyncio.sleep(POLL_S)
