@@ -15,6 +15,7 @@ from light.pool import Pool, Validator
 from light.proofs import FinalBlock, NotProven, VerifiedHead, check_final, check_next
 from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
 from light.validator_sets import ValidatorSets
+from serving.tasks import cancel_and_wait
 
 log = logging.getLogger(__name__)
 
@@ -81,9 +82,7 @@ class Follower:
         self._task = asyncio.create_task(self._run(), name="follower")
 
     async def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        await cancel_and_wait(self._task)
 
     def now_s(self) -> float:
         """The Unix time for deciding whether an election is open.
@@ -232,8 +231,7 @@ class Follower:
             return poll.result()
         finally:
             if not poll.done():
-                poll.cancel()
-                await asyncio.gather(poll, return_exceptions=True)
+                await cancel_and_wait(poll)
 
     async def _jump(self, validator: Validator) -> bool:
         """Skip to the validator's newest block. Verifies that block and every validator set change on the way."""

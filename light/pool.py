@@ -13,6 +13,7 @@ from chain.domain import Domain
 from chain.finality import quorum
 from light.identifiers import JSON_SAFE_MAX
 from light.rpc_client import Request, RpcClient, RpcFailure, ValidatorRefusal, gather_answers, hex_bytes, hex_int
+from serving.tasks import cancel_and_wait
 
 log = logging.getLogger(__name__)
 
@@ -102,9 +103,7 @@ class Pool:
         self._tasks = [asyncio.create_task(self._watch(validator)) for validator in self.validators]
 
     async def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_and_wait(*self._tasks)
 
     def reachable_count(self) -> int:
         return sum([validator.reachable for validator in self.validators])  # a list is faster than a generator

@@ -20,6 +20,7 @@ from light.receipt_check import leaf_data
 from light.records import Ballot
 from light.walk import Walk
 from merkle.log import Frontier, leaf_hash
+from serving.tasks import BackgroundTasks
 
 log = logging.getLogger(__name__)
 
@@ -97,12 +98,10 @@ class Auditor:
     def __init__(self, pool: Pool, follower: Follower, domain: Domain) -> None:
         self._pool, self._follower, self._domain = pool, follower, domain
         self._audits: OrderedDict[str, Audit] = OrderedDict()
-        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._tasks = BackgroundTasks()
 
     async def stop(self) -> None:
-        for task in self._tasks.values():
-            task.cancel()
-        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+        await self._tasks.stop()
 
     def get(self, id_: str) -> Audit | None:
         return self._audits.get(id_)
@@ -121,9 +120,7 @@ class Auditor:
         self._audits[audit.id] = audit
         while len(self._audits) > JOBS_KEPT:
             self._audits.popitem(last=False)
-        task = asyncio.create_task(self._run(audit, tally), name="audit")
-        self._tasks[audit.id] = task
-        task.add_done_callback(lambda _: self._tasks.pop(audit.id, None))
+        self._tasks.spawn(self._run(audit, tally))
         return audit
 
     async def _run(self, audit: Audit, tally: ProvenTally) -> None:

@@ -16,6 +16,7 @@ from aiohttp import web
 
 from serving.frames import Frames
 from serving.stopping import StopSignal
+from serving.tasks import cancel_and_wait
 
 SWEEP_S = 0.5
 LOOP_TURNS_TO_CLOSE = 4  # event loop iterations needed to refuse and close a new connection
@@ -167,9 +168,7 @@ class ConnectionGuard:
     async def stop(self) -> None:
         """End all remaining connections, and refuse any that were accepted while the listening socket was closing."""
         self._is_stopped = True
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        await cancel_and_wait(self._task)
         for connection in list(self._connections):
             self._abort(connection)
         for _ in range(LOOP_TURNS_TO_CLOSE):

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Coroutine
-from contextlib import suppress
 from typing import Any
 
 
@@ -14,11 +13,17 @@ async def cancel_and_wait(*tasks: asyncio.Task[Any] | None) -> None:
     await asyncio.gather(*started, return_exceptions=True)
 
 
-async def wait_at_most(timeout_s: float | None, work: Awaitable[object]) -> None:
-    """Await `work`, but cancel it and return after `timeout_s` seconds. None means no limit."""
-    with suppress(TimeoutError):
+async def wait_at_most(timeout_s: float | None, work: Awaitable[object]) -> bool:
+    """Await `work`, but cancel it after `timeout_s` seconds (None means no limit). Returns whether it ended in time.
+
+    Use this instead of `asyncio.wait_for`, which can swallow a cancellation in Python 3.11.
+    """
+    try:
         async with asyncio.timeout(timeout_s):
             await work
+    except TimeoutError:
+        return False
+    return True
 
 
 class BackgroundTasks:
@@ -26,6 +31,9 @@ class BackgroundTasks:
 
     def __init__(self) -> None:
         self._running: set[asyncio.Task[None]] = set()
+
+    def __len__(self) -> int:
+        return len(self._running)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)

@@ -10,6 +10,7 @@ from typing import Self
 from cluster.bench.figures import reached_s
 from cluster.bench.machine import Snapshot, snapshot
 from cluster.bench.wire import RpcCaller, RpcFailed
+from serving.tasks import cancel_and_wait
 
 INTERVAL_S = 0.02
 USAGE_INTERVAL_S = 0.25
@@ -104,9 +105,7 @@ class FinalityWatcher:
 
     async def __aexit__(self, *_: object) -> None:
         """Stop polling. Everything recorded until then can still be read."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_and_wait(*self._tasks)
         for node in self.nodes.values():
             node.caller.close()
 

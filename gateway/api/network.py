@@ -11,6 +11,7 @@ from gateway.api.operations import Reply, operation
 from gateway.api.pages import refuse_cross_origin
 from gateway.explorer.live import Live, network_view
 from gateway.problems import Problem
+from serving.tasks import cancel_and_wait
 
 LIVE: web.AppKey[Live] = web.AppKey("live", Live)
 SOCKETS: web.AppKey[set[web.WebSocketResponse]] = web.AppKey("sockets", set)
@@ -63,9 +64,7 @@ async def _serve(socket: web.WebSocketResponse, app: web.Application) -> None:
     try:
         await asyncio.wait((reading, following), return_when=asyncio.FIRST_COMPLETED)
     finally:
-        for task in (reading, following):
-            task.cancel()
-        await asyncio.gather(reading, following, return_exceptions=True)
+        await cancel_and_wait(reading, following)
         with contextlib.suppress(ConnectionError, TimeoutError):
             async with asyncio.timeout(CLOSING_S):
                 await socket.close(drain=False)

@@ -1,6 +1,5 @@
 """HTTP routes that verify an election's whole chain, an anchor or a transaction on request."""
 
-import asyncio
 from typing import Any
 
 from aiohttp import web
@@ -18,6 +17,7 @@ from light.identifiers import HASH_PATTERN
 from light.proofs import receipt_at
 from light.records import Anchor, anchor_difference
 from light.recount import Audit, Busy
+from serving.tasks import wait_at_most
 
 _JOB = Parameter(
     "job_id",
@@ -71,10 +71,7 @@ async def verify_chain(request: web.Request) -> web.Response:
         audit = gateway.auditor.start(election, tally)
     except Busy as busy:
         raise Problem(503, "busy", f"{busy}; try again later.") from None
-    try:
-        async with asyncio.timeout(wait_s(request.headers, gateway)):
-            await audit.done.wait()
-    except TimeoutError:
+    if not await wait_at_most(wait_s(request.headers, gateway), audit.done.wait()):
         return answer(_audit(audit), 202, {"Location": _progress_url(audit)})
     return answer(_audit(audit))
 

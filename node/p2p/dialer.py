@@ -17,6 +17,7 @@ from node.p2p.dialplan import DialPlan
 from node.p2p.policy import NetworkPolicy
 from node.p2p.tls import Credentials
 from serving.files import write_atomically
+from serving.tasks import BackgroundTasks
 
 FILE_BYTES_MAX = 8 << 20  # size limit of the peers file
 _log = logging.getLogger(__name__)
@@ -48,7 +49,7 @@ class Dialer:
         self._book_is_dirty = False
         self._saving: asyncio.Task[None] | None = None
         self._plan = DialPlan(policy.dial)
-        self._attempts: set[asyncio.Task[None]] = set()
+        self._attempts = BackgroundTasks()
 
     def start(self) -> None:
         """Load the peers that an earlier process saved."""
@@ -57,9 +58,7 @@ class Dialer:
 
     async def stop(self) -> None:
         """End the attempts under way, and save the address book if it has changed."""
-        for task in self._attempts:
-            task.cancel()
-        await asyncio.gather(*self._attempts, return_exceptions=True)
+        await self._attempts.stop()
         if self._saving is not None:
             await self._saving
         if self._book_is_dirty:
@@ -87,9 +86,7 @@ class Dialer:
         self._plan.want({peer for peer in self._book.addresses() if self._is_wanted(peer)}, now_ms=now_ms)
         for peer, attempt in self._plan.take_due(now_ms=now_ms):
             endpoints = self._book.endpoints(peer)
-            task = asyncio.create_task(self._dial(peer, endpoints[attempt % len(endpoints)]))
-            self._attempts.add(task)
-            task.add_done_callback(self._attempts.discard)
+            self._attempts.spawn(self._dial(peer, endpoints[attempt % len(endpoints)]))
         if self._book_is_dirty and (self._saving is None or self._saving.done()):
             self._saving = asyncio.create_task(self._save())
 

@@ -14,6 +14,7 @@ from chain.domain import Domain
 from chain.errors import PeerError
 from chain.signing import SigningKey
 from node.p2p.policy import NetworkPolicy
+from serving.tasks import wait_at_most
 
 RECORDS_MAX = 1024
 ANSWER_BYTES_MAX = RECORDS_MAX * RECORD_DOCUMENT_BYTES_MAX  # the longest valid answer of a bootnode
@@ -76,12 +77,8 @@ class Discovery:
                 await asyncio.gather(*(self._ask(client, url) for url in self._bootnodes))
                 delay_s = self._delay_ms * (0.5 + 0.5 * random.random()) / 1000  # nosec B311 # jitter only
                 self._delay_ms = min(self._delay_ms * 2, self._policy.announce_cap_ms)
-                try:
-                    async with asyncio.timeout(delay_s):  # Python 3.11's wait_for can swallow a cancellation
-                        await self._wakeup.wait()
-                except TimeoutError:
-                    continue
-                await asyncio.sleep(self._delay_ms / 1000)
+                if await wait_at_most(delay_s, self._wakeup.wait()):
+                    await asyncio.sleep(self._delay_ms / 1000)
 
     async def _ask(self, client: aiohttp.ClientSession, url: str) -> None:
         try:

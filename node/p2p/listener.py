@@ -8,6 +8,7 @@ from collections.abc import Callable
 from node.p2p.connection import PeerConnection, monotonic_ms
 from node.p2p.policy import NetworkPolicy
 from node.p2p.tls import Credentials
+from serving.tasks import BackgroundTasks
 
 BACKLOG = 128
 REPORT_EVERY_MS = 10_000
@@ -33,7 +34,7 @@ class PeerListener:
         self.port = bind[1]
         """The listening TCP port. If it is 0, `start` replaces it with the port that the system chose."""
         self._retry_timer: asyncio.TimerHandle | None = None  # set after a failed `accept`
-        self._handshakes: set[asyncio.Task[None]] = set()
+        self._handshakes = BackgroundTasks()
         self._refusals = 0  # refused connections since the last log line
         self._reported_ms: int | None = None
 
@@ -57,9 +58,7 @@ class PeerListener:
             self._socket.close()
         # Let new tasks start first. A task that is cancelled before it starts would leak its socket.
         await asyncio.sleep(0)
-        for task in self._handshakes:
-            task.cancel()
-        await asyncio.gather(*self._handshakes, return_exceptions=True)
+        await self._handshakes.stop()
 
     def _watch(self, listening: socket.socket) -> None:
         asyncio.get_running_loop().add_reader(listening, self._accept, listening)
@@ -80,9 +79,7 @@ class PeerListener:
             self.refused(f"too many handshakes in progress ({len(self._handshakes)})")
             return
         accepted.setblocking(False)
-        task = asyncio.create_task(self._handshake(accepted))
-        self._handshakes.add(task)
-        task.add_done_callback(self._handshakes.discard)
+        self._handshakes.spawn(self._handshake(accepted))
 
     async def _handshake(self, accepted: socket.socket) -> None:
         try:

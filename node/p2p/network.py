@@ -1,7 +1,6 @@
 """The peer-to-peer network: listens, dials, keeps one session per member, and passes messages to the runtime."""
 
 import asyncio
-import contextlib
 import logging
 import time
 from collections.abc import Callable, Sequence
@@ -26,6 +25,7 @@ from node.p2p.policy import NetworkPolicy
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, client_text, message_frame
 from node.p2p.tls import Credentials, make_credentials
 from serving.endpoint import Endpoint, is_wildcard
+from serving.tasks import cancel_and_wait, wait_at_most
 
 STOP_S_MAX = 2.0
 STOPPING = "we are stopping"
@@ -118,18 +118,14 @@ class PeerNetwork:
     async def stop(self) -> None:
         """End all sessions and tasks. No more events are emitted after this call."""
         self._running = False
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_and_wait(*self._tasks)
         await self._listener.stop()
         for connection in list(self._connections):
             connection.end(STOPPING)
         await self._dialer.stop()
         if self._connections:  # their sockets close asynchronously: wait until `released` has removed them all
             self._all_released.clear()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(STOP_S_MAX):
-                    await self._all_released.wait()
+            await wait_at_most(STOP_S_MAX, self._all_released.wait())
 
     @property
     def endpoint(self) -> str:

@@ -9,6 +9,7 @@ from aiohttp import WSCloseCode, WSMsgType, web
 from node.rpc.dispatch import Dispatcher
 from node.rpc.limits import Limits
 from node.rpc.subscriptions import Subscriptions, TooSlow
+from serving.tasks import cancel_and_wait
 
 logger = logging.getLogger(__name__)
 
@@ -38,9 +39,7 @@ class WebSocketCaller:
         try:
             await asyncio.wait((reader, teller, self._end), return_when=asyncio.FIRST_COMPLETED)
         finally:
-            for task in (reader, teller, *self._calls):
-                task.cancel()
-            await asyncio.gather(reader, teller, *self._calls, return_exceptions=True)
+            await cancel_and_wait(reader, teller, *self._calls)
             await self._close(request)
         return self._socket
 

@@ -1,7 +1,6 @@
 """Runs a node's trustee: checks for duties after each block, stores the secrets, and sends the transactions."""
 
 import asyncio
-import contextlib
 import logging
 import secrets
 import time
@@ -18,6 +17,7 @@ from node.mempool import Mempool
 from node.storage.ledger import Ledger
 from node.trustee.duties import Duty, next_duty
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
+from serving.tasks import wait_at_most
 
 log = logging.getLogger(__name__)
 
@@ -70,10 +70,8 @@ class Trustee:
             except Exception:
                 log.exception("the trustee failed, and will try again in %.0f s", RETRY_AFTER_S)
                 await asyncio.sleep(RETRY_AFTER_S)
-            with contextlib.suppress(TimeoutError):  # also wake on a timer: an election may end without a new block
-                # Not `wait_for`: in Python 3.11, it can swallow a cancellation.
-                async with asyncio.timeout(END_POLL_S if self._watched else None):
-                    await self._advanced.wait()
+            # Also wake on a timer, since an election may end without a new block.
+            await wait_at_most(END_POLL_S if self._watched else None, self._advanced.wait())
             self._advanced.clear()
 
     async def _work(self) -> bool:
