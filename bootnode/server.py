@@ -19,9 +19,10 @@ from bootnode.table import InvalidRecordTable, OutdatedRecord, RecordTable
 from chain.errors import PeerError
 from chain.genesis import domain_of
 from serving.bodies import BodyRefused, read_body
-from serving.connections import ConnectionGuard, stop_listening
+from serving.connections import ConnectionGuard
 from serving.endpoint import parse_bind
 from serving.files import write_atomically
+from serving.http_server import HttpServer
 from serving.logs import Format, configure
 from serving.metrics import COMMON, DISK_FREE, INFO, Metric, MetricsServer, Page, disk_free_bytes
 from serving.settings import ConfigError, load_genesis, make_folders
@@ -35,12 +36,11 @@ LISTINGS = Metric("psephos_bootnode_listings_total", "counter", "Requests for th
 METRICS = (*COMMON, RECORDS, ANNOUNCEMENTS, LISTINGS)
 BODY_S_MAX = 4.0  # time limit for reading a record
 HEAD_S_MAX = 4.0  # time limit for receiving a request's headers, and also for sending the response
-# After refusing a request, the server keeps reading its body for this long, so that the sender can see the answer.
-LINGERING_S = 1.0
 IDLE_S_MAX = 15.0  # how long a connection may stay idle between requests
 CONNECTIONS_MAX = 512
 CONNECTIONS_PER_ADDRESS_MAX = 64  # several nodes may share an address
 BACKLOG = 512
+SHUTDOWN_S = 1.0
 SAVE_EVERY_S = 1.0
 _log = logging.getLogger(__name__)
 
@@ -83,32 +83,16 @@ class Bootnode:
 
     async def serve(self, stopping: asyncio.Event) -> None:
         """Serve until `stopping` is set. Raises OSError when the address cannot be bound."""
-        runner = web.AppRunner(
-            self.application(),
-            access_log=None,
-            keepalive_timeout=IDLE_S_MAX,
-            lingering_time=LINGERING_S,
-            auto_decompress=False,  # `read_body` does the decompression
-            shutdown_timeout=1.0,
-        )
-        await runner.setup()
-        if runner.server is None:
-            raise RuntimeError("the runner has no server")
+        server = HttpServer(self.application(), self._guard, backlog=BACKLOG, shutdown_s=SHUTDOWN_S)
         async with AsyncExitStack() as running:  # calls the callbacks in reverse order
             running.push_async_callback(self._save)
-            await self._guard.start()
-            running.push_async_callback(self._guard.stop)
-            running.push_async_callback(runner.cleanup)
-            server = await asyncio.get_running_loop().create_server(
-                self._guard.factory(runner.server), *self._config.endpoint, reuse_address=True, backlog=BACKLOG
-            )
-            running.push_async_callback(stop_listening, server)
+            running.push_async_callback(server.stop)
+            bound = await server.start(*self._config.endpoint)
             if self._config.metrics.bind is not None:
                 endpoint = parse_bind(self._config.metrics.bind)
                 metrics = MetricsServer(endpoint, METRICS, self._fill_metrics, self._config.metrics.url_file)
                 running.push_async_callback(metrics.stop)
                 await metrics.start()
-            bound = server.sockets[0].getsockname()
             _log.info("%s listens on %s with %d records", self._config.name, bound, len(self._table))
             while not stopping.is_set():
                 await self._save()
@@ -117,7 +101,7 @@ class Bootnode:
     @web.middleware
     async def _track_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Tell the connection guard when a request begins and ends."""
-        connection = self._guard.begin_request(request)
+        connection = self._guard.begin_request(request.transport)
         try:
             return await handler(request)
         finally:

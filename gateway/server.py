@@ -1,6 +1,5 @@
 """Runs one gateway: reads its configuration and serves its HTTP API until it is told to stop."""
 
-import asyncio
 import gc
 import json
 import logging
@@ -45,10 +44,11 @@ from gateway.metrics import METRICS, fill
 from gateway.service import Gateway
 from light.archives import Archives
 from light.logs import Logs
-from serving.connections import ConnectionGuard, favour_event_loop, raise_file_limit, stop_listening
+from serving.connections import ConnectionGuard, favour_event_loop, raise_file_limit
 from serving.distribution import Calls
 from serving.endpoint import parse_bind
 from serving.hosts import Hosts
+from serving.http_server import HttpServer
 from serving.keyfiles import SecretError, load_key, read_secret
 from serving.logs import Format, configure
 from serving.metrics import MetricsServer
@@ -59,7 +59,6 @@ log = logging.getLogger(__name__)
 
 BACKLOG = 4096
 SHUTDOWN_S = 3.0
-LINGERING_S = 1.0  # keep reading a refused request body for this long, so that the client sees the response
 FILES_SPARE = 256  # file descriptors for everything but callers' connections
 
 OPERATIONS = operations_of(
@@ -108,48 +107,10 @@ def _route(path: str) -> str:
     return path.replace("/v1/verify/{batch_id:", "/v1/verify/{batch_id:(?!proof$)")
 
 
-class HttpServer:
-    """The listening socket of an application."""
-
-    def __init__(self, app: web.Application) -> None:
-        self._app = app
-        self._guard = app[GUARD]
-        self._idle_s = app[GATEWAY].config.limits.idle_s
-        self._runner = web.AppRunner(app, shutdown_timeout=SHUTDOWN_S)
-        self._server: asyncio.Server | None = None
-
-    async def start(self, host: str, port: int) -> int:
-        """Listen, and return the port. Raises OSError."""
-        await self._runner.setup()
-        server = self._runner.server
-        if server is None:
-            raise RuntimeError("the runner has no server")
-        await self._guard.start()
-        loop = asyncio.get_running_loop()
-
-        records = FastRecords(self._app)
-
-        def connection() -> FastRecordHandler:
-            return FastRecordHandler(
-                records,
-                server,
-                loop=loop,
-                access_log=None,  # no log line for each request
-                lingering_time=LINGERING_S,
-                auto_decompress=False,  # `read_body` decompresses
-                keepalive_timeout=self._idle_s,
-            )
-
-        self._server = await loop.create_server(self._guard.factory(connection), host, port, backlog=BACKLOG)
-        port_bound: int = self._server.sockets[0].getsockname()[1]
-        return port_bound
-
-    async def stop(self) -> None:
-        """Stop listening, and end all requests."""
-        if self._server is not None:
-            await stop_listening(self._server)
-        await self._runner.cleanup()
-        await self._guard.stop()
+def make_server(app: web.Application) -> HttpServer:
+    """The server of a gateway's application, with the fast lane for votes and anchors."""
+    handler = partial(FastRecordHandler, FastRecords(app))
+    return HttpServer(app, app[GUARD], backlog=BACKLOG, shutdown_s=SHUTDOWN_S, handler=handler)
 
 
 def check_public(config: GatewayConfig) -> None:
@@ -181,7 +142,7 @@ async def serve(config: GatewayConfig) -> None:
     gateway.stop_signal = StopSignal(config.drain_s)
     await gateway.start()
     app = make_app(gateway)
-    server = HttpServer(app)
+    server = make_server(app)
     async with AsyncExitStack() as running:  # calls the callbacks in reverse order
         running.push_async_callback(gateway.stop)
         running.push_async_callback(server.stop)

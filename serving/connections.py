@@ -134,7 +134,7 @@ class ConnectionGuard:
         bytes_max: int = BYTES_MAX,
         stop: StopSignal | None = None,
     ) -> None:
-        self._max, self._sender_s, self._idle_s = connections_max, sender_s, idle_s
+        self._max, self._sender_s, self.idle_s = connections_max, sender_s, idle_s
         self._per_address_max = connections_max if per_address_max is None else per_address_max
         self._bytes_max, self._stop = bytes_max, stop
         self.received_bytes = 0
@@ -216,12 +216,8 @@ class ConnectionGuard:
             del self._counts[connection.address]
         return True
 
-    def begin_request(self, request: web.Request) -> GuardedConnection | None:
-        """Record that a request's headers have arrived. Returns its connection."""
-        return self.begin_request_on(request.transport)
-
-    def begin_request_on(self, transport: asyncio.BaseTransport | None) -> GuardedConnection | None:
-        """Like `begin_request`, but finds the connection by its transport."""
+    def begin_request(self, transport: asyncio.BaseTransport | None) -> GuardedConnection | None:
+        """Record that a request's headers have arrived on this transport. Returns its connection."""
         connection = self._by_transport.get(transport)
         if connection is not None:
             connection.requests += 1
@@ -271,7 +267,7 @@ class ConnectionGuard:
             for connection in sorted(
                 self._connections, key=lambda one: (one.unread_bytes, now - (one.paused_at or now))
             ):
-                if unread_bytes > self._bytes_max or connection.is_timed_out(now, self._sender_s, self._idle_s):
+                if unread_bytes > self._bytes_max or connection.is_timed_out(now, self._sender_s, self.idle_s):
                     self._abort(connection)
                 unread_bytes += connection.unread_bytes
 

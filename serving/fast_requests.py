@@ -29,7 +29,7 @@ class PendingRequest:
 
     def __init__(self, handler: "FastHandler", message: RawRequestMessage) -> None:
         self.message = message
-        self.connection = handler.guard.begin_request_on(handler.transport)
+        self.connection = handler.guard.begin_request(handler.transport)
         self.task: asyncio.Task[None] | None = None  # the task that answers this request, if any
 
 

@@ -180,7 +180,7 @@ async def problems(
 
     `began_s` (from time.perf_counter) and `request_id` are set if the fast lane has handed the request over.
     """
-    connection = request.app[GUARD].begin_request(request)
+    connection = request.app[GUARD].begin_request(request.transport)
     began_s = time.perf_counter() if began_s is None else began_s
     status = 500
     try:

@@ -1,12 +1,12 @@
 """One listening socket for JSON-RPC over HTTP and WebSocket, with its access checks, time limits and methods."""
 
-import asyncio
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable, Collection
 from functools import partial
 
 import orjson
 from aiohttp import WSCloseCode, hdrs, web
+from aiohttp.typedefs import Handler
 
 from node.rpc import jsonrpc
 from node.rpc.api import Api
@@ -20,21 +20,18 @@ from node.rpc.statuspage import HEADERS, status_page
 from node.rpc.token import SCHEME, BadToken, check_token
 from node.rpc.websocket import WebSocketCaller
 from serving.bodies import BodyRefused, read_body
-from serving.connections import ConnectionGuard, stop_listening
+from serving.connections import ConnectionGuard
 from serving.distribution import Calls
 from serving.hosts import Hosts
+from serving.http_server import HttpServer
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, read_request_id
 from serving.shares import CLIENT, FairSlots
 from serving.stopping import StopSignal
 
 # When the server stops, it waits this long for running calls to finish. Long polls are then cut off.
 SHUTDOWN_S = 0.5
-# After refusing a request, keep reading its body for this long, so that the client can receive the answer.
-LINGERING_S = 1.0
 BACKLOG = 1_024
 JSON = "application/json"
-
-Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 _STATUS = (  # the calls whose results the status page shows
     b'[{"jsonrpc":"2.0","id":1,"method":"poa_status","params":[]},'
@@ -88,60 +85,20 @@ class RpcListener:
             bytes_max=max(limits.requests_bytes_max, limits.body_bytes_max),
             stop=stop,
         )
-        self.routes: list[web.RouteDef] = [web.post("/", self._post), web.get("/", self._websocket)]
-        self._runner: web.AppRunner | None = None
-        self._server: asyncio.Server | None = None
-
-    async def start(self, host: str, port: int) -> tuple[str, int]:
-        """Start to listen. Returns the host and port that were bound. Raises OSError if the port is taken."""
-        app = web.Application(client_max_size=self._limits.body_bytes_max, middlewares=[self._admit])
-        app.add_routes(self.routes)
-        app.on_shutdown.append(self._end_connections)
-        runner = web.AppRunner(app, shutdown_timeout=SHUTDOWN_S)
-        await runner.setup()
-        server, loop = runner.server, asyncio.get_running_loop()
-        assert server is not None
-
-        make: Callable[..., web.RequestHandler] = web.RequestHandler
-        if self._secret is None:
+        self.app = web.Application(client_max_size=limits.body_bytes_max, middlewares=[self._admit])
+        self.app.add_routes([web.post("/", self._post), web.get("/", self._websocket)])
+        self.app.on_shutdown.append(self._end_connections)
+        handler: Callable[..., web.RequestHandler] = web.RequestHandler
+        if secret is None:
             groups = CallGroups(self._dispatcher)
-            make = partial(FastCallHandler, self._guard, self._hosts, groups, self._limits.body_bytes_max)
-
-        def connection() -> web.RequestHandler:
-            return make(
-                server,
-                loop=loop,
-                access_log=None,  # do not log every request
-                lingering_time=LINGERING_S,
-                auto_decompress=False,  # `read_body` decompresses
-                keepalive_timeout=self._limits.idle_timeout_s,
-            )
-
-        try:
-            self._server = await loop.create_server(self._guard.factory(connection), host, port, backlog=BACKLOG)
-        except OSError:
-            await runner.cleanup()
-            raise
-        self._runner = runner
-        await self._guard.start()
-        bound_host, bound_port = self._server.sockets[0].getsockname()[:2]
-        return bound_host, bound_port
-
-    async def stop(self) -> None:
-        """Stop listening, and end running calls. Does nothing if the listener never started."""
-        if self._server is not None:
-            await stop_listening(self._server)
-            self._server = None
-        if self._runner is not None:
-            await self._runner.cleanup()
-            self._runner = None
-            await self._guard.stop()
+            handler = partial(FastCallHandler, self._guard, self._hosts, groups, limits.body_bytes_max)
+        self.server = HttpServer(self.app, self._guard, backlog=BACKLOG, shutdown_s=SHUTDOWN_S, handler=handler)
 
     @web.middleware
     async def _admit(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Check that a request may use this listener. Mark its connection as busy until the request is answered."""
         REQUEST_ID.set(read_request_id(request.headers.get(REQUEST_ID_HEADER)))
-        connection = self._guard.begin_request(request)
+        connection = self._guard.begin_request(request.transport)
         CLIENT.set(connection.address if connection is not None else "")
         try:
             if not self._hosts.allow(request.headers.get(hdrs.HOST)):

@@ -64,7 +64,7 @@ class RpcServer:
         self._api = api = Api(node, limits, _accounts(node, bind, operators) if dev_accounts else {})
         listener = partial(RpcListener, node, api, limits, hosts=hosts, origins=origins, calls=calls or Calls())
         self._public = listener(stop=stop)
-        self._public.routes += [web.get("/health", self._health), web.get("/ready", self._ready)]
+        self._public.app.add_routes([web.get("/health", self._health), web.get("/ready", self._ready)])
         self._operators = operators
         self._private = listener(secret=operators.secret) if operators else None
         self.address: tuple[str, int] | None = None  # set by `start`
@@ -72,10 +72,10 @@ class RpcServer:
 
     async def start(self) -> tuple[str, int]:
         """Start to listen. Returns the host and port of the public listener. Raises OSError if a port is taken."""
-        self.address = address = await self._public.start(*self._bind)
+        self.address = address = await self._public.server.start(*self._bind)
         if self._private is not None and self._operators is not None:
             try:
-                self.operators_address = await self._private.start(*self._operators.bind)
+                self.operators_address = await self._private.server.start(*self._operators.bind)
             except OSError:
                 await self.stop()
                 raise
@@ -84,8 +84,8 @@ class RpcServer:
     async def stop(self) -> None:
         """Stop listening, and end running calls. Does nothing if the server never started."""
         if self._private is not None:
-            await self._private.stop()
-        await self._public.stop()
+            await self._private.server.stop()
+        await self._public.server.stop()
         self._api.blocks.close()
 
     async def _health(self, _request: web.Request) -> web.Response:

@@ -24,6 +24,7 @@ from bootnode.server import Bootnode, run
 from chain.genesis import Genesis, domain_of, genesis_document
 from chain.signing import SigningKey
 from serving.connections import SWEEP_S
+from serving.http_server import LINGERING_S
 
 KEY = SigningKey(b"\x01" * 32)
 GENESIS = Genesis(chain_id=7770, timestamp=1, validators=(KEY.address,))
@@ -153,7 +154,7 @@ async def test_slow_and_excess_connections_are_closed(serving: tuple[str, int]) 
 
 
 def test_timeouts_disconnect_a_slow_sender_within_ten_seconds() -> None:
-    assert server.HEAD_S_MAX + SWEEP_S + server.BODY_S_MAX + server.LINGERING_S < 10
+    assert server.HEAD_S_MAX + SWEEP_S + server.BODY_S_MAX + LINGERING_S < 10
 
 
 async def test_bootnode_cannot_be_used_for_traffic_amplification(url: str) -> None:

@@ -17,7 +17,7 @@ from gateway.api.requests import parse_batch_id
 from gateway.config import ApiKeyConfig, LimitsConfig, RatesConfig
 from gateway.elections import registry
 from gateway.journal.book import Book
-from gateway.server import HttpServer, make_app
+from gateway.server import make_app, make_server
 from tests.support.gateway_network import Caller, Network, key_for, openapi_checker, until
 from tests.support.raw_requests import JSON, ROUTED, open_connection, post, read_answer, request
 from tests.support.records import FragileDisk
@@ -112,8 +112,8 @@ async def test_vote_is_refused_if_it_cannot_be_stored_durably(network: Network, 
 async def test_vote_counts_after_its_caller_disconnects(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (gateway, api):
         app = make_app(gateway)
-        server = HttpServer(app)
-        port = await server.start("127.0.0.1", 0)
+        server = make_server(app)
+        _, port = await server.start("127.0.0.1", 0)
         await api.vote("first")
         network.mining = False
         _, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -131,8 +131,8 @@ async def test_vote_counts_after_its_caller_disconnects(network: Network, fast_l
 
 async def test_waiting_caller_is_answered_during_shutdown(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway() as (gateway, api):
-        server = HttpServer(make_app(gateway))
-        port = await server.start("127.0.0.1", 0)
+        server = make_server(make_app(gateway))
+        _, port = await server.start("127.0.0.1", 0)
         await api.vote("first")
         network.mining = False
         reader, writer = await asyncio.open_connection("127.0.0.1", port)

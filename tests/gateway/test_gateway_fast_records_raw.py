@@ -14,7 +14,7 @@ import pytest
 
 from gateway.api.fast_records import SUBMIT
 from gateway.config import LimitsConfig
-from gateway.server import HttpServer, make_app
+from gateway.server import make_app, make_server
 from gateway.service import Gateway
 from tests.support.gateway_network import Caller, Network, until
 from tests.support.raw_requests import ROUTED, exchange, open_connection, read_answer, request
@@ -61,8 +61,8 @@ async def test_pipelined_requests_beyond_the_queue_limit_are_answered_in_order(
 @contextlib.asynccontextmanager
 async def single_write_poster(gateway: Gateway) -> AsyncIterator[Callable[[str, bytes], Awaitable[tuple[str, Any]]]]:
     """Yield a function that posts a body of any size in one write, and returns the status line and the JSON."""
-    server = HttpServer(make_app(gateway))
-    port = await server.start("127.0.0.1", 0)
+    server = make_server(make_app(gateway))
+    _, port = await server.start("127.0.0.1", 0)
     assert server._server is not None
     server._server.sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -104,8 +104,8 @@ async def test_waiting_caller_gets_its_refusal_during_shutdown(
     async with network.gateway("one") as (one, api), network.gateway("two") as (_, two):
         await api.vote("first")
         await two.vote("second")
-        server = HttpServer(make_app(one))
-        port = await server.start("127.0.0.1", 0)
+        server = make_server(make_app(one))
+        _, port = await server.start("127.0.0.1", 0)
         network.mining = False
         await two.vote("v", 1, wait=0, transaction_id="b")
         await until(lambda: len(network.node.mempool) == 1, "it is with the node, and so comes first")

@@ -9,7 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from gateway.api.common import CALLS, GUARD
 from gateway.metrics import METRICS, fill
-from gateway.server import HttpServer, make_app
+from gateway.server import make_app, make_server
 from gateway.service import Gateway
 from node.rpc import fast_calls, listener
 from serving.logs import REQUEST_ID, read_request_id
@@ -33,8 +33,9 @@ async def page_of(gateway: Gateway, app: Any) -> dict[tuple[str, tuple[str, ...]
 async def test_records_are_counted_by_outcome(network: Network) -> None:
     async with network.gateway() as (gateway, caller):
         app = make_app(gateway)  # a second app for the same gateway; the test reads this app's metrics page
-        server = HttpServer(app)
-        caller = Caller(network.client, f"http://127.0.0.1:{await server.start('127.0.0.1', 0)}")
+        server = make_server(app)
+        _, port = await server.start("127.0.0.1", 0)
+        caller = Caller(network.client, f"http://127.0.0.1:{port}")
         for voter in range(5):
             assert (await caller.vote(f"v{voter}", voter % 3)).json()["status"] == "confirmed"
         assert (await caller.vote("v0", 2)).status_code == 409

@@ -29,7 +29,7 @@ from gateway.blockchain_client import (
 )
 from gateway.config import ElectionsConfig, GatewayConfig, ValidatorCallsConfig, ValidatorConfig
 from gateway.journal.disk import Disk
-from gateway.server import OPERATIONS, HttpServer, make_app
+from gateway.server import OPERATIONS, make_app, make_server
 from gateway.service import Gateway
 from node.rpc.server import RpcServer
 from serving.connections import stop_listening
@@ -229,8 +229,8 @@ class Network:
         """Run a gateway with its HTTP API until the context ends."""
         gateway = Gateway(self.config(name, **settings), self.node.chain.genesis, key, secret, disk=disk)
         await gateway.start()
-        server = HttpServer(make_app(gateway))
-        port = await server.start("127.0.0.1", 0)
+        server = make_server(make_app(gateway))
+        _, port = await server.start("127.0.0.1", 0)
         try:
             yield gateway, Caller(self.client, f"http://127.0.0.1:{port}")
         finally:

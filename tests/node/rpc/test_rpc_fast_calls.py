@@ -314,7 +314,7 @@ async def test_connection_is_closed_when_its_call_is_cancelled(
 async def test_large_body_sent_in_one_write_is_answered() -> None:
     limits = Limits(body_bytes_max=BODY_BYTES_MAX)
     async with served(limits) as server:
-        listening = server._public._server
+        listening = server._public.server._server
         assert listening is not None
         listening.sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
         reader, writer = await open_connection(server)

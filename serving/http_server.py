@@ -1,0 +1,65 @@
+"""Serves an aiohttp application on one socket, with a guard on its connections."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+
+from aiohttp import web
+
+from serving.connections import ConnectionGuard, stop_listening
+
+LINGERING_S = 1.0  # keep reading a refused request's body for this long, so that the client can receive the answer
+
+
+class HttpServer:
+    """The listening socket of an application.
+
+    Args:
+        guard: limits the connections. The application must tell it when each request begins and ends.
+        backlog: how many connections may wait to be accepted.
+        shutdown_s: how long `stop` waits for running requests.
+        handler: makes the protocol of each connection, from the arguments of aiohttp's `RequestHandler`.
+    """
+
+    def __init__(
+        self,
+        app: web.Application,
+        guard: ConnectionGuard,
+        *,
+        backlog: int,
+        shutdown_s: float,
+        handler: Callable[..., web.RequestHandler] = web.RequestHandler,
+    ) -> None:
+        self._guard, self._backlog, self._handler = guard, backlog, handler
+        self._runner = web.AppRunner(app, shutdown_timeout=shutdown_s)
+        self._server: asyncio.Server | None = None
+
+    async def start(self, host: str, port: int) -> tuple[str, int]:
+        """Start to listen. Returns the host and port that were bound. Raises OSError if the port is taken."""
+        await self._runner.setup()
+        loop = asyncio.get_running_loop()
+        connection = partial(
+            self._handler,
+            self._runner.server,
+            loop=loop,
+            access_log=None,  # no log line for each request
+            lingering_time=LINGERING_S,
+            auto_decompress=False,  # `read_body` decompresses
+            keepalive_timeout=self._guard.idle_s,
+        )
+        try:
+            self._server = await loop.create_server(self._guard.factory(connection), host, port, backlog=self._backlog)
+        except OSError:
+            await self._runner.cleanup()
+            raise
+        await self._guard.start()
+        bound_host, bound_port = self._server.sockets[0].getsockname()[:2]
+        return bound_host, bound_port
+
+    async def stop(self) -> None:
+        """Stop listening, and end all requests. Does nothing if the server is not listening."""
+        server, self._server = self._server, None
+        if server is not None:
+            await stop_listening(server)
+            await self._runner.cleanup()
+            await self._guard.stop()
