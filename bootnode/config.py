@@ -7,7 +7,6 @@ from pydantic import AfterValidator, Field
 from pydantic_settings import SettingsConfigDict
 
 from chain.address import parse_address
-from serving.endpoint import Endpoint, parse_bind
 from serving.settings import Bind, LogConfig, MetricsConfig, Name, Settings, Table, load_settings
 
 
@@ -41,11 +40,6 @@ class BootnodeConfig(Settings):
     limits: TableLimitsConfig = TableLimitsConfig()
     log: LogConfig = LogConfig()
     metrics: MetricsConfig = MetricsConfig()
-
-    @property
-    def endpoint(self) -> Endpoint:
-        """The host and port to listen on."""
-        return parse_bind(self.bind)
 
 
 def load_config(path: Path) -> BootnodeConfig:

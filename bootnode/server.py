@@ -5,7 +5,6 @@ import logging
 import sys
 import time
 from collections import Counter
-from contextlib import AsyncExitStack
 from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 
@@ -83,20 +82,17 @@ class Bootnode:
 
     async def serve(self, stopping: asyncio.Event) -> None:
         """Serve until `stopping` is set. Raises OSError when the address cannot be bound."""
+        config = self._config
         server = HttpServer(self.application(), self._guard, backlog=BACKLOG, shutdown_s=SHUTDOWN_S)
-        async with AsyncExitStack() as running:  # calls the callbacks in reverse order
-            running.push_async_callback(self._save)
-            running.push_async_callback(server.stop)
-            bound = await server.start(*self._config.endpoint)
-            if self._config.metrics.bind is not None:
-                endpoint = parse_bind(self._config.metrics.bind)
-                metrics = MetricsServer(endpoint, METRICS, self._fill_metrics, self._config.metrics.url_file)
-                running.push_async_callback(metrics.stop)
-                await metrics.start()
-            _log.info("%s listens on %s with %d records", self._config.name, bound, len(self._table))
-            while not stopping.is_set():
-                await self._save()
-                await wait_at_most(SAVE_EVERY_S, stopping.wait())
+        bound = await server.start(*parse_bind(config.bind))
+        try:
+            async with MetricsServer(METRICS, self._fill_metrics).running(config.metrics.bind, config.metrics.url_file):
+                _log.info("%s listens on %s with %d records", config.name, bound, len(self._table))
+                while not await wait_at_most(SAVE_EVERY_S, stopping.wait()):
+                    await self._save()
+        finally:
+            await server.stop()
+            await self._save()
 
     @web.middleware
     async def _track_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:

@@ -13,7 +13,7 @@ from chain.genesis import Genesis, domain_of
 from chain.override import FILE_BYTES_MAX, Override, OverrideError, parse_overrides
 from chain.transaction import TRANSACTION_BYTES_MAX
 from light.validator_sets import check_overrides
-from serving.endpoint import Endpoint, parse_bind, parse_endpoint
+from serving.endpoint import parse_bind, parse_endpoint
 from serving.hosts import is_loopback
 from serving.settings import Bind, ConfigError, Host, LogConfig, MetricsConfig, Name, Settings, Table, load_settings
 
@@ -257,11 +257,6 @@ class GatewayConfig(Settings):
             raise ValueError(f"two validators have the same name: {names}")
         return value
 
-    @property
-    def endpoint(self) -> Endpoint:
-        """Host and port of `bind`."""
-        return parse_bind(self.bind)
-
 
 def load_config(path: Path) -> GatewayConfig:
     """Read and check a configuration file, and make its paths absolute. Raises ConfigError."""
@@ -272,7 +267,7 @@ def load_config(path: Path) -> GatewayConfig:
 
 def check_exposure(config: GatewayConfig) -> None:
     """Raise ConfigError if other machines could reach an API that asks for no keys."""
-    loopback = is_loopback(config.endpoint.host)
+    loopback = is_loopback(parse_bind(config.bind).host)
     if not (config.api_keys or config.allow_anonymous or loopback):
         raise ConfigError(
             f"bind = {config.bind!r} is open to other machines, but api_keys is empty: add one (run "

@@ -143,15 +143,12 @@ async def serve(config: GatewayConfig) -> None:
     await gateway.start()
     app = make_app(gateway)
     server = make_server(app)
+    metrics = MetricsServer(METRICS, partial(fill, gateway=gateway, calls=app[CALLS], guard=app[GUARD]))
     async with AsyncExitStack() as running:  # calls the callbacks in reverse order
         running.push_async_callback(gateway.stop)
         running.push_async_callback(server.stop)
-        await server.start(*config.endpoint)
-        if config.metrics.bind is not None:
-            fill_page = partial(fill, gateway=gateway, calls=app[CALLS], guard=app[GUARD])
-            metrics = MetricsServer(parse_bind(config.metrics.bind), METRICS, fill_page, config.metrics.url_file)
-            running.push_async_callback(metrics.stop)
-            await metrics.start()
+        await server.start(*parse_bind(config.bind))
+        await running.enter_async_context(metrics.running(config.metrics.bind, config.metrics.url_file))
         log.info("%s serves http://%s, account 0x%s", config.name, config.bind, gateway.address.hex())
         if not config.api_keys:
             log.warning("no api_keys are set: anyone who can reach %s has full access", config.bind)

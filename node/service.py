@@ -170,32 +170,31 @@ class Service:
         """Serve until a stop signal arrives or a failure makes it unsafe to continue. Returns the exit code."""
         self._stop = StopSignal(self._config.drain_s)
         server = self._rpc_server()
-        metrics: MetricsServer | None = None
-        if (bind := self._config.metrics.bind) is not None:
-            metrics = MetricsServer(parse_bind(bind), METRICS, self._fill_metrics, self._config.metrics.url_file)
+        metrics = MetricsServer(METRICS, self._fill_metrics)
         try:
             await self._network.start()
             await server.start()
-            if metrics is not None:
-                await metrics.start()
-            log.info(
-                "0x%s, %s, at height %d; JSON-RPC on %s, peers on %s",
-                self.address.hex(), self._members.describe(), self.chain.head.number, self._config.rpc.bind,
-                self._config.p2p.bind,
-            )  # fmt: skip
-            self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
-            if server.operators_address is not None:  # its port may change at each start
-                url = f"http://{Endpoint(*server.operators_address)}"
-                self._config.rpc.operators.url_file.write_text(url + "\n")
-                log.info("operators' JSON-RPC on %s", url)
-            return await self._work_until(self._stop.over)
+            async with metrics.running(self._config.metrics.bind, self._config.metrics.url_file):
+                self._report_start(server)
+                return await self._work_until(self._stop.over)
         finally:
-            if metrics is not None:
-                await metrics.stop()
             await server.stop()
             await self._network.stop()
             self._disk.close()
             log.info("stopped at height %d", self.chain.head.number)
+
+    def _report_start(self, server: RpcServer) -> None:
+        """Log where the node listens, and write the URL of the operators' listener to its file."""
+        log.info(
+            "0x%s, %s, at height %d; JSON-RPC on %s, peers on %s",
+            self.address.hex(), self._members.describe(), self.chain.head.number, self._config.rpc.bind,
+            self._config.p2p.bind,
+        )  # fmt: skip
+        self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
+        if server.operators_address is not None:  # its port may change at each start
+            url = f"http://{Endpoint(*server.operators_address)}"
+            self._config.rpc.operators.url_file.write_text(url + "\n")
+            log.info("operators' JSON-RPC on %s", url)
 
     def _rpc_server(self) -> RpcServer:
         """The node's JSON-RPC listeners. Raises SecretError when the operators' secret cannot be used."""

@@ -1,9 +1,8 @@
 """Prometheus metrics of `psephos publish` and `psephos mirror`."""
 
-import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 
-from serving.endpoint import parse_bind
 from serving.metrics import INFO, LOOP_LAG, Metric, MetricsServer, Page
 from serving.version import VERSION
 
@@ -17,10 +16,9 @@ MIRRORED = Metric(
 )
 
 
-@contextlib.asynccontextmanager
-async def serve_metric(
+def serve_metric(
     bind: str | None, kind: str, metric: Metric, read: Callable[[], int | None]
-) -> AsyncIterator[None]:
+) -> AbstractAsyncContextManager[None]:
     """Answer GET /metrics at `bind` (host:port) while the body of `async with` runs. If `bind` is None, do nothing.
 
     `read` gives the metric's value, or None while there is none. Raises OSError if the port is taken.
@@ -31,12 +29,4 @@ async def serve_metric(
         if (value := read()) is not None:
             page.put(metric, value)
 
-    if bind is None:
-        yield
-        return
-    server = MetricsServer(parse_bind(bind), (INFO, LOOP_LAG, metric), fill)
-    await server.start()
-    try:
-        yield
-    finally:
-        await server.stop()
+    return MetricsServer((INFO, LOOP_LAG, metric), fill).running(bind)

@@ -7,7 +7,8 @@ scrapes, metrics need no further computation, locks or allocations.
 import asyncio
 import logging
 import shutil
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -19,7 +20,8 @@ from prometheus_client.registry import Collector
 
 from serving.connections import stop_listening
 from serving.distribution import Distribution
-from serving.endpoint import Endpoint
+from serving.endpoint import Endpoint, parse_bind
+from serving.tasks import cancel_and_wait
 
 log = logging.getLogger(__name__)
 
@@ -118,47 +120,40 @@ class MetricsServer:
     """Answers GET /metrics on a separate port, so that the metrics can stay private.
 
     Args:
-        bind: host and port; port 0 lets the system choose.
         metrics: every metric of this process, including COMMON.
         fill: puts all samples on a page; called for one scrape at a time.
-        url_file: where to write the URL, since the port may differ at each start.
     """
 
-    def __init__(
-        self, bind: tuple[str, int], metrics: Sequence[Metric], fill: Fill, url_file: Path | None = None
-    ) -> None:
-        self._bind = bind
+    def __init__(self, metrics: Sequence[Metric], fill: Fill) -> None:
         self._metrics = metrics
         self._fill = fill
-        self._url_file = url_file
-        self.url = ""  # set by `start`
-        self._server: asyncio.Server | None = None
-        self._watching: asyncio.Task[None] | None = None
+        self.url = ""  # set by `running`
         self._lag = Distribution()
         self._connections = 0
         self._one_at_a_time = asyncio.Lock()
 
-    async def start(self) -> None:
-        """Start listening, and start measuring the event loop's lag.
+    @asynccontextmanager
+    async def running(self, bind: str | None, url_file: Path | None = None) -> AsyncIterator[None]:
+        """Listen at `bind` (host:port) and measure the loop's lag until the context ends. Does nothing without `bind`.
 
-        Raises OSError if the port is in use, or if `url_file` cannot be written.
+        Writes the URL to `url_file`, since the port may differ at each start. Raises OSError if the port is in use, or
+        if `url_file` cannot be written.
         """
-        host, port = self._bind
-        self._server = await asyncio.start_server(self._serve, host, port, limit=REQUEST_BYTES_MAX)
-        self._watching = asyncio.create_task(self._measure_loop_lag(), name="lag")
-        port = self._server.sockets[0].getsockname()[1]
-        self.url = f"http://{Endpoint(host, port)}/metrics"
-        if self._url_file is not None:
-            self._url_file.write_text(self.url + "\n")
-        log.info("metrics on %s", self.url)
-
-    async def stop(self) -> None:
-        """Stop listening. Does nothing if the server never started."""
-        if self._watching is not None:
-            self._watching.cancel()
-            await asyncio.gather(self._watching, return_exceptions=True)
-        if self._server is not None:
-            await stop_listening(self._server)
+        if bind is None:
+            yield
+            return
+        host, port = parse_bind(bind)
+        server = await asyncio.start_server(self._serve, host, port, limit=REQUEST_BYTES_MAX)
+        measuring = asyncio.create_task(self._measure_loop_lag(), name="lag")
+        try:
+            self.url = f"http://{Endpoint(host, server.sockets[0].getsockname()[1])}/metrics"
+            if url_file is not None:
+                url_file.write_text(self.url + "\n")
+            log.info("metrics on %s", self.url)
+            yield
+        finally:
+            await cancel_and_wait(measuring)
+            await stop_listening(server)
 
     async def page(self) -> bytes:
         """Collect all metrics, and return them in Prometheus's text format."""

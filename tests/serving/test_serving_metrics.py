@@ -72,10 +72,9 @@ async def server(tmp_path: Path) -> AsyncIterator[MetricsServer]:
             raise RuntimeError("the third scrape fails")
         page.put(GAUGE, scrapes, "scrapes")
 
-    one = MetricsServer(("127.0.0.1", 0), (*COMMON, GAUGE), fill, tmp_path / "metrics.url")
-    await one.start()
-    yield one
-    await one.stop()
+    one = MetricsServer((*COMMON, GAUGE), fill)
+    async with one.running("127.0.0.1:0", tmp_path / "metrics.url"):
+        yield one
 
 
 async def test_metrics_server_publishes_its_url_and_answers(server: MetricsServer, tmp_path: Path) -> None:
