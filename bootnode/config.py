@@ -1,17 +1,11 @@
 """Reads and checks bootnode.toml. Environment variables (PSEPHOS_BOOTNODE_…) override its settings."""
 
 from pathlib import Path
-from typing import Annotated
 
-from pydantic import AfterValidator, Field
+from pydantic import Field
 from pydantic_settings import SettingsConfigDict
 
-from chain.address import parse_address
-from serving.settings import Bind, LogConfig, MetricsConfig, Name, Settings, Table, load_settings
-
-
-def _address(text: str) -> str:
-    return "0x" + parse_address(text).hex()
+from serving.settings import Address, Bind, LogConfig, MetricsConfig, Name, Settings, Table, load_settings
 
 
 class TableLimitsConfig(Table):
@@ -26,15 +20,13 @@ class TableLimitsConfig(Table):
 class BootnodeConfig(Settings):
     """The settings of a bootnode. Paths are relative to the folder of the configuration file."""
 
-    model_config = SettingsConfigDict(
-        env_prefix="PSEPHOS_BOOTNODE_", env_nested_delimiter="__", extra="forbid", frozen=True
-    )
+    model_config = SettingsConfigDict(env_prefix="PSEPHOS_BOOTNODE_")
 
     name: Name = Field(default="bootnode", description="the bootnode's name in logs")
     genesis: Path = Field(default=Path("genesis.json"), description="genesis file of the bootnode's network")
     bind: Bind = Field(default="127.0.0.1:30300", description="host:port of the HTTP server")
     data: Path = Field(default=Path("records.json"), description="the file that keeps the records across restarts")
-    allow: list[Annotated[str, AfterValidator(_address)]] = Field(
+    allow: list[Address] = Field(
         default=[], max_length=256, description="nodes (besides genesis validators) whose records are never evicted"
     )
     limits: TableLimitsConfig = TableLimitsConfig()

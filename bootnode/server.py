@@ -15,6 +15,7 @@ from aiohttp.typedefs import Handler
 from bootnode.config import BootnodeConfig, load_config
 from bootnode.records import RECORD_DOCUMENT_BYTES_MAX
 from bootnode.table import InvalidRecordTable, OutdatedRecord, RecordTable
+from chain.address import parse_address
 from chain.errors import PeerError
 from chain.genesis import domain_of
 from serving.bodies import BodyRefused, read_body
@@ -53,7 +54,7 @@ class Bootnode:
         self._config = config
         self._table = RecordTable(
             domain_of(genesis),
-            reserved={*genesis.validators, *(bytes.fromhex(address[2:]) for address in config.allow)},
+            reserved={*genesis.validators, *map(parse_address, config.allow)},
             open_seats=config.limits.open_seats,
             record_life_s_max=config.limits.record_life_s_max,
         )

@@ -191,9 +191,7 @@ class PagesConfig(Table):
 class GatewayConfig(Settings):
     """All settings of one gateway. Paths are relative to the configuration file's folder."""
 
-    model_config = SettingsConfigDict(
-        env_prefix="PSEPHOS_GATEWAY_", env_nested_delimiter="__", extra="forbid", frozen=True
-    )
+    model_config = SettingsConfigDict(env_prefix="PSEPHOS_GATEWAY_")
 
     name: Name = Field(default="gateway", description="the gateway's name in logs")
     genesis: Path = Field(default=Path("genesis.json"), description="the network's genesis document")

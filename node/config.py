@@ -11,14 +11,24 @@ from typing import Annotated, Self
 from pydantic import AfterValidator, Field, field_validator, model_validator
 from pydantic_settings import SettingsConfigDict
 
-from chain.address import parse_address
 from chain.override import FILE_BYTES_MAX, Override, OverrideError, override_document, parse_overrides
 from node.consensus.events import Policy
 from node.mempool import MempoolLimits
 from node.rpc.limits import Limits
 from node.storage.pruning import KEEP_MIN
 from serving.endpoint import is_wildcard, parse_bind
-from serving.settings import Bind, Dialled, Host, LogConfig, MetricsConfig, Name, Settings, Table, load_settings
+from serving.settings import (
+    Address,
+    Bind,
+    Dialled,
+    Host,
+    LogConfig,
+    MetricsConfig,
+    Name,
+    Settings,
+    Table,
+    load_settings,
+)
 
 
 def read_overrides(path: Path) -> tuple[Override, ...]:
@@ -36,14 +46,6 @@ def read_overrides(path: Path) -> tuple[Override, ...]:
 def override_text(override: Override) -> str:
     """The text of an override file."""
     return json.dumps(override_document(override), indent=2) + "\n"
-
-
-def _address(text: str) -> str:
-    parse_address(text)
-    return text
-
-
-Address = Annotated[str, AfterValidator(_address)]
 
 
 def _origin(text: str) -> str:
@@ -172,9 +174,7 @@ class MempoolConfig(Table):
 class NodeConfig(Settings):
     """One validator's or observer's configuration file."""
 
-    model_config = SettingsConfigDict(
-        env_prefix="PSEPHOS_NODE_", env_nested_delimiter="__", extra="forbid", frozen=True
-    )
+    model_config = SettingsConfigDict(env_prefix="PSEPHOS_NODE_")
 
     name: Name = Field(description="The node's name, as shown in logs and to its peers.")
     genesis: Path = Field(default=Path("genesis.json"), description="The network's genesis file.")

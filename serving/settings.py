@@ -5,13 +5,14 @@ An environment variable can override any key. For example, `PSEPHOS_NODE_RPC__BI
 
 import json
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Annotated, Any, TypeVar
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
-from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsError
+from pydantic_settings import BaseSettings, PydanticBaseSettingsSource, SettingsConfigDict, SettingsError
 
+from chain.address import parse_address
 from chain.errors import OperatorError
 from chain.genesis import Genesis, parse_genesis
 from serving.endpoint import parse_bind, parse_endpoint
@@ -25,14 +26,14 @@ class ConfigError(OperatorError):
     """A file cannot be used. The message names the file, the key, the value and what was expected."""
 
 
-def _bind(text: str) -> str:
-    parse_bind(text)
-    return text
+def _accepted_by(parse: Callable[[str], object]) -> AfterValidator:
+    """A validator that refuses a text if `parse` raises ValueError, and otherwise leaves the text as it is."""
 
+    def check(text: str) -> str:
+        parse(text)
+        return text
 
-def _dialled(text: str) -> str:
-    parse_endpoint(text)
-    return text
+    return AfterValidator(check)
 
 
 def _name(text: str) -> str:
@@ -41,8 +42,9 @@ def _name(text: str) -> str:
     return text
 
 
-Bind = Annotated[str, AfterValidator(_bind)]  # host:port to listen at; port 0 lets the system choose
-Dialled = Annotated[str, AfterValidator(_dialled)]  # host:port to connect to
+Address = Annotated[str, _accepted_by(parse_address)]  # an account's address in hex
+Bind = Annotated[str, _accepted_by(parse_bind)]  # host:port to listen at; port 0 lets the system choose
+Dialled = Annotated[str, _accepted_by(parse_endpoint)]  # host:port to connect to
 Host = Annotated[str, AfterValidator(parse_host)]  # a name without a port, or "*" for any
 Name = Annotated[str, AfterValidator(_name)]  # a process's or caller's name in logs
 
@@ -73,6 +75,8 @@ class MetricsConfig(Table):
 
 class Settings(BaseSettings):
     """The settings of one process. Each subclass sets `env_prefix`, the prefix of its environment variables."""
+
+    model_config = SettingsConfigDict(env_nested_delimiter="__", extra="forbid", frozen=True)
 
     @classmethod
     def settings_customise_sources(

@@ -16,9 +16,7 @@ Url = Annotated[str, Field(pattern=r"^https?://[^\s]+$")]
 class PublishConfig(Settings):
     """All settings of one publisher. Paths are relative to the configuration file's folder."""
 
-    model_config = SettingsConfigDict(
-        env_prefix="PSEPHOS_PUBLISH_", env_nested_delimiter="__", extra="forbid", frozen=True
-    )
+    model_config = SettingsConfigDict(env_prefix="PSEPHOS_PUBLISH_")
 
     endpoints: Annotated[
         tuple[Url, ...],
