@@ -1,7 +1,6 @@
 """The gateway's TOML configuration. Environment variables (PSEPHOS_GATEWAY_*) can override any setting."""
 
 import re
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -9,10 +8,7 @@ from pydantic import AfterValidator, Field, field_validator
 from pydantic_settings import SettingsConfigDict
 
 from chain.contracts.ballots import RECORDS_MAX
-from chain.genesis import Genesis, domain_of
-from chain.override import FILE_BYTES_MAX, Override, OverrideError, parse_overrides
 from chain.transaction import TRANSACTION_BYTES_MAX
-from light.validator_sets import check_overrides
 from serving.endpoint import parse_bind, parse_endpoint
 from serving.hosts import is_loopback
 from serving.settings import Bind, ConfigError, Host, LogConfig, MetricsConfig, Name, Settings, Table, load_settings
@@ -271,19 +267,3 @@ def check_exposure(config: GatewayConfig) -> None:
             f"bind = {config.bind!r} is open to other machines, but api_keys is empty: add one (run "
             "`psephos api-key`), bind to 127.0.0.1, or set allow_anonymous (PSEPHOS_GATEWAY_ALLOW_ANONYMOUS=true)"
         )
-
-
-def load_overrides(paths: Sequence[Path], genesis: Genesis) -> tuple[Override, ...]:
-    """Read override files and check their signatures. Raises ConfigError."""
-    found: list[Override] = []
-    for path in paths:
-        try:
-            with path.open("rb") as file:
-                overrides = parse_overrides(file.read(FILE_BYTES_MAX + 1))
-            check_overrides(overrides, domain_of(genesis).genesis_hash)
-        except OSError as error:
-            raise ConfigError(f"override {path}: {error.strerror}") from None
-        except OverrideError as error:
-            raise ConfigError(f"override {path}: {error}") from None
-        found += overrides
-    return tuple(found)

@@ -12,6 +12,7 @@ from pathlib import Path
 import uvloop
 from aiohttp import hdrs, web
 
+from chain.errors import OperatorError
 from gateway.api import (
     admin,
     anchors,
@@ -49,7 +50,7 @@ from serving.distribution import Calls
 from serving.endpoint import parse_bind
 from serving.hosts import Hosts
 from serving.http_server import HttpServer
-from serving.keyfiles import SecretError, load_key, read_secret
+from serving.keyfiles import load_key, read_secret
 from serving.logs import Format, configure
 from serving.metrics import MetricsServer
 from serving.settings import ConfigError, load_genesis, make_folders
@@ -183,7 +184,7 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
         _tune_garbage_collector()
         favour_event_loop()
         uvloop.run(serve(config))
-    except (ConfigError, SecretError, InUse, JournalCorrupt) as error:
+    except (OperatorError, InUse, JournalCorrupt) as error:
         log.error("%s", error)
         return 1
     except OSError as error:

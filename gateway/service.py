@@ -7,22 +7,21 @@ import logging
 import httpx
 
 from chain.genesis import Genesis, domain_of
-from chain.override import OverrideError
 from chain.signing import SigningKey
 from gateway.access import Gatekeeper
 from gateway.anchors import AnchorService
 from gateway.callbacks import Callbacks
-from gateway.config import GatewayConfig, load_overrides
+from gateway.config import GatewayConfig
 from gateway.core import Core, CoreSettings
 from gateway.journal.disk import Disk, FileLock, lock_folder
 from gateway.journal.durability import Durability, Storage
 from gateway.journal.segments import Journal
 from gateway.problems import Problem
 from gateway.publications import Publications
+from light.overrides import load_overrides
 from light.pool import NoValidator, ValidatorNode
 from light.records import Anchor, anchor_call
 from light.state import load_state
-from serving.settings import ConfigError
 from serving.shares import Budget
 from serving.stopping import StopSignal
 from serving.tasks import cancel_and_wait
@@ -44,7 +43,7 @@ class Gateway(Core):
     ) -> None:
         """Read the journal, its fallback (the spool) and the saved state. `secret` is the gateways' master secret.
 
-        Raises InUse, JournalCorrupt, ConfigError, SecretError or OSError.
+        Raises InUse, JournalCorrupt, OverrideError, SecretError or OSError.
         """
         self.config = config
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
@@ -66,11 +65,9 @@ class Gateway(Core):
             genesis.ballots_min,
             config.election_keys,
         )
-        self._state = state = load_state(config.state, domain, genesis, load_overrides(config.overrides, genesis))
-        try:
-            state.sets.check_overrides_fit(state.head.header)
-        except OverrideError as error:
-            raise ConfigError(f"{error}") from None
+        overrides = load_overrides(config.overrides, domain.genesis_hash)
+        self._state = state = load_state(config.state, domain, genesis, overrides)
+        state.sets.check_overrides_fit(state.head.header)
         super().__init__(core_settings, state, lambda on_durable: Durability(journal, spool, on_durable))
         assert isinstance(self.store, Durability)
         self.durability = self.store  # writes records to the journal, or to the spool as a fallback

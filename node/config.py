@@ -11,7 +11,7 @@ from typing import Annotated, Self
 from pydantic import AfterValidator, Field, field_validator, model_validator
 from pydantic_settings import SettingsConfigDict
 
-from chain.override import FILE_BYTES_MAX, Override, OverrideError, override_document, parse_overrides
+from chain.override import Override, override_document
 from node.consensus.events import Policy
 from node.mempool import MempoolLimits
 from node.rpc.limits import Limits
@@ -29,18 +29,6 @@ from serving.settings import (
     Table,
     load_settings,
 )
-
-
-def read_overrides(path: Path) -> tuple[Override, ...]:
-    """Read the overrides in a file. Checks their form, not their signatures. Raises OverrideError."""
-    try:
-        with path.open("rb") as file:
-            text = file.read(FILE_BYTES_MAX + 1)
-        return parse_overrides(text)
-    except OSError as error:
-        raise OverrideError(f"cannot read the override file {path}: {error.strerror}") from None
-    except OverrideError as error:
-        raise OverrideError(f"{path}: {error}") from None
 
 
 def override_text(override: Override) -> str:

@@ -19,10 +19,11 @@ from chain.outcome import Executed
 from chain.rules import NEWEST
 from chain.signing import SigningKey
 from chain.transaction import Transaction
+from light.overrides import read_overrides
 from node import memory, payloads
 from node.ballotchecks import BallotChecks
 from node.concerns import Concerns, describe_failed_round, list_concerns
-from node.config import NodeConfig, load_config, read_overrides
+from node.config import NodeConfig, load_config
 from node.consensus import events as consensus
 from node.consensus.evidence import Evidence
 from node.gossip import Gossip

@@ -3,8 +3,9 @@
 import argparse
 from pathlib import Path
 
+from chain.genesis import domain_of
 from cluster.network import NODES, ClusterError, require
-from gateway.config import load_overrides
+from light.overrides import load_overrides
 from light.pool import ValidatorNode
 from light.source import Source
 from psephos.options import add_data_dir
@@ -28,7 +29,7 @@ def add_source_options(parser: argparse.ArgumentParser) -> None:
 
 
 def open_source(options: argparse.Namespace) -> Source:
-    """Create a light client for the network that the options name, without starting it. Raises ClusterError."""
+    """Create a light client for the network that the options name, without starting it. Raises OperatorError."""
     if options.rpc:
         nodes = [ValidatorNode(url, url, "") for url in options.rpc]
     else:
@@ -36,6 +37,6 @@ def open_source(options: argparse.Namespace) -> Source:
         nodes = [ValidatorNode(process.name, process.url, "") for process in network.of_kind(*NODES)]
     try:
         genesis = load_genesis(options.genesis or options.data_dir / "genesis.json")
-        return Source(genesis, nodes, load_overrides(options.override, genesis))
     except ConfigError as error:
         raise ClusterError(f"{error}: give the network's genesis with --genesis") from None
+    return Source(genesis, nodes, load_overrides(options.override, domain_of(genesis).genesis_hash))

@@ -12,12 +12,13 @@ import httpx
 
 from chain.domain import Domain
 from cluster.network import ClusterError
+from light.overrides import load_overrides
 from light.product import parse_any
 from light.receipt import InvalidReceipt, LogHead
 from light.receipt_check import verify_head
 from merkle.errors import InvalidProof
 from merkle.log import verify_consistency
-from psephos.trust import add_trust_options, trusted_domain, trusted_overrides
+from psephos.trust import add_trust_options, trusted_domain
 from serving.files import write_atomically
 
 TIMEOUT_S = 20.0
@@ -79,7 +80,7 @@ def _check_log(client: httpx.Client, url: str, state: Path, options: argparse.Na
         trusted = trusted_domain(options, head.chain_id) or _network_of(last)
         if trusted is None:
             raise ClusterError("the network is unknown: give --genesis FILE or --genesis-hash HASH, from a safe source")
-        verify_head(head, trusted, overrides=trusted_overrides(options, trusted))
+        verify_head(head, trusted, overrides=load_overrides(options.override, trusted.genesis_hash))
         seen = _to_seen_head(head)
         if seen.log != url.rpartition("/")[2]:
             raise InvalidReceipt("the head", f"it belongs to the log {seen.log}")

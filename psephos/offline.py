@@ -11,7 +11,8 @@ from chain.errors import LedgerError, PeerError
 from chain.genesis import Genesis, domain_of
 from chain.override import Override, OverrideError
 from cluster.network import NODES, ClusterError, as_cluster_error, load
-from node.config import NodeConfig, load_config, read_overrides
+from light.overrides import read_overrides
+from node.config import NodeConfig, load_config
 from node.storage.leveldb import DatabaseError, LevelDB
 from node.storage.store import Store
 from serving.settings import ConfigError, load_genesis

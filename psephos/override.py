@@ -7,7 +7,8 @@ from pathlib import Path
 from chain.address import parse_address
 from chain.override import Override, OverrideError, verify_override
 from cluster.network import ClusterError, as_cluster_error
-from node.config import load_config, override_text, read_overrides
+from light.overrides import read_overrides
+from node.config import load_config, override_text
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from psephos.keys import open_key

@@ -7,12 +7,9 @@ from pathlib import Path
 
 from chain.domain import Domain
 from chain.genesis import domain_of
-from chain.override import Override, OverrideError
-from cluster.network import ClusterError, as_cluster_error
+from cluster.network import ClusterError
 from light.product import ProductReceipt, TreeProof, parse_any
 from light.receipt import DOCUMENT_BYTES_MAX
-from light.validator_sets import check_overrides
-from node.config import read_overrides
 from serving.settings import load_genesis
 
 
@@ -60,19 +57,6 @@ def trusted_domain(options: argparse.Namespace, chain_id: int | None) -> Domain 
     if options.genesis is None:
         return None
     return domain_of(load_genesis(options.genesis))
-
-
-def trusted_overrides(options: argparse.Namespace, trusted: Domain | None) -> tuple[Override, ...]:
-    """Load the overrides given with --override, and verify their signatures. Raises ClusterError."""
-    found: list[Override] = []
-    if trusted is None:
-        return ()
-    for path in options.override:
-        with as_cluster_error(OverrideError, prefix=f"--override {path}: "):
-            overrides = read_overrides(path)
-            check_overrides(overrides, trusted.genesis_hash)
-        found += overrides
-    return tuple(found)
 
 
 def parse_proof(path: Path) -> TreeProof:

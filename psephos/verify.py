@@ -10,11 +10,12 @@ from rich.markup import escape
 
 from chain.domain import Domain
 from cluster.network import ClusterError
+from light.overrides import load_overrides
 from light.product import Checkable, ProductReceipt, TreeProof, check_any, check_match, parse_any
 from light.publication import Published, check_publication, parse_publication
 from light.receipt import InvalidReceipt, LogHead, Receipt
 from light.receipt_check import Step
-from psephos.trust import add_trust_options, parse_hash, parse_proof, read_document, trusted_domain, trusted_overrides
+from psephos.trust import add_trust_options, parse_hash, parse_proof, read_document, trusted_domain
 
 COLLUSION_CAVEAT = (
     "One risk remains: a quorum of former validators could collude to forge later blocks. "
@@ -58,7 +59,7 @@ def run(options: argparse.Namespace) -> int:
         trusted = trusted_domain(options, None if head is None else head.chain_id)
         if trusted is None and head is not None:
             raise ClusterError("the network is unknown: give --genesis FILE or --genesis-hash HASH, from a safe source")
-        overrides = trusted_overrides(options, trusted)
+        overrides = () if trusted is None else load_overrides(options.override, trusted.genesis_hash)
         checkpoint, published = _read_checkpoint(options.checkpoint, trusted)
         steps = check_any(found, trusted, checkpoint=checkpoint, overrides=overrides)
         for step in steps if published is None else chain(steps, _public_steps(head, published)):

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from chain.errors import PeerError
-from chain.genesis import genesis_document
+from chain.genesis import domain_of, genesis_document
 from chain.override import Override, OverrideError, override_document
-from gateway.config import load_overrides
 from light.follower import Follower
+from light.overrides import load_overrides
 from light.pool import Validator, ValidatorNode
 from light.proofs import FinalBlock, NotProven, VerifiedHead, check_next
 from light.receipt import InvalidReceipt, receipt_document
@@ -18,7 +18,6 @@ from light.receipt_check import verify_receipt
 from light.state import VerifiedState, load_state
 from light.validator_sets import ValidatorSets
 from psephos.cli import main
-from serving.settings import ConfigError
 from tests.support.receipt_world import FIRST, GENESIS, KEYS, OneValidator, World, make_ballot
 
 OTHERS = sorted(KEYS)[3:5]
@@ -126,16 +125,16 @@ def test_override_files_are_checked_before_they_are_believed(tmp_path: Path) -> 
     world, override = overridden_world()
     path = tmp_path / "override.json"
     path.write_text(json.dumps(override_document(override)))
-    assert load_overrides([path], GENESIS) == (override,)
-    with pytest.raises(ConfigError, match=r"override .*none.json: No such file"):
-        load_overrides([tmp_path / "none.json"], GENESIS)
+    assert load_overrides([path], world.domain.genesis_hash) == (override,)
+    with pytest.raises(OverrideError, match=r"override .*none.json: No such file"):
+        load_overrides([tmp_path / "none.json"], world.domain.genesis_hash)
     unsigned = replace(override, signatures=override.signatures[:2])
     path.write_text(json.dumps(override_document(unsigned)))
-    with pytest.raises(ConfigError, match="lacks the signature"):
-        load_overrides([path], GENESIS)
+    with pytest.raises(OverrideError, match="lacks the signature"):
+        load_overrides([path], world.domain.genesis_hash)
     path.write_text(json.dumps(override_document(override)))
-    with pytest.raises(ConfigError, match="another network"):
-        load_overrides([path], replace(GENESIS, chain_id=1))
+    with pytest.raises(OverrideError, match="another network"):
+        load_overrides([path], domain_of(replace(GENESIS, chain_id=1)).genesis_hash)
     with pytest.raises(NotProven):
         ValidatorSets([(1, FIRST)], (override,)).record_next(world.headers[1], tuple(OTHERS))
 

@@ -6,7 +6,7 @@ import pytest
 
 from chain.finality import MessageKind, Statement
 from chain.genesis import domain_of
-from node.config import read_overrides
+from light.overrides import read_overrides
 from node.consensus.guard import replay
 from node.storage.guardfile import GuardFile
 from psephos.cli import main
