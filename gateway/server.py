@@ -1,6 +1,5 @@
 """Runs one gateway: reads its configuration and serves its HTTP API until it is told to stop."""
 
-import gc
 import json
 import logging
 import re
@@ -45,11 +44,12 @@ from gateway.metrics import METRICS, fill
 from gateway.service import Gateway
 from light.archives import Archives
 from light.logs import Logs
-from serving.connections import ConnectionGuard, favour_event_loop, raise_file_limit
+from serving.connections import ConnectionGuard, raise_file_limit
 from serving.distribution import Calls
 from serving.endpoint import parse_bind
 from serving.hosts import Hosts
 from serving.http_server import HttpServer
+from serving.interpreter import tune_interpreter
 from serving.keyfiles import load_key, read_secret
 from serving.logs import Format, configure
 from serving.metrics import MetricsServer
@@ -156,16 +156,6 @@ async def serve(config: GatewayConfig) -> None:
         await gateway.stop_signal.over.wait()
 
 
-def _tune_garbage_collector() -> None:
-    """Run the cyclic garbage collector rarely, and never over objects that live as long as the process.
-
-    The gateway creates almost no reference cycles, so repeated scans of thousands of pending votes would waste time.
-    """
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(200_000, 20, 50)
-
-
 def run(config_path: Path, log_format: Format | None = None) -> int:
     """Run a gateway in the foreground. Returns 0 after a clean stop, or 1 after reporting a startup error.
 
@@ -178,11 +168,8 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
         print(error, file=sys.stderr)  # noqa: T201
         return 1
     configure(config.name, config.log.level, log_format or config.log.format)
-    logging.getLogger("httpx").setLevel(logging.WARNING)
-    logging.getLogger("httpcore").setLevel(logging.WARNING)
+    tune_interpreter(gc_threshold=200_000)
     try:
-        _tune_garbage_collector()
-        favour_event_loop()
         uvloop.run(serve(config))
     except (OperatorError, InUse, JournalCorrupt) as error:
         log.error("%s", error)

@@ -46,8 +46,9 @@ from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB, watch_database
 from node.storage.pruning import prune
 from node.trustee.role import Trustee
-from serving.connections import favour_event_loop, raise_file_limit
+from serving.connections import raise_file_limit
 from serving.endpoint import Endpoint, parse_bind
+from serving.interpreter import tune_interpreter
 from serving.keyfiles import load_key, read_or_make_secret
 from serving.logs import Format, configure, fields
 from serving.metrics import MetricsServer, Page
@@ -71,10 +72,9 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
         make_folders(config)
         configure(config.name, config.log.level, log_format or config.log.format)
         service = Service(config)
-        memory.tune()
-        favour_event_loop()
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            return runner.run(service.run())
+        tune_interpreter(gc_threshold=50_000)
+        memory.tune_malloc()
+        return uvloop.run(service.run())
     except (OperatorError, OSError) as error:
         print(f"psephos node: {error}", file=sys.stderr)  # noqa: T201 - logging may not be set up yet
         return 1

@@ -1,7 +1,6 @@
 """`psephos mirror`: keeps a copy of the verified chain in SQL tables."""
 
 import argparse
-import logging
 from pathlib import Path
 
 import uvloop
@@ -47,7 +46,6 @@ def run(options: argparse.Namespace) -> int:
         api_key = None if options.api_key is None else read_private(options.api_key, "the API key", "").decode().strip()
         publications = PublicationReader(options.gateway, source.domain, api_key)
     configure("mirror", "INFO", options.log_format)
-    logging.getLogger("httpx").setLevel(logging.WARNING)  # at INFO, httpx logs each request to the gateway
     with as_cluster_error(MirrorError, StoreUnavailable, prefix="the mirror stopped: "):
         mirror = Mirror(source, store, until=options.until, publications=publications)
         uvloop.run(run_until_stopped(_serve(mirror, options.metrics)))

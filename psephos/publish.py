@@ -2,7 +2,6 @@
 
 import argparse
 import asyncio
-import logging
 from pathlib import Path
 
 import uvloop
@@ -46,7 +45,6 @@ def run(options: argparse.Namespace) -> int:
         api_key = None if config.api_key is None else read_private(config.api_key, "the API key", "").decode().strip()
         source = open_source(options)
         configure("publisher", config.log.level, options.log_format or config.log.format)
-        logging.getLogger("httpx").setLevel(logging.WARNING)  # at INFO, httpx logs each request to the gateway
         uvloop.run(run_until_stopped(publish(config, key, source, api_key)))
         lock.release()
     except InUse:

@@ -6,7 +6,6 @@ connected for ever by sending incomplete headers, or by never reading the respon
 
 import asyncio
 import contextlib
-import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -282,15 +281,6 @@ async def stop_listening(server: asyncio.Server) -> None:
         loop.remove_reader(listening.fileno())  # stops accepting; has no effect on uvloop
     await asyncio.sleep(0)
     server.close()
-
-
-def favour_event_loop() -> None:
-    """Let the event loop take the interpreter lock (GIL) back from computing threads after 0.5 ms instead of 5 ms.
-
-    The loop releases the lock at every system call, and must then wait to get it back. This happens about a dozen times
-    for each message between validators.
-    """
-    sys.setswitchinterval(0.0005)
 
 
 def raise_file_limit() -> int:

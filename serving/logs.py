@@ -98,6 +98,8 @@ def configure(name: str, level: str, format_: Format) -> None:
     handler.setFormatter(JsonFormatter(name) if format_ == "json" else TextFormatter(name))
     logging.basicConfig(level=level, handlers=[handler], force=True)
     logging.getLogger("aiohttp.server").addFilter(_is_a_failure)
+    for library in ("httpx", "httpcore"):  # below WARNING, they log each request
+        logging.getLogger(library).setLevel(logging.WARNING)
 
 
 def _is_a_failure(record: logging.LogRecord) -> bool:
