@@ -44,7 +44,7 @@ from gateway.metrics import METRICS, fill
 from gateway.service import Gateway
 from light.archives import Archives
 from light.logs import Logs
-from serving.connections import ConnectionGuard, raise_file_limit
+from serving.connections import ConnectionGuard, fit_connections
 from serving.distribution import Calls
 from serving.endpoint import parse_bind
 from serving.hosts import Hosts
@@ -134,12 +134,9 @@ def open_gateway(config: GatewayConfig) -> Gateway:
 
 async def serve(config: GatewayConfig) -> None:
     """Serve until SIGTERM or SIGINT."""
-    files = raise_file_limit()
-    if config.limits.connections_max > files - FILES_SPARE:
-        limits = config.limits.model_copy(update={"connections_max": max(files - FILES_SPARE, FILES_SPARE)})
-        config = config.model_copy(update={"limits": limits})
-        log.warning("only %d files may be open, so the connection limit is %d", files, limits.connections_max)
-    gateway = open_gateway(config)
+    connections_max = fit_connections(config.limits.connections_max, files_spare=FILES_SPARE, floor=FILES_SPARE)
+    limits = config.limits.model_copy(update={"connections_max": connections_max})
+    gateway = open_gateway(config.model_copy(update={"limits": limits}))
     gateway.stop_signal = StopSignal(config.drain_s)
     await gateway.start()
     app = make_app(gateway)

@@ -46,7 +46,7 @@ from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB, watch_database
 from node.storage.pruning import prune
 from node.trustee.role import Trustee
-from serving.connections import raise_file_limit
+from serving.connections import fit_connections
 from serving.endpoint import Endpoint, parse_bind
 from serving.interpreter import tune_interpreter
 from serving.keyfiles import load_key, read_or_make_secret
@@ -200,15 +200,11 @@ class Service:
     def _rpc_server(self) -> RpcServer:
         """The node's JSON-RPC listeners. Raises SecretError when the operators' secret cannot be used."""
         rpc, operators = self._config.rpc, self._config.rpc.operators
-        limits = rpc.limits
-        files = raise_file_limit()
-        if limits.connections_max > (most := max(files - FILES_SPARE, 64)):
-            limits = replace(limits, connections_max=most)
-            log.warning("the limit on open files is %d, so JSON-RPC is limited to %d connections", files, most)
+        connections_max = fit_connections(rpc.limits.connections_max, files_spare=FILES_SPARE, floor=64)
         return RpcServer(
             self,
             parse_bind(rpc.bind),
-            limits,
+            replace(rpc.limits, connections_max=connections_max),
             hosts=rpc.hosts,
             origins=rpc.origins,
             dev_accounts=rpc.dev_accounts,

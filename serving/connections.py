@@ -6,6 +6,7 @@ connected for ever by sending incomplete headers, or by never reading the respon
 
 import asyncio
 import contextlib
+import logging
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -16,6 +17,8 @@ from aiohttp import web
 from serving.frames import Frames
 from serving.stopping import StopSignal
 from serving.tasks import cancel_and_wait
+
+log = logging.getLogger(__name__)
 
 SWEEP_S = 0.5
 LOOP_TURNS_TO_CLOSE = 4  # event loop iterations needed to refuse and close a new connection
@@ -293,3 +296,12 @@ def raise_file_limit() -> int:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return limit if limit != resource.RLIM_INFINITY else 1 << 20
+
+
+def fit_connections(wanted: int, *, files_spare: int, floor: int) -> int:
+    """Lower a limit of connections so that `files_spare` files can still be opened, but not below `floor`."""
+    files = raise_file_limit()
+    allowed = max(files - files_spare, floor)
+    if allowed < wanted:
+        log.warning("only %d files may be open, so the connection limit is %d", files, allowed)
+    return min(wanted, allowed)

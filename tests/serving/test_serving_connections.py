@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from serving.connections import ConnectionGuard, GuardedConnection, stop_listening
+from serving.connections import ConnectionGuard, GuardedConnection, fit_connections, stop_listening
 from tests.support.gateway_network import until
 
 
@@ -119,3 +119,13 @@ class DiscardingProtocol(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         pass
+
+
+@pytest.mark.parametrize(
+    ("files", "wanted", "expected"), [(9000, 4096, 4096), (1024, 4096, 768), (300, 4096, 256), (300, 100, 100)]
+)
+def test_few_files_lower_the_connection_limit_but_never_raise_it(
+    files: int, wanted: int, expected: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("serving.connections.raise_file_limit", lambda: files)
+    assert fit_connections(wanted, files_spare=256, floor=256) == expected
