@@ -148,7 +148,7 @@ class MetricsServer:
         try:
             self.url = f"http://{Endpoint(host, server.sockets[0].getsockname()[1])}/metrics"
             if url_file is not None:
-                url_file.write_text(self.url + "\n")
+                url_file.write_text(self.url + "\n")  # noqa: ASYNC240 - one short line, once
             log.info("metrics on %s", self.url)
             yield
         finally:
