@@ -56,7 +56,8 @@ class AnchorLookups:
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._ask(), name="anchor lookups")
         try:
-            return (await asyncio.wait_for(future, within_s)).intersection(batch_ids)
+            async with asyncio.timeout(within_s):
+                return (await future).intersection(batch_ids)
         except TimeoutError:
             return set()
         finally:

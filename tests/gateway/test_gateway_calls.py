@@ -104,6 +104,20 @@ async def test_abandoned_lookup_does_not_affect_other_waiters() -> None:
     await lookups.stop()
 
 
+async def test_lookup_is_cancelled_even_if_its_answer_has_just_arrived() -> None:
+    pool = FakePool(set())
+    pool.hold.clear()
+    lookups = lookups_of(pool)
+    lookup = asyncio.create_task(lookups.find_anchored([bytes(32)], PATIENCE_S))
+    await asyncio.sleep(0)
+    (answer,) = lookups._waiting
+    answer.set_result(set())
+    lookup.cancel()
+    await asyncio.wait([lookup])
+    await lookups.stop()
+    assert lookup.cancelled()
+
+
 async def test_lookup_abandoned_before_it_is_sent_is_dropped() -> None:
     pool = FakePool(set())
     pool.hold.clear()
