@@ -1,7 +1,5 @@
 """Runs one gateway: reads its configuration and serves its HTTP API until it is told to stop."""
 
-import asyncio
-import gc
 import json
 import logging
 import re
@@ -13,6 +11,7 @@ from pathlib import Path
 import uvloop
 from aiohttp import hdrs, web
 
+from chain.errors import OperatorError
 from gateway.api import (
     admin,
     anchors,
@@ -45,11 +44,13 @@ from gateway.metrics import METRICS, fill
 from gateway.service import Gateway
 from light.archives import Archives
 from light.logs import Logs
-from serving.connections import ConnectionGuard, favour_event_loop, raise_file_limit, stop_listening
+from serving.connections import ConnectionGuard, fit_connections
 from serving.distribution import Calls
 from serving.endpoint import parse_bind
 from serving.hosts import Hosts
-from serving.keyfiles import SecretError, load_key, read_secret
+from serving.http_server import HttpServer
+from serving.interpreter import tune_interpreter
+from serving.keyfiles import load_key, read_secret
 from serving.logs import Format, configure
 from serving.metrics import MetricsServer
 from serving.settings import ConfigError, load_genesis, make_folders
@@ -59,7 +60,6 @@ log = logging.getLogger(__name__)
 
 BACKLOG = 4096
 SHUTDOWN_S = 3.0
-LINGERING_S = 1.0  # keep reading a refused request body for this long, so that the client sees the response
 FILES_SPARE = 256  # file descriptors for everything but callers' connections
 
 OPERATIONS = operations_of(
@@ -108,48 +108,10 @@ def _route(path: str) -> str:
     return path.replace("/v1/verify/{batch_id:", "/v1/verify/{batch_id:(?!proof$)")
 
 
-class HttpServer:
-    """The listening socket of an application."""
-
-    def __init__(self, app: web.Application) -> None:
-        self._app = app
-        self._guard = app[GUARD]
-        self._idle_s = app[GATEWAY].config.limits.idle_s
-        self._runner = web.AppRunner(app, shutdown_timeout=SHUTDOWN_S)
-        self._server: asyncio.Server | None = None
-
-    async def start(self, host: str, port: int) -> int:
-        """Listen, and return the port. Raises OSError."""
-        await self._runner.setup()
-        server = self._runner.server
-        if server is None:
-            raise RuntimeError("the runner has no server")
-        await self._guard.start()
-        loop = asyncio.get_running_loop()
-
-        records = FastRecords(self._app)
-
-        def connection() -> FastRecordHandler:
-            return FastRecordHandler(
-                records,
-                server,
-                loop=loop,
-                access_log=None,  # no log line for each request
-                lingering_time=LINGERING_S,
-                auto_decompress=False,  # `read_body` decompresses
-                keepalive_timeout=self._idle_s,
-            )
-
-        self._server = await loop.create_server(self._guard.factory(connection), host, port, backlog=BACKLOG)
-        port_bound: int = self._server.sockets[0].getsockname()[1]
-        return port_bound
-
-    async def stop(self) -> None:
-        """Stop listening, and end all requests."""
-        if self._server is not None:
-            await stop_listening(self._server)
-        await self._runner.cleanup()
-        await self._guard.stop()
+def make_server(app: web.Application) -> HttpServer:
+    """The server of a gateway's application, with the fast lane for votes and anchors."""
+    handler = partial(FastRecordHandler, FastRecords(app))
+    return HttpServer(app, app[GUARD], backlog=BACKLOG, shutdown_s=SHUTDOWN_S, handler=handler)
 
 
 def check_public(config: GatewayConfig) -> None:
@@ -172,39 +134,23 @@ def open_gateway(config: GatewayConfig) -> Gateway:
 
 async def serve(config: GatewayConfig) -> None:
     """Serve until SIGTERM or SIGINT."""
-    files = raise_file_limit()
-    if config.limits.connections_max > files - FILES_SPARE:
-        limits = config.limits.model_copy(update={"connections_max": max(files - FILES_SPARE, FILES_SPARE)})
-        config = config.model_copy(update={"limits": limits})
-        log.warning("only %d files may be open, so the connection limit is %d", files, limits.connections_max)
-    gateway = open_gateway(config)
+    connections_max = fit_connections(config.limits.connections_max, files_spare=FILES_SPARE, floor=FILES_SPARE)
+    limits = config.limits.model_copy(update={"connections_max": connections_max})
+    gateway = open_gateway(config.model_copy(update={"limits": limits}))
     gateway.stop_signal = StopSignal(config.drain_s)
     await gateway.start()
     app = make_app(gateway)
-    server = HttpServer(app)
+    server = make_server(app)
+    metrics = MetricsServer(METRICS, partial(fill, gateway=gateway, calls=app[CALLS], guard=app[GUARD]))
     async with AsyncExitStack() as running:  # calls the callbacks in reverse order
         running.push_async_callback(gateway.stop)
         running.push_async_callback(server.stop)
-        await server.start(*config.endpoint)
-        if config.metrics.bind is not None:
-            fill_page = partial(fill, gateway=gateway, calls=app[CALLS], guard=app[GUARD])
-            metrics = MetricsServer(parse_bind(config.metrics.bind), METRICS, fill_page, config.metrics.url_file)
-            running.push_async_callback(metrics.stop)
-            await metrics.start()
+        await server.start(*parse_bind(config.bind))
+        await running.enter_async_context(metrics.running(config.metrics.bind, config.metrics.url_file))
         log.info("%s serves http://%s, account 0x%s", config.name, config.bind, gateway.address.hex())
         if not config.api_keys:
             log.warning("no api_keys are set: anyone who can reach %s has full access", config.bind)
         await gateway.stop_signal.over.wait()
-
-
-def _tune_garbage_collector() -> None:
-    """Run the cyclic garbage collector rarely, and never over objects that live as long as the process.
-
-    The gateway creates almost no reference cycles, so repeated scans of thousands of pending votes would waste time.
-    """
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(200_000, 20, 50)
 
 
 def run(config_path: Path, log_format: Format | None = None) -> int:
@@ -219,13 +165,10 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
         print(error, file=sys.stderr)  # noqa: T201
         return 1
     configure(config.name, config.log.level, log_format or config.log.format)
-    logging.getLogger("httpx").setLevel(logging.WARNING)
-    logging.getLogger("httpcore").setLevel(logging.WARNING)
+    tune_interpreter(gc_threshold=200_000)
     try:
-        _tune_garbage_collector()
-        favour_event_loop()
         uvloop.run(serve(config))
-    except (ConfigError, SecretError, InUse, JournalCorrupt) as error:
+    except (OperatorError, InUse, JournalCorrupt) as error:
         log.error("%s", error)
         return 1
     except OSError as error:

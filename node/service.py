@@ -19,10 +19,11 @@ from chain.outcome import Executed
 from chain.rules import NEWEST
 from chain.signing import SigningKey
 from chain.transaction import Transaction
+from light.overrides import read_overrides
 from node import memory, payloads
 from node.ballotchecks import BallotChecks
 from node.concerns import Concerns, describe_failed_round, list_concerns
-from node.config import NodeConfig, load_config, read_overrides
+from node.config import NodeConfig, load_config
 from node.consensus import events as consensus
 from node.consensus.evidence import Evidence
 from node.gossip import Gossip
@@ -45,8 +46,9 @@ from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB, watch_database
 from node.storage.pruning import prune
 from node.trustee.role import Trustee
-from serving.connections import favour_event_loop, raise_file_limit
+from serving.connections import fit_connections
 from serving.endpoint import Endpoint, parse_bind
+from serving.interpreter import tune_interpreter
 from serving.keyfiles import load_key, read_or_make_secret
 from serving.logs import Format, configure, fields
 from serving.metrics import MetricsServer, Page
@@ -70,10 +72,9 @@ def run(config_path: Path, log_format: Format | None = None) -> int:
         make_folders(config)
         configure(config.name, config.log.level, log_format or config.log.format)
         service = Service(config)
-        memory.tune()
-        favour_event_loop()
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            return runner.run(service.run())
+        tune_interpreter(gc_threshold=50_000)
+        memory.tune_malloc()
+        return uvloop.run(service.run())
     except (OperatorError, OSError) as error:
         print(f"psephos node: {error}", file=sys.stderr)  # noqa: T201 - logging may not be set up yet
         return 1
@@ -170,45 +171,40 @@ class Service:
         """Serve until a stop signal arrives or a failure makes it unsafe to continue. Returns the exit code."""
         self._stop = StopSignal(self._config.drain_s)
         server = self._rpc_server()
-        metrics: MetricsServer | None = None
-        if (bind := self._config.metrics.bind) is not None:
-            metrics = MetricsServer(parse_bind(bind), METRICS, self._fill_metrics, self._config.metrics.url_file)
+        metrics = MetricsServer(METRICS, self._fill_metrics)
         try:
             await self._network.start()
             await server.start()
-            if metrics is not None:
-                await metrics.start()
-            log.info(
-                "0x%s, %s, at height %d; JSON-RPC on %s, peers on %s",
-                self.address.hex(), self._members.describe(), self.chain.head.number, self._config.rpc.bind,
-                self._config.p2p.bind,
-            )  # fmt: skip
-            self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
-            if server.operators_address is not None:  # its port may change at each start
-                url = f"http://{Endpoint(*server.operators_address)}"
-                self._config.rpc.operators.url_file.write_text(url + "\n")
-                log.info("operators' JSON-RPC on %s", url)
-            return await self._work_until(self._stop.over)
+            async with metrics.running(self._config.metrics.bind, self._config.metrics.url_file):
+                self._report_start(server)
+                return await self._work_until(self._stop.over)
         finally:
-            if metrics is not None:
-                await metrics.stop()
             await server.stop()
             await self._network.stop()
             self._disk.close()
             log.info("stopped at height %d", self.chain.head.number)
 
+    def _report_start(self, server: RpcServer) -> None:
+        """Log where the node listens, and write the URL of the operators' listener to its file."""
+        log.info(
+            "0x%s, %s, at height %d; JSON-RPC on %s, peers on %s",
+            self.address.hex(), self._members.describe(), self.chain.head.number, self._config.rpc.bind,
+            self._config.p2p.bind,
+        )  # fmt: skip
+        self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
+        if server.operators_address is not None:  # its port may change at each start
+            url = f"http://{Endpoint(*server.operators_address)}"
+            self._config.rpc.operators.url_file.write_text(url + "\n")
+            log.info("operators' JSON-RPC on %s", url)
+
     def _rpc_server(self) -> RpcServer:
         """The node's JSON-RPC listeners. Raises SecretError when the operators' secret cannot be used."""
         rpc, operators = self._config.rpc, self._config.rpc.operators
-        limits = rpc.limits
-        files = raise_file_limit()
-        if limits.connections_max > (most := max(files - FILES_SPARE, 64)):
-            limits = replace(limits, connections_max=most)
-            log.warning("the limit on open files is %d, so JSON-RPC is limited to %d connections", files, most)
+        connections_max = fit_connections(rpc.limits.connections_max, files_spare=FILES_SPARE, floor=64)
         return RpcServer(
             self,
             parse_bind(rpc.bind),
-            limits,
+            replace(rpc.limits, connections_max=connections_max),
             hosts=rpc.hosts,
             origins=rpc.origins,
             dev_accounts=rpc.dev_accounts,

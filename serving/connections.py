@@ -6,7 +6,7 @@ connected for ever by sending incomplete headers, or by never reading the respon
 
 import asyncio
 import contextlib
-import sys
+import logging
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -16,6 +16,9 @@ from aiohttp import web
 
 from serving.frames import Frames
 from serving.stopping import StopSignal
+from serving.tasks import cancel_and_wait
+
+log = logging.getLogger(__name__)
 
 SWEEP_S = 0.5
 LOOP_TURNS_TO_CLOSE = 4  # event loop iterations needed to refuse and close a new connection
@@ -133,7 +136,7 @@ class ConnectionGuard:
         bytes_max: int = BYTES_MAX,
         stop: StopSignal | None = None,
     ) -> None:
-        self._max, self._sender_s, self._idle_s = connections_max, sender_s, idle_s
+        self._max, self._sender_s, self.idle_s = connections_max, sender_s, idle_s
         self._per_address_max = connections_max if per_address_max is None else per_address_max
         self._bytes_max, self._stop = bytes_max, stop
         self.received_bytes = 0
@@ -167,9 +170,7 @@ class ConnectionGuard:
     async def stop(self) -> None:
         """End all remaining connections, and refuse any that were accepted while the listening socket was closing."""
         self._is_stopped = True
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        await cancel_and_wait(self._task)
         for connection in list(self._connections):
             self._abort(connection)
         for _ in range(LOOP_TURNS_TO_CLOSE):
@@ -217,12 +218,8 @@ class ConnectionGuard:
             del self._counts[connection.address]
         return True
 
-    def begin_request(self, request: web.Request) -> GuardedConnection | None:
-        """Record that a request's headers have arrived. Returns its connection."""
-        return self.begin_request_on(request.transport)
-
-    def begin_request_on(self, transport: asyncio.BaseTransport | None) -> GuardedConnection | None:
-        """Like `begin_request`, but finds the connection by its transport."""
+    def begin_request(self, transport: asyncio.BaseTransport | None) -> GuardedConnection | None:
+        """Record that a request's headers have arrived on this transport. Returns its connection."""
         connection = self._by_transport.get(transport)
         if connection is not None:
             connection.requests += 1
@@ -272,7 +269,7 @@ class ConnectionGuard:
             for connection in sorted(
                 self._connections, key=lambda one: (one.unread_bytes, now - (one.paused_at or now))
             ):
-                if unread_bytes > self._bytes_max or connection.is_timed_out(now, self._sender_s, self._idle_s):
+                if unread_bytes > self._bytes_max or connection.is_timed_out(now, self._sender_s, self.idle_s):
                     self._abort(connection)
                 unread_bytes += connection.unread_bytes
 
@@ -289,15 +286,6 @@ async def stop_listening(server: asyncio.Server) -> None:
     server.close()
 
 
-def favour_event_loop() -> None:
-    """Let the event loop take the interpreter lock (GIL) back from computing threads after 0.5 ms instead of 5 ms.
-
-    The loop releases the lock at every system call, and must then wait to get it back. This happens about a dozen times
-    for each message between validators.
-    """
-    sys.setswitchinterval(0.0005)
-
-
 def raise_file_limit() -> int:
     """Raise this process's limit of open files as far as the system allows. Returns the new limit."""
     import resource  # missing on some platforms, and only servers need it
@@ -308,3 +296,12 @@ def raise_file_limit() -> int:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return limit if limit != resource.RLIM_INFINITY else 1 << 20
+
+
+def fit_connections(wanted: int, *, files_spare: int, floor: int) -> int:
+    """Lower a limit of connections so that `files_spare` files can still be opened, but not below `floor`."""
+    files = raise_file_limit()
+    allowed = max(files - files_spare, floor)
+    if allowed < wanted:
+        log.warning("only %d files may be open, so the connection limit is %d", files, allowed)
+    return min(wanted, allowed)
