@@ -154,9 +154,10 @@ def invalid_body(error: ValidationError, document: object, what: str = "body") -
             path[-1] = str(path[-1])[:SHOWN_MAX]
         field = ".".join(map(str, path))
         cause = fault.get("ctx", {}).get("error")
-        if is_unknown:
-            names = FIELDS_BY_MODEL.get(error.title, ()) if len(path) == 1 else ()
-            said, is_first = unknown_name(str(path[-1]), names, compare=is_first), False
+        if is_unknown and len(path) > 1:
+            said = "unknown"  # the error does not say which fields a nested object has
+        elif is_unknown:
+            said, is_first = unknown_name(field, FIELDS_BY_MODEL.get(error.title, ()), compare=is_first), False
         else:
             said = str(cause) if isinstance(cause, ValueError) else _KINDS.get(fault["type"], fault["msg"])
         if said not in messages.setdefault(field, []):

@@ -4,12 +4,12 @@ from typing import Annotated, Literal
 
 import orjson
 from aiohttp import web
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
+from pydantic import BaseModel, BeforeValidator, Field
 
 from gateway.api.answers import example_of
 from gateway.api.common import GATEWAY, answer, number_of, read_body
 from gateway.api.operations import Reply, number, operation
-from gateway.api.requests import Count, FirstVersion, Size
+from gateway.api.requests import Body, Count, FirstVersion, Size
 from gateway.problems import Problem
 from light.identifiers import JSON_SAFE_MAX, whole_number
 from light.publication import PROOF_NODES_MAX, parse_publication
@@ -19,10 +19,8 @@ PAGE_MAX = 100
 _DATA = "^0x([0-9a-f]{2})*$"
 
 
-class PublicationBody(BaseModel):
+class PublicationBody(Body):
     """Proof that one of this network's block hashes is on a public chain. `psephos publish` writes this document."""
-
-    model_config = ConfigDict(extra="forbid", strict=True)
 
     format: Annotated[Literal["psephos-publication"], Field(examples=["psephos-publication"])]
     version: FirstVersion

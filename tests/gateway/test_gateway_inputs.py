@@ -11,6 +11,7 @@ from gateway.api.codes import BallotBody
 from gateway.api.requests import AnchorBody, ElectionBody, VoteBatchBody, VoteBody
 from gateway.api.trees import ProofBody
 from gateway.problems import invalid_body
+from gateway.server import OPERATIONS
 from tests.support.gateway_network import Network
 
 
@@ -187,6 +188,24 @@ def test_validation_error_describes_values_that_json_cannot_express(odd: Any) ->
     assert problem.extra["errors"][0]["field"] == "election_id"
     assert "(given: " in problem.detail
     problem.detail.encode()
+
+
+@pytest.mark.parametrize("model", [one.body for one in OPERATIONS if one.body], ids=lambda model: model.__name__)
+def test_every_request_body_suggests_the_name_of_a_misspelt_field(model: type[BaseModel]) -> None:
+    name = next(iter(model.model_fields))
+    body = {name.upper(): 1}
+    with pytest.raises(ValidationError) as refused:
+        model.model_validate(body)
+    faults = invalid_body(refused.value, body).extra["errors"]
+    assert {"field": name.upper(), "message": f"unknown; perhaps '{name}' is meant"} in faults
+
+
+def test_unknown_field_of_a_nested_object_is_only_called_unknown() -> None:
+    body = {"leaf": 1, "root": ROOT, "proof": [{"hash": ROOT, "position": "left", "side": "left"}]}
+    with pytest.raises(ValidationError) as refused:
+        ProofBody.model_validate(body)
+    faults = invalid_body(refused.value, body).extra["errors"]
+    assert {"field": "proof.0.side", "message": "unknown"} in faults
 
 
 async def test_parameter_errors_include_the_given_value(network: Network) -> None:
