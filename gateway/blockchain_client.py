@@ -21,8 +21,6 @@ from functools import wraps
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
-from pydantic import ValidationError
-
 from chain.genesis import domain_of
 from gateway.api.requests import VoteRequest, read_vote
 from gateway.api.views import audit_view, chain_status, local_status, results_view, validators_view, vote_view
@@ -41,7 +39,7 @@ from gateway.config import AnchorsConfig, BatchConfig, ValidatorCallsConfig
 from gateway.core import LEVELS, Core, CoreSettings
 from gateway.elections.nullifier import InvalidId
 from gateway.journal.book import Commit, Item
-from gateway.problems import Problem, invalid_body
+from gateway.problems import Problem
 from light.identifiers import show_election_id
 from light.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
 from light.records import Place
@@ -265,10 +263,8 @@ class BlockchainClient:
         Raises Problem 409 if the voter has cast another ballot; `extra["standing"]` then gives that ballot's position.
         Raises Problem 404 for an unknown election, and 422 for an invalid vote.
         """
-        sealed = _text(encrypted_vote)
-        return await self._cast(
-            _vote(voter_id=voter_id, election_id=election_id, encrypted_vote=sealed, transaction_id=transaction_id)
-        )
+        vote = {"voter_id": voter_id, "election_id": election_id, "transaction_id": transaction_id}
+        return await self._cast(read_vote(vote | {"encrypted_vote": _text(encrypted_vote)}))
 
     @_in_its_thread
     async def submit_choice(
@@ -283,9 +279,8 @@ class BlockchainClient:
         Secret elections may take several choices, or an empty list for a blank ballot.
         """
         chosen = {"choice": choice} if isinstance(choice, int | str) else {"choices": list(choice)}
-        return await self._cast(
-            _vote(voter_id=voter_id, election_id=election_id, transaction_id=transaction_id, **chosen)
-        )
+        vote = {"voter_id": voter_id, "election_id": election_id, "transaction_id": transaction_id}
+        return await self._cast(read_vote(vote | chosen))
 
     async def _cast(self, body: VoteRequest) -> VoteReceipt:
         core = await self._ensure_core()
@@ -401,14 +396,6 @@ class BlockchainClient:
             return cast(list[ValidatorReport], validators_view(core.pool))
 
 
-def _vote(**given: object) -> VoteRequest:
-    """A vote with these fields. Raises Problem 422, whose text shows neither the voter nor the ballot."""
-    try:
-        return read_vote(given)
-    except ValidationError as error:
-        raise invalid_body(error, given) from None
-
-
 def _text(encrypted_vote: str | bytes) -> str:
     try:
         if isinstance(encrypted_vote, str):
@@ -419,7 +406,7 @@ def _text(encrypted_vote: str | bytes) -> str:
 
 
 def _election_id(election_id: int | str) -> int:
-    return _vote(voter_id="-", election_id=election_id, choice=0).election_id
+    return read_vote({"voter_id": "-", "election_id": election_id, "choice": 0}).election_id
 
 
 def _state_of(item: Item) -> str:

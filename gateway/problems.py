@@ -1,11 +1,10 @@
 """Errors as RFC 9457 problem documents: a stable code, an HTTP status, and a sentence for people."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from difflib import get_close_matches
 from typing import Any
 
 import orjson
-from pydantic import ValidationError
 
 from light.records import Anchor, Place, Record, anchor_difference, anchor_fields
 
@@ -111,13 +110,9 @@ def _code(name: str) -> str:
 
 
 SHOWN_MAX = 64  # values quoted in an error answer are truncated to this many characters
-FAULTS_MAX = 8  # the most errors reported for one body, even if it has a thousand unknown fields
 # Error answers never echo these fields, because a proxy may log the answers. The values could link voters to ballots,
 # or contain a password. The name "" stands for the whole body, or for a vote that is not a JSON object.
 PRIVATE = frozenset({"", "votes", "voter_id", "choice", "encrypted_vote", "transaction_id", "code", "callback_url"})
-_KINDS = {"model_type": "expected an object"}
-_UNKNOWN = "extra_forbidden"
-FIELDS_BY_MODEL: dict[str, tuple[str, ...]] = {}  # names to suggest for an unknown field
 
 
 def not_valid(name: str, given: object, expected: str) -> Problem:
@@ -140,60 +135,6 @@ def unknown_name(name: str, known: Collection[str], *, compare: bool = True) -> 
 def _plain(name: str) -> str:
     """Normalise a name, so that `closesAt`, `closes-at` and `closes_at` compare equal."""
     return name.replace("_", "").replace("-", "").lower()
-
-
-def invalid_body(error: ValidationError, document: object, what: str = "body") -> Problem:
-    """Build the error for an invalid body, listing the invalid fields. `what` names the body in the message."""
-    messages: dict[str, list[str]] = {}
-    given: dict[str, str] = {}
-    is_first = True  # whether this is the first unknown field
-    for fault in error.errors(include_url=False)[:FAULTS_MAX]:
-        is_unknown = fault["type"] == _UNKNOWN
-        path = _path(fault["loc"], document, is_missing=fault["type"] == "missing")
-        if is_unknown:
-            path[-1] = str(path[-1])[:SHOWN_MAX]
-        field = ".".join(map(str, path))
-        cause = fault.get("ctx", {}).get("error")
-        if is_unknown and len(path) > 1:
-            said = "unknown"  # the error does not say which fields a nested object has
-        elif is_unknown:
-            said, is_first = unknown_name(field, FIELDS_BY_MODEL.get(error.title, ()), compare=is_first), False
-        else:
-            said = str(cause) if isinstance(cause, ValueError) else _KINDS.get(fault["type"], fault["msg"])
-        if said not in messages.setdefault(field, []):
-            messages[field].append(said)
-        # Never echo an unknown field's value. The field may be a misspelt private field, such as `voterId`.
-        if fault["type"] not in ("missing", _UNKNOWN) and (path or not isinstance(document, dict)):
-            name = next((part for part in reversed(path) if isinstance(part, str)), "")
-            given.setdefault(field, shown(fault["input"], name))
-    faults = [
-        {"field": field, "message": ", or ".join(said)} | ({"given": given[field]} if field in given else {})
-        for field, said in messages.items()
-    ]
-    words = "; ".join(_words(what, **fault) for fault in faults)
-    return Problem(422, "not-valid", f"The {what} is not valid: {words}.", errors=faults)
-
-
-def _words(what: str, field: str, message: str, given: str | None = None) -> str:
-    return f"{field or what}: {message}" + ("" if given is None else f" (given: {given})")
-
-
-def _path(location: Iterable[int | str], document: Any, *, is_missing: bool) -> list[int | str]:
-    """Convert pydantic's error location to a path in the document.
-
-    For a union, pydantic adds type names to the location. The path omits them.
-    """
-    found: list[int | str] = []
-    parts = list(location)
-    for position, part in enumerate(parts):
-        if isinstance(document, dict) and (part in document or (is_missing and position == len(parts) - 1)):
-            document = document.get(part)
-        elif isinstance(document, list) and isinstance(part, int) and part < len(document):
-            document = document[part]
-        else:
-            continue
-        found.append(part)
-    return found
 
 
 def shown(value: object, name: str) -> str:

@@ -2,24 +2,25 @@
 
 import contextlib
 import time
-from typing import Annotated, Any
+from typing import Any
 
 from aiohttp import web
-from pydantic import BeforeValidator, ConfigDict, Field, model_validator
+from pydantic import ConfigDict, Field, model_validator
 
 from chain.contracts.voter_codes import CODES_MAX
 from gateway.api import answers
+from gateway.api.bodies import Body
 from gateway.api.common import GATEWAY, answer, election_id_of, read_body, require_election, unknown_election, wait_s
 from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.logs import LOGS
 from gateway.api.operations import Reply, operation
-from gateway.api.requests import Body, EncryptedVote, VoteRequest, WholeNumber, one_of
+from gateway.api.requests import EncryptedVote, Integer, OptionalInteger, VoteRequest, WholeNumber, one_of
 from gateway.api.votes import PENDING, cast
 from gateway.journal.book import Item
 from gateway.journal.segments import record_key
 from gateway.problems import Problem, refusal
 from gateway.service import Gateway
-from light.identifiers import parse_hash, show_election_id, whole_number
+from light.identifiers import parse_hash, show_election_id
 from light.pool import NoValidator
 from light.receipt import receipt_document
 from light.records import CallRecord
@@ -37,21 +38,16 @@ TRIES = 5
 class CodesBody(Body):
     """A request to issue codes for voters."""
 
-    count: Annotated[
-        int,
-        Field(ge=1, le=CODES_AT_ONCE, description="how many codes to issue; include spares for voters who lose theirs"),
-        BeforeValidator(whole_number),
-    ]
-    first: Annotated[
-        int | None,
-        Field(
-            ge=0,
-            le=CODES_MAX,
-            description="the number of codes issued so far (`codes_issued`). If you set this field, a retry within an "
-            "hour returns the same codes. If you omit it, each call issues new codes",
-        ),
-        BeforeValidator(whole_number),
-    ] = None
+    count: Integer = Field(
+        ge=1, le=CODES_AT_ONCE, description="how many codes to issue; include spares for voters who lose theirs"
+    )
+    first: OptionalInteger = Field(
+        None,
+        ge=0,
+        le=CODES_MAX,
+        description="the number of codes issued so far (`codes_issued`). If you set this field, a retry within an "
+        "hour returns the same codes. If you omit it, each call issues new codes",
+    )
 
 
 class BallotBody(Body):
@@ -59,10 +55,10 @@ class BallotBody(Body):
 
     model_config = ConfigDict(json_schema_extra=one_of("choice", "encrypted_vote"))
 
-    code: Annotated[str | None, Field(max_length=64, description="voter's code; case and hyphens are ignored")] = None
-    choice: Annotated[WholeNumber | str | None, Field(description="the option's number, from 0, or its name")] = None
+    code: str | None = Field(None, max_length=64, description="voter's code; case and hyphens are ignored")
+    choice: WholeNumber | str | None = Field(None, description="the option's number, from 0, or its name")
     encrypted_vote: EncryptedVote = None
-    receipt: Annotated[bool, Field(description="return the receipt, too, if the ballot is final")] = False
+    receipt: bool = Field(False, description="return the receipt, too, if the ballot is final")
 
     @model_validator(mode="after")
     def _one_ballot(self) -> "BallotBody":

@@ -4,19 +4,19 @@ import logging
 import math
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import lru_cache
 from typing import TypeVar
 
 import orjson
 from aiohttp import hdrs, web
 from multidict import CIMultiDictProxy
-from pydantic import BaseModel, ValidationError
 
+from gateway.api.bodies import Body
 from gateway.api.operations import Handler, Operation, Parameter
 from gateway.api.pages import refuse_cross_site, require_json
 from gateway.elections.nullifier import InvalidId
-from gateway.problems import SHOWN_MAX, Problem, invalid_body, not_valid, unknown_name
+from gateway.problems import SHOWN_MAX, Problem, not_valid, unknown_name
 from gateway.service import Gateway
 from light.definitions import ElectionDefinition
 from light.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
@@ -37,9 +37,8 @@ CALLS: web.AppKey[Calls] = web.AppKey("calls", Calls)  # number and duration of 
 _NUMBER = re.compile(r"\d{1,16}", re.ASCII)
 _WAIT = re.compile(r"(?:^|[,;\s])wait\s*=\s*\"?(\d{1,6}(?:\.\d{1,3})?)\"?\s*(?:$|[,;])", re.ASCII | re.IGNORECASE)
 
-Body = TypeVar("Body")
 Default = TypeVar("Default", int, None)
-Model = TypeVar("Model", bound=BaseModel)
+Model = TypeVar("Model", bound=Body)
 
 
 def answer(document: object, status: int = 200, headers: dict[str, str] | None = None) -> web.Response:
@@ -49,19 +48,15 @@ def answer(document: object, status: int = 200, headers: dict[str, str] | None =
 
 async def read_body(request: web.Request, model: type[Model]) -> Model:
     """The request's JSON body, validated. Raises Problem 400, 408, 413, 415 or 422."""
-    return parse_json(await read_raw(request), model.model_validate)
+    return model.read(parse_json(await read_raw(request)))
 
 
-def parse_json(raw: bytes, read: Callable[[object], Body], loads: Callable[[bytes], object] = orjson.loads) -> Body:
-    """Parse a body with `loads`, and convert it with `read`. Raises Problem 400 or 422."""
+def parse_json(raw: bytes) -> object:
+    """Parse a body as JSON. Raises Problem 400."""
     try:
-        document = loads(raw)
+        return orjson.loads(raw)
     except orjson.JSONDecodeError as error:
         raise Problem(400, "not-json", f"The body is not JSON: {error}.") from None
-    try:
-        return read(document)
-    except ValidationError as error:
-        raise invalid_body(error, document) from None
 
 
 async def read_raw(request: web.Request) -> bytes:

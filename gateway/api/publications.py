@@ -4,50 +4,44 @@ from typing import Annotated, Literal
 
 import orjson
 from aiohttp import web
-from pydantic import BaseModel, BeforeValidator, Field
+from pydantic import BaseModel, Field
 
 from gateway.api.answers import example_of
+from gateway.api.bodies import Body
 from gateway.api.common import GATEWAY, answer, number_of, read_body
 from gateway.api.operations import Reply, number, operation
-from gateway.api.requests import Body, Count, FirstVersion, Size
+from gateway.api.requests import Count, FirstVersion, Integer, Size
 from gateway.problems import Problem
-from light.identifiers import JSON_SAFE_MAX, whole_number
+from light.identifiers import JSON_SAFE_MAX
 from light.publication import PROOF_NODES_MAX, parse_publication
 from light.receipt import InvalidReceipt
 
 PAGE_MAX = 100
-_DATA = "^0x([0-9a-f]{2})*$"
+_Data = Annotated[str, Field(pattern="^0x([0-9a-f]{2})*$")]
 
 
 class PublicationBody(Body):
     """Proof that one of this network's block hashes is on a public chain. `psephos publish` writes this document."""
 
-    format: Annotated[Literal["psephos-publication"], Field(examples=["psephos-publication"])]
+    format: Literal["psephos-publication"] = Field(examples=["psephos-publication"])
     version: FirstVersion
-    network: Annotated[Size, Field(description="the public chain's id", examples=[137])]
-    header: Annotated[str, Field(pattern=_DATA, description="the public block's header, as RLP", examples=["0xf90200"])]
-    index: Annotated[
-        int,
-        Field(ge=0, le=1 << 32, description="the transaction's position in that block", examples=[0]),
-        BeforeValidator(whole_number),
-    ]
-    proof: Annotated[
-        list[Annotated[str, Field(pattern=_DATA)]],
-        Field(
-            min_length=1,
-            max_length=PROOF_NODES_MAX,
-            description="the trie nodes on the path from the block's transactions root to the transaction",
-            examples=[["0xf8"]],
-        ),
-    ]
-    gas_used: Annotated[Count, Field(description="as reported by the public chain's nodes", examples=[24_160])]
+    network: Size = Field(description="the public chain's id", examples=[137])
+    header: _Data = Field(description="the public block's header, as RLP", examples=["0xf90200"])
+    index: Integer = Field(ge=0, le=1 << 32, description="the transaction's position in that block", examples=[0])
+    proof: list[_Data] = Field(
+        min_length=1,
+        max_length=PROOF_NODES_MAX,
+        description="the trie nodes on the path from the block's transactions root to the transaction",
+        examples=[["0xf8"]],
+    )
+    gas_used: Count = Field(description="as reported by the public chain's nodes", examples=[24_160])
 
 
 class PublicationPage(BaseModel):
     """Publications, oldest first. `latest_height` is the highest published block, or null if there is none."""
 
     publications: list[PublicationBody]
-    latest_height: Annotated[int | None, Field(examples=[1000])]
+    latest_height: int | None = Field(examples=[1000])
 
 
 _NETWORK = number("network", (0, JSON_SAFE_MAX), 137, "list only publications on the public chain with this id")

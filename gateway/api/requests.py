@@ -10,7 +10,6 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import (
     AfterValidator,
-    BaseModel,
     BeforeValidator,
     ConfigDict,
     Field,
@@ -24,8 +23,9 @@ from chain.address import parse_address
 from chain.contracts.elections import OPTION_BYTES_MAX, OPTIONS_RANGE, TITLE_BYTES_MAX
 from chain.rules import NEWEST, rules
 from chain.secret.group import compact_json
+from gateway.api.bodies import Body, invalid_body
 from gateway.elections.texts import TEXTS_SCHEMA, check_texts
-from gateway.problems import FIELDS_BY_MODEL, Problem, invalid_body
+from gateway.problems import Problem
 from light.identifiers import (
     ADDRESS_PATTERN,
     ELECTION_ID_PATTERN,
@@ -51,16 +51,6 @@ _ZEROS = bytes(16)
 
 # The limit of the newest rules. The chain's current rules may set a lower limit, which `gateway.casting` enforces.
 CONTENT_BYTES_MAX = rules(NEWEST).sealed_bytes_max
-
-
-class Body(BaseModel):
-    """A JSON object. Unknown fields are refused, because ignoring them would mislead the sender."""
-
-    model_config = ConfigDict(extra="forbid", strict=True)
-
-    @classmethod
-    def __pydantic_init_subclass__(cls, **settings: Any) -> None:
-        FIELDS_BY_MODEL[cls.__name__] = tuple(cls.model_fields)
 
 
 def one_of(*names: str) -> dict[str, Any]:
@@ -168,6 +158,8 @@ _Moment = Annotated[int, Field(ge=0, le=JSON_SAFE_MAX), BeforeValidator(_parse_t
 
 ElectionId = Annotated[int, BeforeValidator(parse_election_id, json_schema_input_type=_ElectionIdIn)]
 TextId = Annotated[_IdText, BeforeValidator(_digits, json_schema_input_type=_IdIn)]
+Integer = Annotated[int, BeforeValidator(whole_number)]  # also accepts a whole float, such as 2.0
+OptionalInteger = Annotated[int | None, BeforeValidator(whole_number)]
 WholeNumber = Annotated[int, Field(ge=-JSON_SAFE_MAX, le=JSON_SAFE_MAX), BeforeValidator(whole_number)]
 Count = Annotated[int, Field(ge=0, le=JSON_SAFE_MAX), BeforeValidator(whole_number)]
 Size = Annotated[int, Field(ge=1, le=JSON_SAFE_MAX), BeforeValidator(whole_number)]
@@ -191,37 +183,29 @@ class VoteBody(Body):
         json_schema_extra=one_of("choice", "choices", "encrypted_vote") | any_of("voter_id", "encrypted_vote")
     )
 
-    voter_id: Annotated[
-        TextId | None,
-        Field(
-            description="1 to 256 bytes in UTF-8; never leaves the gateway. Omit it only if you send an "
-            "`encrypted_vote` and the election's voters have codes"
-        ),
-    ] = None
+    voter_id: TextId | None = Field(
+        None,
+        description="1 to 256 bytes in UTF-8; never leaves the gateway. Omit it only if you send an "
+        "`encrypted_vote` and the election's voters have codes",
+    )
     election_id: ElectionId
-    choice: Annotated[
-        WholeNumber | str | None,
-        Field(
-            description="the option's number, from 0, or its name. A string of digits is read as a name if an option "
-            "has that name, and otherwise as a number"
-        ),
-    ] = None
-    choices: Annotated[
-        list[WholeNumber | str] | None,
-        Field(max_length=64, description="options chosen in a secret election, by number or name; empty to vote blank"),
-    ] = None
-    encrypted_vote: Annotated[
-        EncryptedVote,
-        Field(
-            description=f"any text of at most {CONTENT_BYTES_MAX:,} bytes. A secret election needs a Belenios ballot, "
-            "either as JSON or packed and Base64-encoded (`docs/SECRET_BALLOTS.md`). "
-            "Instead of JSON text, you may send the object "
-            "itself, if all its numbers are whole and at most 2^53 - 1"
-        ),
-    ] = None
-    transaction_id: Annotated[
-        TextId | None, Field(description="the caller's own id, 1 to 256 bytes in UTF-8; generated if missing")
-    ] = None
+    choice: WholeNumber | str | None = Field(
+        None,
+        description="the option's number, from 0, or its name. A string of digits is read as a name if an option "
+        "has that name, and otherwise as a number",
+    )
+    choices: list[WholeNumber | str] | None = Field(
+        None, max_length=64, description="options chosen in a secret election, by number or name; empty to vote blank"
+    )
+    encrypted_vote: EncryptedVote = Field(
+        None,
+        description=f"any text of at most {CONTENT_BYTES_MAX:,} bytes. A secret election needs a Belenios ballot, "
+        "either as JSON or packed and Base64-encoded (`docs/SECRET_BALLOTS.md`). Instead of JSON text, you may send "
+        "the object itself, if all its numbers are whole and at most 2^53 - 1",
+    )
+    transaction_id: TextId | None = Field(
+        None, description="the caller's own id, 1 to 256 bytes in UTF-8; generated if missing"
+    )
 
     @model_validator(mode="after")
     def _one_ballot(self) -> "VoteBody":
@@ -232,17 +216,13 @@ class VoteBody(Body):
         return self
 
 
-def _skip_validation(value: Any) -> Any:
-    return value
+_UncheckedVote = Annotated[Any, PlainValidator(lambda vote: vote, json_schema_input_type=VoteBody | Any)]
 
 
 class VoteBatchBody(Body):
     """Up to 1,000 votes. Each is accepted or refused on its own; a malformed vote does not affect the others."""
 
-    votes: Annotated[
-        list[Annotated[Any, PlainValidator(_skip_validation, json_schema_input_type=VoteBody | Any)]],
-        Field(min_length=1, max_length=VOTES_MAX),
-    ]
+    votes: list[_UncheckedVote] = Field(min_length=1, max_length=VOTES_MAX)
 
 
 class VerifyChainBody(Body):
@@ -268,64 +248,46 @@ class ElectionBody(Body):
     model_config = ConfigDict(json_schema_extra=_SECRECY)
 
     election_id: ElectionId
-    title: Annotated[_Title, Field(description=f"1 to {TITLE_BYTES_MAX:,} bytes in UTF-8")]
-    options: Annotated[
-        list[_Option],
-        Field(
-            min_length=2,
-            max_length=64,
-            description=f"the options' names; each must be unique and have 1 to {OPTION_BYTES_MAX} bytes in UTF-8",
-            json_schema_extra={"uniqueItems": True},
-        ),
-    ]
-    kinds: Annotated[
-        Literal["open", "sealed", "both", "secret"],
-        Field(
-            description="the kinds of ballots that the election accepts. A `secret` election needs `closes_at`, "
-            "and its trustees decrypt only the total"
-        ),
-    ] = "both"
-    min: Annotated[int, Field(ge=0, le=64), BeforeValidator(whole_number)] = 1
-    max: Annotated[
-        int,
-        Field(ge=1, le=64, description="maximum number of options that a voter may choose in a secret election"),
-        BeforeValidator(whole_number),
-    ] = 1
-    blank: Annotated[bool, Field(description="in a secret election, whether a voter may choose no option")] = False
-    ballots_min: Annotated[
-        int | None,
-        Field(ge=1, le=(1 << 32) - 1, description="minimum number of ballots needed to count a secret election"),
-        BeforeValidator(whole_number),
-    ] = None
-    credentials: Annotated[
-        Literal["derived", "codes"],
-        Field(description="whether a secret election identifies voters by `voter_id` or by codes from the organiser"),
-    ] = "derived"
+    title: _Title = Field(description=f"1 to {TITLE_BYTES_MAX:,} bytes in UTF-8")
+    options: list[_Option] = Field(
+        min_length=2,
+        max_length=64,
+        description=f"the options' names; each must be unique and have 1 to {OPTION_BYTES_MAX} bytes in UTF-8",
+        json_schema_extra={"uniqueItems": True},
+    )
+    kinds: Literal["open", "sealed", "both", "secret"] = Field(
+        "both",
+        description="the kinds of ballots that the election accepts. A `secret` election needs `closes_at`, "
+        "and its trustees decrypt only the total",
+    )
+    min: Integer = Field(1, ge=0, le=64)
+    max: Integer = Field(
+        1, ge=1, le=64, description="maximum number of options that a voter may choose in a secret election"
+    )
+    blank: bool = Field(False, description="in a secret election, whether a voter may choose no option")
+    ballots_min: OptionalInteger = Field(
+        None, ge=1, le=(1 << 32) - 1, description="minimum number of ballots needed to count a secret election"
+    )
+    credentials: Literal["derived", "codes"] = Field(
+        "derived",
+        description="whether a secret election identifies voters by `voter_id` or by codes from the organiser",
+    )
     opens_at: _Moment | None = None
     closes_at: _Moment | None = None
-    delivery_grace_s: Annotated[
-        int | None,
-        Field(
-            ge=0,
-            le=AHEAD_MAX_S,
-            description="once the election closes, pending ballots may still be delivered for this many seconds; "
-            "the default is one hour, or 5 s for a secret election on a development network",
-        ),
-        BeforeValidator(whole_number),
-    ] = None
-    registrars: Annotated[list[_Address], Field(max_length=64)] = []
-    texts: Annotated[
-        dict[str, str],
-        AfterValidator(check_texts),
-        WithJsonSchema(TEXTS_SCHEMA),
-    ] = {}
-    voter_key: Annotated[
-        Literal["shared", "random"],
-        Field(
-            description="the key from which voters' nullifiers are derived. All gateways have the `shared` key. "
-            "A `random` key is known only to this gateway, which erases it once the tally is final"
-        ),
-    ] = "shared"
+    delivery_grace_s: OptionalInteger = Field(
+        None,
+        ge=0,
+        le=AHEAD_MAX_S,
+        description="once the election closes, pending ballots may still be delivered for this many seconds; "
+        "the default is one hour, or 5 s for a secret election on a development network",
+    )
+    registrars: list[_Address] = Field([], max_length=64)
+    texts: Annotated[dict[str, str], AfterValidator(check_texts), WithJsonSchema(TEXTS_SCHEMA)] = Field({})
+    voter_key: Literal["shared", "random"] = Field(
+        "shared",
+        description="the key from which voters' nullifiers are derived. All gateways have the `shared` key. "
+        "A `random` key is known only to this gateway, which erases it once the tally is final",
+    )
 
     @model_validator(mode="after")
     def _check_consistency(self) -> "ElectionBody":
@@ -347,15 +309,13 @@ class AnchorBody(Body):
     batch_id: BatchId
     merkle_root: Hash
     product_count: Count
-    algorithm: Annotated[AnchorAlgorithm | None, Field(description="the algorithm of the tree and its proofs")] = None
-    callback_url: Annotated[
-        str | None,
-        Field(
-            max_length=2048,
-            description="the gateway sends a signed POST to this URL when the anchor is completed or has failed. "
-            "The gateway's configuration must allow the URL's host",
-        ),
-    ] = None
+    algorithm: AnchorAlgorithm | None = Field(None, description="the algorithm of the tree and its proofs")
+    callback_url: str | None = Field(
+        None,
+        max_length=2048,
+        description="the gateway sends a signed POST to this URL when the anchor is completed or has failed. "
+        "The gateway's configuration must allow the URL's host",
+    )
 
 
 # A text with at most this many characters is within the byte limit, because a character has at most 4 bytes in UTF-8.
@@ -378,18 +338,18 @@ class VoteRequest(NamedTuple):
 
 
 def read_vote(document: object) -> VoteRequest:
-    """Parse a vote from a JSON document. Raises pydantic.ValidationError."""
-    return read_plain_vote(document) or _read(VoteBody.model_validate(document))
+    """Parse a vote from a JSON document. Raises Problem 422, whose text shows neither the voter nor the ballot."""
+    return read_plain_vote(document) or _read(VoteBody.read(document))
 
 
 def read_votes(document: object) -> list[VoteRequest | Problem]:
     """Parse a `VoteBatchBody` document. Each invalid vote becomes a Problem in the returned list.
 
-    Raises pydantic.ValidationError if the document is not a list of votes.
+    Raises Problem 422 if the document is not a list of votes.
     """
     rows = document.get("votes") if type(document) is dict and len(document) == 1 else None
     if type(rows) is not list or not 0 < len(rows) <= VOTES_MAX:
-        rows = VoteBatchBody.model_validate(document).votes
+        rows = VoteBatchBody.read(document).votes
     return [read_plain_vote(row) or _vote_or_problem(row) for row in rows]
 
 
@@ -397,7 +357,7 @@ def _vote_or_problem(document: object) -> VoteRequest | Problem:
     try:
         return _read(VoteBody.model_validate(document))
     except ValidationError as error:
-        return invalid_body(error, document, "vote")
+        return invalid_body(VoteBody, error, document, "vote")
 
 
 def _read(body: VoteBody) -> VoteRequest:

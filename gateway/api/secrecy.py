@@ -10,10 +10,11 @@ from chain.contracts.addresses import SECRET_ELECTIONS
 from chain.contracts.secrecy import ABI, CREDENTIALS_PER_CHUNK, read_election_cached
 from chain.secret.group import read_point
 from gateway.api import answers
+from gateway.api.bodies import Body
 from gateway.api.common import GATEWAY, answer, election_id_of, read_body, require_election, wait_s
 from gateway.api.elections import ELECTION_PARAMETER, changed, unchanged
 from gateway.api.operations import Reply, operation
-from gateway.api.requests import Body, TextId
+from gateway.api.requests import TextId
 from gateway.problems import Problem, refusal
 from gateway.service import Gateway
 from light.archives import Archives
@@ -37,17 +38,16 @@ _CREDENTIALS = {"credentials": ["66666666666666666666666666666666666666666666666
 class CredentialBody(Body):
     """A request for a voter's credential."""
 
-    voter_id: Annotated[TextId, Field(description="1 to 256 bytes in UTF-8")]
+    voter_id: TextId = Field(description="1 to 256 bytes in UTF-8")
 
 
 class CredentialsBody(Body):
     """Voters' public credentials, in ascending order. Send 1,000 per request; only the last request may have fewer."""
 
-    credentials: Annotated[
-        list[Annotated[str, Field(pattern="^[0-9a-f]{64}$")]],
-        Field(min_length=1, max_length=CREDENTIALS_PER_CHUNK, description="public keys only, in Belenios' format"),
-    ]
-    final: Annotated[bool, Field(description="whether the list is complete, so that the election can open")] = False
+    credentials: list[Annotated[str, Field(pattern="^[0-9a-f]{64}$")]] = Field(
+        min_length=1, max_length=CREDENTIALS_PER_CHUNK, description="public keys only, in Belenios' format"
+    )
+    final: bool = Field(False, description="whether the list is complete, so that the election can open")
 
 
 @operation(

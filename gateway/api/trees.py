@@ -1,21 +1,20 @@
 """Routes for Merkle trees: build a small one, and check a proof against a root, an anchor or an anchor's receipt."""
 
 from collections.abc import Callable, Sequence
-from functools import partial
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple, TypeVar
 
 import orjson
 from aiohttp import web
 from pydantic import ConfigDict, Field, model_validator
 
 from gateway.api.answers import ROOT
+from gateway.api.bodies import Body
 from gateway.api.common import GATEWAY, answer, parse_json, read_raw
 from gateway.api.operations import operation
 from gateway.api.proof_answers import BUILT, VERIFIED
 from gateway.api.requests import (
     AlgorithmName,
     BatchId,
-    Body,
     Count,
     FirstVersion,
     Hash,
@@ -58,13 +57,13 @@ class BuildBody(Body):
 
     model_config = ConfigDict(json_schema_extra=one_of("leaves", "leaf_hashes"))
 
-    leaves: Annotated[list[Any] | None, Field(min_length=1, max_length=LEAVES_MAX)] = None
-    leaf_hashes: Annotated[list[Hash] | None, Field(min_length=1, max_length=LEAVES_MAX)] = None
+    leaves: list[Any] | None = Field(None, min_length=1, max_length=LEAVES_MAX)
+    leaf_hashes: list[Hash] | None = Field(None, min_length=1, max_length=LEAVES_MAX)
     algorithm: AlgorithmName = trees.RFC6962
-    expected_root: Annotated[
-        Hash | None, Field(description="an existing root to compare with; required if the algorithm is unsafe")
-    ] = None
-    proofs: Annotated[bool, Field(description=f"return proofs, if there are at most {PROOFS_MAX} leaves")] = True
+    expected_root: Hash | None = Field(
+        None, description="an existing root to compare with; required if the algorithm is unsafe"
+    )
+    proofs: bool = Field(True, description=f"return proofs, if there are at most {PROOFS_MAX} leaves")
 
     @model_validator(mode="after")
     def _checks(self) -> "BuildBody":
@@ -87,20 +86,18 @@ class ProofBody(Body):
 
     model_config = ConfigDict(json_schema_extra={"allOf": [any_of(*_LEAF), any_of(*_ROOT)]})
 
-    format: Annotated[Literal["psephos-tree-proof"] | None, Field(description="written by `psephos merkle prove`")] = (
-        None
-    )
+    format: Literal["psephos-tree-proof"] | None = Field(None, description="written by `psephos merkle prove`")
     version: FirstVersion | None = None
     leaf: Any = None
-    product_id: Annotated[str | None, Field(description="a product id to use as the leaf")] = None
+    product_id: str | None = Field(None, description="a product id to use as the leaf")
     leaf_hash: Hash | None = None
     index: Count | None = None
-    tree_size: Annotated[Size | None, Field(description="number of leaves; defaults to the anchor's count")] = None
-    proof: Annotated[list[StepBody] | list[Hash], Field(max_length=trees.STEPS_MAX)]
+    tree_size: Size | None = Field(None, description="number of leaves; defaults to the anchor's count")
+    proof: list[StepBody] | list[Hash] = Field(max_length=trees.STEPS_MAX)
     root: Hash | None = None
     batch_id: BatchId | None = None
     anchor_receipt: dict[str, Any] | None = None
-    algorithm: Annotated[AlgorithmName | None, Field(description="defaults to the anchor's algorithm")] = None
+    algorithm: AlgorithmName | None = Field(None, description="defaults to the anchor's algorithm")
 
     @model_validator(mode="after")
     def _checks(self) -> "ProofBody":
@@ -120,8 +117,8 @@ class _Anchored(NamedTuple):
 
 
 def _loads(raw: bytes) -> object:
-    """Parse a body without changing any value, since the values are hashed. Raises Problem 422."""
-    orjson.loads(raw)  # if the body is not JSON at all, this raises the same error as on other routes
+    """Parse a body without changing any value, since the values are hashed. Raises Problem 400 or 422."""
+    parse_json(raw)  # if the body is not JSON at all, this raises the same error as on other routes
     if sum(map(raw.count, (b",", b"{", b"["))) > VALUES_MAX:
         detail = f"The body has more than {VALUES_MAX} values. For larger batches, use `psephos merkle`."
         raise Problem(422, "not-valid", detail)
@@ -145,7 +142,7 @@ async def build(request: web.Request) -> web.Response:
 
 
 def _build(raw: bytes) -> orjson.Fragment:
-    body = parse_json(raw, BuildBody.model_validate, _loads)
+    body = BuildBody.read(_loads(raw))
     how = trees.algorithm(body.algorithm)
     hashes, root, older = _tree(body, how)
     shown: dict[str, Any] = {
@@ -194,7 +191,10 @@ def _tree(body: BuildBody, how: trees.Algorithm) -> tuple[list[bytes], bytes, bo
 async def verify_proof(request: web.Request) -> web.Response:
     """Check whether a leaf is in a tree. The status is 200 either way: see `valid` and `reason`."""
     raw = await read_raw(request)
-    read = partial(parse_json, raw, ProofBody.model_validate, _loads)
+
+    def read() -> ProofBody:
+        return ProofBody.read(_loads(raw))
+
     body = read() if len(raw) <= INLINE_BYTES_MAX else await _run_in_thread(request, read)
     shown: dict[str, Any] = {"valid": False, "reason": None}
     shown |= _algorithm_fields(trees.algorithm(body.algorithm or trees.RFC6962))

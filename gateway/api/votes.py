@@ -68,7 +68,7 @@ _VOTE = {"voter_id": "voter-17", "election_id": 1, "choice": 0, "transaction_id"
 )
 async def submit(request: web.Request) -> web.Response:
     """Cast one vote. The answer is 200 `confirmed`, 202 `pending`, or an error that says why the vote was refused."""
-    vote = parse_json(await read_raw(request), read_vote)
+    vote = read_vote(parse_json(await read_raw(request)))
     return answer(*await cast(request, vote))
 
 
@@ -125,7 +125,7 @@ def vote_answer(gateway: Gateway, item: Item, election: int, transaction_id: str
 async def batch(request: web.Request) -> web.Response:
     """Cast up to 1,000 votes. Each is accepted or refused on its own, and the answer has an outcome for each."""
     gateway = request.app[GATEWAY]
-    rows = parse_json(await read_raw(request), read_votes)
+    rows = read_votes(parse_json(await read_raw(request)))
     votes = [row for row in rows if isinstance(row, VoteRequest)]
     castings = await cast_votes(gateway, votes, gateway.gatekeeper.admit_voter, wait_s(request.headers, gateway))
     outcomes = iter(await _outcomes(gateway, castings))

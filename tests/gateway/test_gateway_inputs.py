@@ -5,12 +5,12 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 import pytest
-from pydantic import BaseModel, ValidationError
 
+from gateway.api.bodies import Body
 from gateway.api.codes import BallotBody
 from gateway.api.requests import AnchorBody, ElectionBody, VoteBatchBody, VoteBody
 from gateway.api.trees import ProofBody
-from gateway.problems import invalid_body
+from gateway.problems import Problem
 from gateway.server import OPERATIONS
 from tests.support.gateway_network import Network
 
@@ -157,11 +157,11 @@ SECRET = "k" * 300  # must not appear in any answer
     ],
 )
 def test_validation_error_names_the_field_and_the_given_and_expected_values(
-    model: type[BaseModel], body: Any, words: str
+    model: type[Body], body: Any, words: str
 ) -> None:
-    with pytest.raises(ValidationError) as refused:
-        model.model_validate(body)
-    problem = invalid_body(refused.value, body)
+    with pytest.raises(Problem) as refused:
+        model.read(body)
+    problem = refused.value
     assert problem.status == 422
     assert words in problem.detail
     assert SECRET[:20] not in str(problem.document("id"))
@@ -170,9 +170,9 @@ def test_validation_error_names_the_field_and_the_given_and_expected_values(
 @pytest.mark.parametrize("odd", [True, math.inf, "", {}, [], {"a": [{}]}, 1 << 63, -1.5], ids=repr)
 def test_validation_error_describes_values_of_any_type(odd: Any) -> None:
     body = dict.fromkeys(("voter_id", "election_id", "choice", "encrypted_vote", "transaction_id"), odd)
-    with pytest.raises(ValidationError) as refused:
-        VoteBody.model_validate(body)
-    named = {fault["field"] for fault in invalid_body(refused.value, body).extra["errors"]}
+    with pytest.raises(Problem) as refused:
+        VoteBody.read(body)
+    named = {fault["field"] for fault in refused.value.extra["errors"]}
     assert "encrypted_vote" in named or isinstance(odd, dict)  # a dict is read as the ballot's JSON
     assert named
     assert named <= set(body)
@@ -182,29 +182,29 @@ def test_validation_error_describes_values_of_any_type(odd: Any) -> None:
 def test_validation_error_describes_values_that_json_cannot_express(odd: Any) -> None:
     """Callers of the client library can pass values that JSON cannot express."""
     body = {"voter_id": "v", "election_id": odd, "choice": 0}
-    with pytest.raises(ValidationError) as refused:
-        VoteBody.model_validate(body)
-    problem = invalid_body(refused.value, body)
+    with pytest.raises(Problem) as refused:
+        VoteBody.read(body)
+    problem = refused.value
     assert problem.extra["errors"][0]["field"] == "election_id"
     assert "(given: " in problem.detail
     problem.detail.encode()
 
 
 @pytest.mark.parametrize("model", [one.body for one in OPERATIONS if one.body], ids=lambda model: model.__name__)
-def test_every_request_body_suggests_the_name_of_a_misspelt_field(model: type[BaseModel]) -> None:
+def test_every_request_body_suggests_the_name_of_a_misspelt_field(model: type[Body]) -> None:
     name = next(iter(model.model_fields))
     body = {name.upper(): 1}
-    with pytest.raises(ValidationError) as refused:
-        model.model_validate(body)
-    faults = invalid_body(refused.value, body).extra["errors"]
+    with pytest.raises(Problem) as refused:
+        model.read(body)
+    faults = refused.value.extra["errors"]
     assert {"field": name.upper(), "message": f"unknown; perhaps '{name}' is meant"} in faults
 
 
 def test_unknown_field_of_a_nested_object_is_only_called_unknown() -> None:
     body = {"leaf": 1, "root": ROOT, "proof": [{"hash": ROOT, "position": "left", "side": "left"}]}
-    with pytest.raises(ValidationError) as refused:
-        ProofBody.model_validate(body)
-    faults = invalid_body(refused.value, body).extra["errors"]
+    with pytest.raises(Problem) as refused:
+        ProofBody.read(body)
+    faults = refused.value.extra["errors"]
     assert {"field": "proof.0.side", "message": "unknown"} in faults
 
 

@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
-from pydantic import ValidationError
 
 from gateway.api.requests import (
     CONTENT_BYTES_MAX,
@@ -17,6 +16,7 @@ from gateway.api.requests import (
     read_vote,
     read_votes,
 )
+from gateway.problems import Problem
 from light.identifiers import ELECTION_ID_MAX, JSON_SAFE_MAX
 
 ELECTION_IDS = st.sampled_from(
@@ -58,16 +58,13 @@ def to_request(body: VoteBody) -> VoteRequest:
 def outcome(read: Any, document: object) -> object:
     try:
         return read(document)
-    except ValidationError as error:
-        return error.errors(include_url=False, include_context=False)
+    except Problem as problem:
+        return problem.detail
 
 
 def parse_rows(document: object) -> list[object]:
     """Parse each row of a batch with the pydantic model for a single vote."""
-    return [
-        outcome(lambda row: to_request(VoteBody.model_validate(row)), row)
-        for row in VoteBatchBody.model_validate(document).votes
-    ]
+    return [outcome(lambda row: to_request(VoteBody.read(row)), row) for row in VoteBatchBody.read(document).votes]
 
 
 def valid_rows(rows: object) -> object:
@@ -86,7 +83,7 @@ def valid_rows(rows: object) -> object:
 @example({"voter_id": "v", "election_id": ELECTION_ID_MAX + 1, "choice": 0})
 def test_fast_vote_parser_matches_the_model(document: object) -> None:
     document = json.loads(json.dumps(document))
-    assert outcome(read_vote, document) == outcome(lambda one: to_request(VoteBody.model_validate(one)), document)
+    assert outcome(read_vote, document) == outcome(lambda one: to_request(VoteBody.read(one)), document)
 
 
 @given(VALUES | st.fixed_dictionaries({"votes": VALUES | st.lists(GOOD | VOTES | VALUES, max_size=3)}))
@@ -106,5 +103,5 @@ def test_batch_size_limit_matches_the_model(count: int) -> None:
 def test_sealed_ballot_length_limit_matches_the_model(letter: str, beyond: int) -> None:
     text = letter * (CONTENT_BYTES_MAX // len(letter.encode()) + beyond)
     document = {"voter_id": "v", "election_id": 1, "encrypted_vote": text}
-    wanted = outcome(lambda one: to_request(VoteBody.model_validate(one)), document)
+    wanted = outcome(lambda one: to_request(VoteBody.read(one)), document)
     assert outcome(read_vote, document) == wanted
