@@ -37,7 +37,6 @@ from gateway.client.types import (
 )
 from gateway.config import AnchorsConfig, BatchConfig, ValidatorCallsConfig
 from gateway.core import LEVELS, Core, CoreSettings
-from gateway.elections.nullifier import InvalidId
 from gateway.journal.book import Commit, Item
 from gateway.problems import Problem
 from light.identifiers import show_election_id
@@ -313,11 +312,8 @@ class BlockchainClient:
         async with self._core_with_deadline() as core:
             election = _election_id(election_id)
             shown = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
-            try:
-                kept = local_status(core, election, transaction_id, shown)
-                return cast(ConfirmationStatus, kept or await chain_status(core, election, transaction_id, shown))
-            except InvalidId as error:
-                raise Problem(422, "not-valid", f"{error}.") from None
+            kept = local_status(core, election, transaction_id, shown)
+            return cast(ConfirmationStatus, kept or await chain_status(core, election, transaction_id, shown))
 
     @_in_its_thread
     async def wait_for_confirmation(

@@ -11,7 +11,6 @@ from chain.rules import Rules
 from gateway.api.requests import VoteRequest
 from gateway.api.views import format_time, record_view
 from gateway.core import Conflict, Core, conflict
-from gateway.elections.nullifier import InvalidId
 from gateway.elections.secret_ballots import Admit, secret_ballot
 from gateway.journal.book import Item, wait_for_outcomes
 from gateway.problems import Problem, key_mismatch, refusal
@@ -213,12 +212,9 @@ class _BallotBuilder:
         """Turn a vote into (ballot, transaction id). Raises Problem if the election is certain to refuse it."""
         if vote.choices is not None:
             raise Problem(422, "not-valid", "'choices' are for secret elections.")
-        try:
-            nullifier = self._nullifier(vote)
-            transaction_id = vote.transaction_id or self._key.made_transaction_id(nullifier)
-            record_id = self._key.record_id(transaction_id)
-        except InvalidId as error:
-            raise Problem(422, "not-valid", f"{error}.") from None
+        nullifier = self._nullifier(vote)
+        transaction_id = vote.transaction_id or self._key.made_transaction_id(nullifier)
+        record_id = self._key.record_id(transaction_id)
         self._admit(nullifier)
         if vote.encrypted_vote is not None:
             kind, content = KIND_SEALED, vote.encrypted_vote.encode()
@@ -234,10 +230,7 @@ class _BallotBuilder:
         return ballot, transaction_id
 
     def _nullifier(self, vote: VoteRequest) -> bytes:
-        """Derive the nullifier from the vote's code or, if there is no code, from its voter id.
-
-        Raises InvalidId or Problem.
-        """
+        """Derive the nullifier from the vote's code or, if there is no code, from its voter id. Raises Problem."""
         if vote.code is not None:
             if (nullifier := self._key.holder_nullifier(vote.code)) is None:
                 detail = "This code is not valid for this election: look for a mistyped letter."

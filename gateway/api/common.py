@@ -15,7 +15,6 @@ from multidict import CIMultiDictProxy
 from gateway.api.bodies import Body
 from gateway.api.operations import Handler, Operation, Parameter
 from gateway.api.pages import refuse_cross_site, require_json
-from gateway.elections.nullifier import InvalidId
 from gateway.problems import SHOWN_MAX, Problem, not_valid, unknown_name
 from gateway.service import Gateway
 from light.definitions import ElectionDefinition
@@ -209,8 +208,6 @@ async def _run_handler(request: web.Request, handler: Handler, request_id: str) 
         response = await handler(request)
     except Problem as problem:
         response = problem_answer(problem, request_id)
-    except InvalidId as error:
-        response = problem_answer(Problem(422, "not-valid", f"{error}."), request_id)
     except NoValidator as error:
         detail = f"The request cannot be completed now: {error}."
         response = problem_answer(Problem(503, "no-validator", detail), request_id)

@@ -16,7 +16,7 @@ from chain.secret.codes import public_credential
 from chain.secret.group import ORDER, multiply_base
 from chain.secret.packed import check_and_pack, decode_packed, encrypt_and_pack, unpack_ballot
 from gateway.api.requests import VoteRequest
-from gateway.elections.nullifier import ElectionKey, InvalidId
+from gateway.elections.nullifier import ElectionKey
 from gateway.elections.voters import Voters
 from gateway.problems import Problem
 from light.definitions import ElectionDefinition, Secrecy, option_number
@@ -88,8 +88,8 @@ async def secret_ballot(
         raise Problem(409, "election-not-open", _why_closed(secret), state="scheduled")
     encryption = read_election_cached(secret.text)
     transaction_id = vote.transaction_id or str(uuid.uuid4())
+    code, record_id = _code(key, secret, vote), key.record_id(transaction_id)
     try:
-        code, record_id = _code(key, secret, vote), key.record_id(transaction_id)
         # Check the voter's eligibility first, because checking the proofs is the slowest step.
         if vote.encrypted_vote is None:
             credential = derive_credential(encryption.uuid, code)
@@ -113,8 +113,6 @@ async def secret_ballot(
             await _check_listed(voters, election, secret, nullifier)
             admit(nullifier)
             await checks.check(encryption, packed)
-    except InvalidId as error:
-        raise Problem(422, "not-valid", f"{error}.") from None
     except InvalidBallot as error:
         raise _invalid(error) from None
     return Ballot(election.id, nullifier, record_id, KIND_SECRET, content), transaction_id
