@@ -24,7 +24,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 from chain.genesis import domain_of
 from gateway.api.requests import VoteRequest, read_vote
 from gateway.api.views import audit_view, chain_status, local_status, results_view, validators_view, vote_view
-from gateway.casting import ElectionOver, ballot_of, find_recorded_ballot, refused
+from gateway.casting import cast_vote, refused
 from gateway.client.config import CONFIG_VARIABLE, ClientConfig, load_client_config
 from gateway.client.thread import LoopEnded, LoopThread
 from gateway.client.types import (
@@ -41,7 +41,7 @@ from gateway.journal.book import Commit, Item
 from gateway.problems import Problem
 from light.identifiers import show_election_id
 from light.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
-from light.records import Place
+from light.records import Ballot, Place
 from light.state import genesis_state
 from serving.keyfiles import SecretError, load_key, read_secret
 from serving.settings import ConfigError, load_genesis
@@ -281,20 +281,16 @@ class BlockchainClient:
         vote = {"voter_id": voter_id, "election_id": election_id, "transaction_id": transaction_id}
         return await self._cast(read_vote(vote | chosen))
 
-    async def _cast(self, body: VoteRequest) -> VoteReceipt:
+    async def _cast(self, vote: VoteRequest) -> VoteReceipt:
         core = await self._ensure_core()
-        try:
-            ballot, known_as = await ballot_of(core, body)
-            item = await core.cast(ballot)
-        except ElectionOver as late:
-            ballot, known_as, item = late.ballot, late.transaction_id, await find_recorded_ballot(core, late)
+        item, transaction_id, _ = await cast_vote(core, vote)  # `_Memory` stores at once: the item is durable
         await item.wait(self._submit_wait_s)
-        log.debug("vote of %s… in election %d: %s", ballot.nullifier.hex()[:8], ballot.election, _state_of(item))
+        assert isinstance(item.record, Ballot)
+        log.debug("vote of %s… in election %d: %s", item.record.nullifier.hex()[:8], vote.election_id, _state_of(item))
         if item.reason is not None:
             raise await refused(core, item, {})
-        shown = vote_view(item, ballot.election, known_as) | {"level": core.level(), "warning": core.warning()}
-        if item.place is None and shown["warning"] is None:
-            shown["warning"] = MEMORY_ONLY
+        shown = vote_view(item, vote.election_id, transaction_id) | core.level_fields()
+        shown.setdefault("warning", MEMORY_ONLY if item.place is None else None)
         return cast(VoteReceipt, shown)
 
     @_in_its_thread

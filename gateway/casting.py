@@ -1,4 +1,4 @@
-"""Turns votes into ballots, and builds the problem documents for refused ballots."""
+"""Turns votes into ballots, stores them, and builds the problem documents for refused ballots."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -9,8 +9,8 @@ from chain.contracts.elections import KIND_OPEN, KIND_SEALED, KIND_SECRET, OPTIO
 from chain.contracts.refusals import describe_error
 from chain.rules import Rules
 from gateway.api.requests import VoteRequest
-from gateway.api.views import format_time, record_view
-from gateway.core import Conflict, Core, conflict
+from gateway.api.views import format_time, standing_view
+from gateway.core import Core
 from gateway.elections.secret_ballots import Admit, secret_ballot
 from gateway.journal.book import Item, wait_for_outcomes
 from gateway.problems import Problem, key_mismatch, refusal
@@ -24,35 +24,86 @@ T = TypeVar("T")
 # If `auto_create` is set, a ballot waits this long for its election to be created. If the wait times out, the
 # ballot is accepted without being checked against the election's definition.
 CREATE_S = 1.0
+ALREADY_CAST = "This voter has already cast a different ballot in this election; only the first counts."
 
 
 def _admit_all(nullifier: bytes) -> None:
     """Admit every voter."""
 
 
-async def ballot_of(core: Core, vote: VoteRequest, admit: Admit = _admit_all) -> tuple[Ballot, str]:
-    """Turn a vote into (ballot, transaction id). `admit` may refuse the voter.
+async def cast_vote(core: Core, vote: VoteRequest, admit: Admit = _admit_all) -> tuple[Item, str, bool]:
+    """Start to store a vote's ballot. Await `core.durable` before answering the client. `admit` may refuse the voter.
 
-    Raises Problem if the election is certain to refuse the ballot. Raises ElectionOver if the election has ended; pass
-    that error to `find_recorded_ballot`.
+    Returns (item, transaction id, repeats). `repeats` is True if the voter has already cast a secret ballot. That
+    ballot counts, even if the choices differ. Raises Problem if the vote is certain not to count.
     """
     builder = _BallotBuilder(core, vote.election_id, await _election(core, vote.election_id), admit)
-    return await builder.secret_ballot(vote) if builder.is_secret else builder.ballot(vote)
+    try:
+        ballot, transaction_id = await builder.secret_ballot(vote) if builder.is_secret else builder.ballot(vote)
+        item = store_ballot(core, ballot)
+    except ElectionOver as late:
+        return await _find_recorded_ballot(core, late), late.transaction_id, False
+    except Conflict as conflict:
+        raise await conflict.confirm(core) from None
+    return item, transaction_id, ballot.kind == KIND_SECRET and item.record is not ballot
 
 
-def ballot_from_cache(core: Core, vote: VoteRequest) -> tuple[Ballot, str] | None:
-    """The fast path of `ballot_of`: it does no I/O, and applies no rate limit. Raises Problem.
+def cast_new_vote(core: Core, vote: VoteRequest) -> tuple[Item, VoteRequest, str] | None:
+    """The fast path of `cast_vote`: it never waits, and applies no rate limit. Returns (item, vote, transaction id).
 
-    Returns None if the election is secret, or if a validator has to be asked first.
+    Returns None, and stores nothing, if the election is secret, if a validator has to be asked first, or if the
+    ballot's nullifier or record id is already known. Raises Problem.
     """
     election = core.elections.cached(vote.election_id)
     if election is None or election.secret is not None or not (core.is_gateway or election.registrars):
         return None
-    return _BallotBuilder(core, vote.election_id, election, _admit_all).ballot(vote)
+    ballot, transaction_id = _BallotBuilder(core, vote.election_id, election, _admit_all).ballot(vote)
+    if core.book.ballot(ballot.nullifier) is not None or core.book.ballot_by_record_id(ballot.record_id) is not None:
+        return None
+    core.touched.add(ballot.election)
+    return core.add(ballot), vote, transaction_id
+
+
+def store_ballot(core: Core, ballot: Ballot) -> Item:
+    """Start to store a ballot, unless it is already stored. Raises Problem 503 or Conflict."""
+    core.touched.add(ballot.election)
+    existing = core.book.ballot(ballot.nullifier)
+    if existing is not None and existing.reason is None:
+        if not same_ballot(existing.record, ballot):
+            raise Conflict(existing, "already-cast", ALREADY_CAST)
+        core.book.alias(ballot.record_id, existing)
+        return existing
+    other = core.book.ballot_by_record_id(ballot.record_id)
+    if other is not None and other.reason is None:
+        raise Conflict(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
+    return core.add(ballot)
+
+
+class Conflict(Problem):
+    """Problem 409: a ballot conflicts with an earlier one, which may not be durable yet. Report only `confirm()`."""
+
+    def __init__(self, earlier: Item, code: str, detail: str) -> None:
+        super().__init__(409, code, detail)
+        self._earlier = earlier
+
+    async def confirm(self, core: Core) -> Problem:
+        """Wait until the earlier ballot is durable, and return the Problem to report.
+
+        Without this wait, the voter could be told that the earlier ballot counts, and a crash could then lose it.
+        Raises Problem 503 if the earlier ballot could not be stored.
+        """
+        await core.durable(self._earlier)
+        return _already_cast(self._earlier) if self.code == "already-cast" else self
+
+
+def _already_cast(first: Item | ChainRecord) -> Problem:
+    """Build the error for a voter's second, different ballot. It shows where the first one is, but not its choice."""
+    standing = {name: value for name, value in standing_view(first).items() if value is not None}
+    return Problem(409, "already-cast", ALREADY_CAST, standing=standing)
 
 
 class ElectionOver(Problem):
-    """The election has ended. Call `find_recorded_ballot` to check whether an earlier attempt recorded this ballot."""
+    """The election has ended. `_find_recorded_ballot` checks whether an earlier attempt recorded this ballot."""
 
     def __init__(self, state: str, ballot: Ballot, transaction_id: str) -> None:
         detail = "The election was cancelled." if state == "cancelled" else "The election has closed."
@@ -61,7 +112,7 @@ class ElectionOver(Problem):
         self.transaction_id = transaction_id
 
 
-async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
+async def _find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
     """Check whether a late ballot was already recorded. The voter may be retrying because the first answer was lost.
 
     Raises Problem: 409 if the voter has no recorded ballot or has a different one, 503 if too few validators answer.
@@ -69,7 +120,10 @@ async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
     ballot = late.ballot
     known = core.book.ballot(ballot.nullifier)
     if known is not None and known.reason is None:
-        return await core.cast(ballot)
+        try:
+            return await core.durable(store_ballot(core, ballot))
+        except Conflict as conflict:
+            raise await conflict.confirm(core) from None
     try:
         async with core.late_lookup_slots:
             on_chain = await core.chain.ballot(ballot.election, nullifier=ballot.nullifier, by_quorum=True)
@@ -78,10 +132,10 @@ async def find_recorded_ballot(core: Core, late: ElectionOver) -> Item:
         raise Problem(503, "no-validator", detail) from None
     if on_chain is None:
         raise late
+    if not same_ballot(on_chain.record, ballot):
+        raise _already_cast(on_chain)
     item = Item(on_chain.record, on_chain.timestamp * 1000)
     item.place, item.index = on_chain.place, on_chain.index
-    if not same_ballot(on_chain.record, ballot):
-        raise conflict(item)
     return item
 
 
@@ -116,10 +170,7 @@ async def cast_votes(core: Core, votes: Sequence[VoteRequest], admit: Admit, wai
             except Problem as problem:
                 casting.item, casting.problem = None, problem
         elif isinstance(casting.problem, Conflict):
-            try:
-                casting.problem = await core.confirm_conflict(casting.problem)
-            except Problem as problem:
-                casting.problem = problem
+            casting.problem = await _or_problem(casting.problem.confirm, core)
     _mark_repeated(castings)
     return castings
 
@@ -147,7 +198,7 @@ async def _store_ballots(core: Core, votes: Sequence[tuple["_BallotBuilder | Pro
                     raise made
                 else:
                     ballot, transaction_id = made
-                castings.append(Casting(vote, transaction_id, core.store_ballot(ballot)))
+                castings.append(Casting(vote, transaction_id, store_ballot(core, ballot)))
             except Problem as problem:
                 castings.append(Casting(vote, transaction_id, None, problem))
     return castings
@@ -176,7 +227,7 @@ async def _find_late(core: Core, castings: Sequence[Casting]) -> None:
     async def find(casting: Casting, late: ElectionOver) -> None:
         casting.transaction_id = late.transaction_id
         try:
-            casting.item, casting.problem = await find_recorded_ballot(core, late), None
+            casting.item, casting.problem = await _find_recorded_ballot(core, late), None
         except Problem as problem:
             casting.problem = problem
 
@@ -313,17 +364,12 @@ def _check_election(core: Core, election: ElectionDefinition, kind: int) -> str 
 async def refused(core: Core, item: Item, shown: dict[str, Any]) -> Problem:
     """Build the Problem for a rejected ballot. If the voter has already voted, include the earlier ballot's place."""
     reason = item.reason or ""
-    if reason.startswith("NULLIFIER_USED") and isinstance(item.record, Ballot):
-        on_chain: ChainRecord | None = None
-        try:
-            on_chain = await core.chain.ballot(item.record.election, nullifier=item.record.nullifier)
-        except NoValidator as error:
-            shown["warning"] = f"The voter's earlier ballot counts, but cannot be shown now: {error}."
+    if not (reason.startswith("NULLIFIER_USED") and isinstance(item.record, Ballot)):
+        return refusal(reason, **shown)
+    try:
+        on_chain = await core.chain.ballot(item.record.election, nullifier=item.record.nullifier)
         if on_chain is not None:
-            shown["standing"] = {
-                "status": "confirmed",
-                **record_view(on_chain.record, on_chain.place, on_chain.index),
-            }
-        detail = "This voter has already cast a different ballot in this election; only the first counts."
-        return Problem(409, "already-cast", detail, **shown)
-    return refusal(reason, **shown)
+            shown["standing"] = standing_view(on_chain)
+    except NoValidator as error:
+        shown["warning"] = f"The voter's earlier ballot counts, but cannot be shown now: {error}."
+    return Problem(409, "already-cast", ALREADY_CAST, **shown)

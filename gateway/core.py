@@ -22,7 +22,7 @@ from gateway.sender import Sender
 from light.follower import Follower
 from light.pool import NoValidator, Pool, ValidatorNode
 from light.reads import ChainReader
-from light.records import Anchor, Ballot, CallRecord, Record, anchor_difference, same_ballot
+from light.records import Anchor, CallRecord, Record, anchor_difference
 from light.recount import Auditor
 from light.rpc_client import RpcClient
 from light.state import VerifiedState
@@ -168,10 +168,10 @@ class Core:
         # probes, although they cannot finalise blocks.
         return 3 if self.sender.stalled else self.pool.level()
 
-    def warning(self) -> str | None:
-        """Return the warning for the current degradation level (see LEVELS), or None at levels 1 and 2."""
+    def level_fields(self) -> dict[str, object]:
+        """The `level` of degradation for an answer. At level 3 and above, there is also a `warning`."""
         level = self.level()
-        return self.levels[level] if level >= 3 else None
+        return {"level": level} if level < 3 else {"level": level, "warning": self.levels[level]}
 
     @property
     def is_gateway(self) -> bool:
@@ -201,53 +201,6 @@ class Core:
         if is_listed:
             self._gateway_until_s = time.monotonic() + CHECK_AGAIN_S
         return is_listed
-
-    async def cast(self, ballot: Ballot) -> Item:
-        """Store a ballot durably, unless it is already stored.
-
-        Raises Problem 409 if the voter has cast a different ballot.
-        """
-        try:
-            return await self.durable(self.store_ballot(ballot))
-        except Conflict as found:
-            raise await self.confirm_conflict(found) from None
-
-    def store_ballot(self, ballot: Ballot) -> Item:
-        """Like `cast`, but return before the item is durable. Await `durable` before answering the client.
-
-        Raises Problem 503 or Conflict. Pass a Conflict to `confirm_conflict` before reporting it.
-        """
-        self.touched.add(ballot.election)
-        existing = self.book.ballot(ballot.nullifier)
-        if existing is not None and existing.reason is None:
-            if not same_ballot(existing.record, ballot):
-                raise conflict(existing)
-            self.book.alias(ballot.record_id, existing)
-            return existing
-        other = self.book.ballot_by_record_id(ballot.record_id)
-        if other is not None and other.reason is None:
-            raise Conflict(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
-        return self.add(ballot)
-
-    def store_new_ballot(self, ballot: Ballot) -> Item | None:
-        """Start to store a new ballot, and return its item without waiting for the disk. Raises Problem 503.
-
-        Returns None, and stores nothing, if the ballot's nullifier or record id is already known.
-        """
-        if self.book.ballot(ballot.nullifier) is None and self.book.ballot_by_record_id(ballot.record_id) is None:
-            self.touched.add(ballot.election)
-            return self.add(ballot)
-        return None
-
-    async def confirm_conflict(self, found: "Conflict") -> Problem:
-        """Wait until the earlier, conflicting ballot is durable, and return the Problem to report.
-
-        Without this wait, the voter could be told that the earlier ballot counts, and a crash could then lose it.
-        Raises Problem 503 if the earlier ballot could not be stored.
-        """
-        await self.durable(found.item)
-        # Build the error again, since the earlier ballot may have become final during the wait.
-        return conflict(found.item) if found.code == "already-cast" else found
 
     async def anchor(self, anchor: Anchor) -> tuple[Item, bool]:
         """Store an anchor durably, unless it is already stored. Returns (item, whether the anchor is new).
@@ -313,36 +266,3 @@ class Core:
                 log.log(importance, "level %d: %s%s", level, self.levels[level], changed, extra=extra)
                 before = level
             await wait_at_most(1.0, self.pool.changed())
-
-
-def warning_at(level: int) -> str | None:
-    """Return the warning that callers get at this degradation level (see LEVELS), or None at levels 1 and 2."""
-    return LEVELS[level] if level >= 3 else None
-
-
-class Conflict(Problem):
-    """Problem 409: a new record conflicts with the earlier record `item`, which may not be durable yet."""
-
-    def __init__(self, item: Item, code: str, detail: str, **extra: object) -> None:
-        super().__init__(409, code, detail, **extra)
-        self.item = item
-
-
-def conflict(existing: Item) -> Conflict:
-    """Build the error for a voter who casts a second, different ballot.
-
-    The error gives the first ballot's status and position on the chain, but not its choice.
-    """
-    record = existing.record
-    shown: dict[str, object] = {"status": "pending" if existing.place is None else "confirmed"}
-    if isinstance(record, Ballot):
-        shown["record_id"] = "0x" + record.record_id.hex()
-    if existing.place is not None:
-        shown |= {
-            "transaction_hash": "0x" + existing.place.transaction_hash.hex(),
-            "block_number": existing.place.block_number,
-            "block_hash": "0x" + existing.place.block_hash.hex(),
-            "ballot_index": existing.index,
-        }
-    detail = "This voter has already cast a different ballot in this election; only the first counts."
-    return Conflict(existing, "already-cast", detail, standing=shown)

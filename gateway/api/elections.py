@@ -14,6 +14,7 @@ from gateway.api import answers
 from gateway.api.common import GATEWAY, answer, election_id_of, number_of, read_body, require_election, wait_s
 from gateway.api.operations import Reply, in_path, in_query, number, operation
 from gateway.api.requests import ElectionBody
+from gateway.api.views import place_view
 from gateway.elections.registry import KINDS, state_name
 from gateway.elections.texts import read_texts, write_texts
 from gateway.journal.book import Item
@@ -84,15 +85,10 @@ def _secret_view(secret: Secrecy) -> dict[str, Any]:
 
 async def changed(gateway: Gateway, id_: int, item: Item, status: int = 200) -> web.Response:
     """Answer a call that changes an election: with 202 while it is pending, then with `status` and the election."""
-    shown: dict[str, Any] = {"status": "pending", "election_id": show_election_id(id_), "level": gateway.level()}
     if item.place is None:
-        return answer(shown if (warning := gateway.warning()) is None else shown | {"warning": warning}, 202)
-    shown |= {
-        "status": "confirmed",
-        "transaction_hash": "0x" + item.place.transaction_hash.hex(),
-        "block_number": item.place.block_number,
-        "block_hash": "0x" + item.place.block_hash.hex(),
-    }
+        return answer({"status": "pending", "election_id": show_election_id(id_), **gateway.level_fields()}, 202)
+    shown = {"status": "confirmed", "election_id": show_election_id(id_), "level": gateway.level()}
+    shown |= place_view(item.place)
     election = await gateway.elections.get(id_, fresh=True)
     return answer(shown | (view(gateway, election) if election else {}), status)
 

@@ -26,7 +26,7 @@ from gateway.api.pages import HOSTS, is_from_web_page
 from gateway.api.requests import AnchorBody, VoteRequest, read_plain_vote
 from gateway.api.unreadable import RequestHandler
 from gateway.api.votes import answer_for, vote_answer
-from gateway.casting import ballot_from_cache
+from gateway.casting import cast_new_vote
 from gateway.journal.book import Item, add_waiter
 from gateway.problems import Problem
 from gateway.service import Gateway
@@ -68,10 +68,7 @@ class FastRecords:
         """Accept a new vote, and return (item, vote, transaction id). Returns None if `submit` has to handle it."""
         try:
             vote = read_plain_vote(orjson.loads(raw))
-            made = None if vote is None else ballot_from_cache(self.gateway, vote)
-            if vote is None or made is None or (item := self.gateway.store_new_ballot(made[0])) is None:
-                return None
-            return item, vote, made[1]
+            return None if vote is None else cast_new_vote(self.gateway, vote)
         except (orjson.JSONDecodeError, Problem):
             return None
         except Exception:

@@ -12,6 +12,7 @@ from gateway.problems import key_mismatch
 from light.definitions import ElectionDefinition, Secrecy
 from light.identifiers import parse_hash, show_election_id
 from light.pool import Pool, Validator
+from light.reads import ChainRecord
 from light.records import Ballot, Place
 from light.recount import Audit
 
@@ -28,18 +29,27 @@ UNKNOWN = (
 _NO_PLACE = dict.fromkeys(("transaction_hash", "block_number", "block_hash", "ballot_index"))
 
 
-def record_view(record: object, place: Place | None, index: int) -> dict[str, Any]:
-    """A ballot's record id and location on the chain, without its content."""
-    record_id = "0x" + record.record_id.hex() if isinstance(record, Ballot) else None
-    if place is None:
-        return {"record_id": record_id, **_NO_PLACE}
+def place_view(place: Place) -> dict[str, Any]:
+    """A record's transaction and block."""
     return {
-        "record_id": record_id,
         "transaction_hash": "0x" + place.transaction_hash.hex(),
         "block_number": place.block_number,
         "block_hash": "0x" + place.block_hash.hex(),
-        "ballot_index": index,
     }
+
+
+def _record_view(known: Item | ChainRecord) -> dict[str, Any]:
+    """A ballot's record id and location on the chain, without its content."""
+    record, place = known.record, known.place
+    record_id = "0x" + record.record_id.hex() if isinstance(record, Ballot) else None
+    if place is None:
+        return {"record_id": record_id, **_NO_PLACE}
+    return {"record_id": record_id, **place_view(place), "ballot_index": known.index}
+
+
+def standing_view(known: Item | ChainRecord) -> dict[str, Any]:
+    """The ballot that counts for a voter who has voted more than once."""
+    return {"status": "pending" if known.place is None else "confirmed", **_record_view(known)}
 
 
 def vote_view(item: Item, election: int, transaction_id: str) -> dict[str, Any]:
@@ -48,7 +58,7 @@ def vote_view(item: Item, election: int, transaction_id: str) -> dict[str, Any]:
         "status": "pending" if item.place is None else "confirmed",
         "transaction_id": transaction_id,
         "election_id": show_election_id(election),
-        **record_view(item.record, item.place, item.index),
+        **_record_view(item),
         "validator": item.taken_by,
     }
 
@@ -64,7 +74,7 @@ def _confirmed(core: Core, shown: dict[str, Any], place: Place) -> dict[str, Any
 
 def _item_status(core: Core, item: Item, shown: dict[str, Any]) -> dict[str, Any]:
     """The outcome of a ballot that went through this gateway."""
-    shown |= record_view(item.record, item.place, item.index)
+    shown |= _record_view(item)
     if item.place is not None:
         return _confirmed(core, shown, item.place)
     if item.reason is not None:
@@ -112,9 +122,7 @@ async def chain_status(core: Core, election: int, transaction_id: str, shown: di
     for record_id in record_ids if fits else record_ids[1:]:
         on_chain = await core.chain.ballot(election, record_id=record_id, by_quorum=True)
         if on_chain is not None:
-            return _confirmed(
-                core, shown | record_view(on_chain.record, on_chain.place, on_chain.index), on_chain.place
-            )
+            return _confirmed(core, shown | _record_view(on_chain), on_chain.place)
     if not fits:
         raise key_mismatch()
     return {"status": "unknown", **shown, "reason": UNKNOWN, "source": "poa", "confirmations": 0}

@@ -6,7 +6,6 @@ from typing import Any
 
 from aiohttp import web
 
-from chain.contracts.elections import KIND_SECRET
 from chain.transaction import decode_transaction
 from gateway.api import answers
 from gateway.api.common import GATEWAY, answer, election_id_of, parse_json, read_raw, unknown_election, wait_s
@@ -17,18 +16,18 @@ from gateway.api.views import (
     confirmations,
     hash_or_none,
     local_status,
-    record_view,
+    place_view,
     results_view,
+    standing_view,
     vote_view,
 )
-from gateway.casting import Casting, ElectionOver, ballot_of, cast_votes, find_recorded_ballot, refused
-from gateway.core import Conflict, warning_at
+from gateway.casting import Casting, cast_vote, cast_votes, refused
 from gateway.journal.book import Item
 from gateway.problems import Problem
 from gateway.service import Gateway
 from light.identifiers import ELECTION_ID_PATTERN, show_election_id
 from light.proofs import receipt_at
-from light.records import ballots_of, read_cast_event
+from light.records import Place, ballots_of, read_cast_event
 
 _ID = "7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"
 ELECTION_QUERY = in_query("election_id", ELECTION_ID_PATTERN, "1", "the election", required=True)
@@ -75,40 +74,25 @@ async def submit(request: web.Request) -> web.Response:
 async def cast(request: web.Request, body: VoteRequest) -> tuple[dict[str, Any], int]:
     """Cast one vote. Returns the answer and its HTTP status. Raises Problem if the vote does not count."""
     gateway = request.app[GATEWAY]
-    repeats = False
-    try:
-        ballot, transaction_id = await ballot_of(gateway, body, gateway.gatekeeper.admit_voter)
-        item = gateway.store_ballot(ballot)
-        repeats = ballot.kind == KIND_SECRET and item.record is not ballot
-    except ElectionOver as late:
-        item, transaction_id = await find_recorded_ballot(gateway, late), late.transaction_id
-    except Conflict as found:
-        raise await gateway.confirm_conflict(found) from None
+    item, transaction_id, repeats = await cast_vote(gateway, body, gateway.gatekeeper.admit_voter)
     await item.wait(wait_s(request.headers, gateway))  # even if this times out, `answer_for` waits for durability
-    return await answer_for(gateway, item, body.election_id, transaction_id, repeats=repeats)
+    shown, status = await answer_for(gateway, item, body.election_id, transaction_id)
+    return shown | {"repeated": True} if repeats else shown, status
 
 
-async def answer_for(
-    gateway: Gateway, item: Item, election: int, transaction_id: str, *, repeats: bool = False
-) -> tuple[dict[str, Any], int]:
-    """Wait until a ballot is durable. Returns the response body and the HTTP status. Raises Problem.
-
-    Set `repeats` if the voter has already cast a secret ballot. The earlier ballot counts, even if the choices differ.
-    """
+async def answer_for(gateway: Gateway, item: Item, election: int, transaction_id: str) -> tuple[dict[str, Any], int]:
+    """Wait until a ballot is durable. Returns the response body and the HTTP status. Raises Problem."""
     await gateway.durable(item)
     if item.reason is not None:
         shown = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
         raise await refused(gateway, item, shown)
-    shown, status = vote_answer(gateway, item, election, transaction_id)
-    return shown | {"repeated": True} if repeats else shown, status
+    return vote_answer(gateway, item, election, transaction_id)
 
 
 def vote_answer(gateway: Gateway, item: Item, election: int, transaction_id: str) -> tuple[dict[str, Any], int]:
     """Build the response body and HTTP status for a ballot that is durable and was not refused."""
     shown = vote_view(item, election, transaction_id)
-    shown["level"] = level = gateway.level()
-    if (warning := warning_at(level)) is not None:
-        shown["warning"] = warning
+    shown |= gateway.level_fields()
     return shown, 202 if item.place is None else 200
 
 
@@ -137,10 +121,7 @@ async def batch(request: web.Request) -> web.Response:
     if counts["not_taken"] == len(results):
         code, detail = results[0]["code"], results[0]["reason"]
         raise Problem(503, code, detail, level=gateway.level())
-    shown = {"results": results, "summary": {"total": len(results), **counts}, "level": gateway.level()}
-    if (warning := gateway.warning()) is not None:
-        shown["warning"] = warning
-    return answer(shown)
+    return answer({"results": results, "summary": {"total": len(results), **counts}, **gateway.level_fields()})
 
 
 def _invalid_outcome(problem: Problem) -> dict[str, Any]:
@@ -158,8 +139,7 @@ async def _outcomes(gateway: Gateway, castings: Sequence[Casting]) -> list[dict[
         if item is not None and item.reason is None and casting.transaction_id is not None:
             shown = vote_view(item, casting.vote.election_id, casting.transaction_id)
             if casting.repeats:
-                existing = {"status": shown["status"], **record_view(item.record, item.place, item.index)}
-                shown |= {"status": "repeated", "standing": existing}
+                shown |= {"status": "repeated", "standing": standing_view(item)}
             results.append(shown)
         else:
             result: dict[str, Any] = {
@@ -224,13 +204,10 @@ async def _status_by_hash(
         tried = ballots_of(transaction.to, transaction.data)
         if not tried or tried[0].election != election:
             return None
-    header = block.header
     shown |= {
-        "transaction_hash": "0x" + transaction_hash.hex(),
-        "block_number": header.number,
-        "block_hash": "0x" + header.hash.hex(),
+        **place_view(Place(block.header.number, block.header.hash, transaction_hash)),
         "source": "poa",
-        "confirmations": confirmations(gateway, header.number),
+        "confirmations": confirmations(gateway, block.header.number),
         "ballots": cast.count if cast is not None else 0,
     }
     if cast is None:

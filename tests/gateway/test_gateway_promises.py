@@ -9,8 +9,10 @@ from collections.abc import Awaitable
 
 import pytest
 
+from gateway import casting
 from gateway.api import anchors
 from gateway.config import ValidatorCallsConfig
+from gateway.core import Core
 from gateway.journal.book import Item
 from gateway.journal.disk import Disk
 from light.records import Anchor, Ballot
@@ -39,13 +41,13 @@ async def test_ballot_that_was_not_stored_causes_no_conflict(
     async with network.gateway(disk=disk) as (gateway, api):
         assert (await api.vote("early", wait=20)).status_code == 200
         await until(lambda: gateway.durability.oldest_received_at_ms() is None, "the disk has nothing to do")
-        came, keep = list[Ballot](), gateway.store_ballot
+        came, keep = list[Ballot](), casting.store_ballot
 
-        def noted(ballot: Ballot) -> Item:
+        def noted(core: Core, ballot: Ballot) -> Item:
             came.append(ballot)
-            return keep(ballot)
+            return keep(core, ballot)
 
-        monkeypatch.setattr(gateway, "store_ballot", noted)
+        monkeypatch.setattr(casting, "store_ballot", noted)
         disk.holds = True
         first = asyncio.create_task(api.vote("ann", 0, wait=0, transaction_id="t"))
         await until(lambda: len(came) == 1, "the first is on its way to the disk")
