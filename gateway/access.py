@@ -52,6 +52,11 @@ class Rate:
             self._buckets.popitem(last=False)
         return wait_s
 
+    def charge(self, key: object, detail: str, price: float = 1) -> None:
+        """Take `price` tokens. If there are too few, raise Problem 429 with this `detail`."""
+        if wait_s := self.take(key, price):
+            raise Problem(429, "too-many-requests", detail, retry_after_s=round(wait_s, 3))
+
 
 class Gatekeeper:
     """Decides which callers may make a call, and how often."""
@@ -80,11 +85,11 @@ class Gatekeeper:
                 raise Problem(403, "scope-missing", f"This API key lacks the scope '{need}'.")
             client = key.name
         CALLER.set(client)
-        _refuse(self._clients.take(client), "This client has sent too many requests.")
+        self._clients.charge(client, "This client has sent too many requests.")
 
     def admit_voter(self, nullifier: bytes) -> None:
         """Apply the rate limit to a voter, who is identified only by a nullifier. Raises Problem 429."""
-        _refuse(self._voters.take(nullifier), "This voter has sent too many votes.")
+        self._voters.charge(nullifier, "This voter has sent too many votes.")
 
     def _find(self, presented: str | None) -> ApiKeyConfig | None:
         if presented is None:
@@ -95,8 +100,3 @@ class Gatekeeper:
             if hmac.compare_digest(known, digest):
                 found = key
         return found
-
-
-def _refuse(wait_s: float, detail: str) -> None:
-    if wait_s:
-        raise Problem(429, "too-many-requests", detail, retry_after_s=round(wait_s, 3))

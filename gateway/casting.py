@@ -11,10 +11,10 @@ from chain.rules import Rules
 from gateway.api.requests import VoteRequest
 from gateway.api.views import format_time, standing_view
 from gateway.core import Core
-from gateway.elections.secret_ballots import Admit, secret_ballot
+from gateway.elections.secret_ballots import Admit, chosen_option, secret_ballot
 from gateway.journal.book import Item, wait_for_outcomes
-from gateway.problems import Problem, key_mismatch, refusal
-from light.definitions import ElectionDefinition, option_number
+from gateway.problems import Problem, key_mismatch, refusal, unknown_election
+from light.definitions import ElectionDefinition
 from light.pool import NoValidator
 from light.reads import ChainRecord
 from light.records import Ballot, same_ballot
@@ -319,7 +319,7 @@ async def _election(core: Core, id_: int) -> ElectionDefinition | None:
     if election is None:
         if core.elections.auto_create:
             return None  # the election is being created
-        raise Problem(404, "unknown-election", f"There is no election {id_}.")
+        raise unknown_election(id_)
     if not election.registrars:
         await core.check_gateway()
     return election
@@ -334,11 +334,7 @@ def _choice(election: ElectionDefinition | None, choice: int | str | None) -> in
         detail = "No validator can provide the options' names now: try again, or send 'choice' as a number."
         raise Problem(503, "no-validator", detail)
     options = election.options if election is not None else ("",) * OPTIONS_RANGE[1]
-    number = None if choice is None else option_number(options, choice)
-    if number is None:
-        last = len(options) - 1
-        raise Problem(422, "choice-outside", f"'choice' must be an option's name or its number (0 to {last}).")
-    return number
+    return chosen_option(options, choice, "'choice'")
 
 
 def _check_election(core: Core, election: ElectionDefinition, kind: int) -> str | None:

@@ -83,6 +83,11 @@ def key_mismatch() -> Problem:
     return Problem(409, "key-mismatch", detail)
 
 
+def unknown_election(id_: int) -> Problem:
+    """Build the error for an election that does not exist."""
+    return Problem(404, "unknown-election", f"There is no election {id_}.")
+
+
 def election_exists(id_: int, existing: dict[str, Any] | None = None) -> Problem:
     """Build the error for an election id that is already in use. `existing` describes that election, if known."""
     shown = {} if existing is None else {"standing": existing}

@@ -119,6 +119,11 @@ def batch_in(request: web.Request, name: str) -> bytes:
         raise not_valid(name, text, "a UUID") from None
 
 
+def unknown_anchor(batch_id: bytes) -> Problem:
+    """Build the error for a batch that has no anchor."""
+    return Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
+
+
 @operation("GET /v1/anchor/{batch_id}", "read", "anchors", answers.AnchorAnswer, BATCH_PATH, problems=(404, 503))
 async def show(request: web.Request) -> web.Response:
     """Show an anchor by its batch id. The anchor id also works if this gateway has seen the anchor recently."""
@@ -129,7 +134,7 @@ async def show(request: web.Request) -> web.Response:
         return answer(gateway.anchors.view(item.record, item, None))
     on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
     if on_chain is None or not isinstance(on_chain.record, Anchor):
-        raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
+        raise unknown_anchor(batch_id)
     return answer(gateway.anchors.view(on_chain.record, item, on_chain))
 
 

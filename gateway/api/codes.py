@@ -10,7 +10,7 @@ from pydantic import ConfigDict, Field, model_validator
 from chain.contracts.voter_codes import CODES_MAX
 from gateway.api import answers
 from gateway.api.bodies import Body
-from gateway.api.common import GATEWAY, answer, election_id_of, read_body, require_election, unknown_election, wait_s
+from gateway.api.common import GATEWAY, answer, election_id_of, read_body, require_election, wait_s
 from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.logs import LOGS
 from gateway.api.operations import Reply, operation
@@ -18,7 +18,7 @@ from gateway.api.requests import EncryptedVote, Integer, OptionalInteger, VoteRe
 from gateway.api.votes import PENDING, cast
 from gateway.journal.book import Item
 from gateway.journal.segments import record_key
-from gateway.problems import Problem, refusal
+from gateway.problems import Problem, refusal, unknown_election
 from gateway.service import Gateway
 from light.identifiers import parse_hash, show_election_id
 from light.pool import NoValidator

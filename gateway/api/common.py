@@ -15,7 +15,7 @@ from multidict import CIMultiDictProxy
 from gateway.api.bodies import Body
 from gateway.api.operations import Handler, Operation, Parameter
 from gateway.api.pages import refuse_cross_site, require_json
-from gateway.problems import SHOWN_MAX, Problem, not_valid, unknown_name
+from gateway.problems import SHOWN_MAX, Problem, not_valid, unknown_election, unknown_name
 from gateway.service import Gateway
 from light.definitions import ElectionDefinition
 from light.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
@@ -83,11 +83,6 @@ async def require_election(gateway: Gateway, id_: int) -> ElectionDefinition:
     if election is None:
         raise unknown_election(id_)
     return election
-
-
-def unknown_election(id_: int) -> Problem:
-    """The answer to a request for an election that does not exist."""
-    return Problem(404, "unknown-election", f"There is no election {id_}.")
 
 
 def hash_in(request: web.Request, name: str) -> bytes | None:

@@ -58,9 +58,7 @@ class ExplorerState:
 
     def charge(self, request: web.Request, price: int) -> None:
         """Charge a request to its caller's budget. Raises Problem 429."""
-        if wait_s := self._prices.take(request.remote or "", price):
-            detail = "This caller has made too many lookups in a short time."
-            raise Problem(429, "too-many-requests", detail, retry_after_s=round(wait_s, 3))
+        self._prices.charge(request.remote or "", "This caller has made too many lookups in a short time.", price)
 
     def cached(self, heights: range) -> dict[int, dict[str, Any]]:
         """The summaries that the cache has of these blocks, by height."""

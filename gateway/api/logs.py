@@ -8,7 +8,7 @@ from aiohttp import web
 from chain.contracts.elections import KIND_OPEN
 from chain.hexes import data as hex_of
 from gateway.api import answers
-from gateway.api.anchors import BATCH_PATH, batch_in
+from gateway.api.anchors import BATCH_PATH, batch_in, unknown_anchor
 from gateway.api.common import GATEWAY, answer, election_id_of, hash_in, number_of
 from gateway.api.operations import Handler, Parameter, in_path, in_query, number, operation
 from gateway.api.proof_answers import CONSISTENCY, HEAD, INCLUSION, LEAVES, RECEIPT
@@ -171,7 +171,7 @@ async def anchor_receipt(request: web.Request) -> web.Response:
         return _pending({"batch_id": show_batch_id(batch_id)})
     on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
     if on_chain is None:
-        raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
+        raise unknown_anchor(batch_id)
     return answer(receipt_document(await _receipt(request, on_chain, checkpoint)))
 
 

@@ -7,11 +7,11 @@ from aiohttp import web
 
 from chain.finality import quorum, sealers
 from gateway.api import answers
-from gateway.api.anchors import BATCH_PATH, batch_in
+from gateway.api.anchors import BATCH_PATH, batch_in, unknown_anchor
 from gateway.api.common import GATEWAY, answer, hash_in, hash_of, read_body, require_election, wait_s
 from gateway.api.logs import LOGS
 from gateway.api.operations import Parameter, Reply, in_path, in_query, operation
-from gateway.api.requests import VerifyChainBody, show_batch_id
+from gateway.api.requests import VerifyChainBody
 from gateway.api.views import audit_view, confirmations, format_time
 from gateway.problems import Problem
 from light.identifiers import HASH_PATTERN
@@ -122,7 +122,7 @@ async def verify_anchor(request: web.Request) -> web.Response:
             why = f"The anchor is {shown['status']}: it is not in a final block."
             checks = {"merkle_root": None, "certificate": False, "proof": False}
             return answer(shown | {"valid": False, "reason": why, "checks": checks} | _NOT_IN_LOG)
-        raise Problem(404, "unknown-anchor", f"There is no anchor of batch {show_batch_id(batch_id)}.")
+        raise unknown_anchor(batch_id)
     receipt = await request.app[LOGS].receipt(on_chain)  # raises if any part of the receipt is invalid
     root = on_chain.record.merkle_root
     compared = [other for other in (None if recorded is None else recorded.merkle_root, wanted) if other is not None]

@@ -8,7 +8,7 @@ from aiohttp import web
 
 from chain.transaction import decode_transaction
 from gateway.api import answers
-from gateway.api.common import GATEWAY, answer, election_id_of, parse_json, read_raw, unknown_election, wait_s
+from gateway.api.common import GATEWAY, answer, election_id_of, parse_json, read_raw, wait_s
 from gateway.api.operations import Parameter, Reply, in_query, operation
 from gateway.api.requests import VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
 from gateway.api.views import (
@@ -23,7 +23,7 @@ from gateway.api.views import (
 )
 from gateway.casting import Casting, cast_vote, cast_votes, refused
 from gateway.journal.book import Item
-from gateway.problems import Problem
+from gateway.problems import Problem, unknown_election
 from gateway.service import Gateway
 from light.identifiers import ELECTION_ID_PATTERN, show_election_id
 from light.proofs import receipt_at

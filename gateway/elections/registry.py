@@ -229,12 +229,6 @@ class Elections:
             return "shared"
         return "random" if self.key_fits(election) else "elsewhere"
 
-    def create_call(self, id_: int, title: str, options: list[str]) -> CallRecord:
-        """Build the call that creates an election with the derived key, no schedule and no registrars."""
-        schedule = (0, 0, DELIVERY_GRACE_S)
-        arguments = (id_, title, options, KINDS["both"], *schedule, list[bytes](), self.keys.derived(id_).check)
-        return CallRecord(ELECTIONS, ELECTIONS_ABI.encode_call("create", *arguments))
-
     def codes_call(self, function: str, *arguments: object) -> CallRecord:
         """Build a call to the VoterCodes contract. Raises Problem 409 if the current rules lack that contract."""
         if VOTER_CODES not in contracts_of(self.rules.version):
@@ -327,7 +321,8 @@ class Elections:
         if await self.get(id_, fresh=True) is not None:
             return True
         options = [f"Option {number}" for number in range(self._auto_options)]
-        item = await self._accept(self.create_call(id_, f"Election {id_}", options))
+        body = ElectionBody.read({"election_id": str(id_), "title": f"Election {id_}", "options": options})
+        item = await self._accept(self.creation(body, self.keys.derived(id_).check))
         await item.wait(CREATE_WAIT_S)
         log.info("election %d did not exist and was created (elections.auto_create)", id_)
         return await self.get(id_, fresh=True) is not None

@@ -95,7 +95,8 @@ async def secret_ballot(
             credential = derive_credential(encryption.uuid, code)
             nullifier = multiply_base(credential)
             admit(nullifier)
-            choices = _chosen(election.options, vote)
+            given = vote.choices if vote.choices is not None else (vote.choice,)
+            choices = [chosen_option(election.options, choice, "Each choice") for choice in given]
             content = await compute(_encrypt, encryption, credential, choices)
         elif (packed := decode_packed(encryption, vote.encrypted_vote)) is None:
             made = await compute(_read, encryption, code, vote.encrypted_vote)
@@ -147,14 +148,14 @@ async def _check_listed(voters: Voters, election: ElectionDefinition, secret: Se
     raise Problem(422, "unlisted-code", detail)
 
 
-def _chosen(options: Sequence[str], vote: VoteRequest) -> list[int]:
-    """The numbers of the options that a vote chooses."""
-    choices = vote.choices if vote.choices is not None else (vote.choice,)
-    numbers = [None if choice is None else option_number(options, choice) for choice in choices]
-    if None in numbers:
-        last = len(options) - 1
-        raise Problem(422, "choice-outside", f"A choice is an option's number from 0 to {last}, or an option's name.")
-    return [number for number in numbers if number is not None]
+def chosen_option(options: Sequence[str], choice: int | str | None, what: str) -> int:
+    """The number of the option that a voter chose. `what` names the field in the message. Raises Problem 422."""
+    number = None if choice is None else option_number(options, choice)
+    if number is None:
+        raise Problem(
+            422, "choice-outside", f"{what} must be an option's name or its number (0 to {len(options) - 1})."
+        )
+    return number
 
 
 def _encrypt(encryption: Encryption, credential: int, choices: Sequence[int]) -> bytes:

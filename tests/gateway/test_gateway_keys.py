@@ -11,6 +11,7 @@ import pytest
 from chain.genesis import genesis_document
 from chain.signing import SigningKey
 from gateway import service
+from gateway.api.requests import ElectionBody
 from gateway.config import ElectionsConfig, GatewayConfig
 from gateway.elections import keys as election_keys
 from gateway.elections import registry
@@ -188,7 +189,8 @@ async def test_unchecked_ballots_under_a_random_key_are_not_cast_under_another(
         await until(lambda: gateway.level() == 3, "an outage")
         assert (await api.post("/api/elections", RANDOM, Prefer="wait=0")).status_code == 202
         assert (await api.vote("ann", 0, transaction_id="unseen", wait=0)).status_code == 202
-        other = gateway.elections.create_call(1, "Lunch", ["soup", "bread"])
+        lunch = ElectionBody.read({"election_id": 1, "title": "Lunch", "options": ["soup", "bread"]})
+        other = gateway.elections.creation(lunch, gateway.elections.keys.derived(1).check)
         network.node.include(network.node.sign(GATEWAY_KEY, ADDRESSES["Elections"], other.data))
         network.revive_all()
         await until(lambda: gateway.book.pending_count == 0, "their ends are known", 20)
