@@ -6,7 +6,6 @@ import statistics
 import time
 from collections import OrderedDict, deque
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from gateway.api.requests import show_batch_id
@@ -21,7 +20,7 @@ from light.identifiers import anchor_id, job_id
 from light.pool import NoValidator, Pool
 from light.publication import network_name
 from light.reads import ChainRecord
-from light.records import UNSPECIFIED, Anchor, Place
+from light.records import UNSPECIFIED, Anchor, Place, anchor_fields
 from light.rpc_client import RpcFailure, ValidatorRefusal
 from serving.tasks import BackgroundTasks, cancel_and_wait
 
@@ -121,21 +120,6 @@ def status_of(item: Item) -> str:
     if item.reason is not None or item.failed is not None:
         return "failed"
     return "processing" if item.queued or item.attempts else "pending"
-
-
-@dataclass(frozen=True, slots=True)
-class Stats:
-    """Statistics on anchors. `completed` is the number of anchors on the chain, or None if that is not known yet."""
-
-    pending: int
-    processing: int
-    failed: int
-    completed: int | None
-    stale: bool
-    measured: int
-    median_s: float | None
-    p95_s: float | None
-    completed_per_minute: float
 
 
 class AnchorService:
@@ -273,9 +257,7 @@ class AnchorService:
             "event": f"anchor.{status}",
             "anchor_id": anchor_id(batch_id),
             "batch_id": show_batch_id(batch_id),
-            "merkle_root": anchor.merkle_root.hex(),
-            "product_count": anchor.leaf_count,
-            "algorithm": anchor.algorithm or UNSPECIFIED,
+            **anchor_fields(anchor),
             "status": status,
             "transaction_id": None if place is None else "0x" + place.transaction_hash.hex(),
             "block_number": None if place is None else place.block_number,
@@ -348,11 +330,12 @@ class AnchorService:
                 entries.append(self.view(on_chain.record, item, on_chain))
         return entries, f"c.{first}" if first > 0 else None
 
-    async def stats(self) -> Stats:
+    async def stats(self) -> dict[str, Any]:
         """The number of anchors in each status, and how long this gateway's recent anchors took to become final."""
         counts = dict.fromkeys(STATUSES, 0)
         for item in self._core.book.anchors():
             counts[status_of(item)] += 1
+        waiting = counts["pending"] + counts["processing"] + counts["failed"]
         stale = False
         try:
             self._completed = await self._core.chain.anchor_count()
@@ -361,17 +344,18 @@ class AnchorService:
         times = sorted(self._times_s)
         since = time.monotonic() - WINDOW_S
         recent = sum(when >= since for when in self._completions)
-        return Stats(
-            counts["pending"],
-            counts["processing"],
-            counts["failed"],
-            self._completed,
-            stale,
-            len(times),
-            round(statistics.median(times), 4) if times else None,
-            round(times[min(int(len(times) * 0.95), len(times) - 1)], 4) if times else None,
-            round(recent * 60 / WINDOW_S, 3),
-        )
+        return {
+            **counts,
+            "completed": self._completed,  # the number of anchors on the chain, or None if that is not known yet
+            "total": None if self._completed is None else waiting + self._completed,
+            "seconds_to_final": {
+                "measured": len(times),
+                "median": round(statistics.median(times), 4) if times else None,
+                "p95": round(times[min(int(len(times) * 0.95), len(times) - 1)], 4) if times else None,
+            },
+            "completed_per_minute": round(recent * 60 / WINDOW_S, 3),
+            "stale": stale,
+        }
 
 
 def _read_cursor(cursor: str | None) -> tuple[tuple[int, bytes] | None, int | None]:

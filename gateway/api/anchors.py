@@ -178,18 +178,4 @@ async def listing(request: web.Request) -> web.Response:
 @operation("GET /v1/anchors/stats", "read", "anchors", answers.AnchorStats)
 async def stats(request: web.Request) -> web.Response:
     """Get anchor statistics: the count for each status, the time to finality, and the throughput."""
-    found = await request.app[GATEWAY].anchors.stats()
-    waiting = found.pending + found.processing + found.failed
-    return answer(
-        {
-            "pending": found.pending,
-            "processing": found.processing,
-            "completed": found.completed,
-            "failed": found.failed,
-            "total": None if found.completed is None else waiting + found.completed,
-            "seconds_to_final": {"measured": found.measured, "median": found.median_s, "p95": found.p95_s},
-            "completed_per_minute": found.completed_per_minute,
-            "stale": found.stale,
-            "timestamp": format_time(time.time()),
-        }
-    )
+    return answer(await request.app[GATEWAY].anchors.stats() | {"timestamp": format_time(time.time())})
