@@ -24,6 +24,7 @@ from chain.contracts.elections import OPTION_BYTES_MAX, OPTIONS_RANGE, TITLE_BYT
 from chain.rules import NEWEST, rules
 from chain.secret.group import compact_json
 from gateway.api.bodies import Body, invalid_body
+from gateway.elections.nullifier import ID_BYTES_MAX
 from gateway.elections.texts import TEXTS_SCHEMA, check_texts
 from gateway.problems import Problem
 from light.identifiers import (
@@ -44,7 +45,6 @@ from light.records import UNSPECIFIED
 from merkle import trees
 
 VOTES_MAX = 1_000
-ID_BYTES_MAX = 256
 ANCHOR_ALGORITHMS = (*trees.ALGORITHMS, UNSPECIFIED)
 AHEAD_MAX_S = 3653 * 24 * 3600  # ten years; a timestamp further in the future is probably in milliseconds
 _ZEROS = bytes(16)

@@ -4,6 +4,7 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
+from gateway.api.views import hash_or_none
 from gateway.core import Core
 from gateway.elections.nullifier import InvalidId
 from gateway.explorer.blocks import batch_text
@@ -43,9 +44,7 @@ async def _by_number(core: Core, text: str) -> AsyncIterator[dict[str, Any]]:
 
 
 async def _by_hash(core: Core, logs: Logs, text: str) -> AsyncIterator[dict[str, Any]]:
-    try:
-        hash_ = parse_hash(text)
-    except ValueError:
+    if (hash_ := hash_or_none(text)) is None:
         return
     located = await core.chain.find_transaction(hash_)
     if located is not None:
