@@ -21,12 +21,10 @@ from functools import wraps
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
-from pydantic import ValidationError
-
 from chain.genesis import domain_of
 from gateway.api.requests import VoteRequest, read_vote
 from gateway.api.views import audit_view, chain_status, local_status, results_view, validators_view, vote_view
-from gateway.casting import ElectionOver, ballot_of, find_recorded_ballot, refused
+from gateway.casting import cast_vote, refused
 from gateway.client.config import CONFIG_VARIABLE, ClientConfig, load_client_config
 from gateway.client.thread import LoopEnded, LoopThread
 from gateway.client.types import (
@@ -39,12 +37,11 @@ from gateway.client.types import (
 )
 from gateway.config import AnchorsConfig, BatchConfig, ValidatorCallsConfig
 from gateway.core import LEVELS, Core, CoreSettings
-from gateway.elections.nullifier import InvalidId
 from gateway.journal.book import Commit, Item
-from gateway.problems import Problem, invalid_body
+from gateway.problems import Problem
 from light.identifiers import show_election_id
 from light.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
-from light.records import Place
+from light.records import Ballot, Place
 from light.state import genesis_state
 from serving.keyfiles import SecretError, load_key, read_secret
 from serving.settings import ConfigError, load_genesis
@@ -265,10 +262,8 @@ class BlockchainClient:
         Raises Problem 409 if the voter has cast another ballot; `extra["standing"]` then gives that ballot's position.
         Raises Problem 404 for an unknown election, and 422 for an invalid vote.
         """
-        sealed = _text(encrypted_vote)
-        return await self._cast(
-            _vote(voter_id=voter_id, election_id=election_id, encrypted_vote=sealed, transaction_id=transaction_id)
-        )
+        vote = {"voter_id": voter_id, "election_id": election_id, "transaction_id": transaction_id}
+        return await self._cast(read_vote(vote | {"encrypted_vote": _text(encrypted_vote)}))
 
     @_in_its_thread
     async def submit_choice(
@@ -283,24 +278,19 @@ class BlockchainClient:
         Secret elections may take several choices, or an empty list for a blank ballot.
         """
         chosen = {"choice": choice} if isinstance(choice, int | str) else {"choices": list(choice)}
-        return await self._cast(
-            _vote(voter_id=voter_id, election_id=election_id, transaction_id=transaction_id, **chosen)
-        )
+        vote = {"voter_id": voter_id, "election_id": election_id, "transaction_id": transaction_id}
+        return await self._cast(read_vote(vote | chosen))
 
-    async def _cast(self, body: VoteRequest) -> VoteReceipt:
+    async def _cast(self, vote: VoteRequest) -> VoteReceipt:
         core = await self._ensure_core()
-        try:
-            ballot, known_as = await ballot_of(core, body)
-            item = await core.cast(ballot)
-        except ElectionOver as late:
-            ballot, known_as, item = late.ballot, late.transaction_id, await find_recorded_ballot(core, late)
+        item, transaction_id, _ = await cast_vote(core, vote)  # `_Memory` stores at once: the item is durable
         await item.wait(self._submit_wait_s)
-        log.debug("vote of %s… in election %d: %s", ballot.nullifier.hex()[:8], ballot.election, _state_of(item))
+        assert isinstance(item.record, Ballot)
+        log.debug("vote of %s… in election %d: %s", item.record.nullifier.hex()[:8], vote.election_id, _state_of(item))
         if item.reason is not None:
             raise await refused(core, item, {})
-        shown = vote_view(item, ballot.election, known_as) | {"level": core.level(), "warning": core.warning()}
-        if item.place is None and shown["warning"] is None:
-            shown["warning"] = MEMORY_ONLY
+        shown = vote_view(item, vote.election_id, transaction_id) | core.level_fields()
+        shown.setdefault("warning", MEMORY_ONLY if item.place is None else None)
         return cast(VoteReceipt, shown)
 
     @_in_its_thread
@@ -318,11 +308,8 @@ class BlockchainClient:
         async with self._core_with_deadline() as core:
             election = _election_id(election_id)
             shown = {"transaction_id": transaction_id, "election_id": show_election_id(election)}
-            try:
-                kept = local_status(core, election, transaction_id, shown)
-                return cast(ConfirmationStatus, kept or await chain_status(core, election, transaction_id, shown))
-            except InvalidId as error:
-                raise Problem(422, "not-valid", f"{error}.") from None
+            kept = local_status(core, election, transaction_id, shown)
+            return cast(ConfirmationStatus, kept or await chain_status(core, election, transaction_id, shown))
 
     @_in_its_thread
     async def wait_for_confirmation(
@@ -401,14 +388,6 @@ class BlockchainClient:
             return cast(list[ValidatorReport], validators_view(core.pool))
 
 
-def _vote(**given: object) -> VoteRequest:
-    """A vote with these fields. Raises Problem 422, whose text shows neither the voter nor the ballot."""
-    try:
-        return read_vote(given)
-    except ValidationError as error:
-        raise invalid_body(error, given) from None
-
-
 def _text(encrypted_vote: str | bytes) -> str:
     try:
         if isinstance(encrypted_vote, str):
@@ -419,7 +398,7 @@ def _text(encrypted_vote: str | bytes) -> str:
 
 
 def _election_id(election_id: int | str) -> int:
-    return _vote(voter_id="-", election_id=election_id, choice=0).election_id
+    return read_vote({"voter_id": "-", "election_id": election_id, "choice": 0}).election_id
 
 
 def _state_of(item: Item) -> str:

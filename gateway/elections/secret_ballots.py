@@ -16,7 +16,7 @@ from chain.secret.codes import public_credential
 from chain.secret.group import ORDER, multiply_base
 from chain.secret.packed import check_and_pack, decode_packed, encrypt_and_pack, unpack_ballot
 from gateway.api.requests import VoteRequest
-from gateway.elections.nullifier import ElectionKey, InvalidId
+from gateway.elections.nullifier import ElectionKey
 from gateway.elections.voters import Voters
 from gateway.problems import Problem
 from light.definitions import ElectionDefinition, Secrecy, option_number
@@ -88,14 +88,15 @@ async def secret_ballot(
         raise Problem(409, "election-not-open", _why_closed(secret), state="scheduled")
     encryption = read_election_cached(secret.text)
     transaction_id = vote.transaction_id or str(uuid.uuid4())
+    code, record_id = _code(key, secret, vote), key.record_id(transaction_id)
     try:
-        code, record_id = _code(key, secret, vote), key.record_id(transaction_id)
         # Check the voter's eligibility first, because checking the proofs is the slowest step.
         if vote.encrypted_vote is None:
             credential = derive_credential(encryption.uuid, code)
             nullifier = multiply_base(credential)
             admit(nullifier)
-            choices = _chosen(election.options, vote)
+            given = vote.choices if vote.choices is not None else (vote.choice,)
+            choices = [chosen_option(election.options, choice, "Each choice") for choice in given]
             content = await compute(_encrypt, encryption, credential, choices)
         elif (packed := decode_packed(encryption, vote.encrypted_vote)) is None:
             made = await compute(_read, encryption, code, vote.encrypted_vote)
@@ -113,8 +114,6 @@ async def secret_ballot(
             await _check_listed(voters, election, secret, nullifier)
             admit(nullifier)
             await checks.check(encryption, packed)
-    except InvalidId as error:
-        raise Problem(422, "not-valid", f"{error}.") from None
     except InvalidBallot as error:
         raise _invalid(error) from None
     return Ballot(election.id, nullifier, record_id, KIND_SECRET, content), transaction_id
@@ -149,14 +148,14 @@ async def _check_listed(voters: Voters, election: ElectionDefinition, secret: Se
     raise Problem(422, "unlisted-code", detail)
 
 
-def _chosen(options: Sequence[str], vote: VoteRequest) -> list[int]:
-    """The numbers of the options that a vote chooses."""
-    choices = vote.choices if vote.choices is not None else (vote.choice,)
-    numbers = [None if choice is None else option_number(options, choice) for choice in choices]
-    if None in numbers:
-        last = len(options) - 1
-        raise Problem(422, "choice-outside", f"A choice is an option's number from 0 to {last}, or an option's name.")
-    return [number for number in numbers if number is not None]
+def chosen_option(options: Sequence[str], choice: int | str | None, what: str) -> int:
+    """The number of the option that a voter chose. `what` names the field in the message. Raises Problem 422."""
+    number = None if choice is None else option_number(options, choice)
+    if number is None:
+        raise Problem(
+            422, "choice-outside", f"{what} must be an option's name or its number (0 to {len(options) - 1})."
+        )
+    return number
 
 
 def _encrypt(encryption: Encryption, credential: int, choices: Sequence[int]) -> bytes:
