@@ -104,6 +104,10 @@ class Transaction:
         """The tip that the proposer receives at this base fee, in wei per gas (EIP-1559)."""
         return min(self.max_priority_fee_per_gas, self.max_fee_per_gas - base_fee)
 
+    def effective_price(self, base_fee: int) -> int:
+        """The price that the sender pays at this base fee, in wei per gas (EIP-1559)."""
+        return base_fee + self.effective_tip(base_fee)
+
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Transaction) and other.hash == self.hash
 
@@ -291,3 +295,14 @@ def _around_nonce(chain_id: int, tip: int, fee: int, gas_limit: int, to: bytes, 
     numbers = (chain_id, tip, fee, gas_limit)
     before, *fees = (rlp.encode(rlp.encode_int(number)) for number in numbers)
     return before, b"".join((*fees, rlp.encode(to), rlp.encode(rlp.encode_int(value))))
+
+
+def sign_legacy(
+    key: SigningKey, *, chain_id: int, nonce: int, gas_price: int, gas_limit: int, to: bytes, value: int, data: bytes
+) -> Transaction:
+    """Sign a legacy transaction (from before EIP-2718), bound to the chain by EIP-155. Raises InvalidTransaction."""
+    fields: list[rlp.Item] = [*map(rlp.encode_int, (nonce, gas_price, gas_limit)), to, rlp.encode_int(value), data]
+    signature = key.sign(keccak256(rlp.encode([*fields, rlp.encode_int(chain_id), b"", b""])))
+    v = 35 + 2 * chain_id + signature[64]
+    r, s = int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")
+    return decode_transaction(rlp.encode([*fields, *map(rlp.encode_int, (v, r, s))]))

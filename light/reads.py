@@ -31,7 +31,7 @@ from chain.receipt import decode_receipt
 from chain.rules import VERSION_SLOT
 from chain.secret.ballot import Ciphertext
 from chain.secret.trustees import InvalidTrustees, check_counts, common_key, parse_decryption, read_trustees
-from chain.transaction import Transaction, decode_transaction
+from chain.transaction import decode_transaction
 from light.contents import accepted_ballots, read_anchored
 from light.definitions import ElectionDefinition, ProvenSlots, Secrecy, read_election, refresh_election
 from light.follower import BLOCKS_MAX, Follower
@@ -83,7 +83,8 @@ class ChainRecord:
         header, transaction = block.header, decode_transaction(block.transactions[position])
         _, gas_used = receipt_at(block, position)
         place = Place(header.number, header.hash, transaction.hash)
-        return cls(record, index, place, header.timestamp, gas_used, effective_gas_price(block, transaction))
+        gas_price = transaction.effective_price(header.base_fee_per_gas)
+        return cls(record, index, place, header.timestamp, gas_used, gas_price)
 
 
 @dataclass(frozen=True, slots=True)
@@ -476,12 +477,6 @@ def _find_anchor(block: FinalBlock, batch_id: bytes) -> ChainRecord:
 
 def _call(to: bytes, data: bytes) -> dict[str, str]:
     return {"to": hexes.data(to), "data": hexes.data(data)}
-
-
-def effective_gas_price(block: FinalBlock, transaction: Transaction) -> int:
-    """The price that the sender paid for a unit of gas, in wei (EIP-1559)."""
-    base_fee = block.header.base_fee_per_gas
-    return base_fee + transaction.effective_tip(base_fee)
 
 
 def _decoded(name: str, result: bytes) -> tuple[Any, ...]:

@@ -12,6 +12,7 @@ from chain.contracts.context import Revert
 from chain.contracts.elections import KIND_SECRET, ElectionState
 from chain.contracts.refusals import describe_error
 from chain.receipt import TransactionReceipt
+from chain.transaction import OTHER_BYTE_GAS, TRANSACTION_GAS
 
 
 class Place(NamedTuple):
@@ -130,8 +131,6 @@ _ANCHORED = ANCHORS_ABI.events["Anchored"].id
 _WORD = b"\xa0"  # in RLP: 32 bytes follow
 # The start of an Anchored event in RLP: the contract's address, then the beginning of a list of three topics.
 _ANCHORED_PREFIX = b"\x94" + ANCHORS + b"\xf8\x63" + _WORD + _ANCHORED + _WORD
-_BYTES_GAS = 16  # for each non-zero byte of calldata (EIP-2028)
-_BASE_GAS = 21_000
 _SPARE_GAS = 300_000
 
 
@@ -158,7 +157,7 @@ def cast_batch(election: int, packed: Sequence[bytes]) -> bytes:
 
 def cast_batch_gas(calldata: bytes, count: int, secret_gas: int = 0) -> int:
     """A gas limit slightly above the cost of `count` ballots. `secret_gas` is the surcharge for secret ballots."""
-    return _BASE_GAS + _BYTES_GAS * len(calldata) + CAST_GAS + RECORD_GAS * count + secret_gas + 10_000
+    return TRANSACTION_GAS + OTHER_BYTE_GAS * len(calldata) + CAST_GAS + RECORD_GAS * count + secret_gas + 10_000
 
 
 def call_gas(calldata: bytes, byte_gas: int = 650) -> int:
@@ -166,7 +165,7 @@ def call_gas(calldata: bytes, byte_gas: int = 650) -> int:
 
     `byte_gas` is the cost of storing one byte. The default is based on 20,000 gas per 32-byte slot.
     """
-    return _BASE_GAS + (_BYTES_GAS + byte_gas) * len(calldata) + _SPARE_GAS
+    return TRANSACTION_GAS + (OTHER_BYTE_GAS + byte_gas) * len(calldata) + _SPARE_GAS
 
 
 def anchor_call(anchor: Anchor) -> bytes:

@@ -9,8 +9,7 @@ from chain.errors import InvalidTransaction
 from chain.hexes import data
 from chain.signing import SigningKey
 from chain.state import State
-from chain.transaction import Transaction, decode_transaction, sign_transaction
-from merkle import rlp
+from chain.transaction import Transaction, sign_legacy, sign_transaction
 from merkle.keccak import keccak256
 from node.rpc.dev_accounts import DevAccounts
 from node.rpc.eth_state import StateMethods
@@ -145,23 +144,12 @@ class SigningMethods:
         fields: dict[str, Any] = {"nonce": nonce, "to": call.to, "gas_limit": gas, "data": call.data}
         fields |= {"value": call.value, "chain_id": chain_id}
         if request.gas_price is not None and not call.access_list:
-            return _sign_legacy(key, gas_price=request.gas_price, **fields)
+            return sign_legacy(key, gas_price=request.gas_price, **fields)
         tip = request.tip if request.tip is not None else request.gas_price or 0
         fee_cap = request.fee_cap if request.fee_cap is not None else max(tip, request.gas_price or 0)
         return sign_transaction(
             key, **fields, max_fee_per_gas=fee_cap, max_priority_fee_per_gas=tip, access_list=call.access_list
         )
-
-
-def _sign_legacy(
-    key: SigningKey, *, chain_id: int, nonce: int, gas_price: int, gas_limit: int, to: bytes, value: int, data: bytes
-) -> Transaction:
-    """Sign a legacy transaction (from before EIP-2718), bound to the chain by EIP-155."""
-    fields: list[rlp.Item] = [*map(rlp.encode_int, (nonce, gas_price, gas_limit)), to, rlp.encode_int(value), data]
-    signature = key.sign(keccak256(rlp.encode([*fields, rlp.encode_int(chain_id), b"", b""])))
-    v = 35 + 2 * chain_id + signature[64]
-    r, s = int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")
-    return decode_transaction(rlp.encode([*fields, *map(rlp.encode_int, (v, r, s))]))
 
 
 class TransactionMethods(MethodGroup):

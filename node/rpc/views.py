@@ -50,8 +50,7 @@ def block_view(block: Block, transactions: list[Any]) -> View:
 
 def transaction_view(transaction: Transaction, header: Header | None = None, index: int = 0) -> View:
     """A transaction in JSON form. `header` and `index` give its block and position. A pending one has no `header`."""
-    base_fee = header.base_fee_per_gas if header else 0
-    price = base_fee + transaction.effective_tip(base_fee) if header else transaction.max_fee_per_gas
+    price = transaction.effective_price(header.base_fee_per_gas) if header else transaction.max_fee_per_gas
     parity = transaction.signature[64]
     view: View = {
         "blockHash": data(header.hash) if header else None,
@@ -88,7 +87,6 @@ def receipt_view(loaded: LoadedBlock, index: int) -> View:
     """The receipt of transaction `index` of a block."""
     header, transaction = loaded.block.header, loaded.block.transactions[index]
     receipt = loaded.receipts[index]
-    base_fee = header.base_fee_per_gas
     return {
         "transactionHash": data(transaction.hash),
         "transactionIndex": quantity(index),
@@ -100,7 +98,7 @@ def receipt_view(loaded: LoadedBlock, index: int) -> View:
         "status": quantity(int(receipt.succeeded)),
         "cumulativeGasUsed": quantity(receipt.cumulative_gas_used),
         "gasUsed": quantity(loaded.gas_used(index)),
-        "effectiveGasPrice": quantity(base_fee + transaction.effective_tip(base_fee)),
+        "effectiveGasPrice": quantity(transaction.effective_price(header.base_fee_per_gas)),
         "contractAddress": None if transaction.to else data(created_address(transaction.sender, transaction.nonce)),
         "logsBloom": data(receipt.bloom),
         "logs": [

@@ -19,7 +19,6 @@ from light.contents import read_anchored, read_cast
 from light.identifiers import anchor_id
 from light.proofs import FinalBlock
 from light.publication import Published, network_name
-from light.reads import effective_gas_price
 from light.records import UNSPECIFIED
 
 Row = tuple[Any, ...]
@@ -100,7 +99,7 @@ class Rows:
         for position, (raw, encoded) in enumerate(zip(block.transactions, block.receipts, strict=True)):
             transaction, receipt = decode_transaction(raw), decode_receipt(encoded, is_certified=True)
             gas_used, gas_before = receipt.cumulative_gas_used - gas_before, receipt.cumulative_gas_used
-            price = Decimal(effective_gas_price(block, transaction))
+            price = Decimal(transaction.effective_price(header.base_fee_per_gas))
             self.tables["transactions"].append(
                 (
                     header.number,

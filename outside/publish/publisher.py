@@ -10,11 +10,10 @@ from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
 from chain.signing import SigningKey
-from chain.transaction import sign_transaction
+from chain.transaction import sign_legacy, sign_transaction
 from light.pool import NoValidator
 from light.publication import BlockName, Publication, publication_document
 from light.rpc_client import ValidatorRefusal, hex_bytes, hex_int
-from merkle import rlp
 from merkle.keccak import keccak256
 from outside.publish.config import PublishConfig
 from outside.publish.endpoints import Endpoints, NoMajority
@@ -135,22 +134,13 @@ class Publisher:
 
     def _sign(self, nonce: int, offer: Offer, gas: int, calldata: bytes) -> bytes:
         """Sign the transaction. It uses the configured chain id, so that an endpoint cannot select another chain."""
-        address, chain_id = self._key.address, self._config.chain_id
-        if offer.tip is not None:
-            return sign_transaction(
-                self._key,
-                chain_id=chain_id,
-                nonce=nonce,
-                to=address,
-                gas_limit=gas,
-                data=calldata,
-                max_fee_per_gas=offer.max_fee,
-                max_priority_fee_per_gas=offer.tip,
-            ).raw
-        items: list[rlp.Item] = [*map(rlp.encode_int, (nonce, offer.max_fee, gas)), address, b"", calldata]
-        signature = self._key.sign(keccak256(rlp.encode([*items, rlp.encode_int(chain_id), b"", b""])))  # EIP-155
-        r, s = int.from_bytes(signature[:32], "big"), int.from_bytes(signature[32:64], "big")
-        return rlp.encode([*items, *map(rlp.encode_int, (chain_id * 2 + 35 + signature[64], r, s))])
+        key, chain_id = self._key, self._config.chain_id
+        fields: dict[str, Any] = {"nonce": nonce, "to": key.address, "value": 0, "gas_limit": gas, "data": calldata}
+        if offer.tip is None:
+            return sign_legacy(key, chain_id=chain_id, gas_price=offer.max_fee, **fields).raw
+        return sign_transaction(
+            key, chain_id=chain_id, max_fee_per_gas=offer.max_fee, max_priority_fee_per_gas=offer.tip, **fields
+        ).raw
 
     # -- tracking ------------------------------------------------------------------------------------------------------
 
