@@ -9,7 +9,7 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from chain.contracts.addresses import ANCHORS, ELECTIONS
-from chain.contracts.ballots import Outcome
+from chain.contracts.ballots import Outcome, read_cast_event
 from chain.contracts.elections import KIND_SECRET
 from chain.receipt import TransactionReceipt
 from chain.rules import NEWEST, rules
@@ -267,7 +267,7 @@ class Delivery:
         self._wake.set()
 
     def _apply_outcomes(self, parcel: Parcel, receipt: TransactionReceipt, place: Place) -> None:
-        cast = records.read_cast_event(receipt)
+        cast = read_cast_event(receipt)
         if cast is None or len(cast.outcomes) != len(parcel.items):
             raise RuntimeError(f"block {place.block_number}: a batch of ballots has no matching BallotsCast event")
         accepted: list[Item] = []

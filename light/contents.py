@@ -5,12 +5,12 @@ from dataclasses import dataclass
 
 from chain.contracts import anchors
 from chain.contracts.addresses import ANCHORS
-from chain.contracts.ballots import Outcome
+from chain.contracts.ballots import Outcome, read_cast_event
 from chain.errors import LedgerError
 from chain.receipt import TransactionReceipt, decode_receipt
 from chain.transaction import Transaction, decode_transaction
 from light.proofs import FinalBlock
-from light.records import Ballot, ballots_of, read_cast_event
+from light.records import Ballot, ballots_of
 
 
 @dataclass(frozen=True, slots=True)

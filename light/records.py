@@ -11,7 +11,6 @@ from chain.contracts.ballots import CAST_GAS, RECORD_GAS
 from chain.contracts.context import Revert
 from chain.contracts.elections import KIND_SECRET, ElectionState
 from chain.contracts.refusals import describe_error
-from chain.receipt import TransactionReceipt
 from chain.transaction import OTHER_BYTE_GAS, TRANSACTION_GAS
 
 
@@ -125,26 +124,12 @@ CODES_ABI = voter_codes.ABI
 _ABIS = (ELECTIONS_ABI, ANCHORS_ABI, SECRET_ABI, CODES_ABI)
 _CAST_BATCH = ELECTIONS_ABI.functions["castBatch"].id
 _CAST = ELECTIONS_ABI.functions["cast"].id
-_BALLOTS_CAST = ELECTIONS_ABI.events["BallotsCast"].id
 _ANCHOR = ANCHORS_ABI.functions["anchor"].id
 _ANCHORED = ANCHORS_ABI.events["Anchored"].id
 _WORD = b"\xa0"  # in RLP: 32 bytes follow
 # The start of an Anchored event in RLP: the contract's address, then the beginning of a list of three topics.
 _ANCHORED_PREFIX = b"\x94" + ANCHORS + b"\xf8\x63" + _WORD + _ANCHORED + _WORD
 _SPARE_GAS = 300_000
-
-
-@dataclass(frozen=True, slots=True)
-class CastOutcome:
-    """A BallotsCast event: `count` ballots were accepted, starting at log index `first_index`.
-
-    `outcomes` has one status byte for each submitted ballot.
-    """
-
-    election: int
-    first_index: int
-    count: int
-    outcomes: bytes
 
 
 def cast_batch(election: int, packed: Sequence[bytes]) -> bytes:
@@ -173,15 +158,6 @@ def anchor_call(anchor: Anchor) -> bytes:
     algorithm = anchor.algorithm.encode()
     packed = anchor.leaf_count.to_bytes(32, "big") + (4 * 32).to_bytes(32, "big") + len(algorithm).to_bytes(32, "big")
     return _ANCHOR + anchor.batch_id + anchor.merkle_root + packed + algorithm + bytes(-len(algorithm) % 32)
-
-
-def read_cast_event(receipt: TransactionReceipt) -> CastOutcome | None:
-    """The BallotsCast event in a receipt, or None. The receipt is certified, so the event's form needs no check."""
-    for log in receipt.event_logs:
-        if log.address == ELECTIONS and log.topics[0] == _BALLOTS_CAST:
-            first, count, _, length = (int.from_bytes(log.data[at : at + 32], "big") for at in (0, 32, 64, 96))
-            return CastOutcome(int.from_bytes(log.topics[1], "big"), first, count, log.data[128 : 128 + length])
-    return None
 
 
 def anchored_index(receipt: bytes, batch_id: bytes) -> int | None:

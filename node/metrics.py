@@ -5,9 +5,9 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 
-from chain.contracts import anchors, elections
-from chain.contracts.addresses import ANCHORS, ELECTIONS
-from chain.contracts.ballots import Outcome
+from chain.contracts import anchors
+from chain.contracts.addresses import ANCHORS
+from chain.contracts.ballots import Outcome, read_cast_event
 from chain.finality import Certificate
 from chain.outcome import Executed
 from chain.receipt import EMPTY_BLOOM, TransactionReceipt
@@ -19,10 +19,7 @@ from node.storage.store import KEY_CLASSES
 from serving.distribution import Calls, Distribution, Distributions
 from serving.metrics import COMMON, DISK_FREE, INFO, Metric, Page, disk_free_bytes
 
-BALLOTS_CAST = elections.ABI.events["BallotsCast"].id
 ANCHORED = anchors.ABI.events["Anchored"].id
-# Offset of the outcomes in the event's data. Four 32-byte words precede them: first index, count, offset and length.
-_OUTCOMES_AT = 128
 _ROUND_BOUNDS = (1, 2, 3, 4, 6, 8, 16)
 
 HEIGHT = Metric("psephos_height", "gauge", "Height of the newest final block.")
@@ -102,14 +99,12 @@ def count_ballots(receipts: Sequence[TransactionReceipt]) -> tuple[Counter[str],
     outcomes: Counter[str] = Counter()
     anchored = 0
     for receipt in receipts:
+        if (cast := read_cast_event(receipt)) is not None:
+            for outcome in Outcome:
+                if count := cast.outcomes.count(outcome):
+                    outcomes[outcome.name.lower()] += count
         for event in receipt.event_logs:
-            if event.address == ELECTIONS and event.topics[0] == BALLOTS_CAST:
-                length = int.from_bytes(event.data[_OUTCOMES_AT - 32 : _OUTCOMES_AT], "big")
-                codes = event.data[_OUTCOMES_AT : _OUTCOMES_AT + length]
-                for outcome in Outcome:
-                    if count := codes.count(outcome):
-                        outcomes[outcome.name.lower()] += count
-            elif event.address == ANCHORS and event.topics[0] == ANCHORED:
+            if event.address == ANCHORS and event.topics[0] == ANCHORED:
                 anchored += 1
     return outcomes, anchored
 

@@ -12,6 +12,7 @@ Ballots are encoded and decoded without an ABI library, since this is the hottes
 
 from collections import Counter
 from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import IntEnum
 from hashlib import sha256
 from typing import NamedTuple
@@ -47,7 +48,7 @@ from chain.contracts.flatlog import INDEX_BYTES
 from chain.contracts.layout import data_slot
 from chain.contracts.secrecy import SecretElectionInfo, add_ballots, content_bytes, is_listed, require_secret
 from chain.domain import Domain
-from chain.receipt import EventLog
+from chain.receipt import EventLog, TransactionReceipt
 from chain.state import State
 
 RECORD_HEAD_BYTES = 69
@@ -78,6 +79,19 @@ class Outcome(IntEnum):
     RECORD_ID_TAKEN = 3  # the log has a ballot with this record id and another nullifier
     CHOICE_OUTSIDE = 4
     NOT_ALLOWED = 5  # the ballot has a forbidden kind, empty or oversized content, or an ineligible credential
+
+
+@dataclass(frozen=True, slots=True)
+class CastOutcome:
+    """A BallotsCast event: `count` ballots were accepted, starting at log index `first_index`.
+
+    `outcomes` has one status byte for each submitted ballot.
+    """
+
+    election: int
+    first_index: int
+    count: int
+    outcomes: bytes
 
 
 class Tally(NamedTuple):
@@ -121,6 +135,15 @@ def unpack_records(packed: bytes) -> list[tuple[int, int]]:
     if not places:
         raise ABI.revert("MalformedBallots", 0)
     return places
+
+
+def read_cast_event(receipt: TransactionReceipt) -> CastOutcome | None:
+    """The BallotsCast event in a receipt, or None. The receipt is certified, so the event's form needs no check."""
+    for log in receipt.event_logs:
+        if log.address == ELECTIONS and log.topics[0] == _TOPIC:
+            first, count, _, length = (int.from_bytes(log.data[at : at + 32], "big") for at in (0, 32, 64, 96))
+            return CastOutcome(int.from_bytes(log.topics[1], "big"), first, count, log.data[128 : 128 + length])
+    return None
 
 
 def read_tally(state: State, election: Election) -> Tally:

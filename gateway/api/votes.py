@@ -6,6 +6,7 @@ from typing import Any
 
 from aiohttp import web
 
+from chain.contracts.ballots import read_cast_event
 from chain.contracts.elections import KIND_SECRET
 from chain.transaction import decode_transaction
 from gateway.api import answers
@@ -28,7 +29,7 @@ from gateway.problems import Problem
 from gateway.service import Gateway
 from light.identifiers import ELECTION_ID_PATTERN, show_election_id
 from light.proofs import receipt_at
-from light.records import ballots_of, read_cast_event
+from light.records import ballots_of
 
 _ID = "7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"
 ELECTION_QUERY = in_query("election_id", ELECTION_ID_PATTERN, "1", "the election", required=True)

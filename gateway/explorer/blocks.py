@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
+from chain.contracts.ballots import read_cast_event
 from chain.contracts.contract import NativeContract
 from chain.contracts.registry import contracts_of
 from chain.hexes import data as hex_of
@@ -16,7 +17,6 @@ from gateway.explorer.live import seals_view
 from light.identifiers import show_election_id, uuid_text
 from light.pool import NoValidator
 from light.proofs import FinalBlock, receipt_at
-from light.records import read_cast_event
 
 CONTRACTS: Mapping[bytes, NativeContract] = contracts_of(NEWEST)
 TEXT_MAX = 160  # an event's argument is truncated to this many characters

@@ -2,6 +2,7 @@
 
 from chain.contracts import anchors, elections, members
 from chain.contracts.addresses import ANCHORS, ELECTIONS
+from chain.contracts.ballots import read_cast_event
 from chain.contracts.layout import data_slot
 from chain.contracts.registry import contracts_of
 from chain.contracts.upgrade import without_markers
@@ -205,10 +206,6 @@ class PoaMethods(MethodGroup):
         return view, len(header) + sum(map(len, transactions)) + sum(map(len, receipts))
 
 
-_BALLOTS_CAST = elections.ABI.events["BallotsCast"].id
-_COUNT = slice(32, 64)  # the bytes of `count` in a BallotsCast event's data; `firstIndex` comes before it
-
-
 class RecordCounts:
     """Counts anchors and ballots. The ballots are summed here, because no contract stores a total for all elections."""
 
@@ -249,9 +246,5 @@ class RecordCounts:
         header = self._chain.header(height)
         if header is None or header.logs_bloom == EMPTY_BLOOM:
             return 0
-        return sum(
-            int.from_bytes(log.data[_COUNT], "big")
-            for receipt in self._chain.receipts(height) or ()
-            for log in receipt.event_logs
-            if log.address == ELECTIONS and log.topics[0] == _BALLOTS_CAST
-        )
+        casts = map(read_cast_event, self._chain.receipts(height) or ())
+        return sum(cast.count for cast in casts if cast is not None)
