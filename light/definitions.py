@@ -115,10 +115,6 @@ class ProvenSlots:
             self.missing.setdefault(address, []).append(slot)
         return self.known.get((address, slot), 0)
 
-    def set_storage(self, address: bytes, slot: int, value: int) -> None:
-        """Refuse: proven slots are read-only. Raises TypeError."""
-        raise TypeError("proven slots are read-only")
-
     async def read(self, reading: Callable[["ProvenSlots"], T]) -> T:
         """Run the contract code `reading` on proven slots, and return its result.
 

@@ -10,11 +10,11 @@ from typing import Any, TypeVar
 
 from chain import hexes
 from chain.block import Header
+from chain.contracts import members
 from chain.contracts.addresses import ANCHORS, ELECTIONS, SECRET_ELECTIONS, TRUSTEES, VALIDATORS
 from chain.contracts.anchors import SIZE_SLOT
 from chain.contracts.elections import IDS_SLOT, ElectionState, log_slots, tally_slots
 from chain.contracts.layout import data_slot
-from chain.contracts.members import Role, membership_slot
 from chain.contracts.secrecy import ABI as SECRET_ABI
 from chain.contracts.secrecy import (
     CREDENTIALS_PER_CHUNK,
@@ -245,8 +245,7 @@ class ChainReader:
 
     async def is_gateway(self, address: bytes) -> bool:
         """Whether an address is one of the network's gateways at the verified head, checked with a storage proof."""
-        slot = membership_slot(Role.GATEWAY, address)
-        return (await self._slots(self._follower.head.header, VALIDATORS, [slot]))[0] & 1 == 1
+        return await self.read_storage(lambda slots: members.is_gateway(slots, address))
 
     async def tally(self, election: ElectionDefinition) -> ProvenTally:
         """The counts at the verified head, from storage proofs. Concurrent callers share one read."""

@@ -12,7 +12,7 @@ from rich.table import Table
 from chain import hexes
 from chain.block import Block, Header
 from chain.contracts import anchors, ballots, elections, members
-from chain.contracts.addresses import ANCHORS, ELECTIONS
+from chain.contracts.addresses import ANCHORS
 from chain.contracts.upgrade import without_markers
 from chain.finality import sealers
 from chain.state import State
@@ -20,7 +20,7 @@ from cluster.network import ClusterError
 from cluster.view import make_console
 from light.contents import read_anchored, read_cast
 from node.storage.store import KEY_CLASSES
-from psephos.integrity import Verdict, election_ids, verify
+from psephos.integrity import Verdict, verify
 from psephos.offline import StoppedNode, open_stopped_node
 from psephos.options import add_database_options
 from psephos.progress import UpdateBar, progress
@@ -89,7 +89,7 @@ def _summary(node: StoppedNode, update_bar: UpdateBar) -> Document:
         "next_validators": [hexes.data(address) for address in node.store.validators(head.number + 1)],
         "gateways": [hexes.data(address) for address in without_markers(members.gateways(state))],
         "anchors": state.storage(ANCHORS, anchors.SIZE_SLOT),
-        "elections": [_election_document(head, state, id_) for id_ in election_ids(state)],
+        "elections": [_election_document(head, state, id_) for id_ in elections.election_ids(state)],
         "entries": _entries(node, update_bar),
         "files_bytes": node.database.files_bytes(),
     }
@@ -113,11 +113,11 @@ def _election_document(head: Header, state: State, id_: int) -> Document:
     """One election at the head, with its tally. Raises ClusterError."""
     found = elections.definition(state, id_) if 0 <= id_ < 1 << 256 else None
     if found is None:
-        known = ", ".join(map(str, election_ids(state))) or "none"
+        known = ", ".join(map(str, elections.election_ids(state))) or "none"
         raise ClusterError(f"there is no election {id_} at height {head.number}. Elections there: {known}")
     election = found.election
     tally = ballots.read_tally(state, election)
-    size_slot, root_slot = elections.log_slots(id_)
+    size, root = elections.read_log(state, id_)
     return {
         "id": id_,
         "title": found.title,
@@ -126,8 +126,8 @@ def _election_document(head: Header, state: State, id_: int) -> Document:
         "closes": _time(election.closes_at),
         "creator": hexes.data(election.creator),
         "registrars": [hexes.data(address) for address in found.registrars],
-        "ballots": state.storage(ELECTIONS, size_slot),
-        "log_root": hexes.data(state.storage(ELECTIONS, root_slot).to_bytes(32, "big")),
+        "ballots": size,
+        "log_root": hexes.data(root),
         "tally": dict(zip(found.options, tally.counts, strict=True)),
         "sealed": tally.sealed_count,
     }

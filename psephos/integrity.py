@@ -2,7 +2,6 @@
 
 import tempfile
 from collections import Counter
-from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -10,12 +9,9 @@ from pathlib import Path
 from chain import keyspace
 from chain.block import Block, decode_header
 from chain.contracts import ballots, elections
-from chain.contracts.addresses import ELECTIONS
-from chain.contracts.layout import data_slot
 from chain.errors import LedgerError, PeerError
 from chain.finality import verify_certificate
 from chain.outcome import Executed
-from chain.state import State
 from chain.transaction import decode_transaction
 from light.contents import read_cast
 from node.storage.ledger import Ledger
@@ -127,7 +123,7 @@ def _count(executed: Executed, verdict: Verdict, counted: dict[int, Counter[int]
 
 def _compare_tallies(ledger: Ledger, counted: dict[int, Counter[int]], verdict: Verdict) -> None:
     state = ledger.state()
-    for id_ in election_ids(state):
+    for id_ in elections.election_ids(state):
         election = elections.require_election(state, id_)
         tally, seen = ballots.read_tally(state, election), counted.pop(id_, Counter())
         told = [*tally.counts, tally.sealed_count]
@@ -136,13 +132,6 @@ def _compare_tallies(ledger: Ledger, counted: dict[int, Counter[int]], verdict: 
             verdict.add_fault(f"election {id_}: the contract's tally is {told}, but its ballots add up to {recounted}")
     for id_ in counted:
         verdict.add_fault(f"election {id_} has ballots, but does not exist")
-
-
-def election_ids(state: State) -> Iterator[int]:
-    """The ids of all elections, in the order in which they were created."""
-    first = data_slot(elections.IDS_SLOT)
-    for position in range(state.storage(ELECTIONS, elections.IDS_SLOT)):
-        yield state.storage(ELECTIONS, first + position)
 
 
 def _check_kept_states(stored: LevelDB, ledger: Ledger, verdict: Verdict) -> None:

@@ -18,7 +18,7 @@ from chain.contracts.addresses import ANCHORS
 from chain.contracts.context import Appended, BlockContext, Call
 from chain.contracts.contract import NativeContract, load_abi
 from chain.contracts.flatlog import ANCHORS_LOG
-from chain.contracts.layout import Slots
+from chain.contracts.layout import Slots, StorageReader
 from chain.domain import Domain
 from chain.receipt import EventLog
 from chain.state import State
@@ -65,14 +65,19 @@ def end_block(block: BlockContext) -> None:
         block.state.set_storage(ANCHORS, ROOT_SLOT, int.from_bytes(root, "big"))
 
 
+def read_log(state: StorageReader) -> tuple[int, bytes]:
+    """The size and the root of the log."""
+    return state.storage(ANCHORS, SIZE_SLOT), state.storage(ANCHORS, ROOT_SLOT).to_bytes(32, "big")
+
+
 def anchor_at(state: State, index: int) -> StoredAnchor:
     """Read the anchor at `index`, which must be less than the log's size. Raises LedgerError if it is missing."""
     return _decode(index, flatlog.entry_at(state, ANCHORS_LOG, index))
 
 
 def _decode(index: int, entry: bytes) -> StoredAnchor:
-    number, leaf_count = int.from_bytes(entry[32:38], "big"), int.from_bytes(entry[70:78], "big")
-    return index, entry[:32], entry[38:70], leaf_count, entry[79 : 79 + entry[78]].decode(), number
+    batch_id, number, merkle_root, leaf_count, length, algorithm = _ENTRY.unpack(entry)
+    return index, batch_id, merkle_root, leaf_count, algorithm[:length].decode(), int.from_bytes(number, "big")
 
 
 def _anchor(call: Call) -> bytes:
@@ -134,11 +139,6 @@ def _anchors(call: Call, first: int, count: int) -> tuple[object, ...]:
     return (page,)
 
 
-def _log(call: Call) -> tuple[object, ...]:
-    state = call.block.state
-    return state.storage(ANCHORS, SIZE_SLOT), state.storage(ANCHORS, ROOT_SLOT).to_bytes(32, "big")
-
-
 CONTRACT = NativeContract(
     ABI,
     ANCHORS,
@@ -146,7 +146,7 @@ CONTRACT = NativeContract(
         "anchor": _anchor,
         "anchorOf": ABI.bind("anchorOf", _VIEW_GAS, _anchor_of),
         "anchors": ABI.bind("anchors", _VIEW_GAS, _anchors),
-        "log": ABI.bind("log", _VIEW_GAS, _log),
+        "log": ABI.bind("log", _VIEW_GAS, lambda call: read_log(call.block.state)),
     },
     initialise,
 )

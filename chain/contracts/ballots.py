@@ -42,6 +42,7 @@ from chain.contracts.elections import (
     election_view,
     may_cast,
     options_count,
+    read_log,
     require_election,
 )
 from chain.contracts.flatlog import INDEX_BYTES
@@ -452,8 +453,8 @@ def _ballots(call: Call, id_: int, first: int, count: int) -> tuple[object, ...]
 
 def _log(call: Call, id_: int) -> tuple[object, ...]:
     state = call.block.state
-    base = require_election(state, id_).base
-    return state.storage(ELECTIONS, base + LOG_SIZE), state.storage(ELECTIONS, base + LOG_ROOT).to_bytes(32, "big")
+    require_election(state, id_)
+    return read_log(state, id_)
 
 
 def _election_count(call: Call) -> tuple[object, ...]:

@@ -22,7 +22,7 @@ The module `ballots` handles the ballots. Storage, in Solidity's layout:
     }
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
 
@@ -31,7 +31,7 @@ from chain.contracts.addresses import ELECTIONS
 from chain.contracts.context import Call
 from chain.contracts.contract import load_abi
 from chain.contracts.layout import (
-    Slots,
+    StorageReader,
     data_slot,
     mapping_slot,
     read_addresses,
@@ -121,7 +121,7 @@ class Definition:
     key_check: bytes
 
 
-def read_election(state: Slots, id_: int) -> Election | None:
+def read_election(state: StorageReader, id_: int) -> Election | None:
     """The election with this id, or None if it does not exist."""
     base = mapping_slot(id_, ELECTIONS_SLOT)
     origin = state.storage(ELECTIONS, base + _ORIGIN)
@@ -175,9 +175,22 @@ def registrars_of(state: State, election: Election) -> tuple[bytes, ...]:
     return read_addresses(state, ELECTIONS, election.base + _REGISTRARS)
 
 
+def election_ids(state: StorageReader) -> Iterator[int]:
+    """The ids of all elections, in the order in which they were created."""
+    first = data_slot(IDS_SLOT)
+    for position in range(state.storage(ELECTIONS, IDS_SLOT)):
+        yield state.storage(ELECTIONS, first + position)
+
+
 def ballot_count(state: State, id_: int) -> int:
     """How many ballots an election has."""
     return state.storage(ELECTIONS, mapping_slot(id_, ELECTIONS_SLOT) + LOG_SIZE)
+
+
+def read_log(state: StorageReader, id_: int) -> tuple[int, bytes]:
+    """The size and the root of an election's log."""
+    size_slot, root_slot = log_slots(id_)
+    return state.storage(ELECTIONS, size_slot), state.storage(ELECTIONS, root_slot).to_bytes(32, "big")
 
 
 def log_slots(id_: int) -> tuple[int, int]:
@@ -307,7 +320,7 @@ def election_view(call: Call, id_: int) -> tuple[object, ...]:
     )
 
 
-def definition(state: Slots, id_: int) -> Definition | None:
+def definition(state: StorageReader, id_: int) -> Definition | None:
     """Everything that the contract stores about an election except its ballots; None for an unknown id."""
     election = read_election(state, id_)
     if election is None:

@@ -104,11 +104,11 @@ def members(state: Slots, role: Role) -> tuple[bytes, ...]:
 
 def membership(state: Slots, role: Role, address: bytes) -> Membership:
     """Read the Membership of `address` in this role. The result reflects all changes decided so far."""
-    value = state.storage(VALIDATORS, membership_slot(role, address))
+    value = state.storage(VALIDATORS, _membership_slot(role, address))
     return Membership(value & 1 == 1, value >> 8)
 
 
-def is_gateway(state: Slots, address: bytes) -> bool:
+def is_gateway(state: StorageReader, address: bytes) -> bool:
     """Whether `address` is a gateway.
 
     Gateways may add anchors. They may also cast ballots in any election that lists no registrars.
@@ -191,9 +191,9 @@ def _is_set(state: StorageReader, mapping: int, address: bytes) -> bool:
     return state.storage(VALIDATORS, mapping_slot(int.from_bytes(address, "big"), mapping)) & 1 == 1
 
 
-def membership_slot(role: Role, address: bytes) -> int:
+def _membership_slot(role: Role, address: bytes) -> int:
     return mapping_slot(int.from_bytes(address, "big"), _MEMBERSHIP[role])
 
 
 def _set_membership(state: Slots, role: Role, address: bytes, value: Membership) -> None:
-    state.set_storage(VALIDATORS, membership_slot(role, address), int(value.member) | value.changed << 8)
+    state.set_storage(VALIDATORS, _membership_slot(role, address), int(value.member) | value.changed << 8)

@@ -30,7 +30,7 @@ from chain.contracts import elections, flatlog, trustees
 from chain.contracts.addresses import SECRET_ELECTIONS
 from chain.contracts.contract import load_abi
 from chain.contracts.elections import ElectionState
-from chain.contracts.layout import Slots, data_slot, mapping_slot, read_array, read_string, write_array
+from chain.contracts.layout import StorageReader, data_slot, mapping_slot, read_array, read_string, write_array
 from chain.domain import Domain
 from chain.secret.ballot import BallotForm, Ciphertext, read_election
 from chain.secret.batch import add_to_sums
@@ -91,7 +91,7 @@ class SecretElectionInfo:
 # --- reading -----------------------------------------------------------------------------------------------------
 
 
-def read_secret(state: Slots, id_: int) -> SecretElectionInfo | None:
+def read_secret(state: StorageReader, id_: int) -> SecretElectionInfo | None:
     """The secret election `id_`; None if that election is not secret or does not exist."""
     base = mapping_slot(id_, ELECTIONS_SLOT)
     head = state.storage(SECRET_ELECTIONS, base)
@@ -109,7 +109,7 @@ def read_secret(state: Slots, id_: int) -> SecretElectionInfo | None:
     )
 
 
-def ids_from(state: Slots, first: int) -> list[int]:
+def ids_from(state: StorageReader, first: int) -> list[int]:
     """The ids of the secret elections from position `first` on, in the order of creation."""
     end = state.storage(SECRET_ELECTIONS, IDS_SLOT)
     return [state.storage(SECRET_ELECTIONS, data_slot(IDS_SLOT) + place) for place in range(first, end)]
@@ -124,7 +124,7 @@ def uuid_of(domain: Domain, id_: int) -> str:
     return text
 
 
-def election_text(state: Slots, domain: Domain, secret: SecretElectionInfo) -> str | None:
+def election_text(state: StorageReader, domain: Domain, secret: SecretElectionInfo) -> str | None:
     """The election in Belenios' JSON format; None until there is a key. Every ballot's proofs commit to this text."""
     key = trustees.read_ceremony(state, secret.ceremony)
     found = elections.definition(state, secret.id)
@@ -150,7 +150,7 @@ read_election_cached = lru_cache(maxsize=256)(read_election)
 """A cached version of `read_election`. The same election texts are parsed repeatedly."""
 
 
-def read_ballot_form(state: Slots, domain: Domain, id_: int) -> BallotForm | None:
+def read_ballot_form(state: StorageReader, domain: Domain, id_: int) -> BallotForm | None:
     """Return the BallotForm of the election `id_`, or None if the election is not secret or has no key yet."""
     secret = read_secret(state, id_)
     text = None if secret is None else election_text(state, domain, secret)
@@ -180,7 +180,7 @@ def credentials(state: State, secret: SecretElectionInfo) -> list[bytes]:
     return [point[::-1] for point in split_words(b"".join(chunks))]
 
 
-def read_credentials_hash(state: Slots, id_: int) -> tuple[int, bytes]:
+def read_credentials_hash(state: StorageReader, id_: int) -> tuple[int, bytes]:
     """The number of listed credentials, and the hash that commits to them (see `credentials_hash`)."""
     secret = read_secret(state, id_)
     if secret is None:
@@ -210,13 +210,13 @@ def split_words(words: bytes) -> list[bytes]:
     return [words[at : at + 32] for at in range(0, len(words), 32)]
 
 
-def read_sums(state: Slots, secret: SecretElectionInfo) -> list[Ciphertext]:
+def read_sums(state: StorageReader, secret: SecretElectionInfo) -> list[Ciphertext]:
     """The encrypted totals that the trustees decrypt: the element-wise sum of all ballots' ciphertexts."""
     points = [word.to_bytes(32, "big") for word in read_array(state, SECRET_ELECTIONS, secret.base + SUMS)]
     return [Ciphertext(*points[at : at + 2]) for at in range(0, len(points), 2)]
 
 
-def read_decryptions(state: Slots, secret: SecretElectionInfo) -> dict[int, str]:
+def read_decryptions(state: StorageReader, secret: SecretElectionInfo) -> dict[int, str]:
     """Map each trustee's number (from 1) to its partial decryption, in the text format of archives."""
     decrypted_bits = state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED)
     first = data_slot(secret.base + DECRYPTIONS)
@@ -224,7 +224,7 @@ def read_decryptions(state: Slots, secret: SecretElectionInfo) -> dict[int, str]
     return {place + 1: read_string(state, SECRET_ELECTIONS, first + place) for place in places}
 
 
-def read_counts(state: Slots, secret: SecretElectionInfo) -> tuple[int, ...] | None:
+def read_counts(state: StorageReader, secret: SecretElectionInfo) -> tuple[int, ...] | None:
     """The final counts; None until they are known. If blank ballots are allowed, their count comes first."""
     return tuple(read_array(state, SECRET_ELECTIONS, secret.base + COUNTS)) or None
 
@@ -264,7 +264,7 @@ def require_secret(state: State, id_: int) -> SecretElectionInfo:
     return secret
 
 
-def content_bytes(state: Slots, domain: Domain, id_: int) -> int:
+def content_bytes(state: StorageReader, domain: Domain, id_: int) -> int:
     """The length in bytes of each ballot of a secret election; 0 if the election cannot accept secret ballots now."""
     secret = read_secret(state, id_)
     found = read_ballot_form(state, domain, id_) if secret and is_open(secret) else None

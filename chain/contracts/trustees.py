@@ -102,12 +102,12 @@ def newest(state: StorageReader) -> int:
     return state.storage(TRUSTEES, _COUNT)
 
 
-def key_in_force(state: Slots) -> int:
+def key_in_force(state: StorageReader) -> int:
     """The number of the ceremony that made the current key; 0 if there is no key yet. New elections use this key."""
     return state.storage(TRUSTEES, _IN_FORCE)
 
 
-def first_key(state: Slots) -> int:
+def first_key(state: StorageReader) -> int:
     """The number of the ceremony that made the network's first key; 0 if there is no key yet."""
     return state.storage(TRUSTEES, _FIRST)
 
@@ -126,30 +126,30 @@ def read_ceremony(state: StorageReader, number: int) -> Ceremony | None:
     return Ceremony(number, phase, head >> 8 & 0xFF, head >> 16, members, key)
 
 
-def certificates(state: Slots, found: Ceremony) -> list[str]:
+def certificates(state: StorageReader, found: Ceremony) -> list[str]:
     """The certificates that the trustees sent in the first round, in the order of `found.members`."""
     return [part.decode() for part in _parts(state, found, _CERTIFICATES)]
 
 
-def commitment(state: Slots, found: Ceremony, place: int) -> bytes:
+def commitment(state: StorageReader, found: Ceremony, place: int) -> bytes:
     """The commitment (a hash) that the member at index `place` sent in the first round."""
     return state.storage(TRUSTEES, data_slot(_base(found.number) + _COMMITMENTS) + place).to_bytes(32, "big")
 
 
-def dealings(state: Slots, found: Ceremony) -> list[Dealing]:
+def dealings(state: StorageReader, found: Ceremony) -> list[Dealing]:
     """The dealings that the trustees sent in the second round, in the order of `found.members`."""
     texts, shares = _parts(state, found, _POINTS), _parts(state, found, _SHARES)
     cut = [tuple(row[at : at + SHARE_BYTES] for at in range(0, len(row), SHARE_BYTES)) for row in shares]
     return [Dealing(text.decode(), row) for text, row in zip(texts, cut, strict=True)]
 
 
-def share_keys(state: Slots, found: Ceremony) -> tuple[bytes, ...]:
+def share_keys(state: StorageReader, found: Ceremony) -> tuple[bytes, ...]:
     """The public key of each trustee's share. Call this only for a confirmed ceremony."""
     first = data_slot(_base(found.number) + _SHARE_KEYS)
     return tuple(state.storage(TRUSTEES, first + place).to_bytes(32, "big") for place in range(len(found.members)))
 
 
-def document(state: Slots, found: Ceremony) -> str:
+def document(state: StorageReader, found: Ceremony) -> str:
     """Build the document that proves how the ceremony's confirmed key was made. Election archives include it."""
     points = [part.decode() for part in _parts(state, found, _POINTS)]
     confirmations = [part.decode() for part in _parts(state, found, _CONFIRMATIONS)]
@@ -163,7 +163,7 @@ def is_trustee(state: StorageReader, address: bytes) -> bool:
     return any(one is not None and address in one.members for one in found)
 
 
-def complaints(state: Slots, found: Ceremony) -> tuple[list[int], list[int]]:
+def complaints(state: StorageReader, found: Ceremony) -> tuple[list[int], list[int]]:
     """Return two lists: the number of complaints made by each member, and the number received by each member.
 
     The counts are reset when the validators elect trustees.
@@ -179,7 +179,7 @@ def _base(number: int) -> int:
     return mapping_slot(number, _CEREMONIES)
 
 
-def _parts(state: Slots, found: Ceremony, which: int) -> list[bytes]:
+def _parts(state: StorageReader, found: Ceremony, which: int) -> list[bytes]:
     first = data_slot(_base(found.number) + which)
     return [read_bytes(state, TRUSTEES, first + place) for place in range(len(found.members))]
 

@@ -8,8 +8,7 @@ from pathlib import Path
 
 from chain.block import Block, Header
 from chain.contracts import ballots
-from chain.contracts.addresses import ELECTIONS
-from chain.contracts.elections import log_slots, read_election
+from chain.contracts.elections import read_election, read_log
 from chain.domain import Domain
 from chain.errors import LedgerError, PeerError
 from chain.finality import verify_certificate
@@ -131,8 +130,7 @@ def _check_log(scan: _DiskScan, head: Header) -> tuple[int, ...]:
     if election is None:
         scan.add_problem(f"there is no election {scan.election}")
         return ()
-    size_slot, root_slot = log_slots(election.id)
-    size, root = state.storage(ELECTIONS, size_slot), state.storage(ELECTIONS, root_slot)
+    size, root = read_log(state, election.id)
     if size != len(scan.ballots):
         scan.add_problem(f"the log has {size} ballots, the blocks have {len(scan.ballots)}")
     prefix = ballots.leaf_prefix(scan.domain, election.id)
@@ -143,6 +141,6 @@ def _check_log(scan: _DiskScan, head: Header) -> tuple[int, ...]:
             scan.add_problem(f"ballot {index} differs between the log and block {ballot.block_number}")
         record = ballots.pack_record(ballot.nullifier, ballot.record_id, 0, ballot.content)
         leaves.append(log.leaf_hash(prefix + record))
-    if leaves and log.root(leaves) != root.to_bytes(32, "big"):
+    if leaves and log.root(leaves) != root:
         scan.add_problem("the log's root does not match its ballots")
     return tuple(ballots.read_tally(state, election).counts)

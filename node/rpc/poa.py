@@ -1,9 +1,8 @@
 """The `poa_` methods that return validators, certificates, native contracts, this node's state, and encoded blocks."""
 
 from chain.contracts import anchors, elections, members
-from chain.contracts.addresses import ANCHORS, ELECTIONS
+from chain.contracts.addresses import ANCHORS
 from chain.contracts.ballots import read_cast_event
-from chain.contracts.layout import data_slot
 from chain.contracts.registry import contracts_of
 from chain.contracts.upgrade import without_markers
 from chain.finality import sealers
@@ -235,10 +234,8 @@ class RecordCounts:
 
     async def _count_stored_ballots(self, state: State, pace: Pace) -> int:
         total = 0
-        first = data_slot(elections.IDS_SLOT)
-        for position in range(state.storage(ELECTIONS, elections.IDS_SLOT)):
-            size_slot, _ = elections.log_slots(state.storage(ELECTIONS, first + position))
-            total += state.storage(ELECTIONS, size_slot)
+        for id_ in elections.election_ids(state):
+            total += elections.ballot_count(state, id_)
             await pace.yield_to_loop()
         return total
 

@@ -10,7 +10,6 @@ from typing import Final
 
 from chain.block import Header
 from chain.contracts import anchors, ballots, elections, flatlog
-from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.hexes import data, quantity
 from chain.state import State
 from merkle.log import consistency_proof, inclusion_proof
@@ -183,13 +182,12 @@ class ProofMethods(MethodGroup):
         state = State(self._chain, header.state_root)
         domain = self._chain.domain
         if election_id is None:
-            root = state.storage(ANCHORS, anchors.ROOT_SLOT).to_bytes(32, "big")
+            size, root = anchors.read_log(state)
 
             def anchor(index: int) -> tuple[int, bytes]:
                 _, batch_id, merkle_root, count, algorithm, number = anchors.anchor_at(state, index)
                 return number, anchors.leaf(domain, batch_id, merkle_root, count, algorithm.encode())
 
-            size = state.storage(ANCHORS, anchors.SIZE_SLOT)
             return OpenLog(flatlog.ANCHORS_LOG, size, root, header, state, anchor)
         election = elections.read_election(state, election_id)
         if election is None:
@@ -200,8 +198,7 @@ class ProofMethods(MethodGroup):
             packed = ballots.pack_record(nullifier, record_id, kind, content)
             return number, ballots.leaf(domain, election.id, packed)
 
-        size_slot, root_slot = elections.log_slots(election.id)
-        size, root = state.storage(ELECTIONS, size_slot), state.storage(ELECTIONS, root_slot).to_bytes(32, "big")
+        size, root = elections.read_log(state, election.id)
         return OpenLog(election.number, size, root, header, state, ballot)
 
 
