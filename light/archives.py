@@ -83,7 +83,7 @@ class Archives:
             setup = setup_event(secret.text, trustees, listed)
             return await asyncio.to_thread(_write_file, election.closes_at, iter([setup]))
         with tempfile.TemporaryFile() as contents:
-            cast = await self._copy_ballots(election.id, contents)
+            cast = await self._copy_ballots(election, contents)
             sums, decryptions = await self._chain.read_storage(
                 lambda slots: (read_sums(slots, found), read_decryptions(slots, found))
             )
@@ -91,16 +91,13 @@ class Archives:
             events = _events(setup, secret, contents, sums, decryptions, len(cast))
             return await asyncio.to_thread(_write_file, election.closes_at, events)
 
-    async def _copy_ballots(self, id_: int, contents: IO[bytes]) -> list[bytes]:
+    async def _copy_ballots(self, election: ElectionDefinition, contents: IO[bytes]) -> list[bytes]:
         """Copy all packed ballots, and check them against the proven root of their log. Returns their credentials."""
-        election = await self._chain.election(id_)
-        if election is None:
-            raise NoValidator(f"election {id_} does not exist at the verified head")
         tally = await self._chain.tally(election)
-        begin = len(leaf_prefix(self._domain, id_))
+        begin = len(leaf_prefix(self._domain, election.id))
         frontier, credentials = Frontier(), []
         while frontier.size < tally.sealed_count:
-            _, leaves = await self._logs.leaves(id_, frontier.size, LEAVES_AT_ONCE)
+            _, leaves = await self._logs.leaves(election.id, frontier.size, LEAVES_AT_ONCE)
             frontier.extend([leaf_hash(leaf.data) for leaf in leaves])
             credentials += [leaf.data[begin : begin + 32] for leaf in leaves]
             contents.write(b"".join(leaf.data[begin + RECORD_HEAD_BYTES :] for leaf in leaves))

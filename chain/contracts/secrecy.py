@@ -36,6 +36,7 @@ from chain.secret.ballot import BallotForm, Ciphertext, read_election
 from chain.secret.batch import add_to_sums
 from chain.secret.group import compact_json, point_text
 from chain.secret.packed import shape_of
+from chain.secret.trustees import TrusteeGroup, decrypt_sums, parse_decryption
 from chain.state import State
 
 BALLOTS_MIN_SLOT, ELECTIONS_SLOT, IDS_SLOT = range(3)
@@ -161,7 +162,8 @@ def is_listed(state: State, secret: SecretElectionInfo, credential: bytes) -> bo
     """Whether a public credential may vote. The list is sorted, so this is a binary search."""
     if not secret.has_codes:
         return True
-    wanted, low, high = credential[::-1], 0, _chunk_count(secret)
+    chunk_count = -(-secret.credential_count // CREDENTIALS_PER_CHUNK)
+    wanted, low, high = credential[::-1], 0, chunk_count
     while low < high:
         middle = (low + high) // 2
         chunk = state.record(chunk_key(state, secret, middle)) or b""
@@ -172,12 +174,6 @@ def is_listed(state: State, secret: SecretElectionInfo, credential: bytes) -> bo
         else:
             return wanted in split_words(chunk)
     return False
-
-
-def credentials(state: State, secret: SecretElectionInfo) -> list[bytes]:
-    """The public credentials that may vote, sorted by hex encoding; empty if the election has no codes."""
-    chunks = (state.record(chunk_key(state, secret, chunk)) or b"" for chunk in range(_chunk_count(secret)))
-    return [point[::-1] for point in split_words(b"".join(chunks))]
 
 
 def read_credentials_hash(state: StorageReader, id_: int) -> tuple[int, bytes]:
@@ -194,10 +190,6 @@ def credentials_hash(before: bytes, texts: bytes) -> bytes:
     `texts` is the concatenation of the added credentials, each in big-endian byte order.
     """
     return sha256(before + texts).digest()
-
-
-def _chunk_count(secret: SecretElectionInfo) -> int:
-    return -(-secret.credential_count // CREDENTIALS_PER_CHUNK)
 
 
 def chunk_key(state: State, secret: SecretElectionInfo, chunk: int) -> bytes:
@@ -222,6 +214,16 @@ def read_decryptions(state: StorageReader, secret: SecretElectionInfo) -> dict[i
     first = data_slot(secret.base + DECRYPTIONS)
     places = [place for place in range(decrypted_bits.bit_length()) if decrypted_bits >> place & 1]
     return {place + 1: read_string(state, SECRET_ELECTIONS, first + place) for place in places}
+
+
+def combine_decryptions(state: StorageReader, secret: SecretElectionInfo, key: trustees.Ceremony) -> list[bytes]:
+    """Decrypt the sums with the stored partial decryptions. Returns each count n as n × generator.
+
+    Raises InvalidDecryption if too few trustees have decrypted.
+    """
+    parts = {number: parse_decryption(text) for number, text in read_decryptions(state, secret).items()}
+    group = TrusteeGroup(key.threshold, key.key, trustees.share_keys(state, key))
+    return decrypt_sums([group], parts, read_sums(state, secret))
 
 
 def read_counts(state: StorageReader, secret: SecretElectionInfo) -> tuple[int, ...] | None:

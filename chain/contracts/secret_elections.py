@@ -31,6 +31,7 @@ from chain.contracts.secrecy import (
     Flag,
     SecretElectionInfo,
     chunk_key,
+    combine_decryptions,
     credentials_hash,
     election_text,
     is_open,
@@ -45,16 +46,8 @@ from chain.contracts.secrecy import (
 )
 from chain.contracts.trustees import Ceremony
 from chain.secret.ballot import BallotForm
-from chain.secret.group import IDENTITY, ORDER, Proof, compact_json, is_valid_point, multiply_base
-from chain.secret.trustees import (
-    InvalidDecryption,
-    TrusteeGroup,
-    check_decryption,
-    check_factors,
-    decrypt_sums,
-    decryption_document,
-    parse_decryption,
-)
+from chain.secret.group import IDENTITY, ORDER, Proof, is_valid_point, multiply_base
+from chain.secret.trustees import InvalidDecryption, check_decryption, check_factors, decryption_text, parse_decryption
 
 BALLOTS_MIN = 5
 CREDENTIALS_MAX = 1_000_000
@@ -200,7 +193,7 @@ def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> None:
     try:
         text = decryption.decode("ascii")
         part = parse_decryption(text)
-        if len(decryption) > DECRYPTION_BYTES_MAX or compact_json(decryption_document(part)) != text:
+        if len(decryption) > DECRYPTION_BYTES_MAX or decryption_text(part) != text:
             raise InvalidDecryption("expected Belenios' compact JSON")
         check_decryption(found, public, sums, part)
         check_factors(found, public, sums, part.factors, _read_proof(proof))
@@ -223,10 +216,8 @@ def _count(call: Call, id_: int, counts: tuple[int, ...]) -> None:
     """Store the final counts if they match the decrypted sums. Any account may submit the counts."""
     state = call.block.state
     secret, key, _ = _require_decryptable(call, id_)
-    parts = {number: parse_decryption(text) for number, text in read_decryptions(state, secret).items()}
-    group = TrusteeGroup(key.threshold, key.key, trustees.share_keys(state, key))
     try:
-        opened = decrypt_sums([group], parts, read_sums(state, secret))
+        opened = combine_decryptions(state, secret, key)
     except InvalidDecryption as error:
         raise ABI.revert("NotNow", id_, str(error)) from None
     if [multiply_base(count) for count in counts] != opened:

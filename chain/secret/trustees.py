@@ -254,16 +254,14 @@ def _decryption_prefix(election: BallotForm, public: bytes) -> str:
     return f"decrypt|{election.fingerprint}|{point_text(public)}|"
 
 
-def decryption_document(decryption: Decryption) -> dict[str, object]:
+def decryption_text(decryption: Decryption) -> str:
     """A partial decryption in the JSON format of Belenios' archives."""
-    return {
-        "decryption_factors": [list(map(point_text, decryption.factors))],
-        "decryption_proofs": [list(map(proof_document, decryption.proofs))],
-    }
+    factors, proofs = list(map(point_text, decryption.factors)), list(map(proof_document, decryption.proofs))
+    return compact_json({"decryption_factors": [factors], "decryption_proofs": [proofs]})
 
 
 def parse_decryption(text: str) -> Decryption:
-    """Parse the JSON of a `decryption_document`. Does not check the proofs. Raises InvalidDecryption."""
+    """Parse a `decryption_text`. Does not check the proofs. Raises InvalidDecryption."""
     with reraise_as(InvalidDecryption, "decryption"):
         document = json.loads(text)
         (factors,), (proofs,) = document["decryption_factors"], document["decryption_proofs"]

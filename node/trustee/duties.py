@@ -17,16 +17,8 @@ from chain.contracts.trustees import Ceremony, Phase
 from chain.domain import Domain
 from chain.secret import ceremony
 from chain.secret.ceremony import BadShare, Secrets
-from chain.secret.group import Draw, compact_json, multiply_base
-from chain.secret.trustees import (
-    TrusteeGroup,
-    count_of,
-    decrypt,
-    decrypt_sums,
-    decryption_document,
-    parse_decryption,
-    prove_factors,
-)
+from chain.secret.group import Draw, multiply_base
+from chain.secret.trustees import count_of, decrypt, decryption_text, prove_factors
 from chain.state import State
 
 
@@ -170,14 +162,12 @@ def _count(
         part = decrypt(found, share, public, sums, draw)
         proof = prove_factors(found, share, public, sums, part.factors, draw)
         words = b"".join(number.to_bytes(32, "big") for number in proof)
-        text = compact_json(decryption_document(part)).encode()
+        text = decryption_text(part).encode()
         data = secrecy.ABI.encode_call("decrypt", secret.id, text, words)
         return Duty(kept, f"sends a partial decryption for election {secret.id}", SECRET_ELECTIONS, data)
     if len(said) < key.threshold:
         return None
-    group = TrusteeGroup(key.threshold, key.key, trustees.share_keys(state, key))
-    opened = decrypt_sums([group], {number: parse_decryption(text) for number, text in said.items()}, sums)
-    counts = [count_of(point, ballots) for point in opened]
+    counts = [count_of(point, ballots) for point in secrecy.combine_decryptions(state, secret, key)]
     if None in counts:  # this can happen only if a quorum of validators accepted false proofs
         return None
     data = secrecy.ABI.encode_call("count", secret.id, counts)

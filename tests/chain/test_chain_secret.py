@@ -39,7 +39,7 @@ from chain.secret.trustees import (
     count_of,
     decrypt,
     decrypt_sums,
-    decryption_document,
+    decryption_text,
     parse_decryption,
     prove_factors,
     read_trustees,
@@ -343,7 +343,7 @@ def test_any_changed_byte_of_a_factor_is_refused(data: st.DataObject) -> None:
         check_decryption(found, public, sums, read)
         check_factors(found, public, sums, read.factors, second)
 
-    text = group.compact_json(decryption_document(part))
+    text = decryption_text(part)
     check(text)
     with pytest.raises(InvalidDecryption):
         check(changed_text(data, text))

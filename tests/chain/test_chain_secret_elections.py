@@ -129,8 +129,7 @@ def test_credential_list_must_be_complete_before_voting_starts(chain: SecretChai
     assert chain.refusal(GATEWAY, SECRET_ELECTIONS, "addCredentials", 1, unsorted, True)[0] == "InvalidCredentials"
     assert chain.send(GATEWAY, SECRET_ELECTIONS, "addCredentials", 1, b"".join(listed), True).succeeded
     assert chain.refusal(GATEWAY, SECRET_ELECTIONS, "addCredentials", 1, b"".join(listed), True)[0] == "NotNow"
-    secret = secrecy.require_secret(chain.state(), 1)
-    assert secrecy.credentials(chain.state(), secret) == listed
+    assert chain.view(SECRET_ELECTIONS, "credentials", 1, 0) == b"".join(point[::-1] for point in listed)
     assert chain.cast(chain.ballot(8, [0]), chain.ballot(9, [0])) == [Outcome.ACCEPTED, Outcome.NOT_ALLOWED]
 
 

@@ -14,7 +14,7 @@ from chain.rules import NEWEST
 from chain.secret import ceremony, group
 from chain.secret.ballot import BallotForm, EncryptedBallot
 from chain.secret.packed import check_and_pack
-from chain.secret.trustees import decrypt, decryption_document, prove_factors
+from chain.secret.trustees import decrypt, decryption_text, prove_factors
 from chain.signing import SigningKey
 from chain.state import State
 from tests.support.ballots import encrypt_ballot
@@ -118,7 +118,7 @@ class SecretChain(Chain):
         sums, public = secrecy.read_sums(state, secret), group.multiply_base(share)
         opened = decrypt(found, share, public, sums, self.draw)
         proof = prove_factors(found, share, public, sums, opened.factors, self.draw)
-        return group.compact_json(decryption_document(opened)).encode(), b"".join(map(word, proof))
+        return decryption_text(opened).encode(), b"".join(map(word, proof))
 
 
 class ServedChain(SecretChain):
