@@ -104,7 +104,7 @@ class Transaction:
         """The tip that the proposer receives at this base fee, in wei per gas (EIP-1559)."""
         return min(self.max_priority_fee_per_gas, self.max_fee_per_gas - base_fee)
 
-    def effective_price(self, base_fee: int) -> int:
+    def effective_gas_price(self, base_fee: int) -> int:
         """The price that the sender pays at this base fee, in wei per gas (EIP-1559)."""
         return base_fee + self.effective_tip(base_fee)
 

@@ -176,7 +176,7 @@ def check_publication(publication: Publication, trusted: Domain) -> Published:
         keccak256(publication.header),
         number,
         timestamp,
-        transaction.effective_price(base_fee),
+        transaction.effective_gas_price(base_fee),
         publication.gas_used,
     )
 

@@ -83,7 +83,7 @@ class ChainRecord:
         header, transaction = block.header, decode_transaction(block.transactions[position])
         _, gas_used = receipt_at(block, position)
         place = Place(header.number, header.hash, transaction.hash)
-        gas_price = transaction.effective_price(header.base_fee_per_gas)
+        gas_price = transaction.effective_gas_price(header.base_fee_per_gas)
         return cls(record, index, place, header.timestamp, gas_used, gas_price)
 
 

@@ -50,7 +50,7 @@ def block_view(block: Block, transactions: list[Any]) -> View:
 
 def transaction_view(transaction: Transaction, header: Header | None = None, index: int = 0) -> View:
     """A transaction in JSON form. `header` and `index` give its block and position. A pending one has no `header`."""
-    price = transaction.effective_price(header.base_fee_per_gas) if header else transaction.max_fee_per_gas
+    price = transaction.effective_gas_price(header.base_fee_per_gas) if header else transaction.max_fee_per_gas
     parity = transaction.signature[64]
     view: View = {
         "blockHash": data(header.hash) if header else None,
@@ -98,7 +98,7 @@ def receipt_view(loaded: LoadedBlock, index: int) -> View:
         "status": quantity(int(receipt.succeeded)),
         "cumulativeGasUsed": quantity(receipt.cumulative_gas_used),
         "gasUsed": quantity(loaded.gas_used(index)),
-        "effectiveGasPrice": quantity(transaction.effective_price(header.base_fee_per_gas)),
+        "effectiveGasPrice": quantity(transaction.effective_gas_price(header.base_fee_per_gas)),
         "contractAddress": None if transaction.to else data(created_address(transaction.sender, transaction.nonce)),
         "logsBloom": data(receipt.bloom),
         "logs": [

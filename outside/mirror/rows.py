@@ -99,7 +99,7 @@ class Rows:
         for position, (raw, encoded) in enumerate(zip(block.transactions, block.receipts, strict=True)):
             transaction, receipt = decode_transaction(raw), decode_receipt(encoded, is_certified=True)
             gas_used, gas_before = receipt.cumulative_gas_used - gas_before, receipt.cumulative_gas_used
-            price = Decimal(transaction.effective_price(header.base_fee_per_gas))
+            price = Decimal(transaction.effective_gas_price(header.base_fee_per_gas))
             self.tables["transactions"].append(
                 (
                     header.number,
