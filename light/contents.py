@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from chain.contracts import anchors
-from chain.contracts.addresses import ANCHORS
 from chain.contracts.ballots import Outcome, read_cast_event
 from chain.errors import LedgerError
 from chain.receipt import TransactionReceipt, decode_receipt
@@ -63,7 +62,7 @@ def read_anchored(receipt: TransactionReceipt) -> list[Anchored]:
     """The Anchored events of a transaction."""
     found = []
     for event in receipt.event_logs:
-        decoded = anchors.ABI.decode_event(event) if event.address == ANCHORS else None
+        decoded = anchors.ABI.decode_event(event)
         if decoded is not None and decoded[0] == "Anchored":
             found.append(Anchored(*decoded[1]))
     return found

@@ -11,8 +11,9 @@ from typing import Any, TypeVar
 from chain import hexes
 from chain.block import Header
 from chain.contracts import members
-from chain.contracts.addresses import ANCHORS, ELECTIONS, SECRET_ELECTIONS, TRUSTEES, VALIDATORS
+from chain.contracts.addresses import ANCHORS, ELECTIONS, VALIDATORS
 from chain.contracts.anchors import SIZE_SLOT
+from chain.contracts.contract import Abi
 from chain.contracts.elections import IDS_SLOT, ElectionState, log_slots, tally_slots
 from chain.contracts.layout import data_slot
 from chain.contracts.secrecy import ABI as SECRET_ABI
@@ -134,7 +135,7 @@ class ChainReader:
             result = await self._view(ELECTIONS, ELECTIONS_ABI.encode_call("election", id_))
         except Reverted:
             return False
-        return int(_decoded("election", result)[6]) != ElectionState.UNKNOWN
+        return int(_decoded(ELECTIONS_ABI, "election", result)[6]) != ElectionState.UNKNOWN
 
     async def ballot(
         self, election: int, *, nullifier: bytes = b"", record_id: bytes = b"", by_quorum: bool = False
@@ -149,7 +150,8 @@ class ChainReader:
             # Prefer the caller's nullifier, because the nullifier in the validator's answer may be wrong.
             return _find_ballot(block, election, nullifier or bytes(stored[1]), record_id)
 
-        return await self._look_up(ELECTIONS, name, ELECTIONS_ABI.encode_call(name, election, key), find, by_quorum)
+        call = ELECTIONS_ABI.encode_call(name, election, key)
+        return await self._look_up(ELECTIONS_ABI, name, call, find, by_quorum)
 
     async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> ChainRecord | None:
         """Look up a batch's anchor, and verify it. Returns None if no responding validator has it.
@@ -157,7 +159,7 @@ class ChainReader:
         If `by_quorum` is set, a quorum must confirm that the anchor is missing; otherwise NoValidator is raised.
         """
         call = ANCHORS_ABI.encode_call("anchorOf", batch_id)
-        return await self._look_up(ANCHORS, "anchorOf", call, lambda block, _: _find_anchor(block, batch_id), by_quorum)
+        return await self._look_up(ANCHORS_ABI, "anchorOf", call, lambda at, _: _find_anchor(at, batch_id), by_quorum)
 
     async def anchor_count(self) -> int:
         """Return the number of anchors at the verified head, checked with a storage proof."""
@@ -169,7 +171,6 @@ class ChainReader:
 
     async def anchors(self, first: int, count: int) -> list[ChainRecord]:
         """Read `count` anchors starting at log index `first`, and verify each against its block. All must exist."""
-        call = ANCHORS_ABI.encode_call("anchors", first, count)
 
         async def check(one: Any, at_once: asyncio.Semaphore) -> ChainRecord:
             async with at_once:
@@ -180,7 +181,7 @@ class ChainReader:
             return record
 
         async def ask(validator: Validator) -> list[ChainRecord]:
-            (stored,) = _decoded("anchors", await self._view_at(validator, ANCHORS, call))
+            (stored,) = await self._view_at(validator, ANCHORS_ABI, "anchors", first, count)
             if [int(one[0]) for one in stored] != list(range(first, first + count)):
                 raise NoValidator("the validator did not list exactly the requested anchors")
             at_once = asyncio.Semaphore(BLOCKS_AT_ONCE)
@@ -218,7 +219,8 @@ class ChainReader:
         try:
             answers = await self._pool.batch(validator, requests)
             told = [
-                not isinstance(one, ValidatorRefusal) and _decoded(_BY_RECORD, hex_bytes(one))[0] for one in answers
+                not isinstance(one, ValidatorRefusal) and _decoded(ELECTIONS_ABI, _BY_RECORD, hex_bytes(one))[0]
+                for one in answers
             ]
         except RpcFailure as failure:
             raise NoValidator(f"{validator.node.node_id}: {failure}") from None
@@ -274,10 +276,9 @@ class ChainReader:
 
     async def trustees(self, ceremony: int, key: bytes) -> str:
         """Fetch a ceremony's document, and check that the trustees' joint key is `key`. Raises NoValidator."""
-        call = TRUSTEES_ABI.encode_call("document", ceremony)
 
         async def ask(validator: Validator) -> str:
-            (text,) = TRUSTEES_ABI.decode_result("document", await self._view_at(validator, TRUSTEES, call))
+            (text,) = await self._view_at(validator, TRUSTEES_ABI, "document", ceremony)
             if common_key(read_trustees(text)) != key:
                 raise InvalidTrustees("the joint key in the served document is not the expected key")
             return str(text)
@@ -312,9 +313,7 @@ class ChainReader:
         async def ask(validator: Validator) -> list[bytes]:
             found, hash_ = b"", bytes(32)
             for chunk in range(-(-count // CREDENTIALS_PER_CHUNK)):
-                call = SECRET_ABI.encode_call("credentials", election, chunk)
-                result = await self._view_at(validator, SECRET_ELECTIONS, call)
-                (part,) = SECRET_ABI.decode_result("credentials", result)
+                (part,) = await self._view_at(validator, SECRET_ABI, "credentials", election, chunk)
                 found, hash_ = found + part, credentials_hash(hash_, part)
             if hash_ != commitment:
                 raise NotProven("the served list of credentials does not match the hash on the chain")
@@ -347,8 +346,10 @@ class ChainReader:
 
         return await self._pool.first_proof(f"blocks {first} to {last}", ask)
 
-    async def _view_at(self, validator: Validator, to: bytes, data: bytes) -> bytes:
-        return hex_bytes(await self._pool.call(validator, "eth_call", (_call(to, data), "latest")))
+    async def _view_at(self, validator: Validator, abi: Abi, name: str, *arguments: object) -> tuple[Any, ...]:
+        """Call a contract's view function at one validator. Returns the decoded, unproven results."""
+        call = _call(abi.address, abi.encode_call(name, *arguments))
+        return _decoded(abi, name, hex_bytes(await self._pool.call(validator, "eth_call", (call, "latest"))))
 
     async def _view(self, to: bytes, data: bytes, *, sender: bytes = b"", block: str = "latest") -> bytes:
         call = _call(to, data)
@@ -367,20 +368,20 @@ class ChainReader:
         raise Reverted(data)
 
     async def _look_up(
-        self, to: bytes, name: str, data: bytes, find: Callable[[FinalBlock, Any], ChainRecord], by_quorum: bool
+        self, abi: Abi, name: str, data: bytes, find: Callable[[FinalBlock, Any], ChainRecord], by_quorum: bool
     ) -> ChainRecord | None:
         """Look up a record with a contract's view function. Returns None if there is no such record.
 
         The validator's answer only says where to look. `find` reads the record itself from the verified block.
         """
-        parameters = (_call(to, data), "latest")
+        parameters = (_call(abi.address, data), "latest")
 
         async def verify_answer(answer: Any) -> ChainRecord | None:
             if isinstance(answer, ValidatorRefusal):
                 if answer.code == REVERTED:  # no such election
                     return None
                 raise NoValidator(f"a validator refuses the call: {answer}")
-            found, stored = _decoded(name, hex_bytes(answer))
+            found, stored = _decoded(abi, name, hex_bytes(answer))
             return find(await self.block(int(stored[5])), stored) if found else None
 
         with contextlib.suppress(NoValidator, ValidatorRefusal, RpcFailure):  # first try a single validator
@@ -478,8 +479,7 @@ def _call(to: bytes, data: bytes) -> dict[str, str]:
     return {"to": hexes.data(to), "data": hexes.data(data)}
 
 
-def _decoded(name: str, result: bytes) -> tuple[Any, ...]:
-    abi = ANCHORS_ABI if name in ("anchorOf", "anchors") else ELECTIONS_ABI
+def _decoded(abi: Abi, name: str, result: bytes) -> tuple[Any, ...]:
     try:
         return abi.decode_result(name, result)
     except ValueError as error:

@@ -16,7 +16,7 @@ from struct import Struct
 from chain.contracts import flatlog, members
 from chain.contracts.addresses import ANCHORS
 from chain.contracts.context import Appended, BlockContext, Call
-from chain.contracts.contract import NativeContract, load_abi
+from chain.contracts.contract import Abi, NativeContract
 from chain.contracts.flatlog import ANCHORS_LOG
 from chain.contracts.layout import Slots, StorageReader
 from chain.domain import Domain
@@ -37,7 +37,7 @@ _OFFSET = (96).to_bytes(32, "big")  # offset of the `algorithm` string in the ev
 _ENTRY = Struct(f">32s6s32sQB{ALGORITHM_BYTES_MAX}s")  # the batch id, then the body; `pack` pads the algorithm
 _BY_BATCH_ID = flatlog.id_prefix(ANCHORS_LOG)
 
-ABI = load_abi("Anchors")
+ABI = Abi("Anchors", ANCHORS)
 _TOPIC = ABI.events["Anchored"].id
 
 StoredAnchor = tuple[int, bytes, bytes, int, str, int]  # the fields of `struct Anchor` in the ABI
@@ -141,7 +141,6 @@ def _anchors(call: Call, first: int, count: int) -> tuple[object, ...]:
 
 CONTRACT = NativeContract(
     ABI,
-    ANCHORS,
     {
         "anchor": _anchor,
         "anchorOf": ABI.bind("anchorOf", _VIEW_GAS, _anchor_of),

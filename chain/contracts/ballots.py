@@ -472,7 +472,6 @@ def _election_ids(call: Call, first: int, count: int) -> tuple[object, ...]:
 
 CONTRACT = NativeContract(
     ABI,
-    ELECTIONS,
     {
         "create": ABI.bind("create", CREATE_GAS, create, check_lists),
         "cast": _cast,

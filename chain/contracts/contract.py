@@ -30,10 +30,14 @@ class Signature(NamedTuple):
 
 
 class Abi:
-    """The ABI of one contract. `json` is the document that ships with the package (`poa_getContracts` shows it)."""
+    """The ABI and the fixed address of one contract. `json` is the document that `poa_getContracts` shows."""
 
-    def __init__(self, name: str, document: list[dict[str, Any]]) -> None:
+    def __init__(self, name: str, address: bytes) -> None:
+        """Load the ABI of the contract `name` from its JSON file in this package."""
+        text = resources.files(__package__).joinpath("abi", f"{name}.json").read_text(encoding="utf-8")
+        document: list[dict[str, Any]] = json.loads(text)
         self.name = name
+        self.address = address
         self.json = document
         self.functions = {entry["name"]: _signature(entry) for entry in document if entry["type"] == "function"}
         self.errors = {entry["name"]: _signature(entry) for entry in document if entry["type"] == "error"}
@@ -69,7 +73,7 @@ class Abi:
         except ValueError:
             return None
 
-    def encode_event(self, contract: bytes, name: str, *arguments: object) -> EventLog:
+    def encode_event(self, name: str, *arguments: object) -> EventLog:
         """Encode an event as an event log. `arguments` are in ABI order. Indexed arguments must fit in one word."""
         event = self.events[name]
         topics, types, values = [event.id], [], []
@@ -79,11 +83,15 @@ class Abi:
             else:
                 types.append(kind)
                 values.append(value)
-        return EventLog(contract, tuple(topics), encode(types, values))
+        return EventLog(self.address, tuple(topics), encode(types, values))
+
+    def emit(self, call: Call, name: str, *arguments: object) -> None:
+        """Add an event to the event logs of `call`."""
+        call.event_logs.append(self.encode_event(name, *arguments))
 
     def decode_event(self, log: EventLog) -> tuple[str, tuple[Any, ...]] | None:
-        """Decode an event log into its name and arguments (in ABI order). Returns None if the event is unknown."""
-        event = self._events_by_id.get(log.topics[0]) if log.topics else None
+        """Decode an event log into its name and arguments (in ABI order); None if it is not this contract's."""
+        event = self._events_by_id.get(log.topics[0]) if log.address == self.address and log.topics else None
         if event is None or len(log.topics) != 1 + sum(event.indexed):
             return None
         plain = [kind for kind, indexed in zip(event.inputs, event.indexed, strict=True) if not indexed]
@@ -153,30 +161,20 @@ class Abi:
         return begin, end
 
 
-def load_abi(name: str) -> Abi:
-    """The ABI of the contract `name`, from the JSON file in this package."""
-    text = resources.files(__package__).joinpath("abi", f"{name}.json").read_text(encoding="utf-8")
-    return Abi(name, json.loads(text))
-
-
 class NativeContract:
-    """A contract in Python: its ABI, its fixed address, and a handler for every function of the ABI.
+    """A contract in Python: its ABI, and a handler for every function of the ABI.
 
     `initialise` writes the contract's initial storage.
     """
 
     def __init__(
-        self,
-        abi: Abi,
-        address: bytes,
-        handlers: Mapping[str, Handler],
-        initialise: Callable[[Slots], None] = lambda _: None,
+        self, abi: Abi, handlers: Mapping[str, Handler], initialise: Callable[[Slots], None] = lambda _: None
     ) -> None:
         if set(handlers) != set(abi.functions):
             raise ValueError(f"handlers of {abi.name} do not match its ABI: {set(handlers) ^ set(abi.functions)}")
         self.abi = abi
         self.name = abi.name
-        self.address = address
+        self.address = abi.address
         self.initialise = initialise
         # 0xfe is the EVM's INVALID opcode: if an ordinary EVM runs this placeholder code, the call fails harmlessly.
         self.code = b"\xfe" + f"psephos:{abi.name}:1".encode()

@@ -29,7 +29,7 @@ from enum import IntEnum
 from chain.contracts import members
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.context import Call
-from chain.contracts.contract import load_abi
+from chain.contracts.contract import Abi
 from chain.contracts.layout import (
     StorageReader,
     data_slot,
@@ -65,7 +65,7 @@ _OPTIONS_FAULT = "an election must have {} to {} options, not {{}}".format(*OPTI
 _OPTION_FAULT = f"an option must have 1 to {OPTION_BYTES_MAX} bytes"
 _REGISTRARS_FAULT = f"an election can have at most {REGISTRARS_MAX} registrars, without duplicates"
 
-ABI = load_abi("Elections")
+ABI = Abi("Elections", ELECTIONS)
 
 
 class ElectionState(IntEnum):
@@ -278,7 +278,7 @@ def create(
     write_addresses(state, ELECTIONS, base + _REGISTRARS, registrars)
     for position, registrar in enumerate(registrars, 1):
         state.set_storage(ELECTIONS, mapping_slot(int.from_bytes(registrar, "big"), base + _REGISTRAR), position)
-    call.event_logs.append(ABI.encode_event(ELECTIONS, "ElectionCreated", id_, sender, title))
+    ABI.emit(call, "ElectionCreated", id_, sender, title)
 
 
 def close(call: Call, id_: int) -> None:
@@ -288,7 +288,7 @@ def close(call: Call, id_: int) -> None:
     schedule = call.block.state.storage(ELECTIONS, slot) & ~(0xFFFFFFFFFFFFFFFF << 64)
     # A closing time of 0 would mean "never closes", so store 1 if the block's timestamp is 0.
     call.block.state.set_storage(ELECTIONS, slot, schedule | max(call.block.timestamp, 1) << 64)
-    call.event_logs.append(ABI.encode_event(ELECTIONS, "ElectionClosed", id_))
+    ABI.emit(call, "ElectionClosed", id_)
 
 
 def cancel(call: Call, id_: int) -> None:
@@ -297,7 +297,7 @@ def cancel(call: Call, id_: int) -> None:
     election = _require_changeable(call, id_, states)
     slot = election.base + _SCHEDULE
     call.block.state.set_storage(ELECTIONS, slot, call.block.state.storage(ELECTIONS, slot) | 1 << 168)
-    call.event_logs.append(ABI.encode_event(ELECTIONS, "ElectionCancelled", id_))
+    ABI.emit(call, "ElectionCancelled", id_)
 
 
 def election_view(call: Call, id_: int) -> tuple[object, ...]:

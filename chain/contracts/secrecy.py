@@ -28,7 +28,7 @@ from hashlib import sha256
 
 from chain.contracts import elections, flatlog, trustees
 from chain.contracts.addresses import SECRET_ELECTIONS
-from chain.contracts.contract import load_abi
+from chain.contracts.contract import Abi
 from chain.contracts.elections import ElectionState
 from chain.contracts.layout import StorageReader, data_slot, mapping_slot, read_array, read_string, write_array
 from chain.domain import Domain
@@ -44,7 +44,7 @@ HEAD, SUMS, DECRYPTED, DECRYPTIONS, COUNTS, DELIVERED, LAST_CREDENTIAL, CREDENTI
 CREDENTIALS_PER_CHUNK = 1_000
 _BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 
-ABI = load_abi("SecretElections")
+ABI = Abi("SecretElections", SECRET_ELECTIONS)
 
 
 class Flag(IntFlag):

@@ -137,7 +137,7 @@ def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> None
     state.set_storage(SECRET_ELECTIONS, slot, int.from_bytes(hash_, "big"))
     flags = secret.flags | (Flag.LISTED if is_last else 0)
     write_secret(state, replace(secret, flags=flags, credential_count=secret.credential_count + count))
-    _emit(call, "CredentialsAdded", id_, secret.credential_count + count, is_last)
+    ABI.emit(call, "CredentialsAdded", id_, secret.credential_count + count, is_last)
 
 
 # --- counting ----------------------------------------------------------------------------------------------------
@@ -156,7 +156,7 @@ def _delivered(call: Call, id_: int) -> None:
     is_last = all(state.storage(SECRET_ELECTIONS, _delivered_slot(secret, each)) for each in listed)
     if is_last:
         write_secret(state, replace(secret, flags=secret.flags | Flag.DELIVERED))
-    _emit(call, "Delivered", id_, sender, is_last)
+    ABI.emit(call, "Delivered", id_, sender, is_last)
 
 
 def _delivered_slot(secret: SecretElectionInfo, registrar: bytes) -> int:
@@ -202,7 +202,7 @@ def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> None:
     write_string(state, SECRET_ELECTIONS, data_slot(secret.base + DECRYPTIONS) + place, text)
     decrypted_bits |= 1 << place
     state.set_storage(SECRET_ELECTIONS, secret.base + DECRYPTED, decrypted_bits)
-    _emit(call, "Decrypted", id_, call.sender, decrypted_bits.bit_count(), key.threshold)
+    ABI.emit(call, "Decrypted", id_, call.sender, decrypted_bits.bit_count(), key.threshold)
 
 
 def _read_proof(data: bytes) -> Proof:
@@ -223,11 +223,7 @@ def _count(call: Call, id_: int, counts: tuple[int, ...]) -> None:
     if [multiply_base(count) for count in counts] != opened:
         raise ABI.revert("InvalidDecryption", "the counts do not match the decrypted sums")
     write_array(state, SECRET_ELECTIONS, secret.base + COUNTS, counts)
-    _emit(call, "Counted", id_, counts)
-
-
-def _emit(call: Call, name: str, *arguments: object) -> None:
-    call.event_logs.append(ABI.encode_event(SECRET_ELECTIONS, name, *arguments))
+    ABI.emit(call, "Counted", id_, counts)
 
 
 # --- views -------------------------------------------------------------------------------------------------------
@@ -266,7 +262,6 @@ def _counts(call: Call, id_: int) -> tuple[object, ...]:
 
 CONTRACT = NativeContract(
     ABI,
-    SECRET_ELECTIONS,
     {
         "create": ABI.bind(
             "create", _CREATE_GAS, _create, elections.make_list_check(_OPTIONS_ARGUMENT, _REGISTRARS_ARGUMENT)

@@ -30,7 +30,7 @@ from typing import TypeVar
 
 from chain.contracts.addresses import TRUSTEES
 from chain.contracts.context import Call
-from chain.contracts.contract import NativeContract, load_abi
+from chain.contracts.contract import Abi, NativeContract
 from chain.contracts.layout import (
     Slots,
     StorageReader,
@@ -60,7 +60,7 @@ _VIEW_GAS = 5_000
 _MESSAGE_GAS = 2_000_000  # pays for checking a message: at most a few hundred point multiplications
 _BYTE_GAS = 700  # for each stored byte; on Ethereum, storing 32 bytes costs 20,000 gas
 
-ABI = load_abi("Trustees")
+ABI = Abi("Trustees", TRUSTEES)
 _Result = TypeVar("_Result")
 
 
@@ -226,7 +226,7 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
     counted = tuple(voter for voter in voters if is_validator(state, voter))
     needed = votes_needed(state)
     write_addresses(state, TRUSTEES, slot, counted)
-    _emit(call, "Proposed", call.sender, chosen, threshold, len(counted), needed)
+    ABI.emit(call, "Proposed", call.sender, chosen, threshold, len(counted), needed)
     if len(counted) < needed:
         return (0,)
     _start_ceremony(call, chosen, threshold)
@@ -236,7 +236,7 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
 def _start_ceremony(call: Call, members: tuple[bytes, ...], threshold: int, complaints: int = 0) -> None:
     number = begin(call.block.state, members, threshold)
     call.block.state.set_storage(TRUSTEES, _base(number) + _COMPLAINTS, complaints)
-    _emit(call, "CeremonyBegun", number, members, threshold)
+    ABI.emit(call, "CeremonyBegun", number, members, threshold)
 
 
 # --- the rounds --------------------------------------------------------------------------------------------------
@@ -306,7 +306,7 @@ def _confirm(call: Call, number: int, confirmation: bytes) -> None:
         state.set_storage(TRUSTEES, _IN_FORCE, number)
         if not first_key(state):
             state.set_storage(TRUSTEES, _FIRST, number)
-        _emit(call, "KeyConfirmed", number, key)
+        ABI.emit(call, "KeyConfirmed", number, key)
 
 
 def _complain(call: Call, number: int, dealer: int) -> None:
@@ -333,7 +333,7 @@ def _complain(call: Call, number: int, dealer: int) -> None:
     received[dealer - 1] = min(received[dealer - 1] + 1, 15)
     counters = sum(count << 4 * at for at, count in enumerate(made))
     counters += sum(count << 4 * at for at, count in enumerate(received, MEMBERS_MAX))
-    _emit(call, "ShareRejected", number, call.sender, found.members[dealer - 1])
+    ABI.emit(call, "ShareRejected", number, call.sender, found.members[dealer - 1])
     _start_ceremony(call, found.members, found.threshold, counters)
 
 
@@ -349,10 +349,6 @@ def _check(check: Callable[..., _Result], *arguments: object) -> _Result:
         return check(*arguments)
     except InvalidTrustees as error:
         raise ABI.revert("InvalidPart", str(error)) from None
-
-
-def _emit(call: Call, name: str, *arguments: object) -> None:
-    call.event_logs.append(ABI.encode_event(TRUSTEES, name, *arguments))
 
 
 # --- views -------------------------------------------------------------------------------------------------------
@@ -379,7 +375,6 @@ def _document(call: Call, number: int) -> tuple[object, ...]:
 
 CONTRACT = NativeContract(
     ABI,
-    TRUSTEES,
     {
         "propose": ABI.bind("propose", _MESSAGE_GAS, _propose),
         "commit": ABI.bind("commit", _MESSAGE_GAS, _commit),

@@ -8,7 +8,7 @@ The modules `members` and `proposals` describe the storage layout.
 from chain.contracts import addresses, members, proposals
 from chain.contracts.addresses import VALIDATORS
 from chain.contracts.context import Call
-from chain.contracts.contract import NativeContract, load_abi
+from chain.contracts.contract import Abi, NativeContract
 from chain.contracts.members import Role
 from chain.contracts.proposals import NOBODY, Proposal, ProposalKind, ProposalStatus
 from chain.rules import rules_of
@@ -21,7 +21,7 @@ _VOTE_GAS = 100_000
 _NOBODY_SIGNS = "nobody can sign as this address"
 _FIRST_CONTRACTS = frozenset((addresses.ELECTIONS, addresses.ANCHORS, addresses.VALIDATORS))
 
-ABI = load_abi("Validators")
+ABI = Abi("Validators", VALIDATORS)
 
 
 # --- what validators do ------------------------------------------------------------------------------------------
@@ -40,7 +40,7 @@ def _propose(call: Call, number: int, account: bytes, replacement: bytes) -> tup
         proposal = proposals.open_proposal(
             state, kind, account, replacement, proposer=call.sender, timestamp=call.block.timestamp
         )
-        _emit(call, "Proposed", proposal.index, call.sender, int(kind), account, replacement)
+        ABI.emit(call, "Proposed", proposal.index, call.sender, int(kind), account, replacement)
     _cast(call, proposal)
     return (proposal.index,)
 
@@ -69,7 +69,7 @@ def _cast(call: Call, proposal: Proposal) -> None:
     if call.sender not in voters:
         proposals.add_vote(state, proposal.index, call.sender)
         voters.append(call.sender)
-        _emit(call, "Voted", proposal.index, call.sender, len(voters), needed)
+        ABI.emit(call, "Voted", proposal.index, call.sender, len(voters), needed)
     elif len(voters) < needed:
         raise ABI.revert("AlreadyVoted", proposal.index, call.sender)
     if len(voters) >= needed:
@@ -87,7 +87,7 @@ def _decide(call: Call, proposal: Proposal) -> None:
     proposals.mark_decided(state, proposal, height)
     members.change_members(state, role, proposal.removed, proposal.added)
     effective = height + 1 if role is Role.VALIDATOR else height
-    _emit(call, "Decided", proposal.index, int(proposal.kind), proposal.account, proposal.replacement, effective)
+    ABI.emit(call, "Decided", proposal.index, int(proposal.kind), proposal.account, proposal.replacement, effective)
 
 
 def _require_validator(call: Call) -> None:
@@ -121,10 +121,6 @@ def _check_size(state: State, role: Role, growth: int) -> None:
         raise ABI.revert("LastValidator")
     if size > members.MEMBERS_MAX[role]:
         raise ABI.revert("TooManyMembers", members.MEMBERS_MAX[role])
-
-
-def _emit(call: Call, name: str, *arguments: object) -> None:
-    call.event_logs.append(ABI.encode_event(VALIDATORS, name, *arguments))
 
 
 # --- views -------------------------------------------------------------------------------------------------------
@@ -167,7 +163,6 @@ def _votes(call: Call, index: int) -> tuple[object, ...]:
 
 CONTRACT = NativeContract(
     ABI,
-    VALIDATORS,
     {
         "propose": ABI.bind("propose", _PROPOSE_GAS, _propose),
         "vote": ABI.bind("vote", _VOTE_GAS, _vote),

@@ -11,7 +11,7 @@ from dataclasses import replace
 from chain.contracts import ballots, elections, secret_elections
 from chain.contracts.addresses import VOTER_CODES
 from chain.contracts.context import Call
-from chain.contracts.contract import NativeContract, load_abi
+from chain.contracts.contract import Abi, NativeContract
 from chain.contracts.elections import KIND_SECRET, ElectionState
 from chain.contracts.layout import StorageReader, mapping_slot, read_string, write_string
 
@@ -21,7 +21,7 @@ _ISSUE_GAS = 60_000
 _VIEW_GAS = 5_000
 _ISSUED_SLOT, _TEXTS_SLOT = 0, 1
 
-ABI = load_abi("VoterCodes")
+ABI = Abi("VoterCodes", VOTER_CODES)
 
 
 def issued(state: StorageReader, election: int) -> int:
@@ -70,12 +70,11 @@ def _issue(call: Call, id_: int, first: int, count: int) -> None:
     if not count or before + count > CODES_MAX:
         raise ABI.revert("NotNow", id_, f"cannot issue {count} more codes; expected 1 to {CODES_MAX - before}")
     state.set_storage(VOTER_CODES, mapping_slot(id_, _ISSUED_SLOT), before + count)
-    call.event_logs.append(ABI.encode_event(VOTER_CODES, "CodesIssued", id_, first, count))
+    ABI.emit(call, "CodesIssued", id_, first, count)
 
 
 CONTRACT = NativeContract(
     ABI,
-    VOTER_CODES,
     {
         "create": ABI.bind("create", 0, _create),
         "issue": ABI.bind("issue", _ISSUE_GAS, _issue),

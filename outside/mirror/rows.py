@@ -10,10 +10,10 @@ from uuid import UUID
 
 from chain.block import Header
 from chain.contracts import elections, secrecy, voter_codes
-from chain.contracts.addresses import ELECTIONS, SECRET_ELECTIONS, VOTER_CODES
+from chain.contracts.addresses import VOTER_CODES
 from chain.contracts.ballots import Outcome
 from chain.contracts.elections import KIND_OPEN, KIND_SECRET
-from chain.receipt import EventLog, TransactionReceipt, decode_receipt
+from chain.receipt import TransactionReceipt, decode_receipt
 from chain.transaction import Transaction, decode_transaction
 from light.contents import read_anchored, read_cast
 from light.identifiers import anchor_id
@@ -160,18 +160,12 @@ class Rows:
 
     def _add_elections(self, header: Header, transaction: Transaction, receipt: TransactionReceipt) -> None:
         for event_log in receipt.event_logs:
-            name, arguments = _election_event(event_log)
+            name, arguments = elections.ABI.decode_event(event_log) or secrecy.ABI.decode_event(event_log) or ("", ())
             if name == "ElectionCreated":
                 self.tables["elections"].append(_election(header, transaction))
             elif name in CHANGES:
                 value = arguments[1] if name == "Counted" else _time(header.timestamp)
                 self.changes.append((CHANGES[name], value, Decimal(arguments[0])))
-
-
-def _election_event(event_log: EventLog) -> tuple[str, tuple[Any, ...]]:
-    """Decode an event into its name and arguments. The name is empty unless an elections contract emitted it."""
-    abi = {ELECTIONS: elections.ABI, SECRET_ELECTIONS: secrecy.ABI}.get(event_log.address)
-    return (abi and abi.decode_event(event_log)) or ("", ())
 
 
 def _election(header: Header, transaction: Transaction) -> Row:

@@ -10,17 +10,15 @@ from hypothesis import strategies as st
 from web3 import Web3
 
 from chain.contracts import registry
-from chain.contracts.contract import Abi, NativeContract, load_abi
+from chain.contracts.contract import Abi, NativeContract
 from chain.contracts.layout import read_addresses, read_string, write_addresses, write_string
 from chain.receipt import EventLog
 from tests.support.chain import ABIS, ANCHORS, ELECTIONS, GATEWAY, Chain, create_election, pack, word
 
-NAMES = ("Elections", "Anchors", "Validators")
 
-
-@pytest.mark.parametrize("name", NAMES)
-def test_selectors_and_topics_match_eth_utils(name: str) -> None:
-    abi = load_abi(name)
+@pytest.mark.parametrize("address", registry.contracts_of(1))
+def test_selectors_and_topics_match_eth_utils(address: bytes) -> None:
+    abi = ABIS[address]
     entry: Any
     for entry in abi.json:
         if entry["type"] == "function":
@@ -46,7 +44,7 @@ def test_calldata_encoding_matches_web3() -> None:
 
 def test_native_contract_needs_a_handler_for_every_abi_function() -> None:
     with pytest.raises(ValueError, match="do not match its ABI"):
-        NativeContract(load_abi("Anchors"), ANCHORS, {})
+        NativeContract(ABIS[ANCHORS], {})
 
 
 def test_the_event_of_a_batch_is_encoded_as_eth_abi_does() -> None:
@@ -56,7 +54,7 @@ def test_the_event_of_a_batch_is_encoded_as_eth_abi_does() -> None:
         first = chain.view(ELECTIONS, "log", 1)[0]
         records = [(word(first + n + 1), word(first + n + 1), 0, b"\0") for n in range(count)]
         (event,) = chain.send(GATEWAY, ELECTIONS, "castBatch", 1, pack(*records)).event_logs
-        assert event == ABIS[ELECTIONS].encode_event(ELECTIONS, "BallotsCast", 1, first, count, bytes(count))
+        assert event == ABIS[ELECTIONS].encode_event("BallotsCast", 1, first, count, bytes(count))
 
 
 def test_unknown_or_malformed_errors_and_events_decode_to_none() -> None:
@@ -65,12 +63,13 @@ def test_unknown_or_malformed_errors_and_events_decode_to_none() -> None:
     assert abi.decode_error(data) == ("InvalidAnchor", ("why",))
     assert abi.decode_error(data[:-32]) is None
     assert abi.decode_error(b"\0\0\0\0") is None
-    event = abi.encode_event(ANCHORS, "Anchored", word(1), 2, word(3), 4, "x")
+    event = abi.encode_event("Anchored", word(1), 2, word(3), 4, "x")
     assert abi.decode_event(event) == ("Anchored", (word(1), 2, word(3), 4, "x"))
     assert abi.decode_event(EventLog(ANCHORS, event.topics[:2], event.data)) is None
     assert abi.decode_event(EventLog(ANCHORS, (word(1), *event.topics[1:]), event.data)) is None
     assert abi.decode_event(EventLog(ANCHORS, event.topics, event.data[:-32])) is None
     assert abi.decode_event(EventLog(ANCHORS, (), b"")) is None
+    assert abi.decode_event(event._replace(address=ELECTIONS)) is None
 
 
 def test_calldata_with_overlapping_arrays_is_refused() -> None:

@@ -22,7 +22,7 @@ def test_an_anchor_is_recorded_and_found() -> None:
     receipt = chain.send(GATEWAY, ANCHORS, "anchor", word(5), word(6), 2**64 - 1, "")
     (event,) = receipt.event_logs
     assert ABIS[ANCHORS].decode_event(event) == ("Anchored", (word(5), 0, word(6), 2**64 - 1, "unspecified"))
-    assert event == ABIS[ANCHORS].encode_event(ANCHORS, "Anchored", word(5), 0, word(6), 2**64 - 1, "unspecified")
+    assert event == ABIS[ANCHORS].encode_event("Anchored", word(5), 0, word(6), 2**64 - 1, "unspecified")
     anchor = (0, word(5), word(6), 2**64 - 1, "unspecified", 1)
     assert chain.view(ANCHORS, "anchorOf", word(5)) == (True, anchor)
     assert chain.view(ANCHORS, "anchorOf", word(6)) == (False, anchors.NO_ANCHOR)

@@ -13,7 +13,7 @@ from chain import rules
 from chain.block import Block, Header, decode_header
 from chain.calls import CallMessage, call
 from chain.contracts import ballots, registry
-from chain.contracts.contract import NativeContract
+from chain.contracts.contract import Abi, NativeContract
 from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.contracts.upgrade import NOTICE_BLOCKS, Upgrade, marker, read_marker, without_markers
 from chain.errors import InvalidBlock
@@ -230,7 +230,7 @@ def test_a_new_contract_appears_with_its_version(monkeypatch: pytest.MonkeyPatch
     old = registry.contracts_of(1)
     address = b"psephos" + bytes(12) + b"\x7f"
     added = NativeContract(
-        ballots.CONTRACT.abi, address, dict.fromkeys(ballots.CONTRACT.abi.functions, lambda _: b"new"),
+        Abi("Elections", address), dict.fromkeys(ballots.CONTRACT.abi.functions, lambda _: b"new"),
         lambda state: state.set_storage(address, 5, 77),
     )  # fmt: skip
     monkeypatch.setitem(registry._CONTRACTS, 2, {**old, address: added})
