@@ -7,14 +7,9 @@ from collections.abc import Iterator
 from typing import IO
 from weakref import WeakValueDictionary
 
+from chain.contracts import secrecy
 from chain.contracts.ballots import RECORD_HEAD_BYTES, leaf_prefix
 from chain.contracts.elections import ElectionState
-from chain.contracts.secrecy import (
-    read_decryptions,
-    read_election_cached,
-    read_secret,
-    read_sums,
-)
 from chain.domain import Domain
 from chain.secret.archive import Event, decryption_event, setup_event, tally_event, write_archive
 from chain.secret.ballot import Ciphertext, ballot_text
@@ -73,10 +68,10 @@ class Archives:
             return archive
 
     async def _write(self, election: ElectionDefinition, secret: Secrecy, is_over: bool) -> Archive:
-        found = await self._chain.read_storage(lambda slots: read_secret(slots, election.id))
+        found = await self._chain.read_storage(lambda slots: secrecy.read_secret(slots, election.id))
         if found is None:
             raise NoValidator(f"election {election.id} is not secret at the verified head")
-        encryption = read_election_cached(secret.text)
+        encryption = secrecy.read_election_cached(secret.text)
         trustees = await self._chain.trustees(found.ceremony, encryption.key)
         listed = await self._chain.credentials(election.id)
         if not is_over:
@@ -85,7 +80,7 @@ class Archives:
         with tempfile.TemporaryFile() as contents:
             cast = await self._copy_ballots(election, contents)
             sums, decryptions = await self._chain.read_storage(
-                lambda slots: (read_sums(slots, found), read_decryptions(slots, found))
+                lambda slots: (secrecy.read_sums(slots, found), secrecy.read_decryptions(slots, found))
             )
             setup = setup_event(secret.text, trustees, listed if found.has_codes else cast)
             events = _events(setup, secret, contents, sums, decryptions, len(cast))
@@ -115,7 +110,7 @@ def _events(
     ballots: int,
 ) -> Iterator[Event]:
     """All events of an election that is over, in Belenios' order."""
-    encryption = read_election_cached(secret.text)
+    encryption = secrecy.read_election_cached(secret.text)
     size = shape_of(encryption).bytes_count
     yield setup
     contents.seek(0)

@@ -10,22 +10,12 @@ from typing import Any, TypeVar
 
 from chain import hexes
 from chain.block import Header
-from chain.contracts import members
+from chain.contracts import members, secrecy
 from chain.contracts.addresses import ANCHORS, ELECTIONS, VALIDATORS
 from chain.contracts.anchors import SIZE_SLOT
 from chain.contracts.contract import Abi
 from chain.contracts.elections import IDS_SLOT, ElectionState, log_slots, tally_slots
 from chain.contracts.layout import data_slot
-from chain.contracts.secrecy import ABI as SECRET_ABI
-from chain.contracts.secrecy import (
-    CREDENTIALS_PER_CHUNK,
-    credentials_hash,
-    read_credentials_hash,
-    read_decryptions,
-    read_election_cached,
-    read_secret,
-    read_sums,
-)
 from chain.contracts.trustees import ABI as TRUSTEES_ABI
 from chain.finality import quorum
 from chain.receipt import decode_receipt
@@ -159,7 +149,7 @@ class ChainReader:
         If `by_quorum` is set, a quorum must confirm that the anchor is missing; otherwise NoValidator is raised.
         """
         call = ANCHORS_ABI.encode_call("anchorOf", batch_id)
-        return await self._look_up(ANCHORS_ABI, "anchorOf", call, lambda at, _: _find_anchor(at, batch_id), by_quorum)
+        return await self._look_up(ANCHORS_ABI, "anchorOf", call, lambda one, _: _find_anchor(one, batch_id), by_quorum)
 
     async def anchor_count(self) -> int:
         """Return the number of anchors at the verified head, checked with a storage proof."""
@@ -292,13 +282,13 @@ class ChainReader:
         """
 
         def reading(slots: ProvenSlots) -> tuple[int, list[Ciphertext], dict[int, str]]:
-            secret = read_secret(slots, id_)
+            secret = secrecy.read_secret(slots, id_)
             if secret is None:  # `reading` runs again after the missing slots have been fetched
                 return 0, [], {}
-            return secret.ceremony, read_sums(slots, secret), read_decryptions(slots, secret)
+            return secret.ceremony, secrecy.read_sums(slots, secret), secrecy.read_decryptions(slots, secret)
 
         ceremony, sums, parts = await self.read_storage(reading)
-        form = read_election_cached(known.text)
+        form = secrecy.read_election_cached(known.text)
         groups = read_trustees(await self.trustees(ceremony, form.key))
         decryptions = {number: parse_decryption(text) for number, text in parts.items()}
         await compute(check_counts, form, groups, sums, decryptions, known.counts or ())
@@ -308,13 +298,13 @@ class ChainReader:
 
         The credentials are sorted by their hex encoding.
         """
-        count, commitment = await self.read_storage(lambda slots: read_credentials_hash(slots, election))
+        count, commitment = await self.read_storage(lambda slots: secrecy.read_credentials_hash(slots, election))
 
         async def ask(validator: Validator) -> list[bytes]:
             found, hash_ = b"", bytes(32)
-            for chunk in range(-(-count // CREDENTIALS_PER_CHUNK)):
-                (part,) = await self._view_at(validator, SECRET_ABI, "credentials", election, chunk)
-                found, hash_ = found + part, credentials_hash(hash_, part)
+            for chunk in range(-(-count // secrecy.CREDENTIALS_PER_CHUNK)):
+                (part,) = await self._view_at(validator, secrecy.ABI, "credentials", election, chunk)
+                found, hash_ = found + part, secrecy.credentials_hash(hash_, part)
             if hash_ != commitment:
                 raise NotProven("the served list of credentials does not match the hash on the chain")
             return [found[at : at + 32][::-1] for at in range(0, len(found), 32)]

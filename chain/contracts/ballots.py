@@ -17,34 +17,11 @@ from enum import IntEnum
 from hashlib import sha256
 from typing import NamedTuple
 
-from chain.contracts import flatlog
+from chain.contracts import elections, flatlog
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.context import Appended, BlockContext, Call
 from chain.contracts.contract import NativeContract
-from chain.contracts.elections import (
-    ABI,
-    CHANGE_GAS,
-    COUNTS,
-    CREATE_GAS,
-    IDS_SLOT,
-    KIND_OPEN,
-    KIND_SEALED,
-    KIND_SECRET,
-    LOG_ROOT,
-    LOG_SIZE,
-    SEALED,
-    Election,
-    ElectionState,
-    cancel,
-    check_lists,
-    close,
-    create,
-    election_view,
-    may_cast,
-    options_count,
-    read_log,
-    require_election,
-)
+from chain.contracts.elections import ABI, KIND_OPEN, KIND_SEALED, KIND_SECRET, Election, ElectionState
 from chain.contracts.flatlog import INDEX_BYTES
 from chain.contracts.layout import data_slot
 from chain.contracts.secrecy import SecretElectionInfo, add_ballots, content_bytes, is_listed, require_secret
@@ -151,14 +128,14 @@ def read_cast_event(receipt: TransactionReceipt) -> CastOutcome | None:
 
 def read_tally(state: State, election: Election) -> Tally:
     """The election's tally as of `state`."""
-    first = data_slot(election.base + COUNTS)
-    counts = [state.storage(ELECTIONS, first + option) for option in range(options_count(state, election))]
-    return Tally(counts, state.storage(ELECTIONS, election.base + SEALED))
+    first = data_slot(election.base + elections.COUNTS)
+    counts = [state.storage(ELECTIONS, first + option) for option in range(elections.options_count(state, election))]
+    return Tally(counts, state.storage(ELECTIONS, election.base + elections.SEALED))
 
 
 def ballot_by_nullifier(state: State, election: Election, nullifier: bytes) -> Ballot | None:
     """The ballot with this nullifier as of `state`, or None."""
-    size = state.storage(ELECTIONS, election.base + LOG_SIZE)
+    size = state.storage(ELECTIONS, election.base + elections.LOG_SIZE)
     index = flatlog.index_of(state, election.number, nullifier, size)
     return None if index is None else ballot_at(state, election, index)
 
@@ -195,7 +172,7 @@ def ballot_by_record_id(state: State, election: Election, record_id: bytes) -> B
     if stored is None:
         return None
     index = int.from_bytes(stored, "big")
-    size = state.storage(ELECTIONS, election.base + LOG_SIZE)
+    size = state.storage(ELECTIONS, election.base + elections.LOG_SIZE)
     return ballot_at(state, election, index) if index < size else None
 
 
@@ -206,8 +183,9 @@ def end_block(block: BlockContext) -> None:
         if number == flatlog.ANCHORS_LOG:
             continue
         root = flatlog.append(state, number, block.appended[number])
-        election = require_election(state, state.storage(ELECTIONS, data_slot(IDS_SLOT) + number - 1))
-        state.set_storage(ELECTIONS, election.base + LOG_ROOT, int.from_bytes(root, "big"))
+        id_ = state.storage(ELECTIONS, data_slot(elections.IDS_SLOT) + number - 1)
+        election = elections.require_election(state, id_)
+        state.set_storage(ELECTIONS, election.base + elections.LOG_ROOT, int.from_bytes(root, "big"))
 
 
 class _BallotBox:
@@ -221,7 +199,7 @@ class _BallotBox:
         self._state = state
         self._call = call
         self.election = election
-        self._options = options_count(state, election)
+        self._options = elections.options_count(state, election)
         self._open_allowed = bool(election.kinds & 1)
         self._closed_kind = KIND_SEALED
         self._closed_sizes = range(1, call.block.rules.sealed_bytes_max + 1 if election.kinds & 2 else 1)
@@ -230,7 +208,7 @@ class _BallotBox:
         self._by_record_id = flatlog.record_id_prefix(election.number)
         self._leaf_prefix = b"\0" + leaf_prefix(call.block.domain, election.id)
         self._number = call.block.number.to_bytes(INDEX_BYTES, "big")
-        self._first = state.storage(ELECTIONS, election.base + LOG_SIZE)
+        self._first = state.storage(ELECTIONS, election.base + elections.LOG_SIZE)
         self._entries: list[bytes] = []  # the new entries of the log
         self._leaf_hashes: list[bytes] = []
         self._choices: list[int] = []  # the option of each open ballot; -1 for a sealed or secret ballot
@@ -338,10 +316,10 @@ class _BallotBox:
         """
         state, base, count = self._state, self.election.base, len(self._entries)
         if count:
-            state.set_storage(ELECTIONS, base + LOG_SIZE, self._first + count)
-            first_count = data_slot(base + COUNTS)
+            state.set_storage(ELECTIONS, base + elections.LOG_SIZE, self._first + count)
+            first_count = data_slot(base + elections.COUNTS)
             for choice, ballots in Counter(self._choices).items():
-                slot = base + SEALED if choice < 0 else first_count + choice
+                slot = base + elections.SEALED if choice < 0 else first_count + choice
                 state.set_storage(ELECTIONS, slot, state.storage(ELECTIONS, slot) + ballots)
             number, appended = self.election.number, self._call.block.appended
             if number not in appended:
@@ -357,11 +335,11 @@ class _BallotBox:
 def _open_box(call: Call) -> _BallotBox:
     """Open a ballot box for the election in the call's first argument. Reverts if the caller may not cast now."""
     state, id_ = call.block.state, int.from_bytes(call.data[4:36], "big")
-    election = require_election(state, id_)
+    election = elections.require_election(state, id_)
     now = election.state_at(call.block.timestamp)
     if now not in (ElectionState.OPEN, ElectionState.DELIVERING):
         raise ABI.revert("ElectionNotOpen", id_, int(now))
-    if not may_cast(state, election, call.sender):
+    if not elections.may_cast(state, election, call.sender):
         raise ABI.revert("NotRegistrar", call.sender)
     return _BallotBox(call, election)
 
@@ -401,7 +379,7 @@ def _cast(call: Call) -> bytes:
     if outcome == Outcome.RECORD_ID_TAKEN:
         raise ABI.revert("RecordIdTaken", record_id, box.existing_index)
     if outcome == Outcome.CHOICE_OUTSIDE:
-        raise ABI.revert("InvalidChoice", content[0], options_count(call.block.state, box.election))
+        raise ABI.revert("InvalidChoice", content[0], elections.options_count(call.block.state, box.election))
     if outcome == Outcome.NOT_ALLOWED:
         raise _not_allowed(call, box.election, kind)
     box.flush(b"\0")
@@ -417,17 +395,17 @@ def _not_allowed(call: Call, election: Election, kind: int) -> Exception:
 
 
 def _tally(call: Call, id_: int) -> tuple[object, ...]:
-    tally = read_tally(call.block.state, require_election(call.block.state, id_))
+    tally = read_tally(call.block.state, elections.require_election(call.block.state, id_))
     return tally.counts, tally.sealed_count, tally.total
 
 
 def _ballot_by_nullifier(call: Call, id_: int, nullifier: bytes) -> tuple[object, ...]:
-    ballot = ballot_by_nullifier(call.block.state, require_election(call.block.state, id_), nullifier)
+    ballot = ballot_by_nullifier(call.block.state, elections.require_election(call.block.state, id_), nullifier)
     return ballot is not None, ballot or NO_BALLOT
 
 
 def _ballot_by_record_id(call: Call, id_: int, record_id: bytes) -> tuple[object, ...]:
-    ballot = ballot_by_record_id(call.block.state, require_election(call.block.state, id_), record_id)
+    ballot = ballot_by_record_id(call.block.state, elections.require_election(call.block.state, id_), record_id)
     return ballot is not None, ballot or NO_BALLOT
 
 
@@ -437,8 +415,8 @@ def _ballots(call: Call, id_: int, first: int, count: int) -> tuple[object, ...]
     A page may be shorter than `count`, so callers continue after its last ballot.
     """
     state = call.block.state
-    election = require_election(state, id_)
-    size = state.storage(ELECTIONS, election.base + LOG_SIZE)
+    election = elections.require_election(state, id_)
+    size = state.storage(ELECTIONS, election.base + elections.LOG_SIZE)
     page: list[Ballot] = []
     bytes_count = 0
     for index in range(first, min(size, first + min(count, PAGE_MAX))):
@@ -455,30 +433,30 @@ def _ballots(call: Call, id_: int, first: int, count: int) -> tuple[object, ...]
 
 def _log(call: Call, id_: int) -> tuple[object, ...]:
     state = call.block.state
-    require_election(state, id_)
-    return read_log(state, id_)
+    elections.require_election(state, id_)
+    return elections.read_log(state, id_)
 
 
 def _election_count(call: Call) -> tuple[object, ...]:
-    return (call.block.state.storage(ELECTIONS, IDS_SLOT),)
+    return (call.block.state.storage(ELECTIONS, elections.IDS_SLOT),)
 
 
 def _election_ids(call: Call, first: int, count: int) -> tuple[object, ...]:
     state = call.block.state
-    end = min(state.storage(ELECTIONS, IDS_SLOT), first + min(count, PAGE_MAX))
-    slot = data_slot(IDS_SLOT)
+    end = min(state.storage(ELECTIONS, elections.IDS_SLOT), first + min(count, PAGE_MAX))
+    slot = data_slot(elections.IDS_SLOT)
     return ([state.storage(ELECTIONS, slot + position) for position in range(first, end)],)
 
 
 CONTRACT = NativeContract(
     ABI,
     {
-        "create": ABI.bind("create", CREATE_GAS, create, check_lists),
+        "create": ABI.bind("create", elections.CREATE_GAS, elections.create, elections.check_lists),
         "cast": _cast,
         "castBatch": _cast_batch,
-        "close": ABI.bind("close", CHANGE_GAS, close),
-        "cancel": ABI.bind("cancel", CHANGE_GAS, cancel),
-        "election": ABI.bind("election", _VIEW_GAS, election_view),
+        "close": ABI.bind("close", elections.CHANGE_GAS, elections.close),
+        "cancel": ABI.bind("cancel", elections.CHANGE_GAS, elections.cancel),
+        "election": ABI.bind("election", _VIEW_GAS, elections.election_view),
         "tally": ABI.bind("tally", _VIEW_GAS, _tally),
         "ballotByNullifier": ABI.bind("ballotByNullifier", _VIEW_GAS, _ballot_by_nullifier),
         "ballotByRecordId": ABI.bind("ballotByRecordId", _VIEW_GAS, _ballot_by_record_id),

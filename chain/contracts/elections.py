@@ -26,19 +26,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
 
-from chain.contracts import members
+from chain.contracts import layout, members
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.context import Call
 from chain.contracts.contract import Abi
-from chain.contracts.layout import (
-    StorageReader,
-    data_slot,
-    mapping_slot,
-    read_addresses,
-    read_string,
-    write_addresses,
-    write_string,
-)
+from chain.contracts.layout import StorageReader, data_slot, mapping_slot
 from chain.state import State
 from merkle.log import EMPTY_ROOT
 
@@ -172,7 +164,7 @@ def may_change(state: State, election: Election, sender: bytes) -> bool:
 
 def registrars_of(state: State, election: Election) -> tuple[bytes, ...]:
     """The election's registrars, unsorted. If there are none, the network's gateways cast the ballots."""
-    return read_addresses(state, ELECTIONS, election.base + _REGISTRARS)
+    return layout.read_addresses(state, ELECTIONS, election.base + _REGISTRARS)
 
 
 def election_ids(state: StorageReader) -> Iterator[int]:
@@ -270,12 +262,12 @@ def create(
     state.set_storage(ELECTIONS, base + _SCHEDULE, schedule)
     state.set_storage(ELECTIONS, base + _ORIGIN, int.from_bytes(sender, "big") | number << 160)
     state.set_storage(ELECTIONS, base + _KEY_CHECK, int.from_bytes(key_check, "big"))
-    write_string(state, ELECTIONS, base + _TITLE, title)
+    layout.write_string(state, ELECTIONS, base + _TITLE, title)
     state.set_storage(ELECTIONS, base + _OPTIONS, len(options))
     state.set_storage(ELECTIONS, base + COUNTS, len(options))
     for position, option in enumerate(options):
-        write_string(state, ELECTIONS, data_slot(base + _OPTIONS) + position, option)
-    write_addresses(state, ELECTIONS, base + _REGISTRARS, registrars)
+        layout.write_string(state, ELECTIONS, data_slot(base + _OPTIONS) + position, option)
+    layout.write_addresses(state, ELECTIONS, base + _REGISTRARS, registrars)
     for position, registrar in enumerate(registrars, 1):
         state.set_storage(ELECTIONS, mapping_slot(int.from_bytes(registrar, "big"), base + _REGISTRAR), position)
     ABI.emit(call, "ElectionCreated", id_, sender, title)
@@ -330,9 +322,9 @@ def definition(state: StorageReader, id_: int) -> Definition | None:
     count = state.storage(ELECTIONS, base + _OPTIONS)
     return Definition(
         election,
-        read_string(state, ELECTIONS, base + _TITLE),
-        tuple(read_string(state, ELECTIONS, first + position) for position in range(count)),
-        read_addresses(state, ELECTIONS, base + _REGISTRARS),
+        layout.read_string(state, ELECTIONS, base + _TITLE),
+        tuple(layout.read_string(state, ELECTIONS, first + position) for position in range(count)),
+        layout.read_addresses(state, ELECTIONS, base + _REGISTRARS),
         state.storage(ELECTIONS, base + _KEY_CHECK).to_bytes(32, "big"),
     )
 

@@ -9,41 +9,13 @@ Secret ballots (kind 2) are cast with `castBatch`, like all ballots. A secret ba
 
 from dataclasses import replace
 
-from chain.contracts import elections, members, trustees, upgrade
+from chain.contracts import elections, members, secrecy, trustees, upgrade
 from chain.contracts.addresses import SECRET_ELECTIONS
 from chain.contracts.context import Call
 from chain.contracts.contract import NativeContract
 from chain.contracts.elections import KIND_SECRET, ElectionState
 from chain.contracts.layout import Slots, data_slot, mapping_slot, write_array, write_string
-from chain.contracts.secrecy import (
-    ABI,
-    BALLOTS_MIN_SLOT,
-    COUNTS,
-    CREDENTIALS_HASH,
-    CREDENTIALS_PER_CHUNK,
-    DECRYPTED,
-    DECRYPTIONS,
-    DELIVERED,
-    ELECTIONS_SLOT,
-    IDS_SLOT,
-    LAST_CREDENTIAL,
-    SUMS,
-    Flag,
-    SecretElectionInfo,
-    chunk_key,
-    combine_decryptions,
-    credentials_hash,
-    election_text,
-    is_open,
-    is_over,
-    read_ballot_form,
-    read_counts,
-    read_decryptions,
-    read_sums,
-    require_secret,
-    split_words,
-    write_secret,
-)
+from chain.contracts.secrecy import ABI, CREDENTIALS_PER_CHUNK, Flag, SecretElectionInfo, require_secret, split_words
 from chain.contracts.trustees import Ceremony
 from chain.secret.ballot import BallotForm
 from chain.secret.group import IDENTITY, ORDER, Proof, is_valid_point, multiply_base
@@ -65,7 +37,7 @@ _OPTIONS_ARGUMENT, _REGISTRARS_ARGUMENT = 2, 11  # positions among the arguments
 
 def initialise(state: Slots, ballots_min: int = BALLOTS_MIN) -> None:
     """Write the contract's initial storage: the lowest `ballotsMin` that an election may have."""
-    state.set_storage(SECRET_ELECTIONS, BALLOTS_MIN_SLOT, ballots_min)
+    state.set_storage(SECRET_ELECTIONS, secrecy.BALLOTS_MIN_SLOT, ballots_min)
 
 
 def _create(
@@ -85,7 +57,7 @@ def _create(
     key_check: bytes,
 ) -> None:
     state = call.block.state
-    least = state.storage(SECRET_ELECTIONS, BALLOTS_MIN_SLOT)
+    least = state.storage(SECRET_ELECTIONS, secrecy.BALLOTS_MIN_SLOT)
     if not 0 <= min_ <= max_ <= len(options) or not max_:
         raise ABI.revert("InvalidElection", f"min {min_}, max {max_}, expected 0 ≤ min ≤ max ≤ {len(options)}, max > 0")
     if ballots_min < least:
@@ -95,13 +67,13 @@ def _create(
     schedule = (opens_at, closes_at, delivery_grace, registrars, key_check)
     elections.create(call, id_, title, options, 1 << KIND_SECRET, *schedule, is_secret=True)
     flags = Flag.BLANK * blank | Flag.CODES * codes
-    base, ceremony = mapping_slot(id_, ELECTIONS_SLOT), trustees.key_in_force(state)
-    write_secret(state, SecretElectionInfo(id_, base, min_, max_, Flag(flags), ballots_min, ceremony, 0))
-    number = state.storage(SECRET_ELECTIONS, IDS_SLOT)
-    state.set_storage(SECRET_ELECTIONS, IDS_SLOT, number + 1)
-    state.set_storage(SECRET_ELECTIONS, data_slot(IDS_SLOT) + number, id_)
+    base, ceremony = mapping_slot(id_, secrecy.ELECTIONS_SLOT), trustees.key_in_force(state)
+    secrecy.write_secret(state, SecretElectionInfo(id_, base, min_, max_, Flag(flags), ballots_min, ceremony, 0))
+    number = state.storage(SECRET_ELECTIONS, secrecy.IDS_SLOT)
+    state.set_storage(SECRET_ELECTIONS, secrecy.IDS_SLOT, number + 1)
+    state.set_storage(SECRET_ELECTIONS, data_slot(secrecy.IDS_SLOT) + number, id_)
     identity = int.from_bytes(IDENTITY, "big")
-    write_array(state, SECRET_ELECTIONS, base + SUMS, [identity] * (2 * (len(options) + blank)))
+    write_array(state, SECRET_ELECTIONS, base + secrecy.SUMS, [identity] * (2 * (len(options) + blank)))
 
 
 def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> None:
@@ -125,18 +97,19 @@ def _add_credentials(call: Call, id_: int, points: bytes, is_last: bool) -> None
     if secret.credential_count + count > CREDENTIALS_MAX:
         raise ABI.revert("InvalidCredentials", f"an election can have at most {CREDENTIALS_MAX} credentials")
     texts = [point[::-1] for point in split_words(points)]
-    before = state.storage(SECRET_ELECTIONS, secret.base + LAST_CREDENTIAL).to_bytes(32, "big")
+    before = state.storage(SECRET_ELECTIONS, secret.base + secrecy.LAST_CREDENTIAL).to_bytes(32, "big")
     if any(left >= right for left, right in zip([before, *texts], texts, strict=False)):
         raise ABI.revert("InvalidCredentials", "credentials must be in ascending order, without repeats")
     if not all(map(is_valid_point, split_words(points))):
         raise ABI.revert("InvalidCredentials", "a credential is not a point of the group")
-    state.set_record(chunk_key(state, secret, secret.credential_count // CREDENTIALS_PER_CHUNK), b"".join(texts))
-    state.set_storage(SECRET_ELECTIONS, secret.base + LAST_CREDENTIAL, int.from_bytes(texts[-1], "big"))
-    slot = secret.base + CREDENTIALS_HASH
-    hash_ = credentials_hash(state.storage(SECRET_ELECTIONS, slot).to_bytes(32, "big"), b"".join(texts))
+    chunk = secret.credential_count // CREDENTIALS_PER_CHUNK
+    state.set_record(secrecy.chunk_key(state, secret, chunk), b"".join(texts))
+    state.set_storage(SECRET_ELECTIONS, secret.base + secrecy.LAST_CREDENTIAL, int.from_bytes(texts[-1], "big"))
+    slot = secret.base + secrecy.CREDENTIALS_HASH
+    hash_ = secrecy.credentials_hash(state.storage(SECRET_ELECTIONS, slot).to_bytes(32, "big"), b"".join(texts))
     state.set_storage(SECRET_ELECTIONS, slot, int.from_bytes(hash_, "big"))
     flags = secret.flags | (Flag.LISTED if is_last else 0)
-    write_secret(state, replace(secret, flags=flags, credential_count=secret.credential_count + count))
+    secrecy.write_secret(state, replace(secret, flags=flags, credential_count=secret.credential_count + count))
     ABI.emit(call, "CredentialsAdded", id_, secret.credential_count + count, is_last)
 
 
@@ -155,24 +128,24 @@ def _delivered(call: Call, id_: int) -> None:
     listed = elections.registrars_of(state, found) or upgrade.without_markers(members.gateways(state))
     is_last = all(state.storage(SECRET_ELECTIONS, _delivered_slot(secret, each)) for each in listed)
     if is_last:
-        write_secret(state, replace(secret, flags=secret.flags | Flag.DELIVERED))
+        secrecy.write_secret(state, replace(secret, flags=secret.flags | Flag.DELIVERED))
     ABI.emit(call, "Delivered", id_, sender, is_last)
 
 
 def _delivered_slot(secret: SecretElectionInfo, registrar: bytes) -> int:
-    return mapping_slot(int.from_bytes(registrar, "big"), secret.base + DELIVERED)
+    return mapping_slot(int.from_bytes(registrar, "big"), secret.base + secrecy.DELIVERED)
 
 
 def _require_decryptable(call: Call, id_: int) -> tuple[SecretElectionInfo, Ceremony, BallotForm]:
     """Return the election's state, key ceremony and ballot form. Reverts unless the sum may be decrypted now."""
     state, domain = call.block.state, call.block.domain
     secret = require_secret(state, id_)
-    key, found = trustees.read_ceremony(state, secret.ceremony), read_ballot_form(state, domain, id_)
-    if key is None or found is None or not is_over(state, secret, call.block.timestamp):
+    key, found = trustees.read_ceremony(state, secret.ceremony), secrecy.read_ballot_form(state, domain, id_)
+    if key is None or found is None or not secrecy.is_over(state, secret, call.block.timestamp):
         raise ABI.revert("NotNow", id_, "ballots may still arrive")
     if elections.ballot_count(state, id_) < secret.ballots_min:
         raise ABI.revert("NotNow", id_, f"an election with fewer than {secret.ballots_min} ballots is never decrypted")
-    if read_counts(state, secret) is not None:
+    if secrecy.read_counts(state, secret) is not None:
         raise ABI.revert("NotNow", id_, "the election is already counted")
     return secret, key, found
 
@@ -186,10 +159,11 @@ def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> None:
     secret, key, found = _require_decryptable(call, id_)
     if call.sender not in key.members:
         raise ABI.revert("NotTrustee", call.sender)
-    place, decrypted_bits = key.members.index(call.sender), state.storage(SECRET_ELECTIONS, secret.base + DECRYPTED)
+    place = key.members.index(call.sender)
+    decrypted_bits = state.storage(SECRET_ELECTIONS, secret.base + secrecy.DECRYPTED)
     if decrypted_bits >> place & 1:
         raise ABI.revert("NotNow", id_, "this trustee has decrypted already")
-    public, sums = trustees.share_keys(state, key)[place], read_sums(state, secret)
+    public, sums = trustees.share_keys(state, key)[place], secrecy.read_sums(state, secret)
     try:
         text = decryption.decode("ascii")
         part = parse_decryption(text)
@@ -199,9 +173,9 @@ def _decrypt(call: Call, id_: int, decryption: bytes, proof: bytes) -> None:
         check_factors(found, public, sums, part.factors, _read_proof(proof))
     except (InvalidDecryption, UnicodeDecodeError) as error:
         raise ABI.revert("InvalidDecryption", str(error)) from None
-    write_string(state, SECRET_ELECTIONS, data_slot(secret.base + DECRYPTIONS) + place, text)
+    write_string(state, SECRET_ELECTIONS, data_slot(secret.base + secrecy.DECRYPTIONS) + place, text)
     decrypted_bits |= 1 << place
-    state.set_storage(SECRET_ELECTIONS, secret.base + DECRYPTED, decrypted_bits)
+    state.set_storage(SECRET_ELECTIONS, secret.base + secrecy.DECRYPTED, decrypted_bits)
     ABI.emit(call, "Decrypted", id_, call.sender, decrypted_bits.bit_count(), key.threshold)
 
 
@@ -217,12 +191,12 @@ def _count(call: Call, id_: int, counts: tuple[int, ...]) -> None:
     state = call.block.state
     secret, key, _ = _require_decryptable(call, id_)
     try:
-        opened = combine_decryptions(state, secret, key)
+        opened = secrecy.combine_decryptions(state, secret, key)
     except InvalidDecryption as error:
         raise ABI.revert("NotNow", id_, str(error)) from None
     if [multiply_base(count) for count in counts] != opened:
         raise ABI.revert("InvalidDecryption", "the counts do not match the decrypted sums")
-    write_array(state, SECRET_ELECTIONS, secret.base + COUNTS, counts)
+    write_array(state, SECRET_ELECTIONS, secret.base + secrecy.COUNTS, counts)
     ABI.emit(call, "Counted", id_, counts)
 
 
@@ -232,31 +206,32 @@ def _count(call: Call, id_: int, counts: tuple[int, ...]) -> None:
 def _details(call: Call, id_: int) -> tuple[object, ...]:
     state = call.block.state
     secret = require_secret(state, id_)
-    numbers = secret.ballots_min, secret.ceremony, is_open(secret), secret.credential_count
+    numbers = secret.ballots_min, secret.ceremony, secrecy.is_open(secret), secret.credential_count
     return secret.min, secret.max, secret.blank, secret.has_codes, *numbers
 
 
 def _text(call: Call, id_: int) -> tuple[object, ...]:
-    return (election_text(call.block.state, call.block.domain, require_secret(call.block.state, id_)) or "",)
+    return (secrecy.election_text(call.block.state, call.block.domain, require_secret(call.block.state, id_)) or "",)
 
 
 def _credentials(call: Call, id_: int, chunk: int) -> tuple[object, ...]:
     """One chunk of the credential list, as big-endian points. The result is empty beyond the last chunk."""
     state = call.block.state
-    return (state.record(chunk_key(state, require_secret(state, id_), min(chunk, 1 << 31))) or b"",)
+    return (state.record(secrecy.chunk_key(state, require_secret(state, id_), min(chunk, 1 << 31))) or b"",)
 
 
 def _sums(call: Call, id_: int) -> tuple[object, ...]:
-    return ([point for one in read_sums(call.block.state, require_secret(call.block.state, id_)) for point in one],)
+    sums = secrecy.read_sums(call.block.state, require_secret(call.block.state, id_))
+    return ([point for one in sums for point in one],)
 
 
 def _decryptions(call: Call, id_: int) -> tuple[object, ...]:
-    parts = read_decryptions(call.block.state, require_secret(call.block.state, id_))
+    parts = secrecy.read_decryptions(call.block.state, require_secret(call.block.state, id_))
     return list(parts), list(parts.values())
 
 
 def _counts(call: Call, id_: int) -> tuple[object, ...]:
-    counts = read_counts(call.block.state, require_secret(call.block.state, id_))
+    counts = secrecy.read_counts(call.block.state, require_secret(call.block.state, id_))
     return counts is not None, counts or ()
 
 

@@ -8,6 +8,7 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
+from chain.secret import trustees
 from chain.secret.archive import KINDS, Event, InvalidArchive, decryption_event, tally_event, text_hash
 from chain.secret.ballot import (
     BallotForm,
@@ -21,16 +22,7 @@ from chain.secret.ballot import (
     read_election,
 )
 from chain.secret.group import IDENTITY, compact_json, is_valid_point, multiply, multiply_base, point_text, read_point
-from chain.secret.trustees import (
-    InvalidDecryption,
-    InvalidTrustees,
-    TrusteeGroup,
-    check_decryption,
-    common_key,
-    decrypt_sums,
-    parse_decryption,
-    read_trustees,
-)
+from chain.secret.trustees import InvalidDecryption, InvalidTrustees, TrusteeGroup
 
 CheckBallots = Callable[[BallotForm, Sequence[EncryptedBallot]], None]
 """A function that checks signatures and proofs of ballots, perhaps in several processes. Raises InvalidBallot."""
@@ -111,8 +103,8 @@ def _read_setup(event: Event) -> tuple[BallotForm, tuple[TrusteeGroup, ...], dic
     texts = dict(zip(("election", "trustees", "credentials"), event.texts, strict=False))
     if setup != compact_json({name: text_hash(text) for name, text in texts.items()}):
         raise InvalidArchive("the setup's hashes do not match its election, trustees and credentials")
-    election, groups = read_election(election_text), read_trustees(trustees_text)
-    if common_key(groups) != election.key:
+    election, groups = read_election(election_text), trustees.read_trustees(trustees_text)
+    if trustees.common_key(groups) != election.key:
         raise InvalidArchive("the election's public key is not the key of its trustees")
     weights: dict[bytes, int] = {}
     listed = json.loads(credentials_text)
@@ -176,9 +168,9 @@ def _decrypt_sums(
                 f"a decryption is by trustee {owner!r}, who is unknown or has already decrypted; "
                 f"the trustees are numbered 1 to {len(shares)}"
             )
-        decryptions[owner] = parse_decryption(text)
+        decryptions[owner] = trustees.parse_decryption(text)
         try:
-            check_decryption(election, shares[owner - 1], sums, decryptions[owner])
+            trustees.check_decryption(election, shares[owner - 1], sums, decryptions[owner])
         except InvalidDecryption as error:
             raise InvalidDecryption(f"trustee {owner}: {error}") from None
-    return decrypt_sums(groups, decryptions, sums)
+    return trustees.decrypt_sums(groups, decryptions, sums)

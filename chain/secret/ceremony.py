@@ -19,6 +19,7 @@ import nacl.bindings as sodium
 from nacl.exceptions import CryptoError
 
 from chain.errors import PeerError
+from chain.secret import trustees
 from chain.secret.group import (
     ORDER,
     Draw,
@@ -31,18 +32,7 @@ from chain.secret.group import (
     prove_knowledge,
     read_point,
 )
-from chain.secret.trustees import (
-    TRUSTEES_MAX,
-    InvalidTrustees,
-    add_polynomials,
-    check_consent,
-    read_certificate,
-    read_polynomial,
-    read_share_key,
-    read_trustees,
-    reraise_as,
-    share_key,
-)
+from chain.secret.trustees import TRUSTEES_MAX, InvalidTrustees, reraise_as
 
 SHARE_BYTES = 32 + 32 + sodium.crypto_secretbox_MACBYTES  # ephemeral point, encrypted scalar, tag
 
@@ -119,7 +109,7 @@ def receive(secrets: Secrets, dealings: Sequence[Dealing]) -> int:
     for dealer, dealing in enumerate(dealings, 1):
         points = _points(dealing.points)
         share = _decrypt(dealing.shares[secrets.number - 1], secrets.decrypter, _place(dealer, secrets.number))
-        if share is None or multiply_base(share) != share_key(points, secrets.number):
+        if share is None or multiply_base(share) != trustees.share_key(points, secrets.number):
             raise BadShare(dealer)
         total += share
     return total % ORDER
@@ -143,7 +133,7 @@ def check_certificate(text: str, number: int, count: int, threshold: int) -> Non
     """Check what trustee `number` sent in the first round. Raises InvalidTrustees."""
     with reraise_as(InvalidTrustees, "certificate"):
         document = _read(text)
-        read_certificate(document, number, count, threshold)
+        trustees.read_certificate(document, number, count, threshold)
         keys = json.loads(document["message"])
         _check_form(document, _keys_message(number, count, threshold, keys["verification"], keys["encryption"]))
 
@@ -156,7 +146,7 @@ def check_dealing(dealing: Dealing, certificate_: str, number: int, committed: b
     with reraise_as(InvalidTrustees, "polynomial"):
         signer, context = _signer(certificate_)
         document = _read(dealing.points)
-        points = read_polynomial(document, signer, number, context["threshold"])
+        points = trustees.read_polynomial(document, signer, number, context["threshold"])
         _check_form(document, _points_message(points))
     if commitment_of(points) != committed:
         raise InvalidTrustees(f"trustee {number}'s polynomial is not the one that it committed to")
@@ -175,13 +165,14 @@ def check_confirmation(text: str, number: int, certificates: Sequence[str], poin
         polynomials = list(map(_points, points))
         if list(document) != ["consent", "key"] or list(document["key"]) != ["pok", "public_key", "signature"]:
             raise ValueError("expected 'consent' and 'key', the latter with 'pok', 'public_key' and 'signature'")
-        check_consent(document["consent"], signer, list(map(_read, certificates)), polynomials[number - 1], number)
-        return read_share_key(document["key"], signer, add_polynomials(polynomials), number)
+        agreed = list(map(_read, certificates))
+        trustees.check_consent(document["consent"], signer, agreed, polynomials[number - 1], number)
+        return trustees.read_share_key(document["key"], signer, trustees.add_polynomials(polynomials), number)
 
 
 def common_key_of(points: Sequence[str]) -> bytes:
     """Compute the trustees' common public key. `points` holds each trustee's already verified polynomial points."""
-    return add_polynomials(list(map(_points, points)))[0]
+    return trustees.add_polynomials(list(map(_points, points)))[0]
 
 
 def trustees_text(certificates: Sequence[str], points: Sequence[str], confirmations: Sequence[str]) -> str:
@@ -200,7 +191,7 @@ def trustees_text(certificates: Sequence[str], points: Sequence[str], confirmati
         "verification_keys": [one["key"] for one in confirmed],
     }
     text = compact_json([["Pedersen", document]])
-    read_trustees(text)
+    trustees.read_trustees(text)
     return text
 
 
@@ -254,7 +245,7 @@ def _points(text: str) -> list[bytes]:
 def _encryption_keys(certificates: Sequence[str], threshold: int) -> list[bytes]:
     documents = list(map(_read, certificates))
     for number, document in enumerate(documents, 1):
-        read_certificate(document, number, len(documents), threshold)
+        trustees.read_certificate(document, number, len(documents), threshold)
     return [read_point(json.loads(document["message"])["encryption"]) for document in documents]
 
 
