@@ -10,7 +10,7 @@ from light.identifiers import JSON_SAFE_MAX
 from light.receipt import DOCUMENT_BYTES_MAX, InvalidReceipt, LogHead, Receipt, checking, parse, receipt_document
 from light.receipt_check import Step, check_head, check_receipt
 from light.records import Anchor
-from light.strictjson import Fields, Malformed, loads
+from light.strictjson import Fields, loads
 from merkle import trees
 from merkle.errors import InvalidProof
 from merkle.leaves import leaf_of
@@ -86,7 +86,7 @@ def parse_any(document: object) -> Checkable:
         rest = dict(document)
         anchor = parse(rest.pop("anchor", None))
         fields = Fields(rest, "the document")
-        _version(fields, PRODUCT_FORMAT)
+        fields.format(PRODUCT_FORMAT, version=VERSION)
         proof = _proof(fields.object("proof"))
         fields.end()
     if not isinstance(anchor, Receipt) or not isinstance(anchor.record, Anchor):
@@ -164,16 +164,8 @@ def steps_for(how: trees.Algorithm, index: int, size: int, hashes: Sequence[byte
     return [trees.ProofStep(part, "left" if index >> level & 1 else "right") for level, part in enumerate(hashes)]
 
 
-def _version(fields: Fields, expected: str) -> None:
-    if fields.text("format") != expected:
-        raise Malformed(f"'format' is not '{expected}'")
-    version = fields.integer("version", 0, JSON_SAFE_MAX)
-    if version != VERSION:
-        raise Malformed(f"'version' is {version}; this program reads version {VERSION}")
-
-
 def _proof(fields: Fields) -> TreeProof:
-    _version(fields, PROOF_FORMAT)
+    fields.format(PROOF_FORMAT, version=VERSION)
     found = TreeProof(
         fields.text("algorithm"),
         fields.optional_text("leaf"),

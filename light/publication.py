@@ -14,7 +14,7 @@ from chain.transaction import Transaction, decode_transaction
 from light.identifiers import JSON_SAFE_MAX
 from light.receipt import InvalidReceipt, checking
 from light.receipt_check import Step
-from light.strictjson import Fields, Malformed, loads
+from light.strictjson import Fields, loads
 from merkle import patricia, rlp
 from merkle.keccak import keccak256
 
@@ -87,9 +87,7 @@ def parse_publication(document: bytes) -> Publication:
     """Read a document. Raises InvalidReceipt if it is malformed."""
     with checking("reading the publication"):
         fields = Fields(loads(document, bytes_max=DOCUMENT_BYTES_MAX), "the document")
-        if (found := fields.text("format")) != FORMAT:
-            raise Malformed(f"'format' is {found!r:.60}, expected '{FORMAT}'")
-        fields.integer("version", 1, 1)
+        fields.format(FORMAT, version=1)
         publication = Publication(
             fields.integer("network", 1, JSON_SAFE_MAX),
             fields.data("header"),

@@ -167,12 +167,7 @@ def parse(document: object) -> Receipt | LogHead:
         if isinstance(document, (bytes, bytearray)):
             document = loads(bytes(document), bytes_max=DOCUMENT_BYTES_MAX)
         fields = Fields(document, "the document")
-        format_ = fields.text("format")
-        if format_ not in (RECEIPT_FORMAT, HEAD_FORMAT):
-            raise Malformed(f"'format' is {format_!r:.60}, expected '{RECEIPT_FORMAT}' or '{HEAD_FORMAT}'")
-        version = fields.integer("version", 0, JSON_SAFE_MAX)
-        if version != VERSION:
-            raise Malformed(f"'version' is {version}; this program reads version {VERSION}")
+        format_ = fields.format(RECEIPT_FORMAT, HEAD_FORMAT, version=VERSION)
         log = fields.object("log")
         head = _head(fields, log)
         if format_ == HEAD_FORMAT:

@@ -5,6 +5,8 @@ import re
 from collections import Counter
 from typing import Any
 
+from light.identifiers import JSON_SAFE_MAX
+
 _DIGITS = re.compile(r"(?:[0-9a-f]{2})*", re.ASCII)
 _QUANTITY = re.compile(r"0x(?:0|[1-9a-f][0-9a-f]{0,63})", re.ASCII)
 _DECIMAL = re.compile(r"0|[1-9][0-9]{0,77}", re.ASCII)
@@ -92,6 +94,14 @@ class Fields:
         """Raise Malformed if there is a field that was not read."""
         if self._rest:
             raise Malformed(f"'{self._prefix}{next(iter(self._rest))!s:.60}' is not a field of this format")
+
+    def format(self, *expected: str, version: int) -> str:
+        """Read the fields `format` and `version`, which must have the given values. Returns the format."""
+        if (found := self.text("format")) not in expected:
+            raise Malformed(f"'{self._prefix}format' is {found!r:.60}, expected {' or '.join(map(repr, expected))}")
+        if (number := self.integer("version", 0, JSON_SAFE_MAX)) != version:
+            raise Malformed(f"'{self._prefix}version' is {number}; this program reads version {version}")
+        return found
 
     def text(self, name: str) -> str:
         """Read a string field. The string must be encodable as UTF-8."""
