@@ -28,11 +28,19 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import TypeVar
 
-from chain.contracts import layout
 from chain.contracts.addresses import TRUSTEES
 from chain.contracts.context import Call
 from chain.contracts.contract import Abi, NativeContract
-from chain.contracts.layout import Slots, StorageReader, data_slot, mapping_slot
+from chain.contracts.layout import (
+    Slots,
+    StorageReader,
+    data_slot,
+    mapping_slot,
+    read_addresses,
+    read_bytes,
+    write_addresses,
+    write_bytes,
+)
 from chain.contracts.members import is_validator
 from chain.contracts.proposals import votes_needed
 from chain.secret import ceremony
@@ -113,7 +121,7 @@ def read_ceremony(state: StorageReader, number: int) -> Ceremony | None:
     phase = Phase(head & 0xFF)
     if phase not in (Phase.CONFIRMED, Phase.ABANDONED) and number != newest(state):
         phase = Phase.ABANDONED
-    members = layout.read_addresses(state, TRUSTEES, base + _MEMBERS)
+    members = read_addresses(state, TRUSTEES, base + _MEMBERS)
     key = state.storage(TRUSTEES, base + _KEY).to_bytes(32, "big")
     return Ceremony(number, phase, head >> 8 & 0xFF, head >> 16, members, key)
 
@@ -173,7 +181,7 @@ def _base(number: int) -> int:
 
 def _parts(state: StorageReader, found: Ceremony, which: int) -> list[bytes]:
     first = data_slot(_base(found.number) + which)
-    return [layout.read_bytes(state, TRUSTEES, first + place) for place in range(len(found.members))]
+    return [read_bytes(state, TRUSTEES, first + place) for place in range(len(found.members))]
 
 
 # --- sets --------------------------------------------------------------------------------------------------------
@@ -185,7 +193,7 @@ def begin(state: Slots, members: Sequence[bytes], threshold: int) -> int:
     state.set_storage(TRUSTEES, _COUNT, number)
     base = _base(number)
     state.set_storage(TRUSTEES, base + _HEAD, Phase.COMMIT | threshold << 8)
-    layout.write_addresses(state, TRUSTEES, base + _MEMBERS, tuple(sorted(members)))
+    write_addresses(state, TRUSTEES, base + _MEMBERS, tuple(sorted(members)))
     return number
 
 
@@ -214,10 +222,10 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
     number = newest(state) + 1
     digest = keccak256(number.to_bytes(32, "big") + bytes((threshold,)) + b"".join(chosen))
     slot = mapping_slot(int.from_bytes(digest, "big"), _VOTES)
-    voters = dict.fromkeys((*layout.read_addresses(state, TRUSTEES, slot), call.sender))
+    voters = dict.fromkeys((*read_addresses(state, TRUSTEES, slot), call.sender))
     counted = tuple(voter for voter in voters if is_validator(state, voter))
     needed = votes_needed(state)
-    layout.write_addresses(state, TRUSTEES, slot, counted)
+    write_addresses(state, TRUSTEES, slot, counted)
     ABI.emit(call, "Proposed", call.sender, chosen, threshold, len(counted), needed)
     if len(counted) < needed:
         return (0,)
@@ -250,7 +258,7 @@ def _store_part(call: Call, found: Ceremony, place: int, which: int, part: bytes
     if len(part) > PART_BYTES_MAX:
         raise ABI.revert("InvalidPart", f"{len(part)} bytes, expected at most {PART_BYTES_MAX}")
     call.charge(_BYTE_GAS * len(part))
-    layout.write_bytes(call.block.state, TRUSTEES, data_slot(_base(found.number) + which) + place, part)
+    write_bytes(call.block.state, TRUSTEES, data_slot(_base(found.number) + which) + place, part)
 
 
 def _mark_sent(call: Call, found: Ceremony, place: int) -> bool:
