@@ -7,14 +7,9 @@ from collections.abc import Iterator
 from typing import IO
 from weakref import WeakValueDictionary
 
+from chain.contracts import secrecy
 from chain.contracts.ballots import RECORD_HEAD_BYTES, leaf_prefix
 from chain.contracts.elections import ElectionState
-from chain.contracts.secrecy import (
-    read_decryptions,
-    read_election_cached,
-    read_secret,
-    read_sums,
-)
 from chain.domain import Domain
 from chain.secret.archive import Event, decryption_event, setup_event, tally_event, write_archive
 from chain.secret.ballot import Ciphertext, ballot_text
@@ -73,34 +68,31 @@ class Archives:
             return archive
 
     async def _write(self, election: ElectionDefinition, secret: Secrecy, is_over: bool) -> Archive:
-        found = await self._chain.read_storage(lambda slots: read_secret(slots, election.id))
+        found = await self._chain.read_storage(lambda slots: secrecy.read_secret(slots, election.id))
         if found is None:
             raise NoValidator(f"election {election.id} is not secret at the verified head")
-        encryption = read_election_cached(secret.text)
+        encryption = secrecy.read_election_cached(secret.text)
         trustees = await self._chain.trustees(found.ceremony, encryption.key)
         listed = await self._chain.credentials(election.id)
         if not is_over:
             setup = setup_event(secret.text, trustees, listed)
             return await asyncio.to_thread(_write_file, election.closes_at, iter([setup]))
         with tempfile.TemporaryFile() as contents:
-            cast = await self._copy_ballots(election.id, contents)
+            cast = await self._copy_ballots(election, contents)
             sums, decryptions = await self._chain.read_storage(
-                lambda slots: (read_sums(slots, found), read_decryptions(slots, found))
+                lambda slots: (secrecy.read_sums(slots, found), secrecy.read_decryptions(slots, found))
             )
             setup = setup_event(secret.text, trustees, listed if found.has_codes else cast)
             events = _events(setup, secret, contents, sums, decryptions, len(cast))
             return await asyncio.to_thread(_write_file, election.closes_at, events)
 
-    async def _copy_ballots(self, id_: int, contents: IO[bytes]) -> list[bytes]:
+    async def _copy_ballots(self, election: ElectionDefinition, contents: IO[bytes]) -> list[bytes]:
         """Copy all packed ballots, and check them against the proven root of their log. Returns their credentials."""
-        election = await self._chain.election(id_)
-        if election is None:
-            raise NoValidator(f"election {id_} does not exist at the verified head")
         tally = await self._chain.tally(election)
-        begin = len(leaf_prefix(self._domain, id_))
+        begin = len(leaf_prefix(self._domain, election.id))
         frontier, credentials = Frontier(), []
         while frontier.size < tally.sealed_count:
-            _, leaves = await self._logs.leaves(id_, frontier.size, LEAVES_AT_ONCE)
+            _, leaves = await self._logs.leaves(election.id, frontier.size, LEAVES_AT_ONCE)
             frontier.extend([leaf_hash(leaf.data) for leaf in leaves])
             credentials += [leaf.data[begin : begin + 32] for leaf in leaves]
             contents.write(b"".join(leaf.data[begin + RECORD_HEAD_BYTES :] for leaf in leaves))
@@ -118,7 +110,7 @@ def _events(
     ballots: int,
 ) -> Iterator[Event]:
     """All events of an election that is over, in Belenios' order."""
-    encryption = read_election_cached(secret.text)
+    encryption = secrecy.read_election_cached(secret.text)
     size = shape_of(encryption).bytes_count
     yield setup
     contents.seek(0)

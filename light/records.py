@@ -11,7 +11,7 @@ from chain.contracts.ballots import CAST_GAS, RECORD_GAS
 from chain.contracts.context import Revert
 from chain.contracts.elections import KIND_SECRET, ElectionState
 from chain.contracts.refusals import describe_error
-from chain.receipt import TransactionReceipt
+from chain.transaction import OTHER_BYTE_GAS, TRANSACTION_GAS
 
 
 class Place(NamedTuple):
@@ -124,28 +124,12 @@ CODES_ABI = voter_codes.ABI
 _ABIS = (ELECTIONS_ABI, ANCHORS_ABI, SECRET_ABI, CODES_ABI)
 _CAST_BATCH = ELECTIONS_ABI.functions["castBatch"].id
 _CAST = ELECTIONS_ABI.functions["cast"].id
-_BALLOTS_CAST = ELECTIONS_ABI.events["BallotsCast"].id
 _ANCHOR = ANCHORS_ABI.functions["anchor"].id
 _ANCHORED = ANCHORS_ABI.events["Anchored"].id
 _WORD = b"\xa0"  # in RLP: 32 bytes follow
 # The start of an Anchored event in RLP: the contract's address, then the beginning of a list of three topics.
 _ANCHORED_PREFIX = b"\x94" + ANCHORS + b"\xf8\x63" + _WORD + _ANCHORED + _WORD
-_BYTES_GAS = 16  # for each non-zero byte of calldata (EIP-2028)
-_BASE_GAS = 21_000
 _SPARE_GAS = 300_000
-
-
-@dataclass(frozen=True, slots=True)
-class CastOutcome:
-    """A BallotsCast event: `count` ballots were accepted, starting at log index `first_index`.
-
-    `outcomes` has one status byte for each submitted ballot.
-    """
-
-    election: int
-    first_index: int
-    count: int
-    outcomes: bytes
 
 
 def cast_batch(election: int, packed: Sequence[bytes]) -> bytes:
@@ -158,7 +142,7 @@ def cast_batch(election: int, packed: Sequence[bytes]) -> bytes:
 
 def cast_batch_gas(calldata: bytes, count: int, secret_gas: int = 0) -> int:
     """A gas limit slightly above the cost of `count` ballots. `secret_gas` is the surcharge for secret ballots."""
-    return _BASE_GAS + _BYTES_GAS * len(calldata) + CAST_GAS + RECORD_GAS * count + secret_gas + 10_000
+    return TRANSACTION_GAS + OTHER_BYTE_GAS * len(calldata) + CAST_GAS + RECORD_GAS * count + secret_gas + 10_000
 
 
 def call_gas(calldata: bytes, byte_gas: int = 650) -> int:
@@ -166,7 +150,7 @@ def call_gas(calldata: bytes, byte_gas: int = 650) -> int:
 
     `byte_gas` is the cost of storing one byte. The default is based on 20,000 gas per 32-byte slot.
     """
-    return _BASE_GAS + (_BYTES_GAS + byte_gas) * len(calldata) + _SPARE_GAS
+    return TRANSACTION_GAS + (OTHER_BYTE_GAS + byte_gas) * len(calldata) + _SPARE_GAS
 
 
 def anchor_call(anchor: Anchor) -> bytes:
@@ -174,15 +158,6 @@ def anchor_call(anchor: Anchor) -> bytes:
     algorithm = anchor.algorithm.encode()
     packed = anchor.leaf_count.to_bytes(32, "big") + (4 * 32).to_bytes(32, "big") + len(algorithm).to_bytes(32, "big")
     return _ANCHOR + anchor.batch_id + anchor.merkle_root + packed + algorithm + bytes(-len(algorithm) % 32)
-
-
-def read_cast_event(receipt: TransactionReceipt) -> CastOutcome | None:
-    """The BallotsCast event in a receipt, or None. The receipt is certified, so the event's form needs no check."""
-    for log in receipt.event_logs:
-        if log.address == ELECTIONS and log.topics[0] == _BALLOTS_CAST:
-            first, count, _, length = (int.from_bytes(log.data[at : at + 32], "big") for at in (0, 32, 64, 96))
-            return CastOutcome(int.from_bytes(log.topics[1], "big"), first, count, log.data[128 : 128 + length])
-    return None
 
 
 def anchored_index(receipt: bytes, batch_id: bytes) -> int | None:

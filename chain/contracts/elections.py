@@ -22,23 +22,15 @@ The module `ballots` handles the ballots. Storage, in Solidity's layout:
     }
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
 
-from chain.contracts import members
+from chain.contracts import layout, members
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.context import Call
-from chain.contracts.contract import load_abi
-from chain.contracts.layout import (
-    Slots,
-    data_slot,
-    mapping_slot,
-    read_addresses,
-    read_string,
-    write_addresses,
-    write_string,
-)
+from chain.contracts.contract import Abi
+from chain.contracts.layout import StorageReader, data_slot, mapping_slot
 from chain.state import State
 from merkle.log import EMPTY_ROOT
 
@@ -65,7 +57,7 @@ _OPTIONS_FAULT = "an election must have {} to {} options, not {{}}".format(*OPTI
 _OPTION_FAULT = f"an option must have 1 to {OPTION_BYTES_MAX} bytes"
 _REGISTRARS_FAULT = f"an election can have at most {REGISTRARS_MAX} registrars, without duplicates"
 
-ABI = load_abi("Elections")
+ABI = Abi("Elections", ELECTIONS)
 
 
 class ElectionState(IntEnum):
@@ -121,7 +113,7 @@ class Definition:
     key_check: bytes
 
 
-def read_election(state: Slots, id_: int) -> Election | None:
+def read_election(state: StorageReader, id_: int) -> Election | None:
     """The election with this id, or None if it does not exist."""
     base = mapping_slot(id_, ELECTIONS_SLOT)
     origin = state.storage(ELECTIONS, base + _ORIGIN)
@@ -172,12 +164,25 @@ def may_change(state: State, election: Election, sender: bytes) -> bool:
 
 def registrars_of(state: State, election: Election) -> tuple[bytes, ...]:
     """The election's registrars, unsorted. If there are none, the network's gateways cast the ballots."""
-    return read_addresses(state, ELECTIONS, election.base + _REGISTRARS)
+    return layout.read_addresses(state, ELECTIONS, election.base + _REGISTRARS)
+
+
+def election_ids(state: StorageReader) -> Iterator[int]:
+    """The ids of all elections, in the order in which they were created."""
+    first = data_slot(IDS_SLOT)
+    for position in range(state.storage(ELECTIONS, IDS_SLOT)):
+        yield state.storage(ELECTIONS, first + position)
 
 
 def ballot_count(state: State, id_: int) -> int:
     """How many ballots an election has."""
     return state.storage(ELECTIONS, mapping_slot(id_, ELECTIONS_SLOT) + LOG_SIZE)
+
+
+def read_log(state: StorageReader, id_: int) -> tuple[int, bytes]:
+    """The size and the root of an election's log."""
+    size_slot, root_slot = log_slots(id_)
+    return state.storage(ELECTIONS, size_slot), state.storage(ELECTIONS, root_slot).to_bytes(32, "big")
 
 
 def log_slots(id_: int) -> tuple[int, int]:
@@ -257,15 +262,15 @@ def create(
     state.set_storage(ELECTIONS, base + _SCHEDULE, schedule)
     state.set_storage(ELECTIONS, base + _ORIGIN, int.from_bytes(sender, "big") | number << 160)
     state.set_storage(ELECTIONS, base + _KEY_CHECK, int.from_bytes(key_check, "big"))
-    write_string(state, ELECTIONS, base + _TITLE, title)
+    layout.write_string(state, ELECTIONS, base + _TITLE, title)
     state.set_storage(ELECTIONS, base + _OPTIONS, len(options))
     state.set_storage(ELECTIONS, base + COUNTS, len(options))
     for position, option in enumerate(options):
-        write_string(state, ELECTIONS, data_slot(base + _OPTIONS) + position, option)
-    write_addresses(state, ELECTIONS, base + _REGISTRARS, registrars)
+        layout.write_string(state, ELECTIONS, data_slot(base + _OPTIONS) + position, option)
+    layout.write_addresses(state, ELECTIONS, base + _REGISTRARS, registrars)
     for position, registrar in enumerate(registrars, 1):
         state.set_storage(ELECTIONS, mapping_slot(int.from_bytes(registrar, "big"), base + _REGISTRAR), position)
-    call.event_logs.append(ABI.encode_event(ELECTIONS, "ElectionCreated", id_, sender, title))
+    ABI.emit(call, "ElectionCreated", id_, sender, title)
 
 
 def close(call: Call, id_: int) -> None:
@@ -275,7 +280,7 @@ def close(call: Call, id_: int) -> None:
     schedule = call.block.state.storage(ELECTIONS, slot) & ~(0xFFFFFFFFFFFFFFFF << 64)
     # A closing time of 0 would mean "never closes", so store 1 if the block's timestamp is 0.
     call.block.state.set_storage(ELECTIONS, slot, schedule | max(call.block.timestamp, 1) << 64)
-    call.event_logs.append(ABI.encode_event(ELECTIONS, "ElectionClosed", id_))
+    ABI.emit(call, "ElectionClosed", id_)
 
 
 def cancel(call: Call, id_: int) -> None:
@@ -284,7 +289,7 @@ def cancel(call: Call, id_: int) -> None:
     election = _require_changeable(call, id_, states)
     slot = election.base + _SCHEDULE
     call.block.state.set_storage(ELECTIONS, slot, call.block.state.storage(ELECTIONS, slot) | 1 << 168)
-    call.event_logs.append(ABI.encode_event(ELECTIONS, "ElectionCancelled", id_))
+    ABI.emit(call, "ElectionCancelled", id_)
 
 
 def election_view(call: Call, id_: int) -> tuple[object, ...]:
@@ -307,7 +312,7 @@ def election_view(call: Call, id_: int) -> tuple[object, ...]:
     )
 
 
-def definition(state: Slots, id_: int) -> Definition | None:
+def definition(state: StorageReader, id_: int) -> Definition | None:
     """Everything that the contract stores about an election except its ballots; None for an unknown id."""
     election = read_election(state, id_)
     if election is None:
@@ -317,9 +322,9 @@ def definition(state: Slots, id_: int) -> Definition | None:
     count = state.storage(ELECTIONS, base + _OPTIONS)
     return Definition(
         election,
-        read_string(state, ELECTIONS, base + _TITLE),
-        tuple(read_string(state, ELECTIONS, first + position) for position in range(count)),
-        read_addresses(state, ELECTIONS, base + _REGISTRARS),
+        layout.read_string(state, ELECTIONS, base + _TITLE),
+        tuple(layout.read_string(state, ELECTIONS, first + position) for position in range(count)),
+        layout.read_addresses(state, ELECTIONS, base + _REGISTRARS),
         state.storage(ELECTIONS, base + _KEY_CHECK).to_bytes(32, "big"),
     )
 

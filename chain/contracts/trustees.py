@@ -30,7 +30,7 @@ from typing import TypeVar
 
 from chain.contracts.addresses import TRUSTEES
 from chain.contracts.context import Call
-from chain.contracts.contract import NativeContract, load_abi
+from chain.contracts.contract import Abi, NativeContract
 from chain.contracts.layout import (
     Slots,
     StorageReader,
@@ -60,7 +60,7 @@ _VIEW_GAS = 5_000
 _MESSAGE_GAS = 2_000_000  # pays for checking a message: at most a few hundred point multiplications
 _BYTE_GAS = 700  # for each stored byte; on Ethereum, storing 32 bytes costs 20,000 gas
 
-ABI = load_abi("Trustees")
+ABI = Abi("Trustees", TRUSTEES)
 _Result = TypeVar("_Result")
 
 
@@ -102,12 +102,12 @@ def newest(state: StorageReader) -> int:
     return state.storage(TRUSTEES, _COUNT)
 
 
-def key_in_force(state: Slots) -> int:
+def key_in_force(state: StorageReader) -> int:
     """The number of the ceremony that made the current key; 0 if there is no key yet. New elections use this key."""
     return state.storage(TRUSTEES, _IN_FORCE)
 
 
-def first_key(state: Slots) -> int:
+def first_key(state: StorageReader) -> int:
     """The number of the ceremony that made the network's first key; 0 if there is no key yet."""
     return state.storage(TRUSTEES, _FIRST)
 
@@ -126,30 +126,30 @@ def read_ceremony(state: StorageReader, number: int) -> Ceremony | None:
     return Ceremony(number, phase, head >> 8 & 0xFF, head >> 16, members, key)
 
 
-def certificates(state: Slots, found: Ceremony) -> list[str]:
+def certificates(state: StorageReader, found: Ceremony) -> list[str]:
     """The certificates that the trustees sent in the first round, in the order of `found.members`."""
     return [part.decode() for part in _parts(state, found, _CERTIFICATES)]
 
 
-def commitment(state: Slots, found: Ceremony, place: int) -> bytes:
+def commitment(state: StorageReader, found: Ceremony, place: int) -> bytes:
     """The commitment (a hash) that the member at index `place` sent in the first round."""
     return state.storage(TRUSTEES, data_slot(_base(found.number) + _COMMITMENTS) + place).to_bytes(32, "big")
 
 
-def dealings(state: Slots, found: Ceremony) -> list[Dealing]:
+def dealings(state: StorageReader, found: Ceremony) -> list[Dealing]:
     """The dealings that the trustees sent in the second round, in the order of `found.members`."""
     texts, shares = _parts(state, found, _POINTS), _parts(state, found, _SHARES)
     cut = [tuple(row[at : at + SHARE_BYTES] for at in range(0, len(row), SHARE_BYTES)) for row in shares]
     return [Dealing(text.decode(), row) for text, row in zip(texts, cut, strict=True)]
 
 
-def share_keys(state: Slots, found: Ceremony) -> tuple[bytes, ...]:
+def share_keys(state: StorageReader, found: Ceremony) -> tuple[bytes, ...]:
     """The public key of each trustee's share. Call this only for a confirmed ceremony."""
     first = data_slot(_base(found.number) + _SHARE_KEYS)
     return tuple(state.storage(TRUSTEES, first + place).to_bytes(32, "big") for place in range(len(found.members)))
 
 
-def document(state: Slots, found: Ceremony) -> str:
+def document(state: StorageReader, found: Ceremony) -> str:
     """Build the document that proves how the ceremony's confirmed key was made. Election archives include it."""
     points = [part.decode() for part in _parts(state, found, _POINTS)]
     confirmations = [part.decode() for part in _parts(state, found, _CONFIRMATIONS)]
@@ -163,7 +163,7 @@ def is_trustee(state: StorageReader, address: bytes) -> bool:
     return any(one is not None and address in one.members for one in found)
 
 
-def complaints(state: Slots, found: Ceremony) -> tuple[list[int], list[int]]:
+def complaints(state: StorageReader, found: Ceremony) -> tuple[list[int], list[int]]:
     """Return two lists: the number of complaints made by each member, and the number received by each member.
 
     The counts are reset when the validators elect trustees.
@@ -179,7 +179,7 @@ def _base(number: int) -> int:
     return mapping_slot(number, _CEREMONIES)
 
 
-def _parts(state: Slots, found: Ceremony, which: int) -> list[bytes]:
+def _parts(state: StorageReader, found: Ceremony, which: int) -> list[bytes]:
     first = data_slot(_base(found.number) + which)
     return [read_bytes(state, TRUSTEES, first + place) for place in range(len(found.members))]
 
@@ -226,7 +226,7 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
     counted = tuple(voter for voter in voters if is_validator(state, voter))
     needed = votes_needed(state)
     write_addresses(state, TRUSTEES, slot, counted)
-    _emit(call, "Proposed", call.sender, chosen, threshold, len(counted), needed)
+    ABI.emit(call, "Proposed", call.sender, chosen, threshold, len(counted), needed)
     if len(counted) < needed:
         return (0,)
     _start_ceremony(call, chosen, threshold)
@@ -236,7 +236,7 @@ def _propose(call: Call, members: tuple[bytes, ...], threshold: int) -> tuple[ob
 def _start_ceremony(call: Call, members: tuple[bytes, ...], threshold: int, complaints: int = 0) -> None:
     number = begin(call.block.state, members, threshold)
     call.block.state.set_storage(TRUSTEES, _base(number) + _COMPLAINTS, complaints)
-    _emit(call, "CeremonyBegun", number, members, threshold)
+    ABI.emit(call, "CeremonyBegun", number, members, threshold)
 
 
 # --- the rounds --------------------------------------------------------------------------------------------------
@@ -306,7 +306,7 @@ def _confirm(call: Call, number: int, confirmation: bytes) -> None:
         state.set_storage(TRUSTEES, _IN_FORCE, number)
         if not first_key(state):
             state.set_storage(TRUSTEES, _FIRST, number)
-        _emit(call, "KeyConfirmed", number, key)
+        ABI.emit(call, "KeyConfirmed", number, key)
 
 
 def _complain(call: Call, number: int, dealer: int) -> None:
@@ -333,7 +333,7 @@ def _complain(call: Call, number: int, dealer: int) -> None:
     received[dealer - 1] = min(received[dealer - 1] + 1, 15)
     counters = sum(count << 4 * at for at, count in enumerate(made))
     counters += sum(count << 4 * at for at, count in enumerate(received, MEMBERS_MAX))
-    _emit(call, "ShareRejected", number, call.sender, found.members[dealer - 1])
+    ABI.emit(call, "ShareRejected", number, call.sender, found.members[dealer - 1])
     _start_ceremony(call, found.members, found.threshold, counters)
 
 
@@ -349,10 +349,6 @@ def _check(check: Callable[..., _Result], *arguments: object) -> _Result:
         return check(*arguments)
     except InvalidTrustees as error:
         raise ABI.revert("InvalidPart", str(error)) from None
-
-
-def _emit(call: Call, name: str, *arguments: object) -> None:
-    call.event_logs.append(ABI.encode_event(TRUSTEES, name, *arguments))
 
 
 # --- views -------------------------------------------------------------------------------------------------------
@@ -379,7 +375,6 @@ def _document(call: Call, number: int) -> tuple[object, ...]:
 
 CONTRACT = NativeContract(
     ABI,
-    TRUSTEES,
     {
         "propose": ABI.bind("propose", _MESSAGE_GAS, _propose),
         "commit": ABI.bind("commit", _MESSAGE_GAS, _commit),
