@@ -15,12 +15,17 @@ from light.records import Ballot, ballots_of, read_cast_event
 
 @dataclass(frozen=True, slots=True)
 class BallotBatch:
-    """The ballots of one transaction. The accepted ballots have consecutive log indexes, starting at `first_index`."""
+    """The ballots of one transaction, and an `Outcome` byte for each. The first accepted ballot has `first_index`."""
 
     election: int
     first_index: int
-    records: tuple[Ballot, ...]
-    outcomes: tuple[Outcome, ...]
+    records: list[Ballot]
+    outcomes: bytes
+
+    def accepted(self) -> Iterator[tuple[int, Ballot]]:
+        """Yield each ballot that was added to the election's log, with its index there."""
+        sent = zip(self.records, self.outcomes, strict=True)
+        return enumerate((ballot for ballot, outcome in sent if outcome == Outcome.ACCEPTED), self.first_index)
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,22 +46,22 @@ def read_cast(transaction: Transaction, receipt: TransactionReceipt) -> BallotBa
     """
     if not receipt.succeeded:
         return None
-    ballots, event = tuple(ballots_of(transaction.to, transaction.data)), read_cast_event(receipt)
+    ballots, event = ballots_of(transaction.to, transaction.data), read_cast_event(receipt)
     if not ballots and event is None:
         return None
     if event is None or len(event.outcomes) != len(ballots) or event.outcomes.count(Outcome.ACCEPTED) != event.count:
         raise LedgerError(f"transaction 0x{transaction.hash.hex()} casts ballots without a matching BallotsCast event")
-    return BallotBatch(event.election, event.first_index, ballots, tuple(map(Outcome, event.outcomes)))
+    return BallotBatch(event.election, event.first_index, ballots, event.outcomes)
 
 
 def accepted_ballots(block: FinalBlock, position: int, election: int) -> Iterator[tuple[int, Ballot]]:
     """Yield the log index and the ballot for each ballot that a verified block's transaction added to an election."""
     receipt = decode_receipt(block.receipts[position])
-    cast = read_cast_event(receipt) if receipt.succeeded else None
-    if cast is not None and cast.election == election:
-        transaction = decode_transaction(block.transactions[position])
-        sent = zip(ballots_of(transaction.to, transaction.data), cast.outcomes, strict=True)
-        yield from enumerate((ballot for ballot, outcome in sent if outcome == Outcome.ACCEPTED), cast.first_index)
+    event = read_cast_event(receipt)
+    if event is None or event.election != election:  # check the event first: decoding the transaction costs more
+        return
+    if (cast := read_cast(decode_transaction(block.transactions[position]), receipt)) is not None:
+        yield from cast.accepted()
 
 
 def read_anchored(receipt: TransactionReceipt) -> list[Anchored]:

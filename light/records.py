@@ -178,6 +178,8 @@ def anchor_call(anchor: Anchor) -> bytes:
 
 def read_cast_event(receipt: TransactionReceipt) -> CastOutcome | None:
     """The BallotsCast event in a receipt, or None. The receipt is certified, so the event's form needs no check."""
+    if not receipt.succeeded:
+        return None
     for log in receipt.event_logs:
         if log.address == ELECTIONS and log.topics[0] == _BALLOTS_CAST:
             first, count, _, length = (int.from_bytes(log.data[at : at + 32], "big") for at in (0, 32, 64, 96))

@@ -106,7 +106,7 @@ def _ballots(transaction: Transaction, receipt: TransactionReceipt, place: Docum
         return
     transaction_hash, sender, index = "0x" + transaction.hash.hex(), "0x" + transaction.sender.hex(), cast.first_index
     for position, (record, outcome) in enumerate(zip(cast.records, cast.outcomes, strict=True)):
-        is_open, is_accepted = record.kind == elections.KIND_OPEN, outcome is Outcome.ACCEPTED
+        is_open, is_accepted = record.kind == elections.KIND_OPEN, outcome == Outcome.ACCEPTED
         yield {
             "type": "ballot",
             **place,
@@ -115,7 +115,7 @@ def _ballots(transaction: Transaction, receipt: TransactionReceipt, place: Docum
             "position": position,
             "election": str(cast.election),  # as a string, because many JSON parsers cannot hold 256-bit numbers
             "index": index if is_accepted else None,
-            "outcome": outcome.name.lower(),
+            "outcome": Outcome(outcome).name.lower(),
             "nullifier": "0x" + record.nullifier.hex(),
             "record_id": "0x" + record.record_id.hex(),
             "kind": elections.KIND_NAMES.get(record.kind, "unknown"),

@@ -119,10 +119,9 @@ def _count(executed: Executed, verdict: Verdict, counted: dict[int, Counter[int]
             verdict.add_fault(
                 f"election {cast.election}: expected ballot index {tally.total()}, found {cast.first_index}"
             )
-        for record, outcome in zip(cast.records, cast.outcomes, strict=True):
-            if outcome is ballots.Outcome.ACCEPTED:
-                tally[record.content[0] if record.kind == elections.KIND_OPEN else SEALED] += 1
-                verdict.ballots += 1
+        for _, ballot in cast.accepted():
+            tally[ballot.content[0] if ballot.kind == elections.KIND_OPEN else SEALED] += 1
+            verdict.ballots += 1
 
 
 def _compare_tallies(ledger: Ledger, counted: dict[int, Counter[int]], verdict: Verdict) -> None:

@@ -115,10 +115,9 @@ def _collect_ballots(scan: _DiskScan, block: Block, receipts: tuple[TransactionR
             continue
         if cast.first_index != len(scan.ballots):
             scan.add_problem(f"block {block.number}: ballot index {cast.first_index}, expected {len(scan.ballots)}")
-        for record, outcome in zip(cast.records, cast.outcomes, strict=True):
-            if outcome is ballots.Outcome.ACCEPTED:
-                found = LoggedBallot(record.nullifier, record.record_id, record.content, block.number, transaction.hash)
-                scan.ballots.append(found)
+        for _, ballot in cast.accepted():
+            found = LoggedBallot(ballot.nullifier, ballot.record_id, ballot.content, block.number, transaction.hash)
+            scan.ballots.append(found)
 
 
 def _check_log(scan: _DiskScan, head: Header) -> tuple[int, ...]:

@@ -218,7 +218,7 @@ async def _status_by_hash(
         return None
     block, position = located
     receipt, _ = receipt_at(block, position)
-    cast = read_cast_event(receipt) if receipt.succeeded else None
+    cast = read_cast_event(receipt)
     transaction = decode_transaction(block.transactions[position])
     if cast is None or cast.election != election:
         tried = ballots_of(transaction.to, transaction.data)

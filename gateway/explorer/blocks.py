@@ -87,7 +87,7 @@ async def summarise_block(core: Core, block: FinalBlock) -> dict[str, Any]:
     others: Counter[str] = Counter()
     for index, raw in enumerate(block.transactions):
         receipt, _ = receipt_at(block, index)
-        cast = read_cast_event(receipt) if receipt.succeeded else None
+        cast = read_cast_event(receipt)
         if cast is None:
             others[await _describe(decode_transaction(raw), receipt, titles)] += 1
         else:

@@ -11,7 +11,6 @@ from uuid import UUID
 from chain.block import Header
 from chain.contracts import elections, secrecy, voter_codes
 from chain.contracts.addresses import ELECTIONS, SECRET_ELECTIONS, VOTER_CODES
-from chain.contracts.ballots import Outcome
 from chain.contracts.elections import KIND_OPEN, KIND_SECRET
 from chain.receipt import EventLog, TransactionReceipt, decode_receipt
 from chain.transaction import Transaction, decode_transaction
@@ -127,13 +126,10 @@ class Rows:
             return
         # For speed, pass the election id as a string instead of a Decimal. With SQLite, converting one Decimal takes
         # longer than converting all the other columns of the row.
-        election, index, ballots = str(cast.election), cast.first_index, self.tables["ballots"]
-        for ballot, outcome in zip(cast.records, cast.outcomes, strict=True):
-            if outcome is Outcome.ACCEPTED:  # refused ballots are not in the election's log
-                is_open = ballot.kind == KIND_OPEN
-                content = (ballot.content[0], None) if is_open else (None, ballot.content)
-                ballots.append((election, index, number, position, ballot.nullifier, ballot.record_id, *content))
-                index += 1
+        election, ballots = str(cast.election), self.tables["ballots"]
+        for index, ballot in cast.accepted():
+            content = (ballot.content[0], None) if ballot.kind == KIND_OPEN else (None, ballot.content)
+            ballots.append((election, index, number, position, ballot.nullifier, ballot.record_id, *content))
 
     def _add_anchors(
         self, header: Header, transaction: Transaction, receipt: TransactionReceipt, gas_used: int, price_gwei: Decimal
