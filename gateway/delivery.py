@@ -9,7 +9,7 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from chain.contracts.addresses import ANCHORS, ELECTIONS
-from chain.contracts.ballots import Outcome
+from chain.contracts.ballots import RECORD_HEAD_BYTES, Outcome
 from chain.contracts.elections import KIND_SECRET
 from chain.receipt import TransactionReceipt
 from chain.rules import NEWEST, rules
@@ -212,7 +212,7 @@ class Delivery:
         if is_secret:
             ballots_max = min(ballots_max, self._secret_pace.ballots_max)
         while queue and len(items) < ballots_max:
-            size += records.PACKED_HEAD_BYTES + len(_ballot_in(queue[0]).content)
+            size += RECORD_HEAD_BYTES + len(_ballot_in(queue[0]).content)
             if items and (size > self._bytes_max or (is_secret and secret_gas(len(items) + 1, size) > GAS_MAX)):
                 break
             items.append(queue.popleft())

@@ -1,13 +1,12 @@
 """The records that the gateway delivers to the chain: ballots, anchors and other calls, with their encodings."""
 
-import struct
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from chain.contracts import anchors, ballots, elections, secrecy, voter_codes
 from chain.contracts.addresses import ANCHORS, ELECTIONS
-from chain.contracts.ballots import CAST_GAS, RECORD_GAS
+from chain.contracts.ballots import CAST_BATCH, CAST_GAS, RECORD_GAS, RECORD_HEAD, RECORD_HEAD_BYTES
 from chain.contracts.context import Revert
 from chain.contracts.elections import KIND_SECRET, ElectionState
 from chain.contracts.refusals import describe_error
@@ -22,8 +21,6 @@ class Place(NamedTuple):
     transaction_hash: bytes
 
 
-_HEAD = struct.Struct(">32s32sBI")  # nullifier, record id, kind, length of the content
-PACKED_HEAD_BYTES = _HEAD.size
 UNSPECIFIED = "unspecified"  # an anchor's algorithm if its owner names none
 
 
@@ -45,7 +42,7 @@ class Ballot(NamedTuple):
 
     def packed(self) -> bytes:
         """Encode the ballot for `castBatch`: nullifier ‖ record id ‖ kind ‖ content length (u32 BE) ‖ content."""
-        return _HEAD.pack(self.nullifier, self.record_id, self.kind, len(self.content)) + self.content
+        return RECORD_HEAD.pack(self.nullifier, self.record_id, self.kind, len(self.content)) + self.content
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,10 +104,10 @@ def unpack_ballots(election: int, data: bytes) -> Iterator[Ballot]:
     """Decode the packed ballots in `data`, in order. Raises MalformedRecord if the last ballot is truncated."""
     offset, end = 0, len(data)
     while offset < end:
-        if end - offset < PACKED_HEAD_BYTES:
+        if end - offset < RECORD_HEAD_BYTES:
             raise MalformedRecord(f"the ballot header at offset {offset} is truncated to {end - offset} bytes")
-        nullifier, record_id, kind, length = _HEAD.unpack_from(data, offset)
-        offset += PACKED_HEAD_BYTES
+        nullifier, record_id, kind, length = RECORD_HEAD.unpack_from(data, offset)
+        offset += RECORD_HEAD_BYTES
         if end - offset < length:
             raise MalformedRecord(f"the ballot content at offset {offset} has only {end - offset} of {length} bytes")
         yield Ballot(election, nullifier, record_id, kind, data[offset : offset + length])
@@ -122,7 +119,6 @@ ANCHORS_ABI = anchors.ABI
 SECRET_ABI = secrecy.ABI
 CODES_ABI = voter_codes.ABI
 _ABIS = (ELECTIONS_ABI, ANCHORS_ABI, SECRET_ABI, CODES_ABI)
-_CAST_BATCH = ELECTIONS_ABI.functions["castBatch"].id
 _CAST = ELECTIONS_ABI.functions["cast"].id
 _BALLOTS_CAST = ELECTIONS_ABI.events["BallotsCast"].id
 _ANCHOR = ANCHORS_ABI.functions["anchor"].id
@@ -153,7 +149,7 @@ def cast_batch(election: int, packed: Sequence[bytes]) -> bytes:
     data = b"".join(packed)
     padding = bytes(-len(data) % 32)
     words = (election, 64, len(data))
-    return _CAST_BATCH + b"".join(word.to_bytes(32, "big") for word in words) + data + padding
+    return CAST_BATCH + b"".join(word.to_bytes(32, "big") for word in words) + data + padding
 
 
 def cast_batch_gas(calldata: bytes, count: int, secret_gas: int = 0) -> int:
@@ -207,7 +203,7 @@ def ballots_of(to: bytes, calldata: bytes) -> list[Ballot]:
     """
     election = int.from_bytes(calldata[4:36], "big")
     try:
-        if to == ELECTIONS and calldata[:4] == _CAST_BATCH:
+        if to == ELECTIONS and calldata[:4] == CAST_BATCH:
             begin, end = ELECTIONS_ABI.tail_bytes(calldata, 2)
             return list(unpack_ballots(election, calldata[begin:end]))
         if to == ELECTIONS and calldata[:4] == _CAST:

@@ -10,6 +10,7 @@ points to the ballot's content, so the content is stored just once, in the block
 Ballots are encoded and decoded without an ABI library, since this is the hottest path of the ledger.
 """
 
+import struct
 from collections import Counter
 from collections.abc import Iterable
 from enum import IntEnum
@@ -50,7 +51,8 @@ from chain.domain import Domain
 from chain.receipt import EventLog
 from chain.state import State
 
-RECORD_HEAD_BYTES = 69
+RECORD_HEAD = struct.Struct(">32s32sBI")  # nullifier, record id, kind, length of the content
+RECORD_HEAD_BYTES = RECORD_HEAD.size
 RECORDS_MAX = 2048
 PAGE_MAX = 1024
 PAGE_BYTES_MAX = 4 * 1024 * 1024
@@ -93,7 +95,7 @@ class Tally(NamedTuple):
 
 def pack_record(nullifier: bytes, record_id: bytes, kind: int, content: bytes) -> bytes:
     """Encode one ballot for the calldata of `castBatch`."""
-    return nullifier + record_id + bytes((kind,)) + len(content).to_bytes(4, "big") + content
+    return RECORD_HEAD.pack(nullifier, record_id, kind, len(content)) + content
 
 
 def leaf_prefix(domain: Domain, election: int) -> bytes:
