@@ -3,17 +3,16 @@
 import argparse
 import base64
 import getpass
-import secrets
 import sys
 from pathlib import Path
 
 from chain.secret.archive import InvalidArchive, read_archive
 from chain.secret.ballot import BallotForm, ballot_text, derive_credential, read_election
 from chain.secret.codes import read_code
-from chain.secret.group import ORDER
 from chain.secret.packed import encrypt_and_pack, unpack_ballot
 from cluster.network import ClusterError, as_cluster_error
 from light.definitions import option_number
+from serving.keyfiles import random_scalar
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -35,7 +34,7 @@ def run(options: argparse.Namespace) -> int:
     typed = getpass.getpass("your code: ") if sys.stdin.isatty() else sys.stdin.readline()
     with as_cluster_error(ValueError):
         credential = derive_credential(election.uuid, read_code(typed.strip()))
-        packed = encrypt_and_pack(election, credential, choices, lambda: secrets.randbelow(ORDER))
+        packed = encrypt_and_pack(election, credential, choices, random_scalar)
     if options.packed:
         print(base64.b64encode(packed).decode())
     else:

@@ -13,6 +13,7 @@ import stat
 from pathlib import Path
 
 from chain.errors import OperatorError
+from chain.secret.group import ORDER
 from chain.signing import SigningKey
 from serving.files import sync_folder
 from serving.keystore import (
@@ -90,6 +91,11 @@ def read_or_make_secret(path: Path, what: str) -> bytes:
     except OSError as error:
         raise SecretError(f"{what} {path} does not exist and cannot be created: {error.strerror}") from None
     return read_secret(path, what)
+
+
+def random_scalar() -> int:
+    """Draw a secret number below the order of the group that encrypts ballots. Pass it as `draw` to `chain.secret`."""
+    return secrets.randbelow(ORDER)
 
 
 def _parse_secret(content: bytes, path: Path, what: str) -> bytes:

@@ -2,7 +2,6 @@
 
 import asyncio
 import base64
-import secrets
 import time
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
@@ -14,12 +13,11 @@ import httpx
 
 from chain.genesis import domain_of
 from chain.secret.ballot import derive_credential, read_election
-from chain.secret.group import ORDER
 from chain.secret.packed import encrypt_and_pack
 from cluster.bench.testbed import Testbed
 from cluster.network import ClusterError
 from gateway.elections.keys import ElectionKeys
-from serving.keyfiles import read_secret
+from serving.keyfiles import random_scalar, read_secret
 from serving.settings import load_genesis
 
 OPTIONS = ("red", "green", "blue", "white", "black")
@@ -69,7 +67,7 @@ def _encrypt(text: str, voter: tuple[str, int]) -> str:
     """Encrypt the ballot of `voter`, a pair of code and choice. Returns the packed ballot in Base64."""
     election, (code, choice) = read_election(text), voter
     credential = derive_credential(election.uuid, code)
-    return base64.b64encode(encrypt_and_pack(election, credential, [choice], lambda: secrets.randbelow(ORDER))).decode()
+    return base64.b64encode(encrypt_and_pack(election, credential, [choice], random_scalar)).decode()
 
 
 async def check(bed: Testbed, election: int, expected: Counter[int]) -> list[str]:

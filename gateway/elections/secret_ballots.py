@@ -1,7 +1,6 @@
 """Prepares ballots for secret elections: encrypts plain votes, and verifies votes that arrive encrypted."""
 
 import asyncio
-import secrets
 import uuid
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -13,7 +12,7 @@ from chain.secret.ballot import EncryptedBallot as SecretBallot
 from chain.secret.ballot import InvalidBallot, check_signature, derive_credential, read_ballot_leniently
 from chain.secret.batch import check_all_packed
 from chain.secret.codes import public_credential
-from chain.secret.group import ORDER, multiply_base
+from chain.secret.group import multiply_base
 from chain.secret.packed import check_and_pack, decode_packed, encrypt_and_pack, unpack_ballot
 from gateway.api.requests import VoteRequest
 from gateway.elections.nullifier import ElectionKey, InvalidId
@@ -22,6 +21,7 @@ from gateway.problems import Problem
 from light.definitions import ElectionDefinition, Secrecy, option_number
 from light.pool import NoValidator
 from light.records import Ballot
+from serving.keyfiles import random_scalar
 from serving.workers import compute
 
 AT_ONCE = 200  # maximum number of packed ballots checked in one batch, which takes about 0.1 s
@@ -161,7 +161,7 @@ def _chosen(options: Sequence[str], vote: VoteRequest) -> list[int]:
 
 def _encrypt(encryption: Encryption, credential: int, choices: Sequence[int]) -> bytes:
     try:
-        return encrypt_and_pack(encryption, credential, choices, _draw)
+        return encrypt_and_pack(encryption, credential, choices, random_scalar)
     except ValueError as error:
         raise Problem(422, "choice-outside", f"{error}.") from None
 
@@ -202,7 +202,3 @@ def _check_signature(encryption: Encryption, packed: bytes) -> None:
 
 def _invalid(error: InvalidBallot) -> Problem:
     return Problem(422, "invalid-ballot", f"'encrypted_vote' is not valid: {error}.")
-
-
-def _draw() -> int:
-    return secrets.randbelow(ORDER)

@@ -3,14 +3,12 @@
 import asyncio
 import contextlib
 import logging
-import secrets
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from chain.contracts import secrecy, trustees
 from chain.errors import InvalidTransaction
-from chain.secret.group import ORDER
 from chain.signing import SigningKey
 from chain.state import State
 from chain.transaction import sign_transaction
@@ -18,6 +16,7 @@ from node.mempool import Mempool
 from node.storage.ledger import Ledger
 from node.trustee.duties import Duty, next_duty
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
+from serving.keyfiles import random_scalar
 
 log = logging.getLogger(__name__)
 
@@ -92,7 +91,7 @@ class Trustee:
             self._key.address,
             self._kept,
             self._watched,
-            _random_scalar,
+            random_scalar,
         )
         duty = duty or self._request_closing_block(state, timestamp)
         if duty is None or (duty.description == self._last[0] and time.monotonic() < self._last[1] + RETRY_AFTER_S):
@@ -140,7 +139,3 @@ class Trustee:
 
 def _is_finished(state: State, id_: int, timestamp: int) -> bool:
     return secrecy.is_finished(state, secrecy.require_secret(state, id_), timestamp)
-
-
-def _random_scalar() -> int:
-    return secrets.randbelow(ORDER)
