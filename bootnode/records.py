@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from bootnode.endpoint import parse_endpoint
+from chain import hexes
 from chain.domain import Domain
 from chain.errors import InvalidSignature, PeerError
 from chain.signing import SIGNATURE_BYTES, SigningKey, recover
@@ -111,13 +112,13 @@ def check_limits(record: PeerRecord) -> None:
 def record_document(record: PeerRecord) -> dict[str, object]:
     """The record as a JSON object."""
     return {
-        "address": "0x" + record.address.hex(),
+        "address": hexes.data(record.address),
         "endpoints": list(record.endpoints),
         "sequence": record.sequence,
         "expiresAt": record.expires_at_s,
         "name": record.name,
         "rpcUrl": record.rpc_url,
-        "signature": "0x" + record.signature.hex(),
+        "signature": hexes.data(record.signature),
     }
 
 
@@ -145,13 +146,10 @@ def parse_record(document: object, domain: Domain) -> PeerRecord:
 
 
 def _bytes(document: Mapping[str, object], label: str, length: int) -> bytes:
-    text = document[label]
-    if isinstance(text, str) and text.startswith("0x") and len(text) == 2 + 2 * length:
-        try:
-            return bytes.fromhex(text[2:])
-        except ValueError:
-            pass
-    raise InvalidRecord(f"{label}: expected 0x and {2 * length} hexadecimal digits")
+    try:
+        return hexes.parse_data(document[label], length=length)
+    except hexes.HexError:
+        raise InvalidRecord(f"{label}: expected 0x and {2 * length} hexadecimal digits") from None
 
 
 def _integer(document: Mapping[str, object], label: str) -> int:
