@@ -27,6 +27,8 @@ CLOCK_SKEW_S_MAX = 10.0  # the local clock is ignored if it differs this much fr
 SWITCH_AFTER_S = 0.3
 WITHHOLD_S_MAX = 1.0  # once any validator has a block, the polled validator must serve it within this time
 
+Change = tuple[Header, Certificate, tuple[bytes, ...]]  # a block that changes the validator set, and the new set
+
 
 class BlockWithheld(PeerError):
     """A validator does not serve a block that it claims to have."""
@@ -137,6 +139,13 @@ class Follower:
         if not isinstance(named, list):
             raise NotProven("answered poa_getValidators without the next validators")
         return hex_list(named)
+
+    async def changes(self, validator: Validator, first: int, last: int) -> list[Change]:
+        """The first validator set changes in blocks `first` to `last`, unchecked. Raises like `blocks`."""
+        answer = await self._pool.call(validator, "poa_getValidatorChanges", (hex(first), hex(last)))
+        if not isinstance(answer, list) or len(answer) > CHANGES_MAX:
+            raise NotProven(f"did not answer poa_getValidatorChanges with a list of at most {CHANGES_MAX} changes")
+        return [_change(item) for item in answer]
 
     async def _run(self) -> None:
         while True:
@@ -263,14 +272,10 @@ class Follower:
         """
         height = self.head.header.number + 1
         taken = 0
-        while height <= last:
-            answer = await self._pool.call(validator, "poa_getValidatorChanges", (hex(height), hex(last)))
-            if not isinstance(answer, list) or (taken := taken + len(answer)) > CHANGES_MAX:
-                raise NotProven(f"did not answer poa_getValidatorChanges with a list of at most {CHANGES_MAX} changes")
-            if not answer:
-                return
-            for item in answer:
-                header, certificate, validators = read_change(item)
+        while height <= last and (changes := await self.changes(validator, height, last)):
+            if (taken := taken + len(changes)) > CHANGES_MAX:
+                raise NotProven(f"reported {taken} validator set changes, expected at most {CHANGES_MAX}")
+            for header, certificate, validators in changes:
                 if not height <= header.number <= last:
                     raise NotProven(f"reported a change in block {header.number}, outside the requested range")
                 sets.prove(header, certificate, validators, self.domain)
@@ -325,7 +330,7 @@ def _certificate(seals: Any) -> Certificate:
     )
 
 
-def read_change(item: Any) -> tuple[Header, Certificate, tuple[bytes, ...]]:
+def _change(item: Any) -> Change:
     """Parse a change from `poa_getValidatorChanges`. Raises NotProven, RpcFailure or InvalidBlock."""
     try:
         validators = hex_list(item["validators"])

@@ -7,7 +7,7 @@ from typing import Any
 from chain import hexes
 from chain.domain import Domain
 from light.contents import accepted_ballots
-from light.follower import Follower, read_change
+from light.follower import Follower
 from light.pool import Pool, Validator
 from light.proofs import FinalBlock, NotProven, check_validators
 from light.reads import ChainReader, ChainRecord, proof_parameters
@@ -215,13 +215,10 @@ class Logs:
         """
         sets = [await self._first_set(validator)]
         while len(sets) < SETS_MAX:
-            first = sets[-1].header.number + 1
-            answer = await self._pool.call(validator, "poa_getValidatorChanges", (hex(first), hex(max(last, 0))))
-            if not isinstance(answer, list):
-                raise NotProven("answered poa_getValidatorChanges with something other than a list")
-            if not answer:
+            changes = await self._follower.changes(validator, sets[-1].header.number + 1, max(last, 0))
+            if not changes:
                 break
-            sets += [ValidatorSet(*read_change(item)) for item in answer]
+            sets += [ValidatorSet(*change) for change in changes]
         if trusted is not None and all(one.header.hash != trusted.header.hash for one in sets):
             before = [one for one in sets if one.header.number < trusted.header.number]
             after = sets[len(before) :]
