@@ -71,7 +71,7 @@ class RpcClient:
 
     async def call(self, url: str, method: str, parameters: Sequence[object], timeout_s: float) -> Any:
         """The result of one call. Raises RpcFailure or ValidatorRefusal."""
-        answer = await self._post(url, _request(1, method, parameters), timeout_s)
+        answer = await self._post(url, rpc_call(method, *parameters), timeout_s)
         if not isinstance(answer, dict):
             raise RpcFailure(f"answered a call of {method} with something other than an object")
         outcome = _outcome(answer)
@@ -84,7 +84,7 @@ class RpcClient:
 
         If the server refuses a call, the list holds a ValidatorRefusal in place of that call's result.
         """
-        body = [_request(number, method, parameters) for number, (method, parameters) in enumerate(requests)]
+        body = [rpc_call(method, *parameters, number=number) for number, (method, parameters) in enumerate(requests)]
         answers = await self._post(url, body, timeout_s)
         if isinstance(answers, dict):  # the whole batch was refused
             raise RpcFailure(f"refused a batch of {len(requests)}: {_outcome(answers)}")
@@ -149,8 +149,9 @@ async def _content(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
     return b"".join(parts)
 
 
-def _request(number: int, method: str, parameters: Sequence[object]) -> dict[str, object]:
-    return {"jsonrpc": "2.0", "id": number, "method": method, "params": list(parameters)}
+def rpc_call(method: str, *parameters: object, number: int = 1) -> dict[str, object]:
+    """The JSON object of a call with the id `number`."""
+    return {"jsonrpc": "2.0", "id": number, "method": method, "params": parameters}
 
 
 def _outcome(answer: dict[str, Any]) -> Any:

@@ -8,12 +8,14 @@ from functools import partial
 
 import orjson
 
+from chain import hexes
 from chain.transaction import sign_transaction
 from cluster.bench.follower import FinalityWatcher, transactions_reader
 from cluster.bench.generator import Generator, Requests
 from cluster.bench.run import Workload
 from cluster.bench.wire import HttpTarget, RpcCaller, RpcFailed
 from cluster.network import ClusterError
+from light.rpc_client import rpc_call
 from merkle.keccak import keccak256
 from node.rpc.dev_accounts import COUNT as SENDERS
 from node.rpc.dev_accounts import MNEMONIC, derive
@@ -63,10 +65,7 @@ def sign(chain_id: int, nonces: list[int], count: int, batch: int) -> Transfers:
 
 def body_of(raws: Sequence[bytes]) -> bytes:
     """The JSON-RPC request, or batch of requests, that submits signed transactions."""
-    calls = [
-        {"jsonrpc": "2.0", "id": number, "method": "eth_sendRawTransaction", "params": ["0x" + raw.hex()]}
-        for number, raw in enumerate(raws, 1)
-    ]
+    calls = [rpc_call("eth_sendRawTransaction", hexes.data(raw), number=number) for number, raw in enumerate(raws, 1)]
     return orjson.dumps(calls[0] if len(calls) == 1 else calls)
 
 
@@ -76,7 +75,7 @@ def judge(status: int, body: bytes) -> int:
 
 
 async def _nonces(caller: RpcCaller, senders: int) -> list[int]:
-    addresses = ["0x" + key.address.hex() for key in derive(MNEMONIC, senders)]
+    addresses = [hexes.data(key.address) for key in derive(MNEMONIC, senders)]
     found = [await caller.number("eth_getTransactionCount", address, "latest") for address in addresses]
     poor = [address for address in addresses if not await caller.number("eth_getBalance", address, "latest")]
     if poor:
@@ -87,7 +86,7 @@ async def _nonces(caller: RpcCaller, senders: int) -> list[int]:
 async def _read_sink_balance(url: str) -> int:
     """The total balance of the accounts that receive the transfers (SINKS), in wei."""
     with RpcCaller(url) as caller:
-        return sum([await caller.number("eth_getBalance", "0x" + sink.hex(), "latest") for sink in SINKS])
+        return sum([await caller.number("eth_getBalance", hexes.data(sink), "latest") for sink in SINKS])
 
 
 async def _latencies(

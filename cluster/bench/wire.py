@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 import orjson
 
 from cluster.network import ClusterError
+from light.rpc_client import rpc_call
 
 ANSWER_BYTES_MAX = 256 << 20
 CONNECT_AT_ONCE = 64
@@ -137,7 +138,10 @@ class RpcFailed(ClusterError):
 
 
 class RpcCaller:
-    """Sends JSON-RPC calls one after the other over a persistent connection, and reconnects after a loss."""
+    """Sends JSON-RPC calls one after the other over a persistent connection, and reconnects after a loss.
+
+    Benchmarks poll with this class in the load generator's event loop, where `RpcClient` would take CPU from the load.
+    """
 
     def __init__(self, url: str, *, timeout_s: float = 60.0) -> None:
         self.url = url
@@ -159,7 +163,7 @@ class RpcCaller:
 
     async def call(self, method: str, *params: object) -> Any:
         """The result of a call. Raises RpcFailed."""
-        request = orjson.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
+        request = orjson.dumps(rpc_call(method, *params))
         async with self._lock:
             try:
                 async with asyncio.timeout(self._timeout_s):

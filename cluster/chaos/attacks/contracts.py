@@ -8,8 +8,9 @@ from itertools import cycle
 import orjson
 
 from chain.evm.transaction import GAS_LIMIT_MAX
-from cluster.chaos.attacks.target import AttackTarget, rpc_call
+from cluster.chaos.attacks.target import AttackTarget
 from cluster.chaos.attacks.transactions import from_new_account, send_transactions
+from light.rpc_client import rpc_call
 
 LANES = 8
 BATCH = 20

@@ -7,8 +7,9 @@ from itertools import count
 import aiohttp
 import orjson
 
-from cluster.chaos.attacks.target import RETRY_S, AttackTarget, rpc_call
+from cluster.chaos.attacks.target import RETRY_S, AttackTarget
 from cluster.chaos.attacks.transactions import send_from_new_accounts
+from light.rpc_client import rpc_call
 
 SOCKETS = 40  # WebSockets to each validator
 SUBSCRIPTIONS = 60  # subscriptions on each WebSocket

@@ -8,8 +8,9 @@ import orjson
 
 from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.ballots import pack_record
-from cluster.chaos.attacks.target import AttackTarget, rpc_call
+from cluster.chaos.attacks.target import AttackTarget
 from light.records import cast_batch
+from light.rpc_client import rpc_call
 
 LANES = 16
 BALLOTS = 2_048  # ballots in one eth_call, the most that a batch may have

@@ -124,11 +124,6 @@ class AttackTarget:
                 await asyncio.sleep(RETRY_S)
 
 
-def rpc_call(method: str, *params: object, number: int = 1) -> dict[str, object]:
-    """A JSON-RPC call with the id `number`."""
-    return {"jsonrpc": "2.0", "id": number, "method": method, "params": params}
-
-
 def _is_loopback(host: str) -> bool:
     try:
         return ipaddress.ip_address(host).is_loopback
