@@ -6,6 +6,8 @@ from functools import lru_cache
 from hashlib import sha1
 from typing import Any
 
+from chain import hexes
+
 JSON_SAFE_MAX = (1 << 53) - 1  # JavaScript and other readers of JSON round larger numbers (RFC 8259, section 6)
 ELECTION_ID_MAX = (1 << 256) - 1
 ID_CACHE_SIZE = 1_000
@@ -105,6 +107,11 @@ def parse_uuid(text: str) -> bytes:
 def uuid_text(digits: str) -> str:
     """The text of the UUID with these 32 hex digits."""
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
+
+
+def batch_text(batch_id: bytes) -> str:
+    """Format any batch id of the chain: as a UUID if its last 16 bytes are zero, otherwise as hex."""
+    return hexes.data(batch_id) if any(batch_id[16:]) else uuid_text(batch_id[:16].hex())
 
 
 @lru_cache(ID_CACHE_SIZE)

@@ -16,7 +16,7 @@ from chain.domain import Domain
 from chain.finality import Certificate, quorum, verify_certificate
 from chain.hexes import data
 from chain.override import Override
-from light.identifiers import uuid_text
+from light.identifiers import batch_text
 from light.proofs import check_validators, slot_from_proof
 from light.receipt import InvalidReceipt, LogHead, Receipt, StorageProof, checking
 from light.records import Anchor, Ballot
@@ -221,7 +221,7 @@ def log_in_state(header: Header, election: int | None, storage: StorageProof) ->
 def _record_words(record: Ballot | Anchor) -> str:
     if isinstance(record, Anchor):
         return (
-            f"The record anchors the Merkle root {record.merkle_root.hex()} of batch {_batch(record.batch_id)}: "
+            f"The record anchors the Merkle root {record.merkle_root.hex()} of batch {batch_text(record.batch_id)}: "
             f"{record.leaf_count} leaves, algorithm {record.algorithm}."
         )
     if record.kind == KIND_OPEN:
@@ -230,10 +230,6 @@ def _record_words(record: Ballot | Anchor) -> str:
     if record.kind == KIND_SECRET:
         return "The fingerprint matches the encrypted ballot in this file. Only the sum of the ballots is decrypted."
     return f"The fingerprint matches the sealed ballot in this file ({len(record.content)} bytes of ciphertext)."
-
-
-def _batch(batch_id: bytes) -> str:
-    return uuid_text(batch_id[:16].hex()) if batch_id[16:] == bytes(16) else data(batch_id)
 
 
 def _count(validators: tuple[bytes, ...]) -> str:

@@ -13,7 +13,7 @@ from chain.rules import NEWEST
 from chain.transaction import Transaction, decode_transaction
 from gateway.core import Core
 from gateway.explorer.live import seals_view
-from light.identifiers import show_election_id, uuid_text
+from light.identifiers import batch_text, show_election_id
 from light.pool import NoValidator
 from light.proofs import FinalBlock, receipt_at
 from light.records import read_cast_event
@@ -75,11 +75,6 @@ class Titles:
         return self._known[election]
 
 
-def batch_text(batch_id: bytes) -> str:
-    """Format a batch id: as a UUID if its last 16 bytes are zero, otherwise as hex."""
-    return uuid_text(batch_id[:16].hex()) if not any(batch_id[16:]) else hex_of(batch_id)
-
-
 async def summarise_block(core: Core, block: FinalBlock) -> dict[str, Any]:
     """Summarise a block for the block list. Identical descriptions are listed once, with their count."""
     titles = Titles(core)
@@ -91,7 +86,7 @@ async def summarise_block(core: Core, block: FinalBlock) -> dict[str, Any]:
         if cast is None:
             others[await _describe(decode_transaction(raw), receipt, titles)] += 1
         else:
-            ballots[cast.election] += cast.outcomes.count(0)
+            ballots[cast.election] += cast.count
     says = [f"{_counted(count, 'ballot')} in {await titles.of(election)}" for election, count in ballots.items()]
     says += [text if count == 1 else f"{text} ({count} times)" for text, count in others.items()]
     return seals_view(core, block.header, block.certificate) | {
@@ -137,10 +132,9 @@ async def _describe(transaction: Transaction, receipt: TransactionReceipt, title
     if not receipt.succeeded:
         return "A call that was refused"
     if (cast := read_cast_event(receipt)) is not None:
-        accepted = cast.outcomes.count(0)
-        refused = len(cast.outcomes) - accepted
+        refused = len(cast.outcomes) - cast.count
         more = f"; {refused} more were refused" if refused else ""
-        return f"{_counted(accepted, 'ballot')} in {await titles.of(cast.election)}{more}"
+        return f"{_counted(cast.count, 'ballot')} in {await titles.of(cast.election)}{more}"
     for log in receipt.event_logs:
         contract = CONTRACTS.get(log.address)
         found = None if contract is None else contract.abi.decode_event(log)

@@ -6,8 +6,7 @@ from typing import Any
 
 from gateway.core import Core
 from gateway.elections.nullifier import InvalidId
-from gateway.explorer.blocks import batch_text
-from light.identifiers import election_id_of_text, number_of_text, parse_hash, parse_uuid, show_election_id
+from light.identifiers import batch_text, election_id_of_text, number_of_text, parse_hash, parse_uuid, show_election_id
 from light.logs import Logs, UnknownBlock
 from light.records import Anchor
 
