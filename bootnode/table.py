@@ -42,7 +42,7 @@ class RecordTable:
         self._open_seats = open_seats
         self._record_life_s_max = record_life_s_max
         self._records: dict[bytes, PeerRecord] = {}  # by address
-        # The host that sent each record in an open seat, by address, oldest record first. A restart sets it to "".
+        # Maps each address in an open seat to the host that sent its record ("" after a restart), oldest first.
         self._sources: dict[bytes, str] = {}
 
     def put(self, document: object, *, now_s: int, source: str = "") -> bool:

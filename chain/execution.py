@@ -122,7 +122,7 @@ def apply_block(
             if getattr(right, name) != getattr(header, name):
                 raise _mismatch(header, name, getattr(header, name), getattr(right, name))
         raise InvalidBlock(f"block {header.number}: its header does not match the result of its transactions")
-    return replace(executed, block=block)  # the given block has its root and size cached
+    return replace(executed, block=block)  # keep the caller's block, which caches its size and transactions root
 
 
 def build_block(

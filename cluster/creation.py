@@ -99,7 +99,7 @@ def _genesis(network: Network, client: str, accounts: tuple[bytes, ...] | None, 
     )
     if network.dev:
         # Validators that are also trustees could decrypt every ballot, which is acceptable only in development. Other
-        # networks start without trustees and appoint them by vote.
+        # networks start without trustees and appoint them by vote. Here, even a tally of one ballot is decrypted.
         genesis = replace(genesis, trustees=validators, trustees_threshold=len(validators) // 2 + 1, ballots_min=1)
     with as_cluster_error(GenesisError, prefix="these settings result in an invalid genesis: "):
         return parse_genesis(genesis_document(genesis))  # validate the genesis as a node would

@@ -310,7 +310,7 @@ class AnchorService:
         """
         waiting_below, index_below = _read_cursor(cursor)
         entries: list[dict[str, Any]] = []
-        if index_below is None and status != "completed":
+        if index_below is None and status != "completed":  # the cursor has not reached the final anchors yet
             waiting = [item for item in reversed(self._core.book.anchors()) if status in (None, status_of(item))]
             if waiting_below is not None:
                 waiting = [item for item in waiting if anchor_order(item) < waiting_below]

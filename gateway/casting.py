@@ -34,8 +34,8 @@ def _admit_all(nullifier: bytes) -> None:
 async def cast_vote(core: Core, vote: VoteRequest, admit: Admit = _admit_all) -> tuple[Item, str, bool]:
     """Start to store a vote's ballot. Await `core.durable` before answering the client. `admit` may refuse the voter.
 
-    Returns (item, transaction id, repeats). `repeats` is True if the voter has already cast a secret ballot. That
-    ballot counts, even if the choices differ. Raises Problem if the vote is certain not to count.
+    Returns (item, transaction id, repeats). `repeats` is True if the vote is a retry of a stored secret ballot. The
+    stored ballot counts, even if the choices differ. Raises Problem if the vote is certain not to count.
     """
     builder = _BallotBuilder(core, vote.election_id, await _election(core, vote.election_id), admit)
     try:
@@ -80,7 +80,10 @@ def store_ballot(core: Core, ballot: Ballot) -> Item:
 
 
 class Conflict(Problem):
-    """Problem 409: a ballot conflicts with an earlier one, which may not be durable yet. Report only `confirm()`."""
+    """Problem 409: a ballot conflicts with an earlier one, which may not be durable yet.
+
+    Do not report this error directly. Report the Problem that `confirm` returns.
+    """
 
     def __init__(self, earlier: Item, code: str, detail: str) -> None:
         super().__init__(409, code, detail)
@@ -93,6 +96,7 @@ class Conflict(Problem):
         Raises Problem 503 if the earlier ballot could not be stored.
         """
         await core.durable(self._earlier)
+        # Build the error only now, since the earlier ballot may have become final during the wait.
         return _already_cast(self._earlier) if self.code == "already-cast" else self
 
 

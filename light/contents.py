@@ -14,7 +14,10 @@ from light.records import Ballot, ballots_of
 
 @dataclass(frozen=True, slots=True)
 class BallotBatch:
-    """The ballots of one transaction, and an `Outcome` byte for each. The first accepted ballot has `first_index`."""
+    """The ballots of one transaction, and an `Outcome` byte for each.
+
+    The accepted ballots have consecutive log indexes, starting at `first_index`.
+    """
 
     election: int
     first_index: int

@@ -140,7 +140,10 @@ class Follower:
         return hex_list(named)
 
     async def changes(self, validator: Validator, first: int, last: int) -> list[Change]:
-        """The first validator set changes in blocks `first` to `last`, unchecked. Raises like `blocks`."""
+        """Fetch the changes of the validator set in blocks `first` to `last`, without checking them.
+
+        A validator may return only the earliest changes. Raises the same errors as `blocks`.
+        """
         answer = await self._pool.call(validator, "poa_getValidatorChanges", (hex(first), hex(last)))
         if not isinstance(answer, list) or len(answer) > CHANGES_MAX:
             raise NotProven(f"did not answer poa_getValidatorChanges with a list of at most {CHANGES_MAX} changes")

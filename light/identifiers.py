@@ -144,6 +144,11 @@ def parse_hash(text: str) -> bytes:
     return bytes.fromhex(text[-64:])
 
 
+def hash_or_none(text: str) -> bytes | None:
+    """Parse `text` as a hash, ignoring surrounding spaces. Returns None if it is not one."""
+    return parse_hash(text.strip()) if _HASH.fullmatch(text.strip()) else None
+
+
 def normalise_name(name: str) -> str:
     """Normalise a name (Unicode NFC) for comparison. For example, `é` can be written as one code point or as two."""
     return unicodedata.normalize("NFC", name)

@@ -383,7 +383,11 @@ class ChainReader:
     async def _first_verified(
         self, what: str, answers: list[Any], verify: Callable[[Any], Awaitable[T | None]], by_quorum: bool
     ) -> T | None:
-        """Return the first item that `verify` finds through an answer, or None if enough validators deny having it."""
+        """Apply `verify` to each answer, and return the first result that is not None.
+
+        Returns None if enough validators deny having the item: a quorum if `by_quorum` is set, otherwise one. Raises
+        NoValidator if too few do.
+        """
         denials, faults = 0, []
         for answer in answers:
             try:
@@ -446,7 +450,7 @@ def proof_parameters(address: bytes, slots: Sequence[int], height: int) -> tuple
 def _find_ballot(block: FinalBlock, election: int, nullifier: bytes, record_id: bytes) -> ChainRecord:
     """Find an accepted ballot in a verified block. Raises NoValidator if a validator named the wrong block."""
     for position, raw in enumerate(block.transactions):
-        if nullifier not in raw:
+        if nullifier not in raw:  # a quick test, so that most transactions need not be decoded
             continue
         for index, ballot in accepted_ballots(block, position, election):
             if ballot.nullifier == nullifier and record_id in (b"", ballot.record_id):

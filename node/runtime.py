@@ -129,7 +129,7 @@ class Runtime:
         self._on_progress = on_progress
         self._newest_rules = {key.address: NEWEST}  # the newest rules version of this node and of each connected peer
         self._position = (-1, -1, "")
-        self.has_work = False  # the engine knows that transactions are waiting, so new ones need not wake it
+        self.has_work = False  # whether the engine knows that transactions wait; if so, new ones need not wake it
         self._greeted: dict[bytes, None] = {}  # the connected peers to which a STATUS may be sent
         self._status_due_ms: int | None = None  # when to send the next STATUS to the validators
         self._followed = (-1, -1)  # (number of member changes, rules version) at the last `_follow_state`

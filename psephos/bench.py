@@ -36,7 +36,7 @@ fails.
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = DESCRIPTION
-    # Each kind has only some of these options. The others keep these values.
+    # Defaults for the options that a kind of benchmark does not have.
     parser.set_defaults(clients=None, rate=None, in_flight=None, batch=None, ballot_bytes=None)
     parser.set_defaults(kill_at=None, hang=False, gateway=None, rpc=[], mode="single", ballots="open")
     kinds = parser.add_subparsers(dest="kind", required=True, metavar="KIND")

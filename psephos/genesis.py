@@ -58,7 +58,7 @@ def _parse_process(kind: ProcessKind, number: int | None, text: str, default: in
     """
     option = f"--{kind} {text}"
     address, at, place = text.rpartition("@")
-    if kind != "bootnode" or address:
+    if kind != "bootnode" or address:  # a bootnode needs no address, but one that is given must be valid
         if not at:
             raise ClusterError(f"{option}: expected ADDRESS@HOST, with the address printed by `psephos keys new`")
         with as_cluster_error(ValueError, prefix=f"{option}: "):

@@ -175,6 +175,7 @@ def _block_document(node: StoppedNode, height: int) -> Document:
 def block_line(node: StoppedNode, block: Block) -> Document:
     """Describe a block by its header, its certificate, and the number of its transactions."""
     header, certificate = block.header, node.store.certificate(block.number)
+    signers = () if certificate is None else sealers(certificate, node.domain)
     return {
         "height": block.number,
         "hash": hexes.data(block.hash),
@@ -185,9 +186,7 @@ def block_line(node: StoppedNode, block: Block) -> Document:
         "gas_used": header.gas_used,
         "transactions": len(block.transactions),
         "round": None if certificate is None else certificate.round,
-        "sealed_by": []
-        if certificate is None
-        else [hexes.data(address) for address in sealers(certificate, node.domain)],
+        "sealed_by": [hexes.data(address) for address in signers],
     }
 
 

@@ -165,7 +165,7 @@ def _warn_of_duplicates(tree: TreeFile) -> None:
 
 def _write_proofs(tree: TreeFile, out: Path) -> None:
     """Write the proof of each leaf as one line of JSON, with the same fields as `merkle prove` prints."""
-    with open(out, "w", encoding="utf-8") as file, progress("building", tree.size, of_file=True) as update_bar:
+    with open(out, "w", encoding="utf-8") as file, progress("writing proofs", tree.size) as update_bar:
         for index in range(tree.size):
             file.write(json.dumps(proof_document(_proof(tree, index, None)), separators=(",", ":")) + "\n")
             if index % 1_000 == 0:

@@ -303,5 +303,5 @@ def fit_connections(wanted: int, *, files_spare: int, floor: int) -> int:
     files = raise_file_limit()
     allowed = max(files - files_spare, floor)
     if allowed < wanted:
-        log.warning("only %d files may be open, so the connection limit is %d", files, allowed)
+        log.warning("only %d files may be open, so at most %d HTTP connections are accepted", files, allowed)
     return min(wanted, allowed)

@@ -90,7 +90,7 @@ class Abi:
         call.event_logs.append(self.encode_event(name, *arguments))
 
     def decode_event(self, log: EventLog) -> tuple[str, tuple[Any, ...]] | None:
-        """Decode an event log into its name and arguments (in ABI order); None if it is not this contract's."""
+        """Decode an event log into its name and arguments (in ABI order). Returns None if foreign or malformed."""
         event = self._events_by_id.get(log.topics[0]) if log.address == self.address and log.topics else None
         if event is None or len(log.topics) != 1 + sum(event.indexed):
             return None

@@ -75,7 +75,7 @@ class Testbed:
         return {name: folder_bytes(folder) for name, folder in self.folders().items()}
 
     async def settled_sizes(self, *, poll_s: float, within_s: float, quiet_bytes: int = 1) -> dict[str, int]:
-        """Return the `folder_sizes` once none changes by `quiet_bytes` between two polls, or after `within_s`."""
+        """Return the `folder_sizes` once each changes by less than `quiet_bytes` per poll, or after `within_s`."""
         deadline = time.monotonic() + within_s
         sizes = self.folder_sizes()
         while time.monotonic() < deadline:

@@ -167,7 +167,8 @@ class Load:
             place, detail = None, type(error).__name__
         else:
             outcome = _outcome(kind, status, reply)
-            place, detail = _place(reply) if outcome == "ok" else None, _summarise(status, reply)
+            place = _place(reply) if outcome == "ok" else None
+            detail = _summarise(status, reply)
         self.requests.append(
             BallotRequest(
                 kind=kind,

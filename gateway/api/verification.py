@@ -43,8 +43,8 @@ _CHECKED = {
     200: Reply(answers.ChainCheck, "The check's result."),
     202: Reply(answers.ChainCheck, "The check is still running: see `progress_url`.", _RUNNING),
 }
-_NOT_IN_LOG = dict.fromkeys(("block_hash", "log_index", "log_size"))
 _PROGRESS = Reply(answers.ChainCheck, "The progress of the check, or its result.", _RUNNING)
+_NOT_IN_LOG = dict.fromkeys(("block_hash", "log_index", "log_size"))
 
 
 @operation(

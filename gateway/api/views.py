@@ -10,7 +10,7 @@ from gateway.elections.registry import KINDS, TallyResult, state_name
 from gateway.journal.book import Item
 from gateway.problems import key_mismatch
 from light.definitions import ElectionDefinition, Secrecy
-from light.identifiers import parse_hash, show_election_id
+from light.identifiers import hash_or_none, show_election_id
 from light.pool import Pool, Validator
 from light.reads import ChainRecord
 from light.records import Ballot, Place
@@ -80,14 +80,6 @@ def _item_status(core: Core, item: Item, shown: dict[str, Any]) -> dict[str, Any
     if item.reason is not None:
         return {"status": "rejected", **shown, "reason": item.reason, "source": "poa", "confirmations": 0}
     return {"status": "pending", **shown, "source": "journal", "confirmations": 0, "level": core.level()}
-
-
-def hash_or_none(text: str) -> bytes | None:
-    """The hash that a caller's id spells, or None if the id is not a hash."""
-    try:
-        return parse_hash(text.strip())
-    except ValueError:
-        return None
 
 
 def _record_ids(core: Core, election: int, transaction_id: str) -> list[bytes]:

@@ -15,7 +15,6 @@ from gateway.api.requests import VoteBatchBody, VoteBody, VoteRequest, read_vote
 from gateway.api.views import (
     chain_status,
     confirmations,
-    hash_or_none,
     local_status,
     place_view,
     results_view,
@@ -26,7 +25,7 @@ from gateway.casting import Casting, cast_vote, cast_votes, refused
 from gateway.journal.book import Item
 from gateway.problems import Problem, unknown_election
 from gateway.service import Gateway
-from light.identifiers import ELECTION_ID_PATTERN, show_election_id
+from light.identifiers import ELECTION_ID_PATTERN, hash_or_none, show_election_id
 from light.proofs import receipt_at
 from light.records import Place, ballots_of
 
@@ -78,7 +77,9 @@ async def cast(request: web.Request, body: VoteRequest) -> tuple[dict[str, Any],
     item, transaction_id, repeats = await cast_vote(gateway, body, gateway.gatekeeper.admit_voter)
     await item.wait(wait_s(request.headers, gateway))  # even if this times out, `answer_for` waits for durability
     shown, status = await answer_for(gateway, item, body.election_id, transaction_id)
-    return shown | {"repeated": True} if repeats else shown, status
+    if repeats:
+        shown["repeated"] = True
+    return shown, status
 
 
 async def answer_for(gateway: Gateway, item: Item, election: int, transaction_id: str) -> tuple[dict[str, Any], int]:

@@ -29,7 +29,7 @@ class ElectionKeys:
     def __init__(self, master_secret: bytes, domain: Domain, folder: Path | None) -> None:
         """Load the random keys from `folder`. Pass None to disable random keys. Raises SecretError, OSError."""
         self._master_secret, self._domain, self._folder = master_secret, domain, folder
-        self.derived = lru_cache(KEPT)(self._derive)
+        self.derived = lru_cache(KEPT)(self._derive)  # the public method: `_derive` with a cache
         self._random: dict[int, ElectionKey] = {}
         self._making = asyncio.Lock()
         if folder is not None and folder.is_dir():

@@ -4,10 +4,17 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-from gateway.api.views import hash_or_none
 from gateway.core import Core
 from gateway.elections.nullifier import InvalidId
-from light.identifiers import batch_text, election_id_of_text, number_of_text, parse_hash, parse_uuid, show_election_id
+from light.identifiers import (
+    batch_text,
+    election_id_of_text,
+    hash_or_none,
+    number_of_text,
+    parse_hash,
+    parse_uuid,
+    show_election_id,
+)
 from light.logs import Logs, UnknownBlock
 from light.records import Anchor
 

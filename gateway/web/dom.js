@@ -61,8 +61,8 @@ export function say(id, text) {
   if (element.textContent !== text) element.textContent = text
 }
 
-/** Show a notice in the element #notice. If the element is only for the screen, it stays so.
- * @param {string} tone 'good', 'warn', 'bad', or '' for neutral @param {string} title @param {Children[]} text */
+/** Show a notice in the element #notice. Keeps its class `screen`, which hides it in print.
+ * @param {'good' | 'warn' | 'bad' | ''} tone @param {string} title @param {Children[]} text */
 export function tell(tone, title, ...text) {
   const notice = show('notice', h('strong', {}, title), text.length ? h('p', {}, ...text) : null)
   notice.className = notice.classList.contains('screen') ? `notice screen ${tone}` : `notice ${tone}`

@@ -112,7 +112,8 @@ class PeerNetwork:
         await self._listener.start()
         self._running = True
         self._dialer.start()
-        self._tasks = [asyncio.create_task(work) for work in (self._discovery.run(self.endpoint), self._tick_forever())]
+        discovery = asyncio.create_task(self._discovery.run(self.endpoint))
+        self._tasks = [discovery, asyncio.create_task(self._tick_forever())]
         _log.info("listening for peers on %s:%d, advertised as %s", self._bind[0], self._listener.port, self.endpoint)
 
     async def stop(self) -> None:

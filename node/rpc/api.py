@@ -24,7 +24,7 @@ from node.rpc.traces import TraceMethods
 
 OPERATORS_GROUPS = ("admin", "debug", "txpool")  # methods with these prefixes are only for operators
 SIGNERS_GROUP = "personal"
-_METHOD_CLASSES = (  # all except SigningMethods, which also needs the accounts
+_METHOD_CLASSES = (  # SigningMethods and Subscriptions are created separately
     NodeMethods,
     BlockMethods,
     RawMethods,

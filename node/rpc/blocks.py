@@ -173,7 +173,7 @@ class Blocks:
         return await self.budget.run(read, self._read_thread)
 
     async def run_code(self, run: Callable[[OnTick], T]) -> T:
-        """Run EVM code in a thread. `run` must call its argument often, which raises TimeoutError at the time limit."""
+        """Run EVM code in a thread. `run` gets a callback to call often, which raises TimeoutError on time-out."""
         on_tick = make_gil_yielder(time.monotonic() + self._limits.code_timeout_s)
         return await self._code_budget.run(partial(run, on_tick), self._code_thread)
 

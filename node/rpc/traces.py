@@ -104,7 +104,7 @@ class TraceMethods(MethodGroup):
     async def _trace(self, choice: TraceChoice, run: Traced, outer: TracedCall) -> View:
         """Run a trace in a thread, and return the tracer's record. Raises RpcError.
 
-        `outer` describes the outermost call. It is shown if the tracer records no call.
+        `outer` is the outermost call. It supplies the gas limit, and is shown if the tracer records no call.
         """
         tracer = (
             CallTracer()

@@ -33,6 +33,7 @@ class Ledger(Store):
     """Final blocks and the state after them. A block becomes visible to readers only once it is on disk.
 
     It extends `Store` with the head, the state, the execution of blocks, and a cache of recent blocks.
+    Use `head.number` for the height: `head_height()` reads the database, which is ahead until `advance` is called.
 
     Args:
         database: where the blocks are stored; if it is empty, block 0 is written.

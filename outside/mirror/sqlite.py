@@ -78,7 +78,8 @@ class SqliteStore:
 
     def _write(self, rows: Rows) -> None:
         try:
-            with self._connected() as connection, connection:  # `with connection` commits, or rolls back
+            # Entering `connection` itself makes it commit at the end, or roll back after an error.
+            with self._connected() as connection, connection:
                 connection.execute("BEGIN IMMEDIATE")
                 for table, statement in _INSERTS.items():
                     connection.executemany(statement, rows.tables[table])

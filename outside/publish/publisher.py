@@ -7,6 +7,7 @@ reorganisation or a dropped transaction can therefore delay a publication, but n
 import json
 import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from chain.signing import SigningKey
@@ -134,13 +135,12 @@ class Publisher:
 
     def _sign(self, nonce: int, offer: Offer, gas: int, calldata: bytes) -> bytes:
         """Sign the transaction. It uses the configured chain id, so that an endpoint cannot select another chain."""
-        key, chain_id = self._key, self._config.chain_id
-        fields: dict[str, Any] = {"nonce": nonce, "to": key.address, "value": 0, "gas_limit": gas, "data": calldata}
+        key, chain_id, to = self._key, self._config.chain_id, self._key.address
         if offer.tip is None:
-            return sign_legacy(key, chain_id=chain_id, gas_price=offer.max_fee, **fields).raw
-        return sign_transaction(
-            key, chain_id=chain_id, max_fee_per_gas=offer.max_fee, max_priority_fee_per_gas=offer.tip, **fields
-        ).raw
+            sign = partial(sign_legacy, gas_price=offer.max_fee)
+        else:
+            sign = partial(sign_transaction, max_fee_per_gas=offer.max_fee, max_priority_fee_per_gas=offer.tip)
+        return sign(key, chain_id=chain_id, nonce=nonce, to=to, value=0, gas_limit=gas, data=calldata).raw
 
     # -- tracking ------------------------------------------------------------------------------------------------------
 
