@@ -153,10 +153,10 @@ def _simulate(
     if value and state.balance(sender) < value:
         raise InvalidTransaction("insufficient funds for transfer", f"balance {state.balance(sender)}, value {value}")
     contract = registry.contracts_of(context.rules.version).get(to)
-    if contract is not None:
-        outcome = call_native(contract, Call(context, sender, value, data, gas, in_transaction, intrinsic_gas))
-        return CallResult(outcome.succeeded, outcome.output, outcome.gas_used)
     try:
+        if contract is not None:
+            outcome = call_native(contract, Call(context, sender, value, data, gas, in_transaction, intrinsic_gas))
+            return CallResult(outcome.succeeded, outcome.output, outcome.gas_used)
         if budget is None:
             state.transfer(sender, to, value)
             return CallResult(True, b"", intrinsic_gas)

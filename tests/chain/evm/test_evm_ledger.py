@@ -213,11 +213,11 @@ def test_call_with_an_access_list_uses_the_gas_of_the_same_transaction() -> None
     assert called.gas_used == receipt.cumulative_gas_used
 
 
-@pytest.mark.parametrize("code", ["", "0 0 0 0 1 99 GAS CALL", "99 SELFDESTRUCT"])
+@pytest.mark.parametrize("code", ["native", "", "0 0 0 0 1 99 GAS CALL", "99 SELFDESTRUCT"])
 def test_call_is_refused_if_an_overridden_balance_overflows(code: str) -> None:
     chain = Chain(WITH_CODE)
-    full = (99).to_bytes(20, "big")
-    to = create(chain, assemble(code)) if code else full
+    full = ELECTIONS if code == "native" else (99).to_bytes(20, "big")
+    to = full if code in ("native", "") else create(chain, assemble(code))
     overrides = {POOR.address: AccountOverride(balance=1), full: AccountOverride(balance=2**256 - 1)}
     for simulate in (call, estimate_gas):
         with pytest.raises(InvalidTransaction, match=f"balance overflow: .* 0x{full.hex()}"):
