@@ -17,6 +17,7 @@ let first = 0
 let anchor = null
 let timer = 0, site = location.origin // `site` is the base URL for the links on labels
 
+/** @type {Record<string, ['good' | 'warn' | 'bad', string, string]>} */
 const WORDS = {
   pending: ['warn', 'Waiting.', 'It is kept safely. It is final once the validators have agreed on it: mostly within a second.'],
   processing: ['warn', 'On its way.', 'It is kept safely. It is final once the validators have agreed on it: mostly within a second.'],
@@ -49,7 +50,7 @@ async function load() {
   anchor = await ask(`/v1/anchor/${batch}`)
   if (anchor.status === known) return
   say('title', `Batch of ${count(anchor.product_count)} products`)
-  const [tone, title, text] = WORDS[/** @type {keyof WORDS} */ (anchor.status)]
+  const [tone, title, text] = WORDS[anchor.status]
   tell(tone, title, text)
   if (anchor.error) byId('notice').append(h('p', {}, anchor.error))
   if (anchor.status === 'failed') byId('notice').append(...again())
