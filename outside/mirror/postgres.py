@@ -34,35 +34,27 @@ class PostgresStore:
 
     async def open(self, domain: Domain) -> bytes | None:
         await self.close()
-        try:
-            with _wrap_transient_errors():
-                return await self._open(domain)
-        except asyncpg.PostgresError as error:
-            raise MirrorError(f"PostgreSQL says: {error}") from None
+        with _wrap_errors(MirrorError):
+            return await self._open(domain)
 
     async def write(self, rows: Rows) -> None:
-        try:
-            with _wrap_transient_errors():
+        with _wrap_errors():
+            try:
                 await self._write(rows)
-        except asyncpg.UniqueViolationError:
-            raise concurrent_mirror_error(rows.height) from None
-        except asyncpg.PostgresError as error:
-            raise StoreUnavailable(f"PostgreSQL says: {error}") from None
+            except asyncpg.UniqueViolationError:
+                raise concurrent_mirror_error(rows.height) from None
 
     async def add_publications(self, found: Sequence[Published]) -> None:
         insert = (
             "INSERT INTO publications SELECT $1::text, $2::bigint, $3::text, $4::bigint, $5::bigint, $6::numeric, "
             "$7::timestamptz WHERE EXISTS (SELECT 1 FROM blocks WHERE number = $2 AND hash = $8) ON CONFLICT DO NOTHING"
         )
-        try:
-            with _wrap_transient_errors():
-                rows = [(*publication_row(one), one.named.block_hash) for one in found]
-                await self._require_connection().executemany(insert, rows)
-        except asyncpg.PostgresError as error:
-            raise StoreUnavailable(f"PostgreSQL says: {error}") from None
+        rows = [(*publication_row(one), one.named.block_hash) for one in found]
+        with _wrap_errors():
+            await self._require_connection().executemany(insert, rows)
 
     async def make_indexes(self) -> None:
-        with _wrap_transient_errors():
+        with _wrap_errors():
             await self._require_connection().execute(_script("indexes.sql"))
 
     async def close(self) -> None:
@@ -104,12 +96,14 @@ class PostgresStore:
 
 
 @contextmanager
-def _wrap_transient_errors() -> Iterator[None]:
-    """Turn temporary errors of PostgreSQL into StoreUnavailable."""
+def _wrap_errors(other: type[Exception] = StoreUnavailable) -> Iterator[None]:
+    """Turn temporary errors of PostgreSQL into StoreUnavailable, and its other errors into `other`."""
     try:
         yield
     except _TRANSIENT_ERRORS as error:
         raise StoreUnavailable(f"PostgreSQL: {str(error) or type(error).__name__}") from None
+    except asyncpg.PostgresError as error:
+        raise other(f"PostgreSQL says: {error}") from None
 
 
 def _script(name: str) -> str:

@@ -243,3 +243,12 @@ async def test_full_disk_while_sqlite_makes_indexes_is_a_temporary_failure(tmp_p
     await store.open(DOMAIN)
     await store.make_indexes()
     await store.close()
+
+
+async def test_any_database_error_while_making_indexes_is_reported_as_unavailable(database: Database) -> None:
+    store = open_store(database.url)
+    await store.open(DOMAIN)
+    await database.rows("ALTER TABLE blocks RENAME TO elsewhere")
+    with pytest.raises(StoreUnavailable, match="blocks"):
+        await store.make_indexes()
+    await store.close()
