@@ -1,5 +1,6 @@
 """Runs one gateway: reads its configuration and serves its HTTP API until it is told to stop."""
 
+import asyncio
 import json
 import logging
 import re
@@ -49,12 +50,13 @@ from serving.distribution import Calls
 from serving.endpoint import parse_bind
 from serving.hosts import Hosts
 from serving.http_server import HttpServer
-from serving.interpreter import tune_interpreter
+from serving.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.keyfiles import load_key, read_secret
 from serving.logs import Format, configure
 from serving.metrics import MetricsServer
 from serving.settings import ConfigError, load_genesis, make_folders
 from serving.stopping import StopSignal
+from serving.tasks import cancel_and_wait
 
 log = logging.getLogger(__name__)
 
@@ -145,6 +147,7 @@ async def serve(config: GatewayConfig) -> None:
     async with AsyncExitStack() as running:  # calls the callbacks in reverse order
         running.push_async_callback(gateway.stop)
         running.push_async_callback(server.stop)
+        running.push_async_callback(cancel_and_wait, asyncio.create_task(collect_garbage_on_growth()))
         await server.start(*parse_bind(config.bind))
         await running.enter_async_context(metrics.running(config.metrics.bind, config.metrics.url_file))
         log.info("%s serves http://%s, account 0x%s", config.name, config.bind, gateway.address.hex())

@@ -48,7 +48,7 @@ from node.storage.pruning import prune
 from node.trustee.role import Trustee
 from serving.connections import fit_connections
 from serving.endpoint import Endpoint, parse_bind
-from serving.interpreter import tune_interpreter
+from serving.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.keyfiles import load_key, read_or_make_secret
 from serving.logs import Format, configure, fields
 from serving.metrics import MetricsServer, Page
@@ -224,6 +224,7 @@ class Service:
                     self._take_peer_transactions(),
                     self._rebuild_filters(),
                     watch_database(self._database),
+                    collect_garbage_on_growth(),
                 ]
                 if self._trustee is not None:
                     works.append(self._trustee.run())

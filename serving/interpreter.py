@@ -1,13 +1,20 @@
 """Tunes the Python interpreter for a busy server."""
 
+import asyncio
 import gc
+import resource
 import sys
+from pathlib import Path
+
+GROWTH_BYTES = 64 << 20  # garbage is collected whenever the process has grown by this much
+POLL_S = 0.25
 
 
 def tune_interpreter(*, gc_threshold: int) -> None:
     """Collect garbage only after `gc_threshold` new objects, and favour the event loop over computing threads.
 
-    Call this once, at the start. The garbage collector never again scans the objects that exist by then.
+    Call this once, at the start. The garbage collector never again scans the objects that exist by then. The process
+    must also run `collect_garbage_on_growth`.
     """
     # Our servers create almost no reference cycles. With default settings, the collector repeatedly scanned thousands
     # of pending transactions. That took a fifth of a validator's CPU time: 38 of 190 µs per transfer (batches of 50,
@@ -19,3 +26,25 @@ def tune_interpreter(*, gc_threshold: int) -> None:
     # loop releases the lock at every system call, and must then wait to get it back. This happens about a dozen times
     # for each message between validators.
     sys.setswitchinterval(0.0005)
+
+
+async def collect_garbage_on_growth() -> None:
+    """Collect garbage whenever resident memory has grown by GROWTH_BYTES. Runs until it is cancelled.
+
+    Python's collector counts objects, not bytes. A stored exception often forms a reference cycle with the frames of
+    its traceback, and those hold the whole request. So a few hundred refused requests could otherwise keep gigabytes.
+    """
+    limit = resident_bytes() + GROWTH_BYTES
+    while True:
+        await asyncio.sleep(POLL_S)
+        if resident_bytes() > limit:
+            gc.collect()
+            limit = resident_bytes() + GROWTH_BYTES
+
+
+def resident_bytes(pid: int | str = "self") -> int:
+    """The resident memory of a process. Returns 0 if the process has ended, or if the system does not report it."""
+    try:
+        return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * resource.getpagesize()
+    except (OSError, ValueError, IndexError):
+        return 0

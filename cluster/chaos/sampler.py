@@ -3,12 +3,12 @@
 import asyncio
 import os
 from dataclasses import dataclass
-from pathlib import Path
 
 from cluster.chaos.load import Load
 from cluster.network import Network, Process
 from cluster.processes import ProcessTable
 from light.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int
+from serving.interpreter import resident_bytes
 
 INTERVAL_S = 0.2
 USAGE_INTERVAL_S = 1.0
@@ -39,11 +39,11 @@ class Usage:
 def usage_of(pid: int) -> tuple[int, int] | None:
     """Resident bytes and open descriptors of a process; None if it has ended, or the system does not report them."""
     try:
-        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
         descriptors = len(os.listdir(f"/proc/{pid}/fd"))
-    except (OSError, ValueError, IndexError):
+    except OSError:
         return None
-    return (pages * os.sysconf("SC_PAGE_SIZE"), descriptors) if pages else None  # a process without pages has ended
+    resident = resident_bytes(pid)
+    return (resident, descriptors) if resident else None
 
 
 class NetworkSampler:
