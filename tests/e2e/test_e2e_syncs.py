@@ -23,7 +23,7 @@ from tests.support.processes import ENVIRONMENT, Cluster
 VICTIM = "validator-3"
 DEATH_S = 60.0
 DATABASE, GUARD = "database", "guardfile.GuardFile.append"
-COMPACTION = ("guardfile._write", "guardfile._sync_folder")
+COMPACTION = ("guardfile._write", "guardfile.GuardFile.compact")
 
 # When to kill the validator: the arguments PLACE, NUMBER and MOMENT of tests/e2e/failpoint.py.
 # For example, ("database", 2, "before") means just before the second synced write to the database.
