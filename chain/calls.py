@@ -110,7 +110,7 @@ def estimate_gas(
     # The limit cannot be derived from the gas used: contracts pass on at most 63/64 of their gas (EIP-150), and can
     # read how much gas is left. So find the limit by binary search.
     high, low = min(high, GAS_LIMIT_MAX), result.gas_used - 1
-    # The limit must also cover the stipend that a callee gets with a value, even if the stipend stays unused.
+    # The limit must also cover the extra gas (stipend) of a call that transfers ether, even if that gas stays unused.
     guess = (result.gas_needed + STIPEND) * 64 // 63
     while high - low > 1 and (high - low) * _ESTIMATE_PRECISION > high:
         middle = guess if low < guess < high else (low + high) // 2

@@ -134,7 +134,7 @@ def unknown_name(name: str, known: Collection[str], *, compare: bool = True) -> 
     alike = [one for one in known if _plain(one) == _plain(name)] or (compare and get_close_matches(name, known, 1))
     if alike:
         return f"unknown; perhaps '{alike[0]}' is meant"
-    return f"unknown; expected {', '.join(known)}" if known else "unknown; none is expected here"
+    return f"unknown; expected {', '.join(known)}" if known else "unknown; no names are accepted here"
 
 
 def _plain(name: str) -> str:

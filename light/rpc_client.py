@@ -191,5 +191,5 @@ def hex_bytes(value: object) -> bytes:
 
 
 def hex_list(values: Iterable[object]) -> tuple[bytes, ...]:
-    """Parse a list of JSON-RPC data. Raises RpcFailure, or TypeError if `values` is not iterable."""
+    """Parse a list of hex strings. Raises RpcFailure for a bad string, and TypeError if `values` is not iterable."""
     return tuple(map(hex_bytes, values))

@@ -59,7 +59,7 @@ def config_file(folder: Path) -> Path:
 
 def add_database_options(parser: argparse.ArgumentParser) -> None:
     """Add NAME and --data-dir, which select the stopped node whose database `open_stopped_node` opens."""
-    parser.add_argument("name", nargs="?", metavar="NAME", help="validator-2, observer … (default: the first node)")
+    parser.add_argument("name", nargs="?", metavar="NAME", help="a node, such as validator-2 (default: the first)")
     parser.add_argument(
         "--data-dir", type=Path, default=Path("data"), metavar="D", help="network's or node's folder (default: ./data)"
     )

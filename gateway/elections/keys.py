@@ -53,7 +53,7 @@ class ElectionKeys:
     def matching(self, id_: int, check: bytes | None) -> ElectionKey:
         """Return the random key if it matches the check value, otherwise the derived key.
 
-        `check` is None if the election has not been read from the chain yet. A random key then counts as a match.
+        `check` is None if the election has not been read from the chain yet. Then any stored random key is used.
         """
         random = self._random.get(id_)
         if random is not None and check in (None, random.check):

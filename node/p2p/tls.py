@@ -62,7 +62,7 @@ def make_context(leaf: bytes, session_key: Ed25519PrivateKey, domain: Domain, *,
     """A TLS context that presents `leaf` (DER) and accepts certificates issued by the network's authority."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server_side else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.check_hostname = False  # peers are identified by address, not by the host name that was dialled
+    context.check_hostname = False  # peers are identified by their keys, not by host names
     context.verify_mode = ssl.CERT_REQUIRED
     context.options |= ssl.OP_NO_TICKET
     if server_side:

@@ -110,7 +110,7 @@ class Trustee:
             secret = secrecy.require_secret(state, id_)
             is_over = secrecy.is_over(state, secret, now) and not secrecy.is_over(state, secret, timestamp)
             if is_over and secret.ceremony in self._kept.shares:
-                return Duty(self._kept, f"asks for a block, since election {id_} is over", self._key.address)
+                return Duty(self._kept, f"triggers a new block to close election {id_}", self._key.address)
         return None
 
     def _has_pending_transaction(self, state: State) -> bool:

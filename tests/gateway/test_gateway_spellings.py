@@ -130,7 +130,7 @@ async def test_meaningless_query_parameters_are_refused(network: Network) -> Non
             ("/api/elections?limits=5", "limits: unknown; perhaps 'limit' is meant."),
             ("/api/votes/results?electionId=5", "electionId: unknown; perhaps 'election_id' is meant."),
             ("/api/votes/results?election_id=1&election_id=2", "election_id: expected once (given: 2 times)."),
-            ("/health?verbose", "verbose: unknown; none is expected here."),
+            ("/health?verbose", "verbose: unknown; no names are accepted here."),
             ("/ready?max_levels=4", "perhaps 'max_level' is meant"),
             ("/log/anchors/head?size=1", "size: unknown"),
         ):

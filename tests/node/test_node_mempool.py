@@ -1,4 +1,4 @@
-"""The mempool: a comparison with a simple model, geth's error texts, fairness, and limits."""
+"""Tests the mempool's error texts, fairness and limits, and compares the mempool with a simple model."""
 
 from contextlib import suppress
 from typing import Any

@@ -80,7 +80,7 @@ class SimNetwork:
         self._random = random
         self._processes: list[Endpoint] = []
         self._sessions: list[Session] = []
-        self._cuts: dict[Link, int] = {}  # link → number of faults that cut it now
+        self._cuts: dict[Link, int] = {}  # link → the number of active faults on that link
         self.lags_us: dict[int, int] = {}  # machine → extra delay of all messages from and to it
         self.is_lost: Callable[[bytes, bytes, bytes], bool] | None = None  # (sender, receiver, payload) → is lost
         self.delivered_count = 0
