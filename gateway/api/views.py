@@ -1,7 +1,8 @@
 """Formats records, tallies and audits for callers. The HTTP API and the client library share these formats."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Any
 
 from chain.contracts.elections import ElectionState
@@ -31,6 +32,11 @@ _NO_PLACE = dict.fromkeys(("transaction_hash", "block_number", "block_hash", "ba
 
 def place_view(place: Place) -> dict[str, Any]:
     """A record's transaction and block."""
+    return dict(_place_fields(place))
+
+
+@lru_cache(maxsize=64)  # the ballots of a batch share their place
+def _place_fields(place: Place) -> Mapping[str, Any]:
     return {
         "transaction_hash": "0x" + place.transaction_hash.hex(),
         "block_number": place.block_number,
@@ -44,7 +50,7 @@ def _record_view(known: Item | ChainRecord) -> dict[str, Any]:
     record_id = "0x" + record.record_id.hex() if isinstance(record, Ballot) else None
     if place is None:
         return {"record_id": record_id, **_NO_PLACE}
-    return {"record_id": record_id, **place_view(place), "ballot_index": known.index}
+    return {"record_id": record_id, **_place_fields(place), "ballot_index": known.index}
 
 
 def standing_view(known: Item | ChainRecord) -> dict[str, Any]:

@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections import OrderedDict, deque
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 from weakref import WeakKeyDictionary
@@ -234,7 +234,7 @@ class Book:
 
     def __init__(self, recent_max: int = RECENT_MAX, charge_min: int = 0) -> None:
         self._charge_min = charge_min
-        self._charged: dict[object, int] = {}  # bytes charged to each election, kind of record and caller
+        self._charged: defaultdict[object, int] = defaultdict(int)  # bytes, by election, kind of record and caller
         self.charged_bytes = 0  # the total bytes charged for all pending items
         self._items: dict[RecordKey, Item] = {}
         self._by_record_id: dict[bytes, Item] = {}
@@ -242,7 +242,7 @@ class Book:
         self._aliases: OrderedDict[bytes, Item] = OrderedDict()  # ballots by their additional record ids: see `alias`
         self._done: deque[Item] = deque()  # final or refused items, oldest first; some may have left `_items`
         self._recent_max = recent_max
-        self._pending_ballots: dict[object, int] = {}  # by election
+        self._pending: defaultdict[object, int] = defaultdict(int)  # records, by election or kind of record
         self.pending_bytes = 0
         self.pending_count = 0
         self.last_ballot_ms = 0  # Unix time at which the newest ballot was received
@@ -284,22 +284,26 @@ class Book:
     def exceeds_quota(self, item: Item, capacity: int) -> bool:
         """Whether the item's caller or election is over its quota. `capacity` is the total capacity in bytes."""
         free = capacity - self.charged_bytes
+        if self.charged_bytes <= free:  # the usual case: no share can be exceeded yet
+            return False
         if item.caller and self._charged.get(item.caller, 0) > CALLER_SHARE * free:
             return True
         return self._charged.get(_group(item.record), 0) > GROUP_SHARE * free
 
     def _count(self, item: Item, by: int) -> None:
-        record = item.record
-        weight = _weight(record)
+        """Add an item to the pending totals (`by` is 1), or take it off them (-1). Totals of zero are deleted."""
+        group, weight, caller = _group(item.record), _weight(item.record), item.caller
+        charge = by * (weight if weight > self._charge_min else self._charge_min)
         self.pending_count += by
         self.pending_bytes += by * weight
-        charge = by * (weight if weight > self._charge_min else self._charge_min)
         self.charged_bytes += charge
-        _add(self._charged, _group(record), charge)
-        if item.caller:
-            _add(self._charged, item.caller, charge)
-        if isinstance(record, Ballot):
-            _add(self._pending_ballots, record.election, by)
+        self._pending[group] += by
+        self._charged[group] += charge
+        self._charged[caller] += charge
+        if not self._pending[group]:
+            del self._pending[group], self._charged[group]
+        if not self._charged[caller]:
+            del self._charged[caller]
 
     def _remember(self, items: Sequence[Item]) -> None:
         self._done.extend(items)
@@ -378,20 +382,12 @@ class Book:
 
     def pending_ballots(self, election: int) -> int:
         """The number of pending ballots in an election."""
-        return self._pending_ballots.get(election, 0)
+        return self._pending.get(election, 0)
 
 
 def anchor_order(item: Item) -> tuple[int, bytes]:
     """The sort key for listing pending anchors. The order is stable across restarts."""
     return item.received_at_ms, item.record.batch_id if isinstance(item.record, Anchor) else b""
-
-
-def _add(totals: dict[object, int], key: object, amount: int) -> None:
-    """Add to a total, and delete the total if it becomes 0. A `Counter` would take twice as long."""
-    if total := totals.get(key, 0) + amount:
-        totals[key] = total
-    else:
-        del totals[key]
 
 
 def _group(record: Record) -> object:
