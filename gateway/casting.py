@@ -334,8 +334,6 @@ def _choice(election: ElectionDefinition | None, choice: int | str | None) -> in
 
     Raises Problem 422 for an unknown option, or 503 if `choice` is a string and the election cannot be read now.
     """
-    if election is not None and isinstance(choice, int) and 0 <= choice < len(election.options):
-        return choice  # the usual case
     if isinstance(choice, str) and election is None:  # even "2" may be the name of an option, not its number
         detail = "No validator can provide the options' names now: try again, or send 'choice' as a number."
         raise Problem(503, "no-validator", detail)
