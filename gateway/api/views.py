@@ -30,13 +30,9 @@ UNKNOWN = (
 _NO_PLACE = dict.fromkeys(("transaction_hash", "block_number", "block_hash", "ballot_index"))
 
 
-def place_view(place: Place) -> dict[str, Any]:
-    """A record's transaction and block."""
-    return dict(_place_fields(place))
-
-
-@lru_cache(maxsize=64)  # the ballots of a batch share their place
-def _place_fields(place: Place) -> Mapping[str, Any]:
+@lru_cache(maxsize=64)  # all ballots of a batch have the same place
+def place_view(place: Place) -> Mapping[str, Any]:
+    """Format a record's transaction hash and block. The result is cached, so do not change it."""
     return {
         "transaction_hash": "0x" + place.transaction_hash.hex(),
         "block_number": place.block_number,
@@ -50,7 +46,7 @@ def _record_view(known: Item | ChainRecord) -> dict[str, Any]:
     record_id = "0x" + record.record_id.hex() if isinstance(record, Ballot) else None
     if place is None:
         return {"record_id": record_id, **_NO_PLACE}
-    return {"record_id": record_id, **_place_fields(place), "ballot_index": known.index}
+    return {"record_id": record_id, **place_view(place), "ballot_index": known.index}
 
 
 def standing_view(known: Item | ChainRecord) -> dict[str, Any]:
