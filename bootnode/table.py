@@ -64,7 +64,7 @@ class RecordTable:
         if stored is not None and stored.sequence >= record.sequence:
             raise OutdatedRecord(stored.sequence)
         if record.address not in self._reserved:
-            self._sources.pop(record.address, None)  # a renewed record gives up its seat, and takes the newest one
+            self._sources.pop(record.address, None)  # so that a renewed record moves to the end, as the newest
             self._make_room(source)
             self._sources[record.address] = source
         self._records[record.address] = record

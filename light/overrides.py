@@ -19,7 +19,7 @@ def read_overrides(path: Path) -> tuple[Override, ...]:
 
 
 def load_overrides(paths: Iterable[Path], genesis_hash: bytes) -> tuple[Override, ...]:
-    """Read override files, and check their network and their signatures. Raises OverrideError."""
+    """Read override files. Raises OverrideError unless each belongs to this network and is validly signed."""
     found: list[Override] = []
     for path in paths:
         overrides = read_overrides(path)

@@ -134,7 +134,7 @@ def load_state(path: Path, domain: Domain, genesis: Genesis, overrides: tuple[Ov
 
 
 def _election(item: dict[str, Any]) -> ElectionDefinition:
-    # State files of version 0.1.0 lack `secret`, `codes` and `texts`, which then get their default values.
+    # Missing fields get their defaults: version 0.1.0 did not write `secret`, `codes` and `texts`.
     values = {field.name: item[field.name] for field in fields(ElectionDefinition) if field.name in item}
     if (secret := item.get("secret")) is not None:
         counts = secret["counts"]

@@ -135,7 +135,7 @@ class Offers:
                 if len(offered) < OFFER_MAX and self._mempool.should_announce(digest):
                     offered.append(digest)
                     self._levels[min(level + 1, _LEVELS - 1)].append(digest)
-                elif digest in self._mempool:  # the offer is full, or the transaction waits for an earlier nonce
+                elif digest in self._mempool:  # retry later: OFFER_MAX is reached, or an earlier nonce is missing
                     self._levels[0].append(digest)
         return payloads.announcement(offered)
 

@@ -16,7 +16,7 @@ def tune_interpreter(*, gc_threshold: int) -> None:
     Call this once, at the start. The garbage collector never again scans the objects that exist by then. The process
     must also run `collect_garbage_on_growth`.
     """
-    # Our servers create almost no reference cycles. With default settings, the collector repeatedly scanned thousands
+    # Normal traffic creates few reference cycles. With default settings, the collector repeatedly scanned thousands
     # of pending transactions. That took a fifth of a validator's CPU time: 38 of 190 µs per transfer (batches of 50,
     # median of 3 runs).
     gc.collect()

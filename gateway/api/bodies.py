@@ -7,7 +7,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from gateway.problems import SHOWN_MAX, Problem, shown, unknown_name
 
-FAULTS_MAX = 8  # the most errors reported for one body, even if it has a thousand unknown fields
+FAULTS_MAX = 8  # an answer lists at most this many errors of a request body
 _KINDS = {"model_type": "expected an object"}
 _UNKNOWN = "extra_forbidden"
 

@@ -61,7 +61,7 @@ class ExplorerState:
         self._prices.charge(request.remote or "", "This caller has made too many lookups in a short time.", price)
 
     def cached(self, heights: range) -> dict[int, dict[str, Any]]:
-        """The summaries that the cache has of these blocks, by height."""
+        """Return the cached summaries of these blocks, keyed by height. Uncached blocks are left out."""
         return {height: self._lines[height] for height in heights if height in self._lines}
 
     def cache(self, height: int, line: dict[str, Any]) -> None:

@@ -41,7 +41,7 @@ def place_view(place: Place) -> Mapping[str, Any]:
 
 
 def _record_view(known: Item | ChainRecord) -> dict[str, Any]:
-    """A ballot's record id and location on the chain, without its content."""
+    """Format a ballot's record id and its location on the chain. The ballot's content is left out."""
     record, place = known.record, known.place
     record_id = "0x" + record.record_id.hex() if isinstance(record, Ballot) else None
     if place is None:

@@ -102,7 +102,7 @@ class AttackTarget:
             yield session
 
     async def post_to_nodes(self, bodies: Iterator[bytes], *, lanes: int) -> None:
-        """Like `post`, for the JSON-RPC ports of all nodes."""
+        """Post `bodies` to the JSON-RPC ports of all nodes until cancelled, over `lanes` connections."""
         await self.post([node.url for node in self.nodes], bodies, lanes=lanes)
 
     async def post(self, urls: Sequence[str], bodies: Iterator[bytes], *, lanes: int) -> None:
