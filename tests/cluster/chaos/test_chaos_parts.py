@@ -5,6 +5,8 @@ import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from matplotlib.colors import to_rgb
@@ -15,6 +17,7 @@ from chain.contracts.elections import ABI
 from cluster.chaos.disks import read_disk
 from cluster.chaos.faults import KINDS, Fault, draw_plan, parse_kinds
 from cluster.chaos.history import LoggedBallot
+from cluster.chaos.report import picture
 from cluster.chart import Band, Curve, Panel, draw
 from cluster.network import ClusterError, Network, Ports, local_network
 from tests.support.disk_chain import ELECTION, Chain, number
@@ -140,3 +143,14 @@ def test_chaos_explains_a_missing_network_and_invalid_options(tmp_path: Path) ->
     assert "bootnode is not running: start the network with `psephos up --detach" in idle.stderr
     assert "--duration 1: must be at least 5" in psephos("chaos", "--duration", "1").stderr
     assert "--faults meteor: expected a comma-separated list" in psephos("chaos", "--faults", "meteor").stderr
+
+
+@pytest.mark.parametrize(("violations_count", "verdict"), [(0, "kept"), (1, "BROKEN")])
+def test_chart_title_shows_the_verdict_of_the_report(
+    network: Network, monkeypatch: pytest.MonkeyPatch, violations_count: int, verdict: str
+) -> None:
+    """The report also counts attacks that broke their bounds, which the run's own list of violations does not."""
+    load = SimpleNamespace(seed=1, requests=[], tallies=[])
+    result: Any = SimpleNamespace(load=load, heights=[], injected=[], violations=[], ended_s=1.0)
+    monkeypatch.setattr("cluster.chaos.report.draw", lambda title, *_: title.encode())
+    assert picture(result, network, {"violations_count": violations_count}).decode().endswith(f"promises {verdict}")
