@@ -1,6 +1,7 @@
 """Checks the health of a network's processes, all at the same time and with a short timeout."""
 
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
@@ -43,25 +44,31 @@ class Prober:
     """Keeps one connection to each process; `close` it at the end."""
 
     def __init__(self) -> None:
+        tls = httpx.create_ssl_context(trust_env=False)  # slow to create, so the clients share it
+        # Each process has its own client. If threads share a client, one may close a connection that another is using.
         # trust_env=False: requests to the processes must not go through a proxy that environment variables name.
-        self._client = httpx.Client(timeout=TIMEOUT_S, trust_env=False)
+        self._clients = defaultdict[str, httpx.Client](
+            lambda: httpx.Client(timeout=TIMEOUT_S, trust_env=False, verify=tls)
+        )
         self._threads = ThreadPoolExecutor(max_workers=10, thread_name_prefix="probe")
 
     def close(self) -> None:
         """Close the connections."""
         self._threads.shutdown(wait=False, cancel_futures=True)
-        self._client.close()
+        for client in self._clients.values():
+            client.close()
 
     def ask(self, processes: Iterable[Process]) -> dict[str, Health]:
         """The health of each process, by name."""
         wanted = list(processes)
-        return dict(zip((p.name for p in wanted), self._threads.map(self._ask, wanted), strict=True))
+        clients = [self._clients[p.name] for p in wanted]
+        return dict(zip((p.name for p in wanted), self._threads.map(self._ask, clients, wanted), strict=True))
 
-    def _ask(self, process: Process) -> Health:
+    def _ask(self, client: httpx.Client, process: Process) -> Health:
         try:
-            healthy = self._client.get(f"{process.url}/health")
-            ready = self._client.get(f"{process.url}/ready")
-            status = self._status(process) if process.kind in NODES and healthy.is_success else {}
+            healthy = client.get(f"{process.url}/health")
+            ready = client.get(f"{process.url}/ready")
+            status = self._status(client, process) if process.kind in NODES and healthy.is_success else {}
         except httpx.TimeoutException:
             return Health(detail="no answer in time")
         except httpx.HTTPError:
@@ -83,9 +90,9 @@ class Prober:
             level=_number(told.get("level")),
         )
 
-    def _status(self, process: Process) -> dict[str, Any]:
+    def _status(self, client: httpx.Client, process: Process) -> dict[str, Any]:
         call = {"jsonrpc": "2.0", "id": 1, "method": "poa_status", "params": []}
-        result = _object(self._client.post(process.url, json=call)).get("result")
+        result = _object(client.post(process.url, json=call)).get("result")
         return result if isinstance(result, dict) else {}
 
 
