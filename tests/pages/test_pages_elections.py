@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha256
 from pathlib import Path
 
+import httpx
 import pytest
 from playwright.sync_api import Page, expect
 
@@ -169,17 +170,17 @@ def test_each_of_1500_codes_casts_one_ballot(network: Cluster, open_page: OpenPa
     links = create(organiser, "Which day?", ["Monday", "Friday"], 1_500, secret=False)
     address = links[0].partition("#")[0].replace("/v/", "/api/elections/") + "/ballot"
 
-    def cast(code: str, choice: int) -> int:
-        return network.http.post(
-            address, json={"code": code, "choice": choice}, headers={"Prefer": "wait=20"}
-        ).status_code
+    def cast(codes: list[str], choice: int) -> set[int]:
+        """Cast a ballot with each code, and return the HTTP statuses. Threads must not share an httpx client."""
+        with httpx.Client(timeout=30, trust_env=False, headers={"Prefer": "wait=20"}) as client:
+            return {client.post(address, json={"code": code, "choice": choice}).status_code for code in codes}
 
     codes = [link.partition("#")[2] for link in links]
     with ThreadPoolExecutor(32) as threads:
-        assert set(threads.map(cast, codes, [1] * 1_500)) == {200}
-        assert set(threads.map(cast, codes[::50], [0] * 30)) == {409}
+        assert list(threads.map(lambda first: cast(codes[first::32], 1), range(32))) == [{200}] * 32
+    assert cast(codes[::50], 0) == {409}
     forged = codes[0][:-1] + ("A" if codes[0][-1] != "A" else "B")
-    assert cast(forged, 1) == 422
+    assert cast([forged], 1) == {422}
     shown = open_page(links[0].partition("#")[0].replace("/v/", "/elections/"))
     expect(shown.get_by_role("listitem").filter(has_text="Friday")).to_contain_text("1,500 (100 %)")
 
