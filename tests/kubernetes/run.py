@@ -19,16 +19,17 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from chain.rules import NEWEST
 from tests.kubernetes.votes import Voting
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs" / "KUBERNETES.md"
 OLDER_RULES = """sed -i '/"rules":/d' network/genesis.json"""  # version 0.1.0 wrote no "rules"
-NEWER_RULES = """
+NEWER_RULES = f"""
 for n in 1 2; do
     kubectl exec validator-$n -- psephos rules propose --key validator/node.key --rpc http://127.0.0.1:8001
 done
-until kubectl exec validator-3 -- psephos rules --rpc http://127.0.0.1:8001 | grep 'version 2 .* in force'; do
+until kubectl exec validator-3 -- psephos rules --rpc http://127.0.0.1:8001 | grep 'version {NEWEST} .* in force'; do
     sleep 1
 done
 """
