@@ -76,7 +76,7 @@ class Follower:
         self.watchers: list[Callable[[FinalBlock], None]] = []  # called with each new block, maybe without its contents
         # The time.monotonic() at which the head arrived. None if the validators already had a newer block then.
         self._fresh_at: float | None = None
-        # The validator that most recently failed or was too slow. `_choose` prefers the other validators.
+        # The validator that most recently failed, was too slow or was behind. `_choose` prefers the other validators.
         self._avoided: Validator | None = None
         pool.note_head(self.head.header.number, self.head.validators)
 
@@ -172,6 +172,7 @@ class Follower:
                 self.caught_up = self.head.header.number >= self._pool.best_height()
                 if advanced or self.caught_up:
                     continue
+                self._avoided = validator  # another validator claims a newer block, so poll a different one
             await asyncio.sleep(PAUSE_S)
 
     def _choose(self) -> Validator:

@@ -45,6 +45,16 @@ async def test_validator_that_claims_blocks_but_serves_none_does_not_stall_the_g
         await until(lambda: gateway.follower.caught_up, "what it boasts of is not waited for")
 
 
+async def test_false_head_is_found_out_even_if_its_validator_was_slow_before(network: Network) -> None:
+    async with network.gateway() as (gateway, _):
+        liar = gateway.pool.validators[0]
+        await until(lambda: gateway.follower.caught_up and gateway.pool.reachable_count() == 3, "the gateway is idle")
+        gateway.follower._avoided = liar  # as after one slow answer
+        network.proxies[0].tamper = claim_false_head(500)
+        await until(lambda: liar.faults > 0, "the false head is found out")
+        await until(lambda: gateway.follower.caught_up, "the gateway no longer waits for the false head")
+
+
 async def test_a_liar_is_followed_when_nobody_else_is_alive(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         assert (await api.vote("ann", wait=20)).status_code == 200
