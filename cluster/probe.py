@@ -45,7 +45,7 @@ class Prober:
 
     def __init__(self) -> None:
         tls = httpx.create_ssl_context(trust_env=False)  # slow to create, so the clients share it
-        # Each process has its own client. If threads share a client, one may close a connection that another is using.
+        # Use a separate client for each probed process: threads that share a client can close each other's connections.
         # trust_env=False: requests to the processes must not go through a proxy that environment variables name.
         self._clients = defaultdict[str, httpx.Client](
             lambda: httpx.Client(timeout=TIMEOUT_S, trust_env=False, verify=tls)

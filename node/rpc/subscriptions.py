@@ -77,7 +77,7 @@ class NewHeads(Subscription):
 
 
 class NewLogs(NewHeads):
-    """Sends the event logs of each new final block that match the subscriber's query."""
+    """For each new final block, sends the event logs that match the subscriber's query."""
 
     def __init__(self, blocks: Blocks, limits: Limits, next_height: int, query: LogQuery) -> None:
         super().__init__(blocks, limits, next_height)
