@@ -3,7 +3,7 @@
     python -m tests.kubernetes.run [ENGINE]
 
 ENGINE is a script that manages a cluster, with the commands `up`, `load IMAGE`, `run COMMAND…` and `down`.
-The script must exit with code 3 if it cannot start a cluster.
+The script must exit with code 3 if it cannot start a cluster. A second `up` must empty the released volumes.
 If ENGINE is omitted, `kubectl` and `helm` use the current cluster.
 That cluster needs three hosts and the image `psephos:VERSION`.
 """
@@ -17,10 +17,11 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from serving.version import VERSION
-from tests.kubernetes.votes import Voting
+from tests.kubernetes.votes import RATE, Voting
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs" / "KUBERNETES.md"
@@ -48,6 +49,17 @@ kubectl drain $host --delete-emptydir-data --timeout=3m
 sleep 10
 kubectl uncordon $host
 """
+# Waits until each of the pods in $pods runs again, on an empty volume.
+LOSE_VOLUMES = """
+for pod in $pods; do kubectl delete pvc data-$pod --wait=false; done
+kubectl delete pod $pods
+for pod in $pods; do until kubectl exec $pod -- true 2>/dev/null; do sleep 1; done; done
+"""
+FIRST_TOTAL = """kubectl exec -i gateway-1 -- python - "$(cat api-key)" <<'END'
+import json, sys, urllib.request as web
+asked = web.Request("http://127.0.0.1:8000/api/votes/results?election_id=1", headers={"x-api-key": sys.argv[1]})
+print(json.load(web.urlopen(asked))["total"])
+END"""
 ONE_GATEWAY = """helm upgrade psephos "$CHART" --reuse-values --set gateway.count=1 --wait
 kubectl wait --for=delete pod/gateway-2 --timeout=1m"""
 LEFT_BEHIND = """
@@ -130,6 +142,16 @@ class KubernetesHarness:
         say(f"| {what} | {shown} |")
         await asyncio.to_thread(self.shell, f"kubectl {place} wait --for=condition=Ready pod --all --timeout=5m")
 
+    def lose_volumes(self, pods: str, section: str) -> None:
+        """Give the pods empty volumes, and repair the network with the commands in a section of docs/KUBERNETES.md."""
+        self.shell(f"pods='{pods}'{LOSE_VOLUMES}")
+        self.page(section)
+
+    def reclaim_volumes(self) -> None:
+        """Let the engine empty the released volumes, since it has only a few."""
+        if self.engine:
+            subprocess.run([self.engine, "up"], check=True)
+
     def cut_off(self, *, for_good: bool = False) -> None:
         """Cut a validator's host off from the network: for 20 s, or until the cluster is started again.
 
@@ -157,6 +179,13 @@ async def run_steps(harness: KubernetesHarness) -> None:
         await harness.votes("a host cut off for 20 s, with all that it has", 45, harness.cut_off)
     await harness.votes("a validator's volume lost", 45, lambda: harness.page("When something is lost"))
     await harness.votes("a validator backed up, another restored", 60, lambda: harness.page("Backup and restore"))
+    harness.reclaim_volumes()
+    lose_two = partial(harness.lose_volumes, "validator-2 validator-3", "When a quorum's volumes are lost")
+    await harness.votes("two validators' volumes lost", 60, lose_two)
+    harness.lose_volumes("validator-1 validator-2 validator-3 gateway-1 gateway-2", "When all volumes are lost")
+    await harness.votes("all volumes lost, and a backup restored before", 10)
+    assert harness.shell(FIRST_TOTAL) == f"{10 * RATE:.0f}", "the backup had all ballots of the first election"
+    harness.reclaim_volumes()
     await harness.votes("rolling restart of the validators", 90, lambda: harness.shell(NEXT_RELEASE))
     await harness.votes("newer rules decided, and in force", 45, lambda: harness.shell(NEWER_RULES))
     restart = "kubectl rollout restart statefulset/gateway && kubectl rollout status statefulset/gateway --timeout=5m"
