@@ -6,10 +6,11 @@ never mistakes a heading for a product. If a file is ambiguous, the user must pa
 
 import csv
 import io
+import re
 import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 from typing import IO
 
@@ -19,6 +20,7 @@ from light.strictjson import loads
 LINE_CHARS_MAX = 16 << 20
 ARRAY_BYTES_MAX = 1 << 30
 FORMAT_BY_SUFFIX = {".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "json", ".csv": "csv", ".tsv": "csv"}
+_SEPARATOR_LINE = re.compile(r"sep=([,;\t|])(?:\r\n?|\n)")  # tells Excel the delimiter of the lines below
 _UTF16 = (b"\xff\xfe", b"\xfe\xff")
 
 
@@ -85,7 +87,11 @@ class LeafFile:
                 raise CommandError(f"{self.path}:{lines.number}: {error}") from None
 
     def _rows(self, lines: "_Lines") -> Iterator[object]:
-        rows = csv.reader(lines, delimiter=self._delimiter(), strict=True)
+        texts = iter(lines)
+        top = list(islice(texts, 1))
+        if top and (hint := _SEPARATOR_LINE.fullmatch(top[0])):
+            self.delimiter, top = self.delimiter or hint[1], []
+        rows = csv.reader(chain(top, texts), delimiter=self._delimiter(), strict=True)
         try:
             first = next(rows, None)
             if first is None:

@@ -32,6 +32,10 @@ AWKWARD = [
     'a\n"shut"x\n',
     'a\n"x""\n',
     " a , b \n 1 ,\n",
+    "sep=;\r\na;b\r\n1;2\r\n",
+    "sep=,\n",
+    "sep=;",
+    "a\nsep=;\n",
     "a\0\n",
     "a\n" + "x" * 131_073,
     "",
@@ -68,6 +72,11 @@ def test_page_and_command_read_the_same_products_or_both_refuse(tmp_path: Path) 
     assert len(cases) / 4 < read < len(cases) * 3 / 4
 
 
+def test_excels_separator_line_names_the_delimiter_and_is_no_product(tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_bytes(b"sep=;\r\nSN-1;1,5\r\nSN-2;2,5\r\n")
+    assert list(LeafFile(tmp_path / "a.csv", column="1", header=False).read(lambda _: None)) == ["SN-1", "SN-2"]
+
+
 def test_the_page_guesses_how_to_read_common_files() -> None:
     cases = [
         ("a.csv", "colour,serial\nblue,A\nblue,B\n", (",", True, 1)),
@@ -76,6 +85,7 @@ def test_the_page_guesses_how_to_read_common_files() -> None:
         ("a.CSV", "serial\nSN-1\n", (",", True, 0)),
         ("a.csv", "line 1,Serial No\nblue,A\nred,B\n", (",", True, 1)),
         ("a.tsv", "SN-1\tblue\n", ("\t", False, 0)),
+        ("a.csv", "sep=;\r\nsize, colour, kind;serial\r\n1, red, a;A\r\n", (";", True, 1)),
         ("a.txt", "serial\nSN,1\n", ("", False, None)),
     ]
     guesses = run(*({"job": "guess", "name": name, "text": text} for name, text, _ in cases))

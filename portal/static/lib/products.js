@@ -9,6 +9,7 @@
 export const DELIMITERS = [',', ';', '\t', '|']
 const BLANK = /^[\t-\r\x1c- \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]*$/ // Python's white space
 const CELL_CHARS_MAX = 131_072 // the limit of Python's `csv`
+const SEPARATOR_LINE = /^sep=([,;\t|])(?:\r\n?|\n)/ // tells Excel the delimiter of the lines below
 const NAMES = /serial|seri[ea]|^sn$|^id$|[_ ]id$|product/i
 const HEADING = /^(serial([_ ]?(number|no\.?))?|sn|id)$/i // no product is called so
 
@@ -31,7 +32,8 @@ export const westernTextOf = (bytes) => new TextDecoder('windows-1252').decode(b
 export function* rowsOf(text, delimiter) {
   if (text.includes('\0')) throw new Error('This is not a text in UTF-8. Save the table as “CSV UTF-8”.')
   const cell = delimiter ? new RegExp(`"([^"]*(?:""[^"]*)*)"(?!")|(?!")[^${delimiter}\\r\\n]*`, 'y') : /[^\r\n]*/y
-  for (let at = 0, line = 1; at < text.length; line++) {
+  const hint = (delimiter && text.match(SEPARATOR_LINE)?.[0]) || ''
+  for (let at = hint.length, line = hint ? 2 : 1; at < text.length; line++) {
     const cells = [], begin = at
     do {
       cell.lastIndex = at
@@ -107,7 +109,7 @@ export function guessDelimiter(name, text) {
       return 0
     }
   })
-  return DELIMITERS[widths.indexOf(Math.max(...widths))]
+  return text.match(SEPARATOR_LINE)?.[1] ?? DELIMITERS[widths.indexOf(Math.max(...widths))]
 }
 
 /** Yield the products for each way to read a file. @param {Uint8Array} bytes @returns {Generator<string[]>} */
