@@ -15,7 +15,7 @@ from chain.receipt import TransactionReceipt
 from chain.state import State
 from node.storage.ledger import Ledger
 from node.trustee.duties import TrusteeSecrets
-from node.trustee.planner import RETRY_AFTER_S, Planner, elections_in
+from node.trustee.planner import RETRY_AFTER_S, Planner, elections_in, has_only_records
 from node.trustee.role import Trustee
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from serving.keyfiles import SecretError
@@ -213,6 +213,18 @@ def test_a_replaced_key_is_kept_until_the_last_of_its_elections_has_ended(networ
         chain.now += seconds
         held.append(sorted(planner.plan(chain.state(), chain.now, kept, now_s=0).kept.shares))
     assert held == [[1, 2], [1, 2], [1, 2], [2]]
+
+
+def test_a_trustee_sleeps_only_through_blocks_that_make_no_duty_due(network: Trustees) -> None:
+    """In a whole election with its key, only the block of ballots is passed over."""
+    network.work()
+    network.vote(7, [0, 1, 1])
+    network.work()
+    cast_batch = ABI.encode_call("castBatch", 7, b"")[:4]
+    blocks = list(zip(network.chain.blocks, network.chain.receipts, strict=True))
+    has_ballots = [any(one.data.startswith(cast_batch) for one in block.transactions) for block, _ in blocks]
+    assert has_ballots.count(True) == 1
+    assert [has_only_records(receipts) for _, receipts in blocks] == has_ballots
 
 
 async def test_trustee_stops_even_if_a_block_arrives_at_the_same_time(network: Trustees) -> None:
