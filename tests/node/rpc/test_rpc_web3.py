@@ -168,6 +168,7 @@ async def test_filters_of_blocks_and_transactions(server_url: str, node: LoneNod
         await in_thread(server_url, script)
 
 
+@pytest.mark.filterwarnings("ignore:enable_cleanup_closed")  # web3.py sets this option, needless from Python 3.12.8 on
 async def test_the_asynchronous_client_with_a_local_account(server_url: str, live: LoneNode) -> None:
     w3: Any = AsyncWeb3(AsyncWeb3.AsyncHTTPProvider(server_url))
     try:

@@ -25,6 +25,8 @@ def _symbol(library: ctypes.CDLL, name: str, find: Callable[..., Any] = ctypes.C
 
 for _name in "fdatasync memfd_create sched_getaffinity sched_setaffinity posix_fadvise posix_fallocate pipe2".split():  # noqa: SIM905
     vars(os).pop(_name, None)
+if "process_cpu_count" in vars(os):  # as Python 3.13 defines it where there is no `sched_getaffinity`
+    vars(os)["process_cpu_count"] = os.cpu_count
 for _module, _name in ((builtins, "open"), (io, "open"), (os, "stat"), (os, "listdir"), (os, "scandir")):
     setattr(_module, _name, _without_proc(getattr(_module, _name)))
 ctypes.CDLL.__getattr__ = _symbol  # type: ignore[method-assign]
