@@ -22,7 +22,7 @@ from cluster.network import load
 
 FOLDER = Path(__file__).resolve().parent.parent / "docs" / "pictures"
 BYTES_MAX = 60_000
-QUALITY = 80
+QUALITIES = (80, 70, 60)  # the first one that keeps a picture within BYTES_MAX is used
 WITHIN_MS = 60_000
 WIDE, SHEET, PHONE = (960, 590), (720, 500), (360, 640)
 BOARD, MOTIONS = "Who shall sit on the board?", ("Shall the fee be raised?", "Shall the statutes be changed?")
@@ -52,9 +52,11 @@ def open_page(browser: Browser, url: str, size: tuple[int, int], *, dark: bool =
 def save_screenshot(page: Page, name: str) -> None:
     """Save a picture of the window. Raises SystemExit if the picture is larger than BYTES_MAX."""
     tools = page.context.new_cdp_session(page)
-    shown = tools.send("Page.captureScreenshot", {"format": "webp", "quality": QUALITY})
-    picture = base64.b64decode(shown["data"])
-    if len(picture) > BYTES_MAX:
+    for quality in QUALITIES:
+        shown = tools.send("Page.captureScreenshot", {"format": "webp", "quality": quality})
+        if len(picture := base64.b64decode(shown["data"])) <= BYTES_MAX:
+            break
+    else:
         raise SystemExit(f"{name}: {len(picture)} bytes, at most {BYTES_MAX}")
     FOLDER.mkdir(exist_ok=True)
     (FOLDER / f"{name}.webp").write_bytes(picture)
