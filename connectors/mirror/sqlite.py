@@ -6,12 +6,14 @@ Hashes are stored as blobs. Times (UTC) are stored as text, and so are numbers t
 import asyncio
 import json
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from decimal import Decimal
 from importlib import resources
 from pathlib import Path
+from typing import TypeVar
 from uuid import UUID
 
 from chain.domain import Domain
@@ -27,6 +29,8 @@ from connectors.mirror.store import (
 )
 from light.publication import Published
 
+T = TypeVar("T")
+
 _INSERTS = {
     table: f"INSERT INTO {table} ({', '.join(f'[{name}]' for name in names)}) VALUES ({', '.join('?' * len(names))})"  # nosec B608 # the names are constants
     for table, names in COLUMNS.items()
@@ -39,6 +43,7 @@ class SqliteStore:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._connection: sqlite3.Connection | None = None
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="sqlite")
         sqlite3.register_adapter(Decimal, str)
         sqlite3.register_adapter(UUID, str)
         sqlite3.register_adapter(tuple, lambda parts: json.dumps(parts, ensure_ascii=False))
@@ -46,28 +51,34 @@ class SqliteStore:
 
     async def open(self, domain: Domain) -> bytes | None:
         await self.close()
-        return await asyncio.to_thread(self._open, domain)
+        return await self._run(self._open, domain)
 
     async def write(self, rows: Rows) -> None:
-        await asyncio.to_thread(self._write, rows)
+        await self._run(self._write, rows)
 
     async def add_publications(self, found: Sequence[Published]) -> None:
         rows = [(*publication_row(one), one.named.height, one.named.block_hash) for one in found]
-        await asyncio.to_thread(self._add_publications, rows)
+        await self._run(self._add_publications, rows)
 
     async def make_indexes(self) -> None:
-        await asyncio.to_thread(self._run_script, "indexes.sql")
+        await self._run(self._run_script, "indexes.sql")
 
     async def close(self) -> None:
-        """Close the file."""
+        """Close the file, once the work on it has ended. The work of a cancelled call may still be running."""
+        await self._run(self._close)
+
+    async def _run(self, work: Callable[..., T], *arguments: object) -> T:
+        """Run `work` in the only thread that uses the connection. Closing it from another one can crash the process."""
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
+
+    def _close(self) -> None:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
     def _open(self, domain: Domain) -> bytes | None:
         try:
-            # Calls come from several threads, one after the other.
-            self._connection = sqlite3.connect(self._path, isolation_level=None, check_same_thread=False)
+            self._connection = sqlite3.connect(self._path, isolation_level=None)
             self._connection.execute("PRAGMA journal_mode = WAL")
             # A power loss may undo the last blocks. The mirror's position is lost with them, so they are copied again.
             self._connection.execute("PRAGMA synchronous = NORMAL")

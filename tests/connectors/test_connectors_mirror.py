@@ -4,6 +4,7 @@ import asyncio
 import json
 import random
 import sqlite3
+import threading
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
@@ -255,7 +256,7 @@ async def test_full_disk_while_sqlite_makes_indexes_is_a_temporary_failure(tmp_p
     store = SqliteStore(tmp_path / "mirror.db")
     await store.open(DOMAIN)
     assert store._connection is not None
-    store._connection.execute("PRAGMA max_page_count = 1")  # the file may not grow
+    await store._run(store._connection.execute, "PRAGMA max_page_count = 1")  # the file may not grow
     with pytest.raises(StoreUnavailable, match="disk is full"):
         await store.make_indexes()
     await store.open(DOMAIN)
@@ -270,3 +271,26 @@ async def test_any_database_error_while_making_indexes_is_reported_as_unavailabl
     with pytest.raises(StoreUnavailable, match="blocks"):
         await store.make_indexes()
     await store.close()
+
+
+async def test_sqlite_is_closed_only_after_the_work_of_a_cancelled_call(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If the connection is closed while a thread is using it, the process can end with a segmentation fault."""
+    has_begun, may_go_on = threading.Event(), threading.Event()
+
+    def hold(*_: object) -> None:
+        has_begun.set()
+        may_go_on.wait(30)
+
+    monkeypatch.setattr("connectors.mirror.sqlite.check_origin", hold)
+    store = SqliteStore(tmp_path / "votes.db")
+    opening = asyncio.create_task(store.open(DOMAIN))
+    assert await asyncio.to_thread(has_begun.wait, 30)
+    opening.cancel()
+    closing = asyncio.create_task(store.close())
+    closed, _ = await asyncio.wait((closing,), timeout=0.05)
+    may_go_on.set()
+    await asyncio.wait_for(closing, 30)
+    assert not closed
+    assert not (tmp_path / "votes.db-wal").exists()  # SQLite deletes it with the last connection
