@@ -28,7 +28,7 @@ from serving.logs import Format, configure
 from serving.metrics import COMMON, DISK_FREE, INFO, Metric, MetricsServer, Page, disk_free_bytes
 from serving.settings import ConfigError, load_genesis, make_folders
 from serving.stopping import StopSignal
-from serving.tasks import supervise, wait_at_most
+from serving.tasks import in_thread, supervise, wait_at_most
 from serving.version import VERSION
 
 RECORDS = Metric("psephos_bootnode_records", "gauge", "Stored peer records, including expired ones.", ("state",))
@@ -158,7 +158,7 @@ class Bootnode:
         if listing is self._saved:
             return
         try:
-            await asyncio.to_thread(write_atomically, self._config.data, listing)
+            await in_thread(write_atomically, self._config.data, listing)
             self._saved = listing
         except OSError as error:
             _log.warning("cannot write %s: %s", self._config.data, error)

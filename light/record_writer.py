@@ -38,6 +38,7 @@ from light.reads import PROOF_SLOTS_MAX, ChainReader, proof_parameters
 from light.receipt import head_document
 from light.record_format import Facts
 from light.rpc_client import hex_list
+from serving.tasks import in_thread
 
 PAGE_BYTES = 1 << 18  # how much is written at once
 FREE_BYTES_MIN = 256 << 20  # no record takes the last of a disk: the journal may need it
@@ -72,7 +73,7 @@ class RecordWriter:
 
         head = await self._logs.head(id_, header.number)
         await ProvenSlots(prove).read(lambda slots: record_format.read_facts(slots, id_, header.timestamp))
-        facts, storage = await asyncio.to_thread(record_format.prove_facts, header, id_, nodes)
+        facts, storage = await in_thread(record_format.prove_facts, header, id_, nodes)
         return Snapshot(facts, header.timestamp, orjson.dumps(head_document(head)), storage)
 
     async def _prove(self, header: Header, contract: bytes, slots: Sequence[int], nodes: set[bytes]) -> list[int]:
@@ -117,7 +118,7 @@ class RecordWriter:
             last = () if form is None else record_format.last_events(form, facts, parts)
         if form is not None:
             _, trustees = await self._chain.trustees(facts.stored.ceremony)
-            setup = await asyncio.to_thread(_setup, election.paper, trustees, roll, voters, facts)
+            setup = await in_thread(_setup, election.paper, trustees, roll, voters, facts)
             cast = (Event("Ballot", (packed_text(form, packed),)) for packed in ballots())
             events = itertools.chain([setup], cast, last) if facts.is_closed else [setup]
             begin = await out.begin()
@@ -131,11 +132,11 @@ class RecordWriter:
         """Copy the board of a shuffled election, if it is counted. Returns the archive's events after the ballots."""
         found = None
         if form is not None and facts.trustees is not None and facts.is_closed:
-            found = await self._boards.follow(await asyncio.to_thread(_begin, form, facts.trustees, ballots), facts)
+            found = await self._boards.follow(await in_thread(_begin, form, facts.trustees, ballots), facts)
         uploads, contents = ((), ()) if found is None else (found.uploads, found.contents.values())
         await out.add(record_format.BOARD, b"".join(board.ENTRY.pack(*upload) for upload in uploads))
         await out.add(record_format.UPLOADS, b"".join(contents))
-        return () if found is None else await asyncio.to_thread(list, found.events())
+        return () if found is None else await in_thread(list, found.events())
 
     async def _copy_ballots(self, facts: Facts, out: "_Tar") -> set[bytes]:
         """Copy the log's records. Returns the voters, if the archive needs them."""
@@ -185,11 +186,11 @@ class _Tar:
 
     async def finish(self, name: str, begin: int) -> None:
         entry = Entry(name, self.size - begin, self._timestamp)
-        await asyncio.to_thread(self._put, entry.header, begin - BLOCK_BYTES)
+        await in_thread(self._put, entry.header, begin - BLOCK_BYTES)
         await self.write(entry.padding)
 
     async def write(self, data: bytes) -> None:
-        await asyncio.to_thread(self._put, data, self.size)
+        await in_thread(self._put, data, self.size)
         self.size += len(data)
 
     async def write_all(self, parts: Iterator[bytes]) -> None:

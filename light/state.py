@@ -5,7 +5,6 @@ The value null deletes the name. The checksum is the CRC-32 of the line after it
 ignored. When the file has grown to twice the size of the lines that count, it is replaced by these.
 """
 
-import asyncio
 import json
 import logging
 import os
@@ -30,6 +29,7 @@ from light.rolls import Voters
 from light.validator_sets import ValidatorSets
 from serving.batcher import Batcher
 from serving.files import sync_file, write_atomically
+from serving.tasks import in_thread
 
 log = logging.getLogger(__name__)
 
@@ -186,7 +186,7 @@ class VerifiedState:
             self._change(name, value)
         if self._unsaved:
             try:
-                await asyncio.to_thread(self._write)
+                await in_thread(self._write)
             except OSError as error:
                 return error
             self._unsaved = {}

@@ -1,6 +1,5 @@
 """A node's Prometheus metrics. Some are updated as the node works, and the others are read at each scrape."""
 
-import asyncio
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -17,6 +16,7 @@ from node.storage.leveldb import LevelDB
 from node.storage.store import KEY_CLASSES
 from serving.histogram import Calls, Histogram, Histograms
 from serving.metrics import COMMON, DISK_FREE, INFO, Metric, Page, disk_free_bytes
+from serving.tasks import in_thread
 
 ANCHORED = anchors.ABI.events["Anchored"].id
 _ROUND_BOUNDS = (1, 2, 3, 4, 6, 8, 16)
@@ -195,7 +195,7 @@ class NodeMetrics:
         page.put_counts(RPC_FAILED, {name: self.calls.failed[name] for name, _ in self.calls.seconds})
         page.put(STORED_BALLOTS, chain.ballots_count)
         page.put(STORED_ANCHORS, count_anchors(chain))
-        sizes, files_bytes = await asyncio.to_thread(_sizes, database)
+        sizes, files_bytes = await in_thread(_sizes, database)
         for entries, size in sizes.items():
             page.put(DATABASE, size, entries)
         page.put(FILES, files_bytes)

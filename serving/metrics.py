@@ -129,7 +129,8 @@ class MetricsServer:
         self._fill = fill
         self.url = ""  # set by `running`
         self._lag = Histogram()
-        self._connections = 0
+        self._connections: set[asyncio.Task[None]] = set()
+        self._is_stopping = False
         self._one_at_a_time = asyncio.Lock()
 
     @asynccontextmanager
@@ -137,13 +138,14 @@ class MetricsServer:
         """Listen at `bind` (host:port) and measure the loop's lag until the context ends. Does nothing without `bind`.
 
         Writes the URL to `url_file`, since the port may differ at each start. Raises OSError if the port is in use, or
-        if `url_file` cannot be written.
+        if `url_file` cannot be written. Once the context has ended, no scrape is running, so what `fill` reads may be
+        closed.
         """
         if bind is None:
             yield
             return
         host, port = parse_bind(bind)
-        server = await asyncio.start_server(self._serve, host, port, limit=REQUEST_BYTES_MAX)
+        server = await asyncio.start_server(self._accept, host, port, limit=REQUEST_BYTES_MAX)
         measuring = spawn(self._measure_loop_lag(), forever=True)
         try:
             self.url = f"http://{Endpoint(host, server.sockets[0].getsockname()[1])}/metrics"
@@ -152,7 +154,8 @@ class MetricsServer:
             log.info("metrics on %s", self.url)
             yield
         finally:
-            await cancel_and_wait(measuring)
+            self._is_stopping = True
+            await cancel_and_wait(measuring, *self._connections)  # first, so that no cancellation can skip it
             await stop_listening(server)
 
     async def page(self) -> bytes:
@@ -170,20 +173,24 @@ class MetricsServer:
             await asyncio.sleep(LAG_EVERY_S)
             self._lag.observe(max(0.0, loop.time() - due_s))
 
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if self._is_stopping or len(self._connections) >= CONNECTIONS_MAX:
+            writer.transport.abort()
+            return
+        task = asyncio.create_task(self._serve(reader, writer))
+        self._connections.add(task)
+        task.add_done_callback(self._connections.discard)
+        task.add_done_callback(lambda _: writer.transport.abort())  # close() would wait for the client to read
+
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._connections += 1
         try:
-            if self._connections <= CONNECTIONS_MAX:
-                async with asyncio.timeout(REQUEST_S_MAX):
-                    request = await reader.readuntil(b"\r\n\r\n")
-                    writer.write(await self._answer(request))
-                    writer.close()
-                    await writer.wait_closed()  # waits until the whole answer has been sent
+            async with asyncio.timeout(REQUEST_S_MAX):
+                request = await reader.readuntil(b"\r\n\r\n")
+                writer.write(await self._answer(request))
+                writer.close()
+                await writer.wait_closed()  # waits until the whole answer has been sent
         except (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             pass  # a malformed or slow request gets no answer
-        finally:
-            self._connections -= 1
-            writer.transport.abort()  # unlike close(), abort() does not wait for the client to read
 
     async def _answer(self, request: bytes) -> bytes:
         method, _, rest = request.partition(b"\r\n")[0].partition(b" ")

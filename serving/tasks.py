@@ -8,13 +8,16 @@ such tasks with `spawn`, and their timers with `call_later`. If one fails, `supe
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from contextvars import copy_context
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, ParamSpec, TypeVar
 
 from chain.errors import OperatorError, describe
 
 log = logging.getLogger(__name__)
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 CLEAN_UP_S_MAX = 10.0  # after a failure, clean-up may wait for the very task that has failed
@@ -112,6 +115,25 @@ async def cancel_and_wait(*tasks: asyncio.Task[Any] | None) -> None:
     for task in started:
         task.cancel()
     await asyncio.gather(*started, return_exceptions=True)
+
+
+async def in_thread(function: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
+    """Run a function in a thread, and return its result. If the caller is cancelled, it still waits for the function.
+
+    Use this instead of `asyncio.to_thread` for work on files and databases. A thread cannot be stopped, so a cancelled
+    caller would release its lock, or close the file, under that work. LevelDB crashes the process if that happens.
+    """
+    work = partial(function, *arguments, **named)
+    running = asyncio.get_running_loop().run_in_executor(None, copy_context().run, work)
+    try:
+        await asyncio.wait((running,))
+    except asyncio.CancelledError:
+        while not running.done():
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait((running,))
+        running.exception()  # nobody wants the outcome any more; unless it is read, asyncio logs an error
+        raise
+    return running.result()
 
 
 async def wait_at_most(timeout_s: float | None, work: Awaitable[object]) -> bool:

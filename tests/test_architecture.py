@@ -35,6 +35,16 @@ IMPURE_ATTRIBUTES = {
 }
 # These files read only the package's own data, which never change, so they count as pure.
 READS_PACKAGE_DATA = {"chain/contracts/contract.py", "chain/secret/edwards.py"}
+# A thread of `asyncio.to_thread` runs on after a cancellation. In these modules, it touches no file and no database.
+THREADS_ONLY_COMPUTE = {
+    "connectors/mirror/mirror.py",
+    "light/board.py",
+    "light/reads.py",
+    "light/recount.py",
+    "light/walk.py",
+    "serving/bodies.py",
+    "serving/metrics.py",
+}
 
 
 def shown(path: Path) -> str:
@@ -291,6 +301,12 @@ def test_pages_never_insert_text_as_html_or_load_from_other_hosts(path: Path) ->
     for number, line in enumerate(path.read_text().splitlines(), 1):
         assert not (path.suffix != ".css" and REFUSED.search(line)), f"{shown(path)}:{number}: {line.strip()}"
         assert not re.search(r"(src|href|url\()\W*https?:", line), f"{shown(path)}:{number} loads from another host"
+
+
+def test_no_server_closes_a_file_under_a_running_thread() -> None:
+    """Use `serving.tasks.in_thread` for files and databases: it waits for its thread, even if it is cancelled."""
+    users = {shown(path) for path in MODULES if "to_thread(" in path.read_text()}
+    assert {name for name in users if not name.startswith(("cluster/", "psephos/"))} == THREADS_ONLY_COMPUTE
 
 
 def test_no_message_relies_on_an_exception_being_false() -> None:

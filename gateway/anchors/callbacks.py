@@ -18,7 +18,7 @@ from gateway.config import CallbacksConfig
 from gateway.problems import Forbidden, Invalid, Problem, Unavailable
 from serving.files import make_folder, write_atomically
 from serving.keyfiles import read_or_make_secret
-from serving.tasks import cancel_and_wait, spawn
+from serving.tasks import cancel_and_wait, in_thread, spawn
 
 log = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ class Callbacks:
         self._writing = [asyncio.Lock() for _ in range(WRITERS)]  # one writer at a time for a batch's file
 
     async def start(self) -> None:
-        for entry in await asyncio.to_thread(self._load):
+        for entry in await in_thread(self._load):
             self._put(entry)
             self._begin(entry)
 
@@ -139,7 +139,7 @@ class Callbacks:
                 del self._entries[entry.batch_id]
                 self._by_host[entry.host] -= 1
                 try:
-                    await asyncio.to_thread(self._path(entry).unlink, missing_ok=True)
+                    await in_thread(self._path(entry).unlink, missing_ok=True)
                 except OSError as error:
                     log.warning("a callback's file cannot be deleted, so a restart may repeat the callback: %s", error)
 
@@ -215,7 +215,7 @@ class Callbacks:
 
     async def _keep(self, entry: _Entry) -> None:
         try:
-            await asyncio.to_thread(self._write, entry)
+            await in_thread(self._write, entry)
         except OSError as error:
             raise Unavailable("not-durable", f"The callback cannot be stored: {error.strerror}.") from None
 

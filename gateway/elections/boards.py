@@ -21,7 +21,7 @@ from light.pool import NoValidator, Pool
 from light.reads import ChainReader
 from light.record_format import Disputed
 from serving.files import write_atomically
-from serving.tasks import cancel_and_wait
+from serving.tasks import cancel_and_wait, in_thread
 
 log = logging.getLogger(__name__)
 
@@ -74,7 +74,7 @@ class Boards:
 
     async def _find(self, name: str, election: ProvenElection, is_large: bool) -> Verdict | None:
         path = None if self._folder is None else self._folder / name
-        found = None if path is None else await asyncio.to_thread(_load, path)
+        found = None if path is None else await in_thread(_load, path)
         if found is None:
             try:
                 async with self._lanes[is_large]:
@@ -85,7 +85,7 @@ class Boards:
                 log.error("the count of election %d is disputed: %s", election.id, fault)
                 found = Verdict(None, str(fault))
             if path is not None:
-                await asyncio.to_thread(_save, path, found)
+                await in_thread(_save, path, found)
         self._kept[name], self._size = found, self._size + found.size
         while self._size > ROWS_KEPT:
             self._size -= self._kept.popitem(last=False)[1].size

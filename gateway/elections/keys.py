@@ -13,6 +13,7 @@ from gateway.elections.nullifier import MASTER_SECRET_BYTES, ElectionKey, electi
 from gateway.problems import Unavailable
 from serving.files import make_folder, sync_folder, write_atomically
 from serving.keyfiles import read_secret
+from serving.tasks import in_thread
 
 KEPT = 1_024  # size of the cache of derived keys; an evicted key is quick to derive again
 RANDOM_MAX = 10_000
@@ -76,7 +77,7 @@ class ElectionKeys:
                 raise Unavailable("too-many-keys", f"{RANDOM_MAX} random keys are stored already, which is the limit.")
             key = secrets.token_bytes(MASTER_SECRET_BYTES)
             try:
-                await asyncio.to_thread(_write, self._folder / f"{id_}.key", key)
+                await in_thread(_write, self._folder / f"{id_}.key", key)
             except OSError as error:
                 detail = f"The election's key cannot be stored: {error.strerror}."
                 raise Unavailable("not-durable", detail) from None
@@ -86,7 +87,7 @@ class ElectionKeys:
     async def erase(self, id_: int) -> None:
         """Delete a random key's file. The disk may still hold its bytes afterwards. Raises OSError."""
         if self._folder is not None and id_ in self._random:
-            await asyncio.to_thread(_delete, self._folder / f"{id_}.key")
+            await in_thread(_delete, self._folder / f"{id_}.key")
             del self._random[id_]
 
 

@@ -22,7 +22,7 @@ from light.definitions import ProvenElection, ProvenTally
 from light.record_format import END, FORMAT
 from light.record_writer import RecordWriter, Snapshot, content_hash
 from serving.files import sync_file
-from serving.tasks import cancel_and_wait
+from serving.tasks import cancel_and_wait, in_thread
 
 SMALL_BYTES_MAX = 4 << 20  # of the ballots and the roll of a record in the lane for small ones
 PART_BYTES = 1 << 18
@@ -60,7 +60,7 @@ class RecordFile:
     async def parts(self, wanted: range) -> AsyncIterator[bytes]:
         """Yield these bytes of the file. Raises OSError if the file is evicted: slow readers cannot fill the disk."""
         for at in wanted[::PART_BYTES]:
-            yield await asyncio.to_thread(self._read, at, min(PART_BYTES, wanted.stop - at))
+            yield await in_thread(self._read, at, min(PART_BYTES, wanted.stop - at))
 
     def _read(self, at: int, size: int) -> bytes:
         with self.path.open("rb", buffering=0) as file:
@@ -130,7 +130,7 @@ class RecordFiles:
 
     async def _find(self, version: str) -> RecordFile | None:
         found = self._files.get(version)
-        if found is None or await asyncio.to_thread(found.path.is_file):
+        if found is None or await in_thread(found.path.is_file):
             return found
         self._files.pop(version, None)
         return None
@@ -138,19 +138,19 @@ class RecordFiles:
     async def _write(self, snapshot: Snapshot, version: str) -> RecordFile:
         election = snapshot.facts.stored.definition_hash[:16].hex()
         path = self._folder / f"{election}-{version}-{content_hash(snapshot)[:16].hex()}{_ENDING}"
-        await asyncio.to_thread(self._folder.mkdir, parents=True, exist_ok=True)
-        descriptor, unfinished = await asyncio.to_thread(tempfile.mkstemp, _UNFINISHED, dir=self._folder)
+        await in_thread(self._folder.mkdir, parents=True, exist_ok=True)
+        descriptor, unfinished = await in_thread(tempfile.mkstemp, _UNFINISHED, dir=self._folder)
         try:
             with os.fdopen(descriptor, "w+b") as out:
                 await self._writer.write(snapshot, out)
-                await asyncio.to_thread(sync_file, descriptor)
-            await asyncio.to_thread(os.replace, unfinished, path)
+                await in_thread(sync_file, descriptor)
+            await in_thread(os.replace, unfinished, path)
         except OSError:
             await self._evict(None, 0)  # the disk may be full of records, so make room for the next attempt
             raise
         finally:
-            await asyncio.to_thread(Path(unfinished).unlink, missing_ok=True)
-        file = await asyncio.to_thread(_examine, path)
+            await in_thread(Path(unfinished).unlink, missing_ok=True)
+        file = await in_thread(_examine, path)
         await self._evict(file, self._bytes_max)
         return file
 
@@ -170,13 +170,13 @@ class RecordFiles:
             files[newest.version] = newest
         for path in gone:
             if newest is None or path != newest.path:
-                await asyncio.to_thread(path.unlink, missing_ok=True)
+                await in_thread(path.unlink, missing_ok=True)
 
     async def _load(self) -> None:
         """At the first call, take over the records that an earlier process left in the folder."""
         async with self._loading:
             if not self._is_loaded:
-                self._files, self._is_loaded = await asyncio.to_thread(_scan, self._folder), True
+                self._files, self._is_loaded = await in_thread(_scan, self._folder), True
                 await self._evict(None, self._bytes_max)
 
 

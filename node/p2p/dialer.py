@@ -18,7 +18,7 @@ from node.p2p.dialplan import DialPlan
 from node.p2p.policy import NetworkPolicy
 from node.p2p.tls import Credentials
 from serving.files import write_atomically
-from serving.tasks import BackgroundTasks, spawn
+from serving.tasks import BackgroundTasks, in_thread, spawn
 
 FILE_BYTES_MAX = 8 << 20  # size limit of the peers file
 _log = logging.getLogger(__name__)
@@ -117,7 +117,7 @@ class Dialer:
         if self._peers_file is None:
             return
         try:
-            await asyncio.to_thread(save_peers, self._peers_file, self._book.document())
+            await in_thread(save_peers, self._peers_file, self._book.document())
         except OSError as error:
             _log.warning("cannot write %s: %s", self._peers_file, error)
 

@@ -22,7 +22,7 @@ from node.trustee.duties import Duty
 from node.trustee.planner import RETRY_AFTER_S, Job, Planner, elections_in, has_only_records
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from serving.keyfiles import random_scalar
-from serving.tasks import BackgroundTasks, call_later, wait_at_most
+from serving.tasks import BackgroundTasks, call_later, in_thread, wait_at_most
 
 log = logging.getLogger(__name__)
 
@@ -102,11 +102,11 @@ class Trustee:
             return HELD_POLL_S
         changed, ended, self._changed, self._ended = self._changed, self._ended, set(), set()
         plan_next = partial(self._planner.plan, now_s=time.monotonic(), changed=changed, ended=ended)
-        plan = await asyncio.to_thread(plan_next, state, head.timestamp, self._kept)
+        plan = await in_thread(plan_next, state, head.timestamp, self._kept)
         for job in plan.jobs:
             self._lanes[bisect_left(LANE_SIZES, job.size)].put_nowait(job)
         if plan.kept != self._kept:
-            await asyncio.to_thread(write_trustee_secrets, self._path, plan.kept)
+            await in_thread(write_trustee_secrets, self._path, plan.kept)
             self._kept = plan.kept
         await self._send(plan.duties, nonce)
         deadline_s = self._planner.deadline_s
@@ -167,7 +167,7 @@ class _ClosingReader:
 
 
 async def _in_daemon_thread(function: Callable[[], T]) -> T:
-    """Like `asyncio.to_thread`, but a node that stops does not wait for the thread: a shuffle takes many seconds."""
+    """Like `in_thread`, but a node that stops does not wait for the thread: a shuffle takes many seconds."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import threading
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -15,6 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from serving import metrics
 from serving.histogram import FAST_S, Calls, Histogram
 from serving.metrics import COMMON, Metric, MetricsServer, Page
+from serving.tasks import in_thread
 
 GAUGE = Metric("psephos_test_gauge", "gauge", "A gauge.", ("what",))
 COUNTER = Metric("psephos_test_total", "counter", "A counter.")
@@ -141,6 +143,32 @@ async def test_metrics_connections_are_limited(server: MetricsServer) -> None:
         writer.close()
     for _, one in held:
         one.close()
+
+
+async def test_no_scrape_runs_after_the_server_has_stopped() -> None:
+    """A node closes its database next, and LevelDB crashes if a scrape's thread is still reading it."""
+    has_begun, may_end, steps = threading.Event(), threading.Event(), []
+
+    def read() -> None:
+        has_begun.set()
+        may_end.wait(30)
+        steps.append("read")
+
+    async def fill(_: Page) -> None:
+        await in_thread(read)
+
+    server = MetricsServer(COMMON, fill)
+    async with asyncio.timeout(30), server.running("127.0.0.1:0"):
+        clients = [await asyncio.open_connection("127.0.0.1", httpx.URL(server.url).port) for _ in range(3)]
+        for _, writer in clients[1:]:  # the first has not asked yet, and the last waits for its turn
+            writer.write(b"GET /metrics HTTP/1.1\r\n\r\n")
+        assert await asyncio.to_thread(has_begun.wait, 30)
+        asyncio.get_running_loop().call_later(0.05, may_end.set)
+    steps.append("stopped")
+    for reader, writer in clients:
+        with contextlib.suppress(ConnectionError), contextlib.closing(writer):
+            assert await asyncio.wait_for(reader.read(), 30) == b""
+    assert steps == ["read", "stopped"]
 
 
 async def test_blocked_event_loop_is_measured_as_lag(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,12 +1,15 @@
 """Any unexpected end of a background task is logged, and ends the main task."""
 
 import asyncio
+import gc
+import threading
 from collections.abc import Callable
 
 import pytest
 
 from serving import tasks
-from serving.tasks import WorkerFailed, call_later, cancel_and_wait, spawn, supervise
+from serving.logs import REQUEST_ID
+from serving.tasks import WorkerFailed, call_later, cancel_and_wait, in_thread, spawn, supervise
 
 
 def fail() -> None:
@@ -86,3 +89,34 @@ async def test_a_clean_up_that_hangs_is_given_up(monkeypatch: pytest.MonkeyPatch
 async def test_a_main_task_that_ends_by_a_stray_cancellation_is_a_failure() -> None:
     with pytest.raises(WorkerFailed, match="cancelled unexpectedly"):
         await supervise(awaiting_something_cancelled())
+
+
+async def test_work_in_a_thread_has_its_callers_context_and_gives_its_outcome() -> None:
+    REQUEST_ID.set("ann's")
+    assert await in_thread(REQUEST_ID.get) == "ann's"
+    with pytest.raises(KeyError):
+        await in_thread(fail)
+
+
+@pytest.mark.parametrize("cancellations", [1, 3])
+async def test_a_cancelled_caller_waits_for_its_thread(cancellations: int, caplog: pytest.LogCaptureFixture) -> None:
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    def work() -> None:
+        has_begun.set()
+        may_end.wait(30)
+        fail()
+
+    gc.collect()  # the garbage of earlier tests may log something
+    caplog.clear()
+    task = asyncio.create_task(in_thread(work))
+    assert await asyncio.to_thread(has_begun.wait, 30)
+    for _ in range(cancellations):
+        task.cancel()
+        assert not (await asyncio.wait((task,), timeout=0.05))[0]
+    may_end.set()
+    await asyncio.wait((task,), timeout=30)
+    assert task.cancelled()
+    del task
+    gc.collect()
+    assert not caplog.records  # asyncio would log an error that nobody has read
