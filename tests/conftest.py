@@ -1,5 +1,6 @@
 """Settings and fixtures for all tests."""
 
+import logging
 from collections.abc import Iterator
 
 import pytest
@@ -28,6 +29,16 @@ def pytest_configure(config: pytest.Config) -> None:
         patch = pytest.MonkeyPatch()
         patch.setattr(providers, "_get_local_constants", Constants)
         config.add_cleanup(patch.undo)
+
+
+@pytest.fixture(autouse=True)
+def _restore_root_logger() -> Iterator[None]:
+    """A command that runs in this process sets up logging. Later tests must not get its level, or its closed stream."""
+    root = logging.getLogger()
+    handlers, level = list(root.handlers), root.level
+    yield
+    root.handlers[:] = handlers
+    root.setLevel(level)
 
 
 @pytest.fixture

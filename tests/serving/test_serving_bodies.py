@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import gzip
-import logging
 import random
 import zlib
 from collections.abc import Callable
@@ -75,7 +74,6 @@ async def test_invalid_http_logs_no_traceback(capfd: pytest.CaptureFixture[str])
     async def fail(request: web.Request) -> web.Response:
         raise RuntimeError((await read_body(request, 5)).decode())
 
-    before, level = logging.getLogger().handlers[:], logging.getLogger().level
     configure("one", "INFO", "text")
     app = web.Application(client_max_size=MAX)
     app.router.add_post("/", fail)
@@ -95,8 +93,6 @@ async def test_invalid_http_logs_no_traceback(capfd: pytest.CaptureFixture[str])
             writer.close()
     finally:
         await runner.cleanup()
-        logging.getLogger().handlers[:] = before
-        logging.getLogger().setLevel(level)
     written = capfd.readouterr().err
     assert written.count("Traceback") == 1
     assert "RuntimeError: ours" in written

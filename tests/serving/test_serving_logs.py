@@ -3,7 +3,6 @@
 import io
 import json
 import logging
-from collections.abc import Iterator
 
 import pytest
 from aiohttp import ClientConnectionResetError
@@ -82,17 +81,6 @@ def test_request_ids_unsafe_for_logs_are_ignored(given_: str | None, read: str) 
     assert read_request_id(given_) == read
 
 
-@pytest.fixture
-def restored() -> Iterator[None]:
-    """Restores the root logger after a test."""
-    root = logging.getLogger()
-    handlers, level = list(root.handlers), root.level
-    yield
-    root.handlers[:], root.level = handlers, level
-    root.setLevel(level)
-
-
-@pytest.mark.usefixtures("restored")
 @pytest.mark.parametrize("format_", ["text", "json"])
 def test_everything_goes_to_standard_error(format_: str, monkeypatch: pytest.MonkeyPatch) -> None:
     stream = io.StringIO()
