@@ -5,7 +5,7 @@ import hashlib
 import re
 from collections.abc import Mapping
 
-_IMPORT = re.compile(r"^import \{ ([^}]*) \} from '\.(?:\./lib)?/(\w+)\.js'\n", re.MULTILINE)
+_IMPORT = re.compile(r"^import \{\s([^}]*)\s\} from '\.(?:\./lib)?/(\w+)\.js'\n", re.MULTILINE)
 _EXPORT = re.compile(r"^export ((?:async )?(?:function\*?|const|class) (\w+))", re.MULTILINE)
 
 

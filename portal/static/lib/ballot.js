@@ -15,8 +15,24 @@
  */
 
 import { base64Of, bytesOf, hexOf, joined, word } from './bytes.js'
-import { BASE, GENERATOR, ORDER, add, draw as drawn, fingerprint, hashToScalar, hexDigest, isValid, modulo, multiply,
-  pointOfMarks, pointTexts, proofDocument, readPoint, precomputeTable } from './group.js'
+import {
+  BASE,
+  GENERATOR,
+  ORDER,
+  add,
+  draw as drawn,
+  fingerprint,
+  hashToScalar,
+  hexDigest,
+  isValid,
+  modulo,
+  multiply,
+  pointOfMarks,
+  pointTexts,
+  proofDocument,
+  readPoint,
+  precomputeTable,
+} from './group.js'
 import { sha256 } from './hashes.js'
 
 const SUM = -1 // a special index for the sum of the options' ciphertexts, excluding the "blank" ciphertext
@@ -36,7 +52,8 @@ const scalarBytes = (scalar) => word(scalar).reverse()
  */
 export function readElection(text) {
   const { version, group, uuid, public_key: point, questions } = JSON.parse(text)
-  const isKnown = (/** @type {Question} */ one) => !('type' in one) || (one.type === 'NonHomomorphic' && one.value.answers.length <= POINT_MARKS_MAX)
+  const isKnown = (/** @type {Question} */ one) =>
+    !('type' in one) || (one.type === 'NonHomomorphic' && one.value.answers.length <= POINT_MARKS_MAX)
   if (version !== 1 || group !== 'Ed25519' || !questions.every(isKnown)) {
     throw new Error('this page cannot encrypt ballots for this kind of election')
   }
@@ -62,12 +79,24 @@ function statements(context, question, pairs, total) {
   const allowed = []
   for (let count = question.min; count <= question.max; count++) allowed.push([SUM, count])
   /** @type {Statement[]} */
-  const each = pairs.map((pair, i) => ({ prefix: `prove|${context}|${pair}|`, branches: [[i, 0], [i, 1]] }))
+  const each = pairs.map((pair, i) => ({
+    prefix: `prove|${context}|${pair}|`,
+    branches: [
+      [i, 0],
+      [i, 1],
+    ],
+  }))
   if (!question.blank) return [...each, { prefix: `prove|${whole}|${total}|`, branches: allowed }]
   return [
     ...each,
     { prefix: `bproof1|${whole}|`, branches: [[0, 1], ...allowed] },
-    { prefix: `bproof0|${whole}|`, branches: [[0, 0], [SUM, 0]] },
+    {
+      prefix: `bproof0|${whole}|`,
+      branches: [
+        [0, 0],
+        [SUM, 0],
+      ],
+    },
   ]
 }
 
@@ -77,15 +106,21 @@ function statements(context, question, pairs, total) {
  * @param {Question[]} questions @param {number[][]} chosen see `makeBallot`
  */
 function marksOf(questions, chosen) {
-  if (chosen.length !== questions.length) throw new Error(`there are ${chosen.length} answers, expected ${questions.length}`)
+  if (chosen.length !== questions.length)
+    throw new Error(`there are ${chosen.length} answers, expected ${questions.length}`)
   return questions.map((question, at) => {
     if ('type' in question) {
       const { length } = question.value.answers
-      if (chosen[at].length === length && chosen[at].every((mark) => Number.isInteger(mark) && mark >= 0 && mark <= MARK_MAX)) return chosen[at]
+      if (
+        chosen[at].length === length &&
+        chosen[at].every((mark) => Number.isInteger(mark) && mark >= 0 && mark <= MARK_MAX)
+      )
+        return chosen[at]
       throw new Error(`expected ${length} ranks or scores, each from 0 to ${MARK_MAX}`)
     }
     const { answers, min, max, blank } = question
-    const choices = new Set(chosen[at]), isBlank = Boolean(blank) && !choices.size
+    const choices = new Set(chosen[at]),
+      isBlank = Boolean(blank) && !choices.size
     if (choices.size !== chosen[at].length || chosen[at].some((choice) => !(choice in answers))) {
       throw new Error(`the choices must be different numbers from 0 to ${answers.length - 1}`)
     }
@@ -99,18 +134,26 @@ function marksOf(questions, chosen) {
 /** Encrypt one row of marks. `points` has alpha and beta of each mark, and `total` those of the options' sum.
  * @param {Table} key @param {Summed} question @param {number[]} marks @param {Draw} draw */
 function encryptRow(key, question, marks, draw) {
-  const first = question.blank ? 1 : 0, randoms = marks.map(draw)
+  const first = question.blank ? 1 : 0,
+    randoms = marks.map(draw)
   const ciphertexts = marks.map((mark, i) => {
     const beta = multiply(key, randoms[i])
     return [multiply(BASE, randoms[i]), mark ? add(beta, GENERATOR) : beta]
   })
   const sum = ciphertexts.slice(first).reduce(([a, b], [alpha, beta]) => [add(a, alpha), add(b, beta)])
-  const points = pointTexts([...ciphertexts.flat(), ...sum]), total = points.splice(-2)
+  const points = pointTexts([...ciphertexts.flat(), ...sum]),
+    total = points.splice(-2)
   const hidden = {
     values: new Map([...marks.entries(), [SUM, marks.slice(first).reduce((a, b) => a + b)]]),
     randoms: new Map([...randoms.entries(), [SUM, randoms.slice(first).reduce((a, b) => a + b)]]),
   }
-  return { question, points, total, hidden, choices: marks.map((_, i) => ({ alpha: points[2 * i], beta: points[2 * i + 1] })) }
+  return {
+    question,
+    points,
+    total,
+    hidden,
+    choices: marks.map((_, i) => ({ alpha: points[2 * i], beta: points[2 * i + 1] })),
+  }
 }
 
 /** Encrypt a ranking or scoring as one point. `points` are alpha and beta. @param {Table} key @param {number[]} marks @param {Draw} draw */
@@ -128,30 +171,58 @@ function encryptWhole(key, marks, draw) {
  * @param {Draw} [draw] only for tests
  */
 export function makeBallot(election, code, chosen, draw = drawn) {
-  const { key, questions } = election, secret = deriveCredential(election.uuid, code)
-  const [voter] = pointTexts([multiply(BASE, secret)]), context = `${election.fingerprint}|${voter}`
+  const { key, questions } = election,
+    secret = deriveCredential(election.uuid, code)
+  const [voter] = pointTexts([multiply(BASE, secret)]),
+    context = `${election.fingerprint}|${voter}`
   const rows = marksOf(questions, chosen).map((marks, at) => {
     const question = questions[at]
     return 'type' in question ? encryptWhole(key, marks, draw) : encryptRow(key, question, marks, draw)
   })
-  const summed = rows.filter((row) => 'total' in row), whole = rows.filter((row) => 'random' in row)
+  const summed = rows.filter((row) => 'total' in row),
+    whole = rows.filter((row) => 'random' in row)
   const proven = summed.map(({ question, choices, total, hidden }) =>
-    statements(context, question, choices.map(({ alpha, beta }) => `${alpha},${beta}`), total.join())
-      .map((statement) => prove(key, statement, hidden, draw)))
-  const known = whole.map(({ points, random }) => sign(`raweg|${context}|${election.keyText},${points.join()}|`, random, draw))
+    statements(
+      context,
+      question,
+      choices.map(({ alpha, beta }) => `${alpha},${beta}`),
+      total.join(),
+    ).map((statement) => prove(key, statement, hidden, draw)),
+  )
+  const known = whole.map(({ points, random }) =>
+    sign(`raweg|${context}|${election.keyText},${points.join()}|`, random, draw),
+  )
   const answers = rows.map((row) => {
-    if ('random' in row) return { choices: { alpha: row.points[0], beta: row.points[1] }, proof: proofDocument(known[whole.indexOf(row)]) }
-    const { choices } = row, written = proven[summed.indexOf(row)].map(({ proofs }) => proofs.map(proofDocument)), count = choices.length
-    return { choices, individual_proofs: written.slice(0, count), overall_proof: written[count], blank_proof: written[count + 1] }
+    if ('random' in row)
+      return { choices: { alpha: row.points[0], beta: row.points[1] }, proof: proofDocument(known[whole.indexOf(row)]) }
+    const { choices } = row,
+      written = proven[summed.indexOf(row)].map(({ proofs }) => proofs.map(proofDocument)),
+      count = choices.length
+    return {
+      choices,
+      individual_proofs: written.slice(0, count),
+      overall_proof: written[count],
+      blank_proof: written[count + 1],
+    }
   })
   const unsigned = { election_uuid: election.uuid, election_hash: election.fingerprint, credential: voter, answers }
-  const hash = fingerprint(JSON.stringify(unsigned)), signature = sign(`sig|${hash}|`, secret, draw), last = [...known, signature]
+  const hash = fingerprint(JSON.stringify(unsigned)),
+    signature = sign(`sig|${hash}|`, secret, draw),
+    last = [...known, signature]
   const text = JSON.stringify({ ...unsigned, signature: { hash, proof: proofDocument(signature) } })
-  const points = [voter, ...rows.flatMap((row) => row.points), ...summed.flatMap((row) => row.total),
-    ...proven.flat().flatMap((one) => one.commitments), ...last.map((one) => one.commitment)]
-  const scalars = proven.flat().flatMap(({ proofs }) =>
-    [...proofs.slice(0, -1).map((one) => one.challenge), ...proofs.map((one) => one.response)])
-  const packed = base64Of(joined(...points.map(pointBytes), ...[...scalars, ...last.map((one) => one.response)].map(scalarBytes)))
+  const points = [
+    voter,
+    ...rows.flatMap((row) => row.points),
+    ...summed.flatMap((row) => row.total),
+    ...proven.flat().flatMap((one) => one.commitments),
+    ...last.map((one) => one.commitment),
+  ]
+  const scalars = proven
+    .flat()
+    .flatMap(({ proofs }) => [...proofs.slice(0, -1).map((one) => one.challenge), ...proofs.map((one) => one.response)])
+  const packed = base64Of(
+    joined(...points.map(pointBytes), ...[...scalars, ...last.map((one) => one.response)].map(scalarBytes)),
+  )
   return { packed, text, tracker: fingerprint(text) }
 }
 
@@ -161,7 +232,8 @@ export function makeBallot(election, code, chosen, draw = drawn) {
  * @param {string} code @param {number[][]} chosen @param {Draw} [draw] only for tests
  */
 export function signBallot({ uuid, hash, questions }, code, chosen, draw = drawn) {
-  const marks = Uint8Array.from(marksOf(questions, chosen).flat()), salt = scalarBytes(draw()).subarray(0, SALT_BYTES)
+  const marks = Uint8Array.from(marksOf(questions, chosen).flat()),
+    salt = scalarBytes(draw()).subarray(0, SALT_BYTES)
   const body = joined(hash, pointBytes(publicCredentials(uuid, [code])[0]), marks, salt)
   const { challenge, response } = sign(`open|${hexOf(sha256(body)).slice(2)}|`, deriveCredential(uuid, code), draw)
   const ballot = joined(body, scalarBytes(challenge), scalarBytes(response))
@@ -181,12 +253,14 @@ function prove(key, { prefix, branches }, { values, randoms }, draw) {
   /** @type {Point[]} */
   const commitments = branches.flatMap(([which, value], i) => {
     if (i === isTrue) return [multiply(BASE, nonce), multiply(key, nonce)]
-    const { challenge, response } = proofs[i], exponent = response + challenge * (randoms.get(which) ?? 0n)
+    const { challenge, response } = proofs[i],
+      exponent = response + challenge * (randoms.get(which) ?? 0n)
     const shift = challenge * BigInt((values.get(which) ?? 0) - value)
     return [multiply(BASE, exponent), add(multiply(key, exponent), multiply(BASE, shift))]
   })
   const others = proofs.reduce((sum, { challenge }, i) => (i === isTrue ? sum : sum + challenge), 0n)
-  const texts = pointTexts(commitments), challenge = modulo(hashToScalar(prefix + texts.join()) - others, ORDER)
+  const texts = pointTexts(commitments),
+    challenge = modulo(hashToScalar(prefix + texts.join()) - others, ORDER)
   const random = randoms.get(branches[isTrue][0]) ?? 0n
   proofs[isTrue] = { challenge, response: modulo(nonce - random * challenge, ORDER) }
   return { proofs, commitments: texts }
@@ -195,6 +269,8 @@ function prove(key, { prefix, branches }, { values, randoms }, draw) {
 /** A Schnorr signature of the text `prefix`, which proves knowledge of `secret`.
  * @param {string} prefix @param {bigint} secret @param {Draw} draw */
 function sign(prefix, secret, draw) {
-  const nonce = draw(), [commitment] = pointTexts([multiply(BASE, nonce)]), challenge = hashToScalar(prefix + commitment)
+  const nonce = draw(),
+    [commitment] = pointTexts([multiply(BASE, nonce)]),
+    challenge = hashToScalar(prefix + commitment)
   return { commitment, challenge, response: modulo(nonce - secret * challenge, ORDER) }
 }

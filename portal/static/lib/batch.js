@@ -17,7 +17,9 @@ export function treeOf(products) {
   /** @type {Uint8Array[][]} */
   const levels = [products.map((one) => leafHash(textBytes(one)))]
   for (let level = levels[0]; level.length > 1; levels.push(level)) {
-    level = Array.from({ length: Math.ceil(level.length / 2) }, (_, i) => (2 * i + 1 < level.length ? node(level[2 * i], level[2 * i + 1]) : level[2 * i]))
+    level = Array.from({ length: Math.ceil(level.length / 2) }, (_, i) =>
+      2 * i + 1 < level.length ? node(level[2 * i], level[2 * i + 1]) : level[2 * i],
+    )
   }
   return { products, levels, root: hexOf(levels[levels.length - 1][0]).slice(2) }
 }
@@ -26,8 +28,8 @@ export function treeOf(products) {
  * @param {string} root @param {string} name */
 export function batchIdOf(root, name) {
   const id = sha256(textBytes(`psephos:batch:${root}:${name.normalize()}`)).slice(0, 16)
-  id[6] = id[6] & 0x0f | 0x80
-  id[8] = id[8] & 0x3f | 0x80
+  id[6] = (id[6] & 0x0f) | 0x80
+  id[8] = (id[8] & 0x3f) | 0x80
   return hexOf(id).replace(/^0x(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')
 }
 
@@ -35,7 +37,10 @@ export function batchIdOf(root, name) {
 export function fragmentOf({ products, levels }, index) {
   const proof = levels.slice(0, -1).flatMap((level, depth) => level[(index >> depth) ^ 1] ?? [])
   const length = word(Math.min(textBytes(products[index]).length, LENGTH_MAX), LENGTH_BYTES)
-  const code = base64Of(joined(...proof, length)).replaceAll('+', '-').replaceAll('/', '_').replace(/=+$/, '')
+  const code = base64Of(joined(...proof, length))
+    .replaceAll('+', '-')
+    .replaceAll('/', '_')
+    .replace(/=+$/, '')
   return `${index}.${code}.${encodeURIComponent(products[index])}`
 }
 
@@ -45,10 +50,13 @@ export function readFragment(fragment) {
   try {
     const [, index, code, text] = /** @type {string[]} */ (/^#?(\d{1,15})\.([\w-]*)\.(.*)$/.exec(fragment))
     const bytes = Uint8Array.from(atob(code.replaceAll('-', '+').replaceAll('_', '/')), (one) => one.charCodeAt(0))
-    const product = decodeURIComponent(text), rest = bytes.length % HASH_BYTES
+    const product = decodeURIComponent(text),
+      rest = bytes.length % HASH_BYTES
     const least = rest ? Number(numberOf(bytes.slice(-rest))) : 1
     if ((rest && rest !== LENGTH_BYTES) || textBytes(product).length < least) return null
-    const proof = Array.from({ length: Math.floor(bytes.length / HASH_BYTES) }, (_, i) => bytes.slice(HASH_BYTES * i, HASH_BYTES * (i + 1)))
+    const proof = Array.from({ length: Math.floor(bytes.length / HASH_BYTES) }, (_, i) =>
+      bytes.slice(HASH_BYTES * i, HASH_BYTES * (i + 1)),
+    )
     return { index: Number(index), proof, product }
   } catch {
     return null
@@ -58,6 +66,7 @@ export function readFragment(fragment) {
 /** The number of hashes in the proof of a product. @param {number} index @param {number} size */
 export function proofLength(index, size) {
   let length = 0
-  for (let last = size - 1; last > 0; [index, last] = [Math.floor(index / 2), Math.floor(last / 2)]) length += +(index % 2 === 1 || index < last)
+  for (let last = size - 1; last > 0; [index, last] = [Math.floor(index / 2), Math.floor(last / 2)])
+    length += +(index % 2 === 1 || index < last)
   return length
 }

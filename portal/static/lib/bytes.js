@@ -36,7 +36,12 @@ export const same = (a, b) => a.length === b.length && a.every((byte, i) => byte
 export const numberOf = (bytes) => (bytes.length ? BigInt(hexOf(bytes)) : 0n)
 
 /** Encode a number as `length` big-endian bytes. @param {bigint | number | string} value @param {number} length */
-export const word = (value, length = 32) => bytesOf(BigInt(value).toString(16).padStart(2 * length, '0'))
+export const word = (value, length = 32) =>
+  bytesOf(
+    BigInt(value)
+      .toString(16)
+      .padStart(2 * length, '0'),
+  )
 
 /** Encode a number for RLP: big-endian without leading zeros, so 0 is empty. @param {bigint | number | string} value */
 export function integer(value) {
@@ -78,7 +83,7 @@ function read(data, at) {
   if (first > 0xff || end > data.length) throw new Error('RLP ends too early')
   if (base === 0x80) return [data.subarray(begin, end), end]
   const items = []
-  for (let next = begin; next < end;) {
+  for (let next = begin; next < end; ) {
     const [item, after] = read(data, next)
     items.push(item)
     next = after

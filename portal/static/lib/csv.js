@@ -16,7 +16,9 @@ export function readCsv(text) {
   const between = /^[^,\n]*;/.test(text) ? ';' : ','
   /** @type {string[][]} */
   const rows = [[]]
-  for (const [, quoted, plain, end] of text.replace(/^\ufeff/, '').matchAll(new RegExp(`(?:"((?:[^"]|"")*)"|([^${between}\r\n]*))(${between}|\r?\n|\r|$)`, 'g'))) {
+  for (const [, quoted, plain, end] of text
+    .replace(/^\ufeff/, '')
+    .matchAll(new RegExp(`(?:"((?:[^"]|"")*)"|([^${between}\r\n]*))(${between}|\r?\n|\r|$)`, 'g'))) {
     const value = quoted?.replaceAll('""', '"') ?? plain
     rows[rows.length - 1].push(value[0] === "'" && FORMULA.test(value) ? value.slice(1) : value)
     if (end !== between) rows.push([])

@@ -9,8 +9,11 @@ const FIRST_ID = 1001
 const TRIES = 20 // an id may belong to another election, or to a demonstration that somebody has ended
 const ELECTION = {
   title: 'Demonstration: where shall we have lunch?',
-  description: 'Only a trial: each visitor gets a new code. In a real election, the organiser gives each voter one code.',
-  options: ['In the park', 'At the harbour', 'In the old town'], kinds: 'open', credentials: 'codes',
+  description:
+    'Only a trial: each visitor gets a new code. In a real election, the organiser gives each voter one code.',
+  options: ['In the park', 'At the harbour', 'In the old town'],
+  kinds: 'open',
+  credentials: 'codes',
 }
 
 /** Put a new code on the roll of the demonstration, which is created if need be. Returns the voter's link.
@@ -19,7 +22,8 @@ export async function demoLink(waits) {
   for (let id = FIRST_ID; ; id++) {
     try {
       await settle('/api/elections', { election_id: id, ...ELECTION }, waits) // refused if another election has the id
-      const code = newCode(), [credential] = publicCredentials((await ask(pathOf(id))).uuid, [code])
+      const code = newCode(),
+        [credential] = publicCredentials((await ask(pathOf(id))).uuid, [code])
       await settle(`${pathOf(id)}/roll`, { add: [{ credential, weight: 1 }] }, waits)
       return `/v/${id}#${code}`
     } catch (error) {

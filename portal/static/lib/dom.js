@@ -69,7 +69,12 @@ export function tell(tone, title, ...text) {
 }
 
 /** A list of names, each with its value beside it. @param {[string, Children][]} facts */
-export const pairs = (facts) => h('dl', { class: 'pairs' }, facts.map(([name, value]) => [h('dt', {}, name), h('dd', {}, value)]))
+export const pairs = (facts) =>
+  h(
+    'dl',
+    { class: 'pairs' },
+    facts.map(([name, value]) => [h('dt', {}, name), h('dd', {}, value)]),
+  )
 
 /** A large figure with its name, for a list of the class "facts". @param {string} name @param {Children} value */
 export const fact = (name, value) => h('div', {}, h('dt', {}, name), h('dd', {}, value))
@@ -111,15 +116,33 @@ export function moment(seconds) {
 }
 
 /** A time with its full date and its time zone, for paper. @param {number} seconds since 1970 @param {string} [language] */
-export const fullDate = (seconds, language) => new Date(seconds * 1000).toLocaleString(language,
-  { year: 'numeric', month: 'long', day: 'numeric', hour: '2-digit', minute: '2-digit', timeZoneName: 'short' })
+export const fullDate = (seconds, language) =>
+  new Date(seconds * 1000).toLocaleString(language, {
+    year: 'numeric',
+    month: 'long',
+    day: 'numeric',
+    hour: '2-digit',
+    minute: '2-digit',
+    timeZoneName: 'short',
+  })
 
 /** A plain text as a paragraph, in which https addresses are links; null if it is empty. @param {string} text */
-export const prose = (text) => (text ? h('p', { class: 'prose', dir: 'auto' }, text.split(/(https:\/\/[^\s<>"]*[^\s<>".,;:!?)])/).map((part, at) =>
-  (at % 2 ? h('a', { href: part, target: '_blank', rel: 'noopener noreferrer' }, part) : part))) : null)
+export const prose = (text) =>
+  text
+    ? h(
+        'p',
+        { class: 'prose', dir: 'auto' },
+        text
+          .split(/(https:\/\/[^\s<>"]*[^\s<>".,;:!?)])/)
+          .map((part, at) =>
+            at % 2 ? h('a', { href: part, target: '_blank', rel: 'noopener noreferrer' }, part) : part,
+          ),
+      )
+    : null
 
 /** A button that submits no form. @param {string} label @param {() => unknown} onclick @param {Attributes} [attributes] */
-export const button = (label, onclick, attributes = { class: 'quiet' }) => h('button', { type: 'button', onclick, ...attributes }, label)
+export const button = (label, onclick, attributes = { class: 'quiet' }) =>
+  h('button', { type: 'button', onclick, ...attributes }, label)
 
 /** Let the browser save a text as a file. @param {string} name @param {string} text @param {string} [type] */
 export function save(name, text, type = 'text/csv') {
@@ -131,7 +154,11 @@ export function save(name, text, type = 'text/csv') {
 
 /** A hash, shortened in the middle; its tooltip shows all of it. @param {string} text @param {number} [length] */
 export const short = (text, length = 8) =>
-  h('code', { title: text }, text.length > 2 * length + 3 ? `${text.slice(0, length + 2)}…${text.slice(-length)}` : text)
+  h(
+    'code',
+    { title: text },
+    text.length > 2 * length + 3 ? `${text.slice(0, length + 2)}…${text.slice(-length)}` : text,
+  )
 
 /** An element that shows a text, such as a command, with a copy button. @param {string} text */
 export function copyable(text) {
@@ -141,11 +168,14 @@ export function copyable(text) {
     try {
       await navigator.clipboard.writeText(text)
       copy.textContent = 'Copied'
-    } catch { // plain HTTP has no clipboard API, so select the text for the user to copy
+    } catch {
+      // plain HTTP has no clipboard API, so select the text for the user to copy
       getSelection()?.selectAllChildren(code)
       copy.textContent = 'Marked: now copy'
     }
-    setTimeout(() => { copy.textContent = 'Copy' }, 2000)
+    setTimeout(() => {
+      copy.textContent = 'Copy'
+    }, 2000)
   })
   return h('span', { class: 'copyable' }, code, copy)
 }

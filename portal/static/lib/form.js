@@ -1,8 +1,13 @@
 // Strictly parses receipts and related documents. Refuses unknown fields, duplicate fields and non-canonical values.
 
 export const BYTES_MAX = 16 * 2 ** 20
-const data = /^0x([0-9a-f]{2})*$/, hash = /^0x[0-9a-f]{64}$/, address = /^0x[0-9a-f]{40}$/
-const quantity = /^0x(0|[1-9a-f][0-9a-f]{0,63})$/, decimal = /^(0|[1-9][0-9]{0,77})$/, plain = /^[0-9a-f]{64}$/, text = /^[^]*$/
+const data = /^0x([0-9a-f]{2})*$/,
+  hash = /^0x[0-9a-f]{64}$/,
+  address = /^0x[0-9a-f]{40}$/
+const quantity = /^0x(0|[1-9a-f][0-9a-f]{0,63})$/,
+  decimal = /^(0|[1-9][0-9]{0,77})$/,
+  plain = /^[0-9a-f]{64}$/,
+  text = /^[^]*$/
 const whole = Number
 
 /** @param {any} form */
@@ -10,25 +15,67 @@ const orNull = (form) => ({ orNull: form })
 const answer = { either: [[whole], { each: whole }] } // the chosen options' numbers; or ranks or scores, by name
 const certificate = { round: whole, seals: [/^0x[0-9a-f]{130}$/] }
 const slot = { key: hash, value: quantity, proof: [data] }
-const state = { address, balance: quantity, nonce: quantity, codeHash: hash, storageHash: hash, accountProof: [data], storageProof: [slot] }
+const state = {
+  address,
+  balance: quantity,
+  nonce: quantity,
+  codeHash: hash,
+  storageHash: hash,
+  accountProof: [data],
+  storageProof: [slot],
+}
 const entry = { index: whole, leafHash: hash, inclusionProof: [hash] }
 const anchor = { batchId: hash, merkleRoot: hash, leafCount: decimal, algorithm: /^[\0-\x7f]*$/ }
-const ballot = { nullifier: hash, recordId: hash, castAt: whole, kind: /^(open|sealed|secret|signed)$/, content: data, tracker: text,
-  answers: orNull([answer]), election: { definition: text, state, trustees: orNull(state) } }
-const product = { format: /^psephos-tree-proof$/, version: whole, algorithm: text, leaf: orNull(text), leaf_hash: plain, index: whole,
-  tree_size: whole, proof: [plain], root: plain }
+const ballot = {
+  nullifier: hash,
+  recordId: hash,
+  castAt: whole,
+  kind: /^(open|sealed|secret|signed)$/,
+  content: data,
+  tracker: text,
+  answers: orNull([answer]),
+  election: { definition: text, state, trustees: orNull(state) },
+}
+const product = {
+  format: /^psephos-tree-proof$/,
+  version: whole,
+  algorithm: text,
+  leaf: orNull(text),
+  leaf_hash: plain,
+  index: whole,
+  tree_size: whole,
+  proof: [plain],
+  root: plain,
+}
 
-const publication = { format: text, version: whole, network: whole, header: data, index: whole, proof: [data], gas_used: whole }
+const publication = {
+  format: text,
+  version: whole,
+  network: whole,
+  header: data,
+  index: whole,
+  proof: [data],
+  gas_used: whole,
+}
 
 /** Choose a document's schema by its `format` field. @param {any} document @returns {any} */
 function formOf(document) {
   if (document?.format === 'psephos-tree-proof') return product
   if (document?.format === 'psephos-publication') return publication
-  if (document?.format === 'psephos-product-receipt') return { format: text, version: whole, proof: product, anchor: formOf(document.anchor) }
+  if (document?.format === 'psephos-product-receipt')
+    return { format: text, version: whole, proof: product, anchor: formOf(document.anchor) }
   const anchors = document?.log?.of === 'anchors'
   const log = { of: /^(anchors|ballots)$/, ...(anchors ? {} : { election: decimal }), size: whole, root: hash }
-  const head = { format: /^psephos-(receipt|log-head)$/, version: whole, chainId: whole, genesisHash: hash, log, state,
-    block: { header: data, certificate }, validatorSets: [{ header: data, certificate: orNull(certificate), validators: [address] }] }
+  const head = {
+    format: /^psephos-(receipt|log-head)$/,
+    version: whole,
+    chainId: whole,
+    genesisHash: hash,
+    log,
+    state,
+    block: { header: data, certificate },
+    validatorSets: [{ header: data, certificate: orNull(certificate), validators: [address] }],
+  }
   if (document?.format === 'psephos-log-head') return head
   return { ...head, log: { ...log, ...entry }, record: orNull(anchors ? anchor : ballot) }
 }
@@ -43,22 +90,31 @@ function fit(value, form, name) {
   if (form.orNull) return value === null || fit(value, form.orNull, name)
   if (form.either) return fit(value, form.either[Array.isArray(value) ? 0 : 1], name)
   if (form === whole) return must(Number.isSafeInteger(value) && value >= 0, `${name} is not a whole number`)
-  if (form instanceof RegExp) return must(typeof value === 'string' && form.test(value), `${name} is written in another form`)
-  must(value !== null && typeof value === 'object' && Array.isArray(value) === Array.isArray(form), `${name} has the wrong type`)
-  if (Array.isArray(form)) return value.forEach((/** @type {any} */ item, /** @type {number} */ at) => fit(item, form[0], `${name}[${at}]`))
+  if (form instanceof RegExp)
+    return must(typeof value === 'string' && form.test(value), `${name} is written in another form`)
+  must(
+    value !== null && typeof value === 'object' && Array.isArray(value) === Array.isArray(form),
+    `${name} has the wrong type`,
+  )
+  if (Array.isArray(form))
+    return value.forEach((/** @type {any} */ item, /** @type {number} */ at) => fit(item, form[0], `${name}[${at}]`))
   if (form.each) return Object.values(value).forEach((item) => fit(item, form.each, name))
   for (const key of new Set([...Object.keys(form), ...Object.keys(value)])) {
     must(Object.hasOwn(value, key), `${name} lacks “${key}”`)
     must(Object.hasOwn(form, key), `${name} has the unknown field “${key.slice(0, 60)}”`)
     fit(value[key], form[key], key)
   }
-  if (Object.hasOwn(form, 'version')) must(value.version === 1, `${name} is of version ${value.version}, and this page reads version 1`)
+  if (Object.hasOwn(form, 'version'))
+    must(value.version === 1, `${name} is of version ${value.version}, and this page reads version 1`)
 }
 
 /** Count the fields of an object and of all objects nested in it. @param {any} value @returns {number} */
 function names(value) {
   if (value === null || typeof value !== 'object') return 0
-  return Object.values(value).reduce((sum, item) => sum + names(item), Array.isArray(value) ? 0 : Object.keys(value).length)
+  return Object.values(value).reduce(
+    (sum, item) => sum + names(item),
+    Array.isArray(value) ? 0 : Object.keys(value).length,
+  )
 }
 
 /** The document in a file. Throws an Error that says what is wrong with it. @param {Uint8Array} bytes */
@@ -73,7 +129,7 @@ export function readDocument(bytes) {
   }
   const strings = /"(?:[^"\\]|\\.)*"(\s*:)?/g
   let named = 0
-  const bare = source.replace(strings, (_, colon) => (named += colon ? 1 : 0, ''))
+  const bare = source.replace(strings, (_, colon) => ((named += colon ? 1 : 0), ''))
   must(named === names(document), 'an object has the same name twice')
   must(!/\d[.eE]/.test(bare), 'a number has a fraction or an exponent')
   fit(document, formOf(document), 'the file')

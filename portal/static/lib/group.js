@@ -36,16 +36,27 @@ const IDENTITY = [0n, 1n, 1n, 0n]
 
 /** The sum of a point and an entry of a table. @param {Point} point @param {Multiple} multiple @returns {Point} */
 function addMultiple([x, y, z, t], [minus, plus, product]) {
-  const a = ((y - x) * minus) % PRIME, b = ((y + x) * plus) % PRIME, c = (t * product) % PRIME, d = 2n * z
-  const e = b - a, f = d - c, g = d + c, h = b + a
+  const a = ((y - x) * minus) % PRIME,
+    b = ((y + x) * plus) % PRIME,
+    c = (t * product) % PRIME,
+    d = 2n * z
+  const e = b - a,
+    f = d - c,
+    g = d + c,
+    h = b + a
   return [(e * f) % PRIME, (g * h) % PRIME, (f * g) % PRIME, (e * h) % PRIME]
 }
 
 /** The sum of two points. @param {Point} left @param {Point} right @returns {Point} */
 export function add([x, y, z, t], right) {
-  const a = (y - x) * (right[1] - right[0]), b = (y + x) * (right[1] + right[0])
-  const c = (((2n * D * t) % PRIME) * right[3]) % PRIME, d = 2n * z * right[2]
-  const e = (b - a) % PRIME, f = (d - c) % PRIME, g = (d + c) % PRIME, h = (b + a) % PRIME
+  const a = (y - x) * (right[1] - right[0]),
+    b = (y + x) * (right[1] + right[0])
+  const c = (((2n * D * t) % PRIME) * right[3]) % PRIME,
+    d = 2n * z * right[2]
+  const e = (b - a) % PRIME,
+    f = (d - c) % PRIME,
+    g = (d + c) % PRIME,
+    h = (b + a) % PRIME
   return [(e * f) % PRIME, (g * h) % PRIME, (f * g) % PRIME, (e * h) % PRIME]
 }
 
@@ -63,7 +74,8 @@ function affine(points) {
   /** @type {[bigint, bigint][]} */
   const found = []
   for (let i = points.length - 1; i >= 0; i--) {
-    const [x, y, z] = points[i], inverse = (rest * before[i]) % PRIME
+    const [x, y, z] = points[i],
+      inverse = (rest * before[i]) % PRIME
     found[i] = [modulo(x * inverse, PRIME), modulo(y * inverse, PRIME)]
     rest = (rest * z) % PRIME
   }
@@ -81,13 +93,15 @@ export const pointTexts = (points) =>
 export function readPoint(text) {
   const number = typeof text === 'string' && /^[0-9a-f]{64}$/.test(text) ? BigInt(`0x${text}`) : null
   const point = number !== null && pointAt(number & (2n ** 255n - 1n), number >> 255n)
-  if (!point) throw new Error(`${JSON.stringify(text)} is not a point: expected 64 hex digits that encode a curve point`)
+  if (!point)
+    throw new Error(`${JSON.stringify(text)} is not a point: expected 64 hex digits that encode a curve point`)
   return point
 }
 
 /** The point of the curve with this y, or null. @param {bigint} y @param {bigint} sign the lowest bit of x @returns {Point | null} */
 function pointAt(y, sign) {
-  const above = modulo(y * y - 1n, PRIME), below = (D * y * y + 1n) % PRIME
+  const above = modulo(y * y - 1n, PRIME),
+    below = (D * y * y + 1n) % PRIME
   let x = (above * power(below, 3n) * power((above * power(below, 7n)) % PRIME, (PRIME - 5n) / 8n)) % PRIME
   if ((below * x * x - above) % PRIME) x = (x * ROOT_OF_MINUS_ONE) % PRIME
   if ((below * x * x - above) % PRIME || y >= PRIME || (!x && sign)) return null
@@ -144,7 +158,8 @@ function isInGroup(point) {
  * All zeros give the identity. @param {number[]} marks at most 30, each from 0 to 255 @returns {Point}
  */
 export function pointOfMarks(marks) {
-  for (let y = marks.reduce((sum, mark) => (sum << 8n) + BigInt(mark), 0n) << PADDING_BITS; ; y++) { // one y in 16 fits
+  for (let y = marks.reduce((sum, mark) => (sum << 8n) + BigInt(mark), 0n) << PADDING_BITS; ; y++) {
+    // one y in 16 fits
     const point = pointAt(y, 0n)
     if (point && isInGroup(point)) return point
   }

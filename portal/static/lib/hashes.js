@@ -17,7 +17,8 @@ export function sha256(data) {
   padded[data.length] = 0x80
   const view = new DataView(padded.buffer)
   view.setBigUint64(padded.length - 8, 8n * BigInt(data.length))
-  const state = Int32Array.from(START), words = new Int32Array(64)
+  const state = Int32Array.from(START),
+    words = new Int32Array(64)
   for (let at = 0; at < padded.length; at += 64) {
     for (let i = 0; i < 64; i++) words[i] = i < 16 ? view.getInt32(at + 4 * i) : expanded(words, i)
     compress(state, words)
@@ -29,8 +30,10 @@ export function sha256(data) {
 
 /** @param {Int32Array} words @param {number} i */
 function expanded(words, i) {
-  const far = words[i - 15], near = words[i - 2]
-  const ofFar = turn(far, 7) ^ turn(far, 18) ^ (far >>> 3), ofNear = turn(near, 17) ^ turn(near, 19) ^ (near >>> 10)
+  const far = words[i - 15],
+    near = words[i - 2]
+  const ofFar = turn(far, 7) ^ turn(far, 18) ^ (far >>> 3),
+    ofNear = turn(near, 17) ^ turn(near, 19) ^ (near >>> 10)
   return words[i - 16] + ofFar + words[i - 7] + ofNear
 }
 
@@ -40,8 +43,10 @@ function compress(state, words) {
   for (let i = 0; i < 64; i++) {
     const one = (h + (turn(e, 6) ^ turn(e, 11) ^ turn(e, 25)) + ((e & f) ^ (~e & g)) + ROUNDS[i] + words[i]) | 0
     const two = ((turn(a, 2) ^ turn(a, 13) ^ turn(a, 22)) + ((a & b) ^ (a & c) ^ (b & c))) | 0
-    h = g, g = f, f = e, e = (d + one) | 0, d = c, c = b, b = a, a = (one + two) | 0
+    ;(h = g), (g = f), (f = e), (e = (d + one) | 0), (d = c), (c = b), (b = a), (a = (one + two) | 0)
   }
   const after = [a, b, c, d, e, f, g, h]
-  after.forEach((word, i) => { state[i] += word })
+  after.forEach((word, i) => {
+    state[i] += word
+  })
 }

@@ -18,7 +18,7 @@ for (let round = 0, bits = 1; round < ROUNDS; round++) {
 /** @type {[number, number][]} each lane's new place, and its rotation in bits */
 const MOVES = []
 for (let step = 0, x = 1, y = 0; step < 24; step++) {
-  [x, y] = [y, (2 * x + 3 * y) % 5]
+  ;[x, y] = [y, (2 * x + 3 * y) % 5]
   MOVES.push([x + 5 * y, (((step + 1) * (step + 2)) / 2) % 64])
 }
 
@@ -32,16 +32,20 @@ function permute(a, c) {
   for (const [low, high] of CONSTANTS) {
     for (let x = 0; x < 10; x++) c[x] = a[x] ^ a[x + 10] ^ a[x + 20] ^ a[x + 30] ^ a[x + 40]
     for (let x = 0; x < 5; x++) {
-      const before = 2 * ((x + 4) % 5), after = 2 * ((x + 1) % 5)
-      const dLow = c[before] ^ half(c[after], c[after + 1], 1), dHigh = c[before + 1] ^ half(c[after + 1], c[after], 1)
+      const before = 2 * ((x + 4) % 5),
+        after = 2 * ((x + 1) % 5)
+      const dLow = c[before] ^ half(c[after], c[after + 1], 1),
+        dHigh = c[before + 1] ^ half(c[after + 1], c[after], 1)
       for (let y = 2 * x; y < 50; y += 10) {
         a[y] ^= dLow
         a[y + 1] ^= dHigh
       }
     }
-    let carriedLow = a[2], carriedHigh = a[3]
+    let carriedLow = a[2],
+      carriedHigh = a[3]
     for (const [place, turn] of MOVES) {
-      const low = turn < 32 ? carriedLow : carriedHigh, high = turn < 32 ? carriedHigh : carriedLow
+      const low = turn < 32 ? carriedLow : carriedHigh,
+        high = turn < 32 ? carriedHigh : carriedLow
       carriedLow = a[2 * place]
       carriedHigh = a[2 * place + 1]
       a[2 * place] = half(low, high, turn & 31)
@@ -63,7 +67,8 @@ export function keccak256(data) {
   padded[data.length] = 1
   padded[padded.length - 1] |= 0x80
   const view = new DataView(padded.buffer)
-  const state = new Int32Array(50), column = new Int32Array(10)
+  const state = new Int32Array(50),
+    column = new Int32Array(10)
   for (let at = 0; at < padded.length; at += RATE) {
     for (let i = 0; i < RATE / 4; i++) state[i] ^= view.getInt32(at + 4 * i, true)
     permute(state, column)

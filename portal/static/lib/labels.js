@@ -14,27 +14,67 @@ const LOCAL = /^https?:\/\/(localhost|127\.[\d.]+|\[::1\])(:|$)/
 /** Show the first labels. Throws Refusal.
  * @param {string} batch its id @param {import('./batch.js').Tree} tree @param {string} name printed on each label */
 export async function showLabels(batch, tree, name) {
-  const site = (await ask('/api/network')).pages_url ?? location.origin, { products } = tree
+  const site = (await ask('/api/network')).pages_url ?? location.origin,
+    { products } = tree
   const linkOf = (/** @type {number} */ index) => `${site}/p/${batch}#${fragmentOf(tree, index)}`
   /** @param {Event} event */
   function saveLinks(event) {
     event.preventDefault()
-    save('labels.csv', writeCsv([['number', 'product', 'link'], ...products.map((product, i) => [i + 1, product, linkOf(i)])]))
+    save(
+      'labels.csv',
+      writeCsv([['number', 'product', 'link'], ...products.map((product, i) => [i + 1, product, linkOf(i)])]),
+    )
   }
   /** @param {number} first */
   function draw(first) {
-    const shown = products.slice(first, first + AT_ONCE), last = first + shown.length
+    const shown = products.slice(first, first + AT_ONCE),
+      last = first + shown.length
     const codes = shown.map((_, i) => linkOf(first + i)).map((link) => (link.length > LINK_CHARS_MAX ? null : qr(link)))
     const width = (Math.max(...codes.map((code) => code?.viewBox.baseVal.width ?? 0)) * MODULE_CM).toFixed(1)
-    show('labels', shown.map((product, i) => h('article', { class: 'label' }, codes[i] ?? h('em', {}, 'Too long for a QR code'),
-      h('strong', { dir: 'auto' }, product), name && h('span', { dir: 'auto' }, name), h('span', {}, 'Genuine? Scan it.'))))
-    show('made', h('p', {}, `Labels ${count(first + 1)} to ${count(last)} of ${count(products.length)}. Print each code at least ${width} cm wide.`),
-      LOCAL.test(site) && h('p', { class: 'warn' }, `These links lead to ${site}, so only this computer can open them. For phones, the gateway needs `,
-        h('code', {}, 'psephos up --lan'), ' or the setting ', h('code', {}, '[pages] url'), '.'),
-      h('div', { class: 'row' }, button('Print these labels', () => print(), {}), first > 0 && button('Earlier labels', () => draw(first - AT_ONCE)),
+    show(
+      'labels',
+      shown.map((product, i) =>
+        h(
+          'article',
+          { class: 'label' },
+          codes[i] ?? h('em', {}, 'Too long for a QR code'),
+          h('strong', { dir: 'auto' }, product),
+          name && h('span', { dir: 'auto' }, name),
+          h('span', {}, 'Genuine? Scan it.'),
+        ),
+      ),
+    )
+    show(
+      'made',
+      h(
+        'p',
+        {},
+        `Labels ${count(first + 1)} to ${count(last)} of ${count(products.length)}. Print each code at least ${width} cm wide.`,
+      ),
+      LOCAL.test(site) &&
+        h(
+          'p',
+          { class: 'warn' },
+          `These links lead to ${site}, so only this computer can open them. For phones, the gateway needs `,
+          h('code', {}, 'psephos up --lan'),
+          ' or the setting ',
+          h('code', {}, '[pages] url'),
+          '.',
+        ),
+      h(
+        'div',
+        { class: 'row' },
+        button('Print these labels', () => print(), {}),
+        first > 0 && button('Earlier labels', () => draw(first - AT_ONCE)),
         last < products.length && button('Next labels', () => draw(last)),
         h('a', { class: 'button quiet', href: '#', onclick: saveLinks }, 'Save all links'),
-        h('a', { class: 'button quiet', href: linkOf(first), target: '_blank', rel: 'noopener' }, 'Try the first label')))
+        h(
+          'a',
+          { class: 'button quiet', href: linkOf(first), target: '_blank', rel: 'noopener' },
+          'Try the first label',
+        ),
+      ),
+    )
   }
   draw(0)
 }

@@ -56,7 +56,8 @@ export function follow({ blocks, network, away }) {
 /** Throttles a function that loads something: it runs at once, and then at most every four seconds.
  * @param {() => Promise<void>} load must not reject */
 export function throttle(load) {
-  let isResting = false, isDue = false
+  let isResting = false,
+    isDue = false
   return async function run() {
     isDue = isResting
     if (isResting) return

@@ -25,20 +25,27 @@ export const pathOf = (id) => /** @type {const} */ (`/api/elections/${encodeURIC
  */
 export function readPaper(written, key) {
   /** @type {Definition} */
-  const definition = JSON.parse(written), { uuid, title: name, description } = definition
+  const definition = JSON.parse(written),
+    { uuid, title: name, description } = definition
   const questions = definition.questions.map(({ type, options, blank, min, max, title: question }) => {
     const answers = options.map((option) => option.name)
-    return type === 'choose' ? { answers, ...(blank && { blank }), min, max, question } : { type: 'NonHomomorphic', value: { answers, question } }
+    return type === 'choose'
+      ? { answers, ...(blank && { blank }), min, max, question }
+      : { type: 'NonHomomorphic', value: { answers, question } }
   })
-  const encryption = key ? JSON.stringify({ version: 1, description, name, group: 'Ed25519', public_key: key, questions, uuid }) : ''
+  const encryption = key
+    ? JSON.stringify({ version: 1, description, name, group: 'Ed25519', public_key: key, questions, uuid })
+    : ''
   const fingerprint = base64Of(sha256(textBytes(encryption || written))).replace('=', '')
   return { definition, uuid, questions, encryption, fingerprint, hash: sha256(textBytes(written)) }
 }
 
 /** Fetch an election's paper. `election` is the gateway's view at this moment. Throws Refusal. @param {string | number} id */
 export async function paperOf(id) {
-  const election = await ask(pathOf(id)), paper = readPaper(election.definition, election.encryption ? JSON.parse(election.encryption).public_key : null)
-  const trustees = paper.definition.kinds === 'secret' ? await ask(`/api/trustees?election_id=${encodeURIComponent(id)}`) : null
+  const election = await ask(pathOf(id)),
+    paper = readPaper(election.definition, election.encryption ? JSON.parse(election.encryption).public_key : null)
+  const trustees =
+    paper.definition.kinds === 'secret' ? await ask(`/api/trustees?election_id=${encodeURIComponent(id)}`) : null
   return { ...paper, id, election, trustees }
 }
 

@@ -34,18 +34,21 @@ export function* rowsOf(text, delimiter) {
   const cell = delimiter ? new RegExp(`"([^"]*(?:""[^"]*)*)"(?!")|(?!")[^${delimiter}\\r\\n]*`, 'y') : /[^\r\n]*/y
   const hint = (delimiter && text.match(SEPARATOR_LINE)?.[0]) || ''
   for (let at = hint.length, line = hint ? 2 : 1; at < text.length; line++) {
-    const cells = [], begin = at
+    const cells = [],
+      begin = at
     do {
       cell.lastIndex = at
       const [whole, quoted] = cell.exec(text) ?? []
       if (whole === undefined) throw new Error(`Line ${line}: a quotation mark is never closed.`)
       const value = quoted?.replaceAll('""', '"') ?? whole
-      if (delimiter && value.length > CELL_CHARS_MAX && [...value].length > CELL_CHARS_MAX) throw new Error(`Line ${line}: a cell is too long.`)
+      if (delimiter && value.length > CELL_CHARS_MAX && [...value].length > CELL_CHARS_MAX)
+        throw new Error(`Line ${line}: a cell is too long.`)
       cells.push(value)
       line += quoted?.match(/\r\n?|\n/g)?.length ?? 0
       at = cell.lastIndex + 1
     } while (text[at - 1] === delimiter)
-    if (!/^[\r\n]?$/.test(text.charAt(at - 1))) throw new Error(`Line ${line}: a cell goes on after its closing quotation mark.`)
+    if (!/^[\r\n]?$/.test(text.charAt(at - 1)))
+      throw new Error(`Line ${line}: a cell goes on after its closing quotation mark.`)
     yield { cells: at - 1 === begin ? [] : cells, line }
     if (text[at - 1] === '\r' && text[at] === '\n') at++
   }
@@ -64,12 +67,15 @@ function productMaker(first, { header, column }) {
 /** The products of a file, in order. Nothing is skipped but the heading, and empty lines at the end.
  * Throws an Error that says which line is wrong. @param {Row[]} rows @param {Reading} reading */
 export function productsOf(rows, reading) {
-  const first = rows[0]?.cells ?? [], make = productMaker(first, reading), products = []
+  const first = rows[0]?.cells ?? [],
+    make = productMaker(first, reading),
+    products = []
   let blank = 0
   for (const { cells, line } of reading.header ? rows.slice(1) : rows) {
     if (BLANK.test(cells.join(''))) blank ||= line
     else if (blank) throw new Error(`Line ${blank} is empty. Is a product missing there? If not, delete the line.`)
-    else if (cells.length !== first.length) throw new Error(`Line ${line} has ${cells.length} cells, but the first line has ${first.length}.`)
+    else if (cells.length !== first.length)
+      throw new Error(`Line ${line} has ${cells.length} cells, but the first line has ${first.length}.`)
     else products.push(make(cells))
   }
   if (!products.length) throw new Error('The file holds no products.')
@@ -81,7 +87,9 @@ function* tablesIn(text) {
   for (const delimiter of [...DELIMITERS, '']) {
     try {
       yield { delimiter, rows: [...rowsOf(text, delimiter)] }
-    } catch { /* the text is no table with this delimiter */ }
+    } catch {
+      /* the text is no table with this delimiter */
+    }
   }
 }
 
@@ -89,11 +97,17 @@ function* tablesIn(text) {
  * @param {Row[]} rows @param {string} delimiter @returns {Reading} */
 export function guessColumn(rows, delimiter) {
   if (!delimiter) return { delimiter, header: false, column: null }
-  const [first = [], second = []] = rows.slice(0, 2).map(({ cells }) => cells), filled = rows.filter(({ cells }) => cells.length)
-  const header = first.some((name) => HEADING.test(name))
-    || (rows.length > 1 && !/\d/.test(first.join('')) && (/\d/.test(second.join('')) || first.some((name) => NAMES.test(name))))
-  const rank = (/** @type {number} */ at) => 2 * +(header && /serial/i.test(first[at])) + +(header && NAMES.test(first[at]))
-    + 2 * new Set(filled.map(({ cells }) => cells[at])).size / filled.length
+  const [first = [], second = []] = rows.slice(0, 2).map(({ cells }) => cells),
+    filled = rows.filter(({ cells }) => cells.length)
+  const header =
+    first.some((name) => HEADING.test(name)) ||
+    (rows.length > 1 &&
+      !/\d/.test(first.join('')) &&
+      (/\d/.test(second.join('')) || first.some((name) => NAMES.test(name))))
+  const rank = (/** @type {number} */ at) =>
+    2 * +(header && /serial/i.test(first[at])) +
+    +(header && NAMES.test(first[at])) +
+    (2 * new Set(filled.map(({ cells }) => cells[at])).size) / filled.length
   const ranks = first.map((_, at) => rank(at))
   return { delimiter, header, column: Math.max(ranks.indexOf(Math.max(...ranks)), 0) }
 }
@@ -119,7 +133,9 @@ export function* listsIn(bytes) {
       for (const column of [...(rows[0]?.cells.keys() ?? []), null]) {
         try {
           yield productsOf(rows, { delimiter, header, column })
-        } catch { /* the file cannot be read in this way */ }
+        } catch {
+          /* the file cannot be read in this way */
+        }
       }
     }
   }

@@ -35,22 +35,41 @@ function transactionOf({ network, index, proof }, root) {
   const isThere = typed ? numberOf(fields[0]) === BigInt(network) : true
   must(isThere && (parity === 0n || parity === 1n), 'the public transaction is of another chain')
   const none = new Uint8Array()
-  const signed = typed ? joined(Uint8Array.of(2), encode(fields.slice(0, 9))) : encode([...fields.slice(0, 6), integer(network), none, none])
-  return { data: fields[typed ? 7 : 5], sender: signer(keccak256(signed), joined(word(r), word(s), Uint8Array.of(Number(parity)))) }
+  const signed = typed
+    ? joined(Uint8Array.of(2), encode(fields.slice(0, 9)))
+    : encode([...fields.slice(0, 6), integer(network), none, none])
+  return {
+    data: fields[typed ? 7 : 5],
+    sender: signer(keccak256(signed), joined(word(r), word(s), Uint8Array.of(Number(parity)))),
+  }
 }
 
 /** @param {any} publication @param {any} receipt an already verified receipt @returns {Generator<string>} */
 function* publicSteps(publication, receipt) {
   const { chainId, genesisHash, block } = receipt.anchor ?? receipt
-  must(block !== undefined, 'a batch proof alone cannot be checked against a publication, because it does not refer to a block')
-  const ours = bytesOf(block.header), header = /** @type {Uint8Array[]} */ (decode(ours))
+  must(
+    block !== undefined,
+    'a batch proof alone cannot be checked against a publication, because it does not refer to a block',
+  )
+  const ours = bytesOf(block.header),
+    header = /** @type {Uint8Array[]} */ (decode(ours))
   const place = [word(chainId, 8), bytesOf(genesisHash), word(numberOf(header[8]), 8), keccak256(ours)]
-  const theirs = bytesOf(publication.header), fields = /** @type {Uint8Array[]} */ (decode(theirs))
-  must(Array.isArray(fields) && fields.length >= 15 && fields[4].length === 32, 'the public block’s header is malformed')
+  const theirs = bytesOf(publication.header),
+    fields = /** @type {Uint8Array[]} */ (decode(theirs))
+  must(
+    Array.isArray(fields) && fields.length >= 15 && fields[4].length === 32,
+    'the public block’s header is malformed',
+  )
   const { data, sender } = transactionOf(publication, fields[4])
-  must(same(data, joined(textBytes('psephos'), Uint8Array.of(1), ...place)), 'the publication names another block: ask for a receipt with checkpoint=published')
+  must(
+    same(data, joined(textBytes('psephos'), Uint8Array.of(1), ...place)),
+    'the publication names another block: ask for a receipt with checkpoint=published',
+  )
   const late = Number(numberOf(fields[11]) - numberOf(header[11]))
-  must(Math.abs(late) <= LATE_S_MAX, `it was published ${Math.floor(Math.abs(late) / 3600)} hours ${late > 0 ? 'after' : 'before'} the Psephos block; the limit is 48 hours`)
+  must(
+    Math.abs(late) <= LATE_S_MAX,
+    `it was published ${Math.floor(Math.abs(late) / 3600)} hours ${late > 0 ? 'after' : 'before'} the Psephos block; the limit is 48 hours`,
+  )
   const [name, explorer] = NETWORKS[publication.network] ?? [`chain-${publication.network}`, '']
   const number = numberOf(fields[8])
   yield `Account ${hexOf(sender)} wrote the Psephos block’s hash into block ${number} of ${name}, ${Math.floor(Math.max(late, 0) / 60)} minutes after the Psephos block was created.`

@@ -20,20 +20,43 @@ const FIELDS = 16
 function headerOf(hex) {
   const rlp = bytesOf(hex)
   const fields = /** @type {Uint8Array[]} */ (decode(rlp))
-  must(fields.length === FIELDS && fields.every((one) => one instanceof Uint8Array), 'a block’s header must have sixteen fields')
-  return { hash: keccak256(rlp), miner: hexOf(fields[2]), stateRoot: fields[3], number: Number(numberOf(fields[8])), time: Number(numberOf(fields[11])), next: fields[12] }
+  must(
+    fields.length === FIELDS && fields.every((one) => one instanceof Uint8Array),
+    'a block’s header must have sixteen fields',
+  )
+  return {
+    hash: keccak256(rlp),
+    miner: hexOf(fields[2]),
+    stateRoot: fields[3],
+    number: Number(numberOf(fields[8])),
+    time: Number(numberOf(fields[11])),
+    next: fields[12],
+  }
 }
 
 /** Check that a quorum of the validators, and nobody else, signed the block.
  * @param {Header} header @param {any} certificate @param {string[]} validators @param {any} receipt */
 function checkSeals({ hash, number, miner }, { round, seals }, validators, { chainId, genesisHash }) {
-  const statement = encode([integer(COMMIT), integer(chainId), bytesOf(genesisHash), integer(number), integer(round), hash])
+  const statement = encode([
+    integer(COMMIT),
+    integer(chainId),
+    bytesOf(genesisHash),
+    integer(number),
+    integer(round),
+    hash,
+  ])
   const digest = keccak256(joined(Uint8Array.of(0x19), textBytes('psephos'), statement))
   const signers = seals.map((/** @type {string} */ seal) => hexOf(signer(digest, bytesOf(seal))))
   const count = validators.length
   must(new Set(signers).size === signers.length, `a validator sealed block ${number} twice`)
-  must(signers.every((/** @type {string} */ one) => validators.includes(one)), `block ${number} is sealed by somebody who was no validator`)
-  must(3 * signers.length >= 2 * count, `block ${number} is not final: ${signers.length} of ${count} validators sealed it`)
+  must(
+    signers.every((/** @type {string} */ one) => validators.includes(one)),
+    `block ${number} is sealed by somebody who was no validator`,
+  )
+  must(
+    3 * signers.length >= 2 * count,
+    `block ${number} is not final: ${signers.length} of ${count} validators sealed it`,
+  )
   const turn = (validators.indexOf(miner) - (number % count) + count) % count
   must(validators.includes(miner) && turn <= round, `block ${number} was proposed by somebody whose turn it was not`)
   return signers.length
@@ -48,10 +71,13 @@ function validatorsOf(receipt, block) {
   for (const set of receipt.validatorSets) {
     const header = headerOf(set.header)
     must(height < header.number && header.number < block.number, 'the changes of the validators are out of order')
-    must((height < 0) === (set.certificate === null), 'all validators but the first need a certificate')
+    must(height < 0 === (set.certificate === null), 'all validators but the first need a certificate')
     if (height < 0) must(hexOf(header.hash) === receipt.genesisHash, 'the first block is not that of this network')
     else checkSeals(header, set.certificate, validators, receipt)
-    must(same(keccak256(joined(...set.validators.map(bytesOf))), header.next), `block ${header.number} names other validators`)
+    must(
+      same(keccak256(joined(...set.validators.map(bytesOf))), header.next),
+      `block ${header.number} names other validators`,
+    )
     height = header.number
     validators = set.validators
   }
@@ -66,9 +92,17 @@ const structAt = (key, mapping) => numberOf(keccak256(joined(word(key), word(map
  * @param {any} state @param {Header} block @param {number} last @param {bigint[]} slots */
 function readSlots(state, block, last, slots) {
   const contract = joined(textBytes('psephos'), word(last, 13))
-  const account = encode([integer(state.nonce), integer(state.balance), bytesOf(state.storageHash), bytesOf(state.codeHash)])
+  const account = encode([
+    integer(state.nonce),
+    integer(state.balance),
+    bytesOf(state.storageHash),
+    bytesOf(state.codeHash),
+  ])
   const found = verifyStateProof(block.stateRoot, contract, state.accountProof)
-  must(state.address === hexOf(contract) && found !== null && same(found, account), 'the block’s state does not show this contract')
+  must(
+    state.address === hexOf(contract) && found !== null && same(found, account),
+    'the block’s state does not show this contract',
+  )
   must(state.storageProof.length === slots.length, 'a proof of the block’s state must have two slots')
   return slots.map((slot, at) => {
     const { key, value, proof } = state.storageProof[at]
@@ -92,7 +126,14 @@ function leafOf({ chainId, genesisHash, log, record }) {
   const content = anchors ? textBytes(record.algorithm) : bytesOf(record.content)
   const parts = anchors
     ? [Uint8Array.of(2), bytesOf(record.batchId), bytesOf(record.merkleRoot), word(record.leafCount, 8)]
-    : [Uint8Array.of(1), word(log.election), bytesOf(record.nullifier), bytesOf(record.recordId), word(record.castAt, 6), Uint8Array.of(KINDS.indexOf(record.kind))]
+    : [
+        Uint8Array.of(1),
+        word(log.election),
+        bytesOf(record.nullifier),
+        bytesOf(record.recordId),
+        word(record.castAt, 6),
+        Uint8Array.of(KINDS.indexOf(record.kind)),
+      ]
   return joined(Uint8Array.of(1), word(chainId, 8), bytesOf(genesisHash), ...parts, word(content.length, 4), content)
 }
 
@@ -103,21 +144,37 @@ const fingerprint = (bytes) => btoa(String.fromCharCode(...sha256(bytes))).repla
  * @param {any} definition @param {string} key @param {string} packed */
 function beleniosText(definition, key, packed) {
   /** @type {any[]} */
-  const questions = definition.questions.map((/** @type {any} */ { type, options, blank, min, max, title: question }) => {
-    const answers = options.map((/** @type {any} */ option) => option.name)
-    return type === 'choose' ? { answers, ...(blank ? { blank } : {}), min, max, question } : { type: 'NonHomomorphic', value: { answers, question } }
-  })
-  const words = (/** @type {string} */ hex) => (hex.slice(2).match(/.{64}/g) ?? []).map((one) => (one.match(/../g) ?? []).reverse().join(''))
-  const election = { version: 1, description: definition.description, name: definition.title, group: 'Ed25519',
-    public_key: words(key)[0], questions, uuid: definition.uuid }
+  const questions = definition.questions.map(
+    (/** @type {any} */ { type, options, blank, min, max, title: question }) => {
+      const answers = options.map((/** @type {any} */ option) => option.name)
+      return type === 'choose'
+        ? { answers, ...(blank ? { blank } : {}), min, max, question }
+        : { type: 'NonHomomorphic', value: { answers, question } }
+    },
+  )
+  const words = (/** @type {string} */ hex) =>
+    (hex.slice(2).match(/.{64}/g) ?? []).map((one) => (one.match(/../g) ?? []).reverse().join(''))
+  const election = {
+    version: 1,
+    description: definition.description,
+    name: definition.title,
+    group: 'Ed25519',
+    public_key: words(key)[0],
+    questions,
+    uuid: definition.uuid,
+  }
   const rest = words(packed)
   const take = (/** @type {number} */ count) => rest.splice(0, count)
   const [electionHash, credential] = [fingerprint(textBytes(JSON.stringify(election))), ...take(1)]
-  const marks = Array.from(questions, (one) => Array.from({ length: one.type ? 1 : one.answers.length + (one.blank ? 1 : 0) }, () => take(2)))
+  const marks = Array.from(questions, (one) =>
+    Array.from({ length: one.type ? 1 : one.answers.length + (one.blank ? 1 : 0) }, () => take(2)),
+  )
   const totals = questions.map((one) => take(one.type ? 0 : 2))
   /** @param {string} name @param {string} about @param {number} count */
-  const claim = (name, about, count) =>
-    ({ prefix: `${name}|${electionHash}|${credential}|${about}|`, commitments: take(2 * count) })
+  const claim = (name, about, count) => ({
+    prefix: `${name}|${electionHash}|${credential}|${about}|`,
+    commitments: take(2 * count),
+  })
   const claims = marks.map((pairs, at) => {
     if (questions[at].type) return []
     const [whole, allowed] = [pairs.join(), questions[at].max - questions[at].min + 1]
@@ -126,34 +183,59 @@ function beleniosText(definition, key, packed) {
     return [...each, claim('prove', `${whole}|${totals[at].join()}`, allowed)]
   })
   const known = marks.map((pairs, at) =>
-    (questions[at].type ? [{ prefix: `raweg|${electionHash}|${credential}|${election.public_key},${pairs.join()}|`, commitments: take(1) }] : []))
+    questions[at].type
+      ? [
+          {
+            prefix: `raweg|${electionHash}|${credential}|${election.public_key},${pairs.join()}|`,
+            commitments: take(1),
+          },
+        ]
+      : [],
+  )
   const signature = take(1)
   /** A proof's last challenge is left out, since all its challenges add up to a hash. @param {ReturnType<claim>} claim */
   const proof = ({ prefix, commitments }) => {
     const given = take(Math.ceil(commitments.length / 2) - 1).map((one) => BigInt(`0x${one}`))
-    const last = given.reduce((left, one) => left + ORDER - one, numberOf(sha256(textBytes(prefix + commitments.join())))) % ORDER
+    const last =
+      given.reduce((left, one) => left + ORDER - one, numberOf(sha256(textBytes(prefix + commitments.join())))) % ORDER
     return [...given, last].map((one) => ({ challenge: String(one), response: String(BigInt(`0x${take(1)[0]}`)) }))
   }
   const [summed, late] = [claims, known].map((part) => part.map((own) => own.map(proof)))
   const answers = marks.map((pairs, at) => {
-    const proofs = summed[at], choices = pairs.map(([alpha, beta]) => ({ alpha, beta }))
+    const proofs = summed[at],
+      choices = pairs.map(([alpha, beta]) => ({ alpha, beta }))
     if (questions[at].type) return { choices: choices[0], proof: late[at][0][0] }
-    return { choices, individual_proofs: proofs.slice(0, pairs.length),
-      overall_proof: proofs[pairs.length], blank_proof: proofs[pairs.length + 1] }
+    return {
+      choices,
+      individual_proofs: proofs.slice(0, pairs.length),
+      overall_proof: proofs[pairs.length],
+      blank_proof: proofs[pairs.length + 1],
+    }
   })
   const ballot = { election_uuid: definition.uuid, election_hash: electionHash, credential, answers }
   const signed = fingerprint(textBytes(JSON.stringify(ballot)))
-  return JSON.stringify({ ...ballot, signature: { hash: signed, proof: proof({ prefix: `sig|${signed}|`, commitments: signature })[0] } })
+  return JSON.stringify({
+    ...ballot,
+    signature: { hash: signed, proof: proof({ prefix: `sig|${signed}|`, commitments: signature })[0] },
+  })
 }
 
 /** Answers as a text that does not depend on the order of their names. @param {object[] | null} answers */
 const answersText = (answers) =>
-  JSON.stringify(answers && answers.map((one) => (Array.isArray(one) ? one : { marks: Object.entries(one).sort(([a], [b]) => (a < b ? -1 : 1)) })))
+  JSON.stringify(
+    answers &&
+      answers.map((one) =>
+        Array.isArray(one) ? one : { marks: Object.entries(one).sort(([a], [b]) => (a < b ? -1 : 1)) },
+      ),
+  )
 
 /** Check the election's definition and key against the block's state, and yield what they show of the ballot.
  * @param {any} receipt @param {Header} block @returns {Generator<string>} */
 function* ballotSteps({ log, record }, block) {
-  const { kind, election: { definition: written, state, trustees } } = record
+  const {
+    kind,
+    election: { definition: written, state, trustees },
+  } = record
   const [base, content] = [structAt(log.election, 1), bytesOf(record.content)]
   const [digest, secrecy] = readSlots(state, block, ELECTIONS, [base + 4n, base + 6n])
   must(same(sha256(textBytes(written)), word(digest)), 'the election is not the one in the block’s state')
@@ -162,12 +244,22 @@ function* ballotSteps({ log, record }, block) {
   /** @type {{ title: string, type: string, blank: boolean, options: { name: string }[] }[]} */
   const questions = definition.questions
   const marks = [...content.slice(kind === 'signed' ? 64 : 0)]
-  const answers = !['open', 'signed'].includes(kind) ? null : questions.map(({ type, options, blank }) => {
-    const marked = [...marks.splice(0, options.length + +blank).slice(+blank).entries()].filter(([, mark]) => mark)
-    return type === 'choose' ? marked.map(([at]) => at) : Object.fromEntries(marked.map(([at, mark]) => [options[at].name, mark]))
-  })
+  const answers = !['open', 'signed'].includes(kind)
+    ? null
+    : questions.map(({ type, options, blank }) => {
+        const marked = [
+          ...marks
+            .splice(0, options.length + +blank)
+            .slice(+blank)
+            .entries(),
+        ].filter(([, mark]) => mark)
+        return type === 'choose'
+          ? marked.map(([at]) => at)
+          : Object.fromEntries(marked.map(([at, mark]) => [options[at].name, mark]))
+      })
   let tracked = kind === 'signed' ? content : joined(bytesOf(record.nullifier), bytesOf(record.recordId), content)
-  if (kind === 'secret') { // an election that is older than any key uses the first one, whose number is in slot 2
+  if (kind === 'secret') {
+    // an election that is older than any key uses the first one, whose number is in slot 2
     const ceremony = secrecy % 2n ** 64n || trustees.storageProof[0].value
     const [, key] = readSlots(trustees, block, TRUSTEES, [2n, structAt(ceremony, 4) + 2n])
     tracked = textBytes(beleniosText(definition, hexOf(word(key)), record.content))
@@ -175,17 +267,25 @@ function* ballotSteps({ log, record }, block) {
   must(record.tracker === fingerprint(tracked), 'the tracker is not that of this ballot')
   must(answersText(record.answers) === answersText(answers), 'the answers are not those of this ballot')
   const where = `in “${definition.title}”, dated ${new Date(record.castAt).toLocaleString()}`
-  if (kind === 'secret') yield `It is the encrypted ballot in this file, ${where}. ${questions.every((one) => one.type === 'choose')
-    ? 'Nobody opens it alone.' : 'Its rankings and scores are opened only after they are shuffled. A receipt does not show that they are valid.'}`
+  if (kind === 'secret')
+    yield `It is the encrypted ballot in this file, ${where}. ${
+      questions.every((one) => one.type === 'choose')
+        ? 'Nobody opens it alone.'
+        : 'Its rankings and scores are opened only after they are shuffled. A receipt does not show that they are valid.'
+    }`
   else yield `It is ${kind === 'sealed' ? 'the sealed ballot in this file,' : 'an open ballot'} ${where}.`
   for (const [at, answer] of (answers ?? []).entries()) {
     const { title, type, options } = questions[at]
-    const parts = Array.isArray(answer) ? answer.map((number) => options[number].name)
-      : Object.entries(answer).sort(([, a], [, b]) => (type === 'rank' ? a - b : b - a)).map(([name, mark]) => `${name} (${type} ${mark})`)
+    const parts = Array.isArray(answer)
+      ? answer.map((number) => options[number].name)
+      : Object.entries(answer)
+          .sort(([, a], [, b]) => (type === 'rank' ? a - b : b - a))
+          .map(([name, mark]) => `${name} (${type} ${mark})`)
     yield `“${title}”: ${parts.join(', ') || 'no option'}.`
   }
   yield `Its tracker is ${record.tracker}. It is your ballot only if you saw this tracker when you voted.`
-  if (definition.revote) yield 'Voters may vote again in this election: a receipt cannot show that no later ballot replaced this one.'
+  if (definition.revote)
+    yield 'Voters may vote again in this election: a receipt cannot show that no later ballot replaced this one.'
 }
 
 /** Check that one of some valid documents is the receipt of the ballot with this tracker. @param {any[]} documents @param {string} tracker */
@@ -207,11 +307,17 @@ export function* steps(document, genesisHash) {
   }
   if (document.format === 'psephos-product-receipt') {
     const { proof, anchor } = document
-    must(anchor.format === 'psephos-receipt' && anchor.log.of === 'anchors' && anchor.record !== null, 'it has no receipt of an anchor')
+    must(
+      anchor.format === 'psephos-receipt' && anchor.log.of === 'anchors' && anchor.record !== null,
+      'it has no receipt of an anchor',
+    )
     yield* steps(proof, genesisHash)
     yield* steps(anchor, genesisHash)
     const { merkleRoot, leafCount, algorithm } = anchor.record
-    must(merkleRoot === `0x${proof.root}` && leafCount === String(proof.tree_size), 'the anchor is that of another batch')
+    must(
+      merkleRoot === `0x${proof.root}` && leafCount === String(proof.tree_size),
+      'the anchor is that of another batch',
+    )
     must(!isKnown(algorithm) || algorithm === proof.algorithm, 'the anchor’s batch was built in another way')
     yield 'The anchor is that of the product’s batch.'
     return
@@ -226,7 +332,10 @@ export function* steps(document, genesisHash) {
   const { log } = document
   yield `The block says that the list of ${log.of === 'anchors' ? 'anchors' : `ballots of election ${log.election}`} has ${log.size} entries.`
   if (document.format === 'psephos-log-head') return
-  must(hexOf(rootFromProof(log.index, log.size, bytesOf(log.leafHash), log.inclusionProof.map(bytesOf))) === log.root, 'it is not in the list')
+  must(
+    hexOf(rootFromProof(log.index, log.size, bytesOf(log.leafHash), log.inclusionProof.map(bytesOf))) === log.root,
+    'it is not in the list',
+  )
   yield `This record is number ${log.index + 1} of them.`
   if (document.record === null) return
   must(same(leafHash(leafOf(document)), bytesOf(log.leafHash)), 'the record is not the one in the list')

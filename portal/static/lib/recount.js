@@ -37,9 +37,14 @@ class Log {
 
 /** @param {Uint8Array} leaf @returns {Cast} */
 export function readLeaf(leaf) {
-  const kind = leaf[KIND_AT], at = CONTENT_AT + (kind === SIGNED ? SIGNED_MARKS_AT : 0)
-  return { voter: hexOf(leaf.slice(VOTER_AT, VOTER_AT + 32).reverse()).slice(2), kind,
-    castAt: Number(numberOf(leaf.subarray(CAST_AT, KIND_AT))), marks: leaf.slice(at, kind === OPEN || kind === SIGNED ? at + MARKS_MAX : at) }
+  const kind = leaf[KIND_AT],
+    at = CONTENT_AT + (kind === SIGNED ? SIGNED_MARKS_AT : 0)
+  return {
+    voter: hexOf(leaf.slice(VOTER_AT, VOTER_AT + 32).reverse()).slice(2),
+    kind,
+    castAt: Number(numberOf(leaf.subarray(CAST_AT, KIND_AT))),
+    marks: leaf.slice(at, kind === OPEN || kind === SIGNED ? at + MARKS_MAX : at),
+  }
 }
 
 /**
@@ -49,11 +54,15 @@ export function readLeaf(leaf) {
  */
 export function ballotReader(id) {
   /** @type {Cast[]} */
-  const ballots = [], checked = new Log()
+  const ballots = [],
+    checked = new Log()
   return async (/** @type {(done: number, all: number) => void} */ progress = () => {}) => {
-    const { log } = await ask(`/log/${id}/head`), all = log.size
+    const { log } = await ask(`/log/${id}/head`),
+      all = log.size
     while (ballots.length < all) {
-      const { leaves } = await ask(`/log/${id}/leaves?from=${ballots.length}&count=${Math.min(1000, all - ballots.length)}`)
+      const { leaves } = await ask(
+        `/log/${id}/leaves?from=${ballots.length}&count=${Math.min(1000, all - ballots.length)}`,
+      )
       if (!leaves.length) throw new Error(`the gateway has no ballot ${ballots.length + 1}, though there are ${all}`)
       for (const { leaf } of leaves) {
         const bytes = bytesOf(leaf)
@@ -62,7 +71,8 @@ export function ballotReader(id) {
       }
       progress(ballots.length, all)
     }
-    if (checked.root() !== log.root) throw new Error('the ballots do not match the Merkle root that this gateway reports')
+    if (checked.root() !== log.root)
+      throw new Error('the ballots do not match the Merkle root that this gateway reports')
     return ballots
   }
 }
@@ -77,14 +87,15 @@ export function sumsOf({ questions, revote, roll }, ballots, weights) {
   const last = new Map()
   for (const [at, ballot] of ballots.entries()) {
     const before = last.get(ballot.voter)
-    if (before && !(revote && ballot.castAt > before.castAt)) throw new Error(`ballot ${at + 1} may not replace its voter’s earlier one`)
+    if (before && !(revote && ballot.castAt > before.castAt))
+      throw new Error(`ballot ${at + 1} may not replace its voter’s earlier one`)
     if (roll && !weights.get(ballot.voter)) throw new Error(`the voter of ballot ${at + 1} is not on the roll`)
     last.set(ballot.voter, ballot)
   }
   const marks = questions.flatMap(({ options, blank }) => Array(options.length + Number(blank)).fill(0))
   const sums = { marks, voters: last.size, weight: 0, sealedWeight: 0, rows: questions.map(() => new Map()) }
   for (const ballot of last.values()) {
-    const weight = roll ? weights.get(ballot.voter) ?? 0 : 1
+    const weight = roll ? (weights.get(ballot.voter) ?? 0) : 1
     sums.weight += weight
     if (ballot.kind === SEALED) {
       sums.sealedWeight += weight
@@ -92,7 +103,8 @@ export function sumsOf({ questions, revote, roll }, ballots, weights) {
     }
     let at = 0
     for (const [number, { type, options, blank }] of questions.entries()) {
-      const end = at + options.length + Number(blank), row = type !== 'choose' && hexOf(ballot.marks.subarray(at, end))
+      const end = at + options.length + Number(blank),
+        row = type !== 'choose' && hexOf(ballot.marks.subarray(at, end))
       if (row) sums.rows[number].set(row, (sums.rows[number].get(row) ?? 0) + weight)
       for (; at < end; at++) marks[at] += weight * ballot.marks[at]
     }

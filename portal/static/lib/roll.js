@@ -28,21 +28,31 @@ export const slipName = ({ number, name }) => `slip ${number}${name ? ` (${name}
 
 /** How the roll differs from the table, in sentences. @param {Row[]} table @param {Entry[]} entries */
 export function differences(table, entries) {
-  const weights = weightsOf(entries), own = new Set(table.map((row) => row.credential))
+  const weights = weightsOf(entries),
+    own = new Set(table.map((row) => row.credential))
   const found = table.flatMap((row) => {
     const weight = weights.get(row.credential)
     if (row.revoked) return weight ? [`The void ${slipName(row)} can still vote.`] : []
-    if (!weight) return [weight === 0 ? `Somebody else has voided ${slipName(row)}.` : `The roll lacks ${slipName(row)}.`]
+    if (!weight)
+      return [weight === 0 ? `Somebody else has voided ${slipName(row)}.` : `The roll lacks ${slipName(row)}.`]
     return weight === row.weight ? [] : [`The roll gives ${slipName(row)} the weight ${weight}, not ${row.weight}.`]
   })
   const strangers = [...weights].filter(([credential]) => !own.has(credential))
-  return [...strangers.map(([credential, weight]) =>
-    `Somebody else has added the voter ${credential.slice(0, 12)}…, ${weight ? `with the weight ${weight}` : 'who is void now'}.`), ...found]
+  return [
+    ...strangers.map(
+      ([credential, weight]) =>
+        `Somebody else has added the voter ${credential.slice(0, 12)}…, ${weight ? `with the weight ${weight}` : 'who is void now'}.`,
+    ),
+    ...found,
+  ]
 }
 
 /** @param {Row[]} table */
 export const tableCsv = (table) =>
-  writeCsv([COLUMNS, ...table.map((row) => [row.number, row.name, row.weight, row.credential, row.revoked ? 'yes' : ''])])
+  writeCsv([
+    COLUMNS,
+    ...table.map((row) => [row.number, row.name, row.weight, row.credential, row.revoked ? 'yes' : '']),
+  ])
 
 /** The inverse of `tableCsv`. Throws an Error that names the line. @param {string} text @returns {Row[]} */
 export function readTable(text) {
@@ -53,16 +63,26 @@ export function readTable(text) {
     if (!/^[0-9a-f]{64}$/.test(credential) || !/^\d*$/.test(number + weight)) {
       throw new Error(`Line ${at + 2} needs a credential of 64 hex digits, and whole numbers as number and weight.`)
     }
-    return { number: Number(number || at + 1), name, weight: Number(weight || 1), credential, revoked: !/^(|no|false|0)$/i.test(revoked) }
+    return {
+      number: Number(number || at + 1),
+      name,
+      weight: Number(weight || 1),
+      credential,
+      revoked: !/^(|no|false|0)$/i.test(revoked),
+    }
   })
 }
 
 /** Voters as an organiser types or pastes them: a name on each line, and perhaps a weight after a tab, comma or semicolon.
  * @param {string} text */
-export const readVoters = (text) => text.split('\n').filter((line) => line.trim()).map((line) => {
-  const [, name = line, weight = 1] = /^(.*)[\t,;]\s*(\d+)\s*$/.exec(line) ?? []
-  return { name: name.trim(), weight: Number(weight) }
-})
+export const readVoters = (text) =>
+  text
+    .split('\n')
+    .filter((line) => line.trim())
+    .map((line) => {
+      const [, name = line, weight = 1] = /^(.*)[\t,;]\s*(\d+)\s*$/.exec(line) ?? []
+      return { name: name.trim(), weight: Number(weight) }
+    })
 
 /** The table that this browser keeps for an election, or null. @param {string} uuid */
 export function keptTable(uuid) {

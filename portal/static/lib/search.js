@@ -10,8 +10,24 @@ async function find(event) {
   try {
     const { found } = await ask(`/api/search?q=${encodeURIComponent(wanted)}`)
     if (found.length === 1) location.assign(found[0].path)
-    else if (found.length) show('found', h('ul', { class: 'card list' }, found.map((one) => h('li', {}, link(one.path, one.text)))))
-    else show('found', h('p', { class: 'notice warn' }, 'Nothing stands under this id. Is it complete, and of this network? Finding a ballot may need an API key.'))
+    else if (found.length)
+      show(
+        'found',
+        h(
+          'ul',
+          { class: 'card list' },
+          found.map((one) => h('li', {}, link(one.path, one.text))),
+        ),
+      )
+    else
+      show(
+        'found',
+        h(
+          'p',
+          { class: 'notice warn' },
+          'Nothing stands under this id. Is it complete, and of this network? Finding a ballot may need an API key.',
+        ),
+      )
   } catch (error) {
     show('found', h('p', { class: 'notice bad' }, /** @type {Error} */ (error).message))
   }

@@ -22,8 +22,14 @@ const LISTED_AT_ONCE = 1000
 export const networkMark = ({ genesis_hash: hash }) => hash.slice(0, 18)
 
 /** Repeat an organiser's request until its result is final. @param {string} path @param {object} body */
-export const sent = (path, body) => settle(path, body, (fault) => tell('warn', fault?.message ?? 'The network has not confirmed this yet.',
-  'Nothing is lost. Please keep this page open: it goes on by itself.'))
+export const sent = (path, body) =>
+  settle(path, body, (fault) =>
+    tell(
+      'warn',
+      fault?.message ?? 'The network has not confirmed this yet.',
+      'Nothing is lost. Please keep this page open: it goes on by itself.',
+    ),
+  )
 
 /** Make a code for each voter. @param {string} uuid @param {{ name: string, weight: number }[]} voters @param {number} first the first slip's number */
 export async function makeSlips(uuid, voters, first) {
@@ -31,8 +37,12 @@ export async function makeSlips(uuid, voters, first) {
   const slips = []
   for (let at = 0; at < voters.length; at += AT_ONCE) {
     const codes = voters.slice(at, at + AT_ONCE).map(newCode)
-    slips.push(...publicCredentials(uuid, codes).map((credential, i) =>
-      ({ code: codes[i], row: { ...voters[at + i], number: first + at + i, credential, revoked: false } })))
+    slips.push(
+      ...publicCredentials(uuid, codes).map((credential, i) => ({
+        code: codes[i],
+        row: { ...voters[at + i], number: first + at + i, credential, revoked: false },
+      })),
+    )
     tell('', `${count(slips.length)} of ${count(voters.length)} codes are made …`)
     await pause(0)
   }
@@ -45,7 +55,9 @@ export async function makeSlips(uuid, voters, first) {
  * @param {string | number} id @param {Slip[]} slips @param {Row[]} [lost] these are voided in the same step, or nothing changes
  */
 export async function listSlips(id, slips, lost = []) {
-  const add = slips.map(({ row: { credential, weight } }) => ({ credential, weight })).sort((a, b) => (a.credential < b.credential ? -1 : 1))
+  const add = slips
+    .map(({ row: { credential, weight } }) => ({ credential, weight }))
+    .sort((a, b) => (a.credential < b.credential ? -1 : 1))
   for (let at = 0; at < Math.max(add.length, 1); at += LISTED_AT_ONCE) {
     const revoke = at ? [] : lost.map(({ credential }) => ({ credential }))
     await sent(`${pathOf(id)}/roll`, { add: add.slice(at, at + LISTED_AT_ONCE), revoke })
@@ -56,7 +68,12 @@ export async function listSlips(id, slips, lost = []) {
 async function requireListed(id, slips) {
   const weights = weightsOf(await patiently(() => entriesOf(id)))
   if (slips.some(({ row }) => weights.get(row.credential) !== row.weight)) {
-    throw new Refusal('The roll does not have the voters that were sent, so no slip is printed. Ask who runs the gateway.', 409, 'other-voters', {})
+    throw new Refusal(
+      'The roll does not have the voters that were sent, so no slip is printed. Ask who runs the gateway.',
+      409,
+      'other-voters',
+      {},
+    )
   }
 }
 
@@ -76,14 +93,44 @@ export async function patiently(read) {
 
 /** Returns a function that draws one slip. @param {Paper} paper @param {string} site @param {string} mark @param {number | null} end @param {string} contact */
 function slipDrawer({ id, definition, trustees }, site, mark, end, contact) {
-  const text = reader(definition.texts), line = (/** @type {string} */ words) => h('span', { dir: 'auto' }, words)
-  const notes = [end && text('deadline', { time: fullDate(end, definition.texts.lang) }), text(definition.revote ? 'guard_revote' : 'guard'),
-    whoCanRead(text, trustees), contact && text('contact', { contact }), `${text('network')} ${mark}`].filter(Boolean).join(' ')
-  return (/** @type {Slip} */ { row, code }) => h('article', { class: 'slip' }, qr(`${site}/v/${id}#${code}`),
-    h('div', {}, h('strong', { dir: 'auto' }, definition.title),
-      h('b', { dir: 'auto' }, [text('slip', { number: row.number }), row.name, row.weight > 1 && text('weight', { weight: count(row.weight) })].filter(Boolean).join(' · ')),
-      line(text('scan')), h('code', {}, `${site.replace(/^https?:\/\//, '')}/v/${id}`), line(text('type'))),
-    h('code', { class: 'code' }, code), h('small', { dir: 'auto' }, notes))
+  const text = reader(definition.texts),
+    line = (/** @type {string} */ words) => h('span', { dir: 'auto' }, words)
+  const notes = [
+    end && text('deadline', { time: fullDate(end, definition.texts.lang) }),
+    text(definition.revote ? 'guard_revote' : 'guard'),
+    whoCanRead(text, trustees),
+    contact && text('contact', { contact }),
+    `${text('network')} ${mark}`,
+  ]
+    .filter(Boolean)
+    .join(' ')
+  return (/** @type {Slip} */ { row, code }) =>
+    h(
+      'article',
+      { class: 'slip' },
+      qr(`${site}/v/${id}#${code}`),
+      h(
+        'div',
+        {},
+        h('strong', { dir: 'auto' }, definition.title),
+        h(
+          'b',
+          { dir: 'auto' },
+          [
+            text('slip', { number: row.number }),
+            row.name,
+            row.weight > 1 && text('weight', { weight: count(row.weight) }),
+          ]
+            .filter(Boolean)
+            .join(' · '),
+        ),
+        line(text('scan')),
+        h('code', {}, `${site.replace(/^https?:\/\//, '')}/v/${id}`),
+        line(text('type')),
+      ),
+      h('code', { class: 'code' }, code),
+      h('small', { dir: 'auto' }, notes),
+    )
 }
 
 /** @param {Event} event */
@@ -97,27 +144,70 @@ const askBeforeLeaving = (event) => event.preventDefault()
 export async function handOut(heading, paper, slips, table) {
   const { id, uuid } = paper
   await requireListed(id, slips)
-  const [network, election] = await patiently(() => Promise.all([ask('/api/network'), ask(pathOf(id))])), site = network.pages_url || location.origin
+  const [network, election] = await patiently(() => Promise.all([ask('/api/network'), ask(pathOf(id))])),
+    site = network.pages_url || location.origin
   const taken = (/** @type {() => void} */ take) => () => {
     removeEventListener('beforeunload', askBeforeLeaving)
     take()
   }
-  const links = () => writeCsv([['number', 'name', 'code', 'link'], ...slips.map(({ row, code }) => [row.number, row.name, code, `${site}/v/${id}#${code}`])])
-  const print = button(slips.length > 1 ? 'Print the slips' : 'Print the slip', taken(() => window.print()), { disabled: true })
+  const links = () =>
+    writeCsv([
+      ['number', 'name', 'code', 'link'],
+      ...slips.map(({ row, code }) => [row.number, row.name, code, `${site}/v/${id}#${code}`]),
+    ])
+  const print = button(
+    slips.length > 1 ? 'Print the slips' : 'Print the slip',
+    taken(() => window.print()),
+    { disabled: true },
+  )
   addEventListener('beforeunload', askBeforeLeaving)
   byId('notice').hidden = true
-  show('done', h('h2', { tabindex: -1 }, heading),
-    h('p', {}, `Print ${counted(slips.length, 'slip')}, or save the links for a mail merge. `, h('strong', {}, 'The codes are kept nowhere else'),
-      `: once you leave this page, they are gone. Whoever has a code can cast${paper.definition.revote ? ' or replace' : ''} its ballot, so delete the links once they are sent.`),
-    h('p', { class: 'row' }, print, button('Save the links (CSV)', taken(() => save(`links-${id}-from-${slips[0].row.number}.csv`, links())))),
-    h('p', {}, 'Your table says who has which slip, and holds no code. This browser keeps it. Save it, too: you need it to void a lost slip, and to see who has not voted.'),
-    h('p', { class: 'row' }, button('Save the table (CSV)', () => save(`table-${id}.csv`, tableCsv(table)))))
+  show(
+    'done',
+    h('h2', { tabindex: -1 }, heading),
+    h(
+      'p',
+      {},
+      `Print ${counted(slips.length, 'slip')}, or save the links for a mail merge. `,
+      h('strong', {}, 'The codes are kept nowhere else'),
+      `: once you leave this page, they are gone. Whoever has a code can cast${paper.definition.revote ? ' or replace' : ''} its ballot, so delete the links once they are sent.`,
+    ),
+    h(
+      'p',
+      { class: 'row' },
+      print,
+      button(
+        'Save the links (CSV)',
+        taken(() => save(`links-${id}-from-${slips[0].row.number}.csv`, links())),
+      ),
+    ),
+    h(
+      'p',
+      {},
+      'Your table says who has which slip, and holds no code. This browser keeps it. Save it, too: you need it to void a lost slip, and to see who has not voted.',
+    ),
+    h(
+      'p',
+      { class: 'row' },
+      button('Save the table (CSV)', () => save(`table-${id}.csv`, tableCsv(table))),
+    ),
+  )
   if (/\/\/(localhost|127\.)/.test(site)) {
-    tell('warn', 'Phones cannot open these links: they lead to this computer alone.',
-      'To try it here, use the saved links. For real voters, start the network by “psephos up --lan”, or set url under [pages] in gateway.toml to an address that they reach, and create the election there.')
+    tell(
+      'warn',
+      'Phones cannot open these links: they lead to this computer alone.',
+      'To try it here, use the saved links. For real voters, start the network by “psephos up --lan”, or set url under [pages] in gateway.toml to an address that they reach, and create the election there.',
+    )
   }
   byId('done').querySelector('h2')?.focus()
-  const all = show('slips'), draw = slipDrawer(paper, site, networkMark(network), election.closes_at, localStorage.getItem(`contact ${uuid}`) ?? '')
+  const all = show('slips'),
+    draw = slipDrawer(
+      paper,
+      site,
+      networkMark(network),
+      election.closes_at,
+      localStorage.getItem(`contact ${uuid}`) ?? '',
+    )
   for (let at = 0; at < slips.length; at += AT_ONCE) {
     all.append(...slips.slice(at, at + AT_ONCE).map(draw))
     await pause(0)

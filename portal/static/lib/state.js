@@ -17,39 +17,91 @@ function stateOf(network) {
   const deciding = network.validators.filter((one) => one.decides)
   const silent = deciding.filter((one) => one.status === 'unreachable')
   const away = deciding.filter((one) => one.status === 'unreachable' || one.why)
-  const kept = network.waiting ? `${counted(network.waiting, 'record')} ${isOrAre(network.waiting)} kept here and` : 'What comes now is kept here and'
+  const kept = network.waiting
+    ? `${counted(network.waiting, 'record')} ${isOrAre(network.waiting)} kept here and`
+    : 'What comes now is kept here and'
   if (network.level === 5) {
-    return { tone: 'bad', away, title: 'No records are taken: this gateway cannot keep any.', text: 'Nothing that was taken is lost. Its disks are full or fail: make room on them, then start the gateway again.' }
+    return {
+      tone: 'bad',
+      away,
+      title: 'No records are taken: this gateway cannot keep any.',
+      text: 'Nothing that was taken is lost. Its disks are full or fail: make room on them, then start the gateway again.',
+    }
   }
   if (network.level === 4) {
-    return { tone: 'warn', away, title: 'The disk of this gateway’s journal fails.', text: 'Nothing is lost: records are kept on the other disk. See to the first one soon.' }
+    return {
+      tone: 'warn',
+      away,
+      title: 'The disk of this gateway’s journal fails.',
+      text: 'Nothing is lost: records are kept on the other disk. See to the first one soon.',
+    }
   }
   if (network.level === 3) {
-    const present = network.deciding - silent.length, isFew = present < network.quorum
-    const why = isFew ? `${present} of ${network.deciding} validators ${isOrAre(present)} here, and ${network.quorum} are needed.` : 'The validators answer, but do not reach one another.'
-    return { tone: 'bad', away: isFew ? silent : away, title: `The network waits. ${why}`, text: `Nothing is lost. ${kept} counted as soon as there are enough again.` }
+    const present = network.deciding - silent.length,
+      isFew = present < network.quorum
+    const why = isFew
+      ? `${present} of ${network.deciding} validators ${isOrAre(present)} here, and ${network.quorum} are needed.`
+      : 'The validators answer, but do not reach one another.'
+    return {
+      tone: 'bad',
+      away: isFew ? silent : away,
+      title: `The network waits. ${why}`,
+      text: `Nothing is lost. ${kept} counted as soon as there are enough again.`,
+    }
   }
   if (away.length) {
     const spare = network.deciding - away.length - network.quorum
-    return { tone: 'warn', away, title: `${away.length === 1 ? 'One validator is' : `${away.length} validators are`} away: ${names(away)}.`,
-      text: `Nothing is lost. ${spare > 0 ? `${counted(spare, 'more validator')} may stop before the network waits.` : 'If one more stops, the network waits.'}` }
+    return {
+      tone: 'warn',
+      away,
+      title: `${away.length === 1 ? 'One validator is' : `${away.length} validators are`} away: ${names(away)}.`,
+      text: `Nothing is lost. ${spare > 0 ? `${counted(spare, 'more validator')} may stop before the network waits.` : 'If one more stops, the network waits.'}`,
+    }
   }
-  return { tone: 'good', away, title: `All ${network.deciding} validators take part.`, text: 'Records are final within a second.' }
+  return {
+    tone: 'good',
+    away,
+    title: `All ${network.deciding} validators take part.`,
+    text: 'Records are final within a second.',
+  }
 }
 
 /** Show the network's state in the element #state. If `commands` is set, also show the recovery commands.
  * @param {import('./api.js').Network} network */
 export function showState(network, commands = false) {
   const { tone, title, text, away } = stateOf(network)
-  const lines = away.map((one) => h('li', {},
-    one.why ? `${one.name} answers, but ${one.why}.` : h('span', {}, `${one.name} `, one.silent_since ? ['has not answered since ', moment(one.silent_since)] : 'does not answer', '. On its host: '),
-    !one.why && [copyable(`psephos start ${one.name}`), 'If it was paused: ', copyable(`psephos resume ${one.name}`)]))
-  const notice = h('div', {}, h('strong', {}, title), h('p', {}, text), commands && lines.length ? h('ul', { class: 'list' }, lines) : null)
+  const lines = away.map((one) =>
+    h(
+      'li',
+      {},
+      one.why
+        ? `${one.name} answers, but ${one.why}.`
+        : h(
+            'span',
+            {},
+            `${one.name} `,
+            one.silent_since ? ['has not answered since ', moment(one.silent_since)] : 'does not answer',
+            '. On its host: ',
+          ),
+      !one.why && [copyable(`psephos start ${one.name}`), 'If it was paused: ', copyable(`psephos resume ${one.name}`)],
+    ),
+  )
+  const notice = h(
+    'div',
+    {},
+    h('strong', {}, title),
+    h('p', {}, text),
+    commands && lines.length ? h('ul', { class: 'list' }, lines) : null,
+  )
   if (byId('state').textContent === notice.textContent) return // screen readers would repeat an unchanged notice
   show('state', ...notice.childNodes).className = `notice ${tone}`
 }
 
 /** Say that the gateway does not answer. */
 export function showUnreachable() {
-  show('state', h('strong', {}, 'This gateway does not answer.'), h('p', {}, 'This page goes on trying. What the gateway has confirmed is safe with the validators.')).className = 'notice bad'
+  show(
+    'state',
+    h('strong', {}, 'This gateway does not answer.'),
+    h('p', {}, 'This page goes on trying. What the gateway has confirmed is safe with the validators.'),
+  ).className = 'notice bad'
 }

@@ -11,5 +11,7 @@ export { ENGLISH }
  * Returns a function that looks up a text by name and fills in its {placeholders}.
  * @param {Partial<Texts>} [own] the organiser's texts; missing ones stay English
  */
-export const reader = (own = {}) => (/** @type {keyof Texts} */ name, /** @type {Record<string, string | number>} */ values = {}) =>
-  (own[name] ?? ENGLISH[name]).replace(/\{(\w+)\}/g, (whole, key) => String(values[key] ?? whole))
+export const reader =
+  (own = {}) =>
+  (/** @type {keyof Texts} */ name, /** @type {Record<string, string | number>} */ values = {}) =>
+    (own[name] ?? ENGLISH[name]).replace(/\{(\w+)\}/g, (whole, key) => String(values[key] ?? whole))

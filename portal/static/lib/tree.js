@@ -20,8 +20,16 @@ const doubleSha256 = (data) => sha256(sha256(data))
  */
 const TREES = {
   'rfc6962-sha256': { leaf: leafHash, join: node, repeats: false },
-  'sha256-sorted-pairs': { leaf: sha256, join: (a, b) => sha256(hexOf(a) < hexOf(b) ? joined(a, b) : joined(b, a)), repeats: false },
-  'sha256-hex-pipe': { leaf: sha256, join: (a, b) => sha256(textBytes(`${hexOf(a).slice(2)}|${hexOf(b).slice(2)}`)), repeats: true },
+  'sha256-sorted-pairs': {
+    leaf: sha256,
+    join: (a, b) => sha256(hexOf(a) < hexOf(b) ? joined(a, b) : joined(b, a)),
+    repeats: false,
+  },
+  'sha256-hex-pipe': {
+    leaf: sha256,
+    join: (a, b) => sha256(textBytes(`${hexOf(a).slice(2)}|${hexOf(b).slice(2)}`)),
+    repeats: true,
+  },
   'sha256-doubled-last': { leaf: sha256, join: (a, b) => sha256(joined(a, b)), repeats: true },
   'bitcoin-sha256d': { leaf: doubleSha256, join: (a, b) => doubleSha256(joined(a, b)), repeats: true },
 }
@@ -33,7 +41,9 @@ export const isKnown = (algorithm) => Object.hasOwn(TREES, algorithm)
 /** Compute the root from a leaf's inclusion proof (RFC 9162, 2.1.3.2).
  * @param {number} index @param {number} size @param {Uint8Array} leaf @param {Uint8Array[]} proof @param {Join} [join] */
 export function rootFromProof(index, size, leaf, proof, join = node) {
-  let fn = BigInt(index), sn = BigInt(size) - 1n, hash = leaf
+  let fn = BigInt(index),
+    sn = BigInt(size) - 1n,
+    hash = leaf
   must(fn <= sn, 'the place is outside the list')
   for (const sibling of proof) {
     must(sn > 0n, 'the proof is too long')
@@ -50,7 +60,10 @@ export function rootFromProof(index, size, leaf, proof, join = node) {
 export function checkProduct({ algorithm, leaf, leaf_hash: hash, index, tree_size: size, proof, root }) {
   must(isKnown(algorithm), `nobody knows the algorithm “${algorithm.slice(0, 60)}”`)
   const how = TREES[algorithm]
-  must(leaf === null || same(how.leaf(textBytes(leaf)), bytesOf(hash)), 'the product’s text is not the one that was anchored')
+  must(
+    leaf === null || same(how.leaf(textBytes(leaf)), bytesOf(hash)),
+    'the product’s text is not the one that was anchored',
+  )
   const isInterior = algorithm === 'sha256-hex-pipe' && /^[0-9a-f]{64}\|[0-9a-f]{64}$/i.test(leaf ?? '')
   must(!isInterior, 'two hashes joined by “|” are an interior node of the tree, not a product')
   const levels = size > 1 ? BigInt(size - 1).toString(2).length : 0

@@ -42,7 +42,8 @@ export function verifyTrieProof(root, key, proof) {
     const data = bytesOf(hex)
     if (!same(keccak256(data), wanted)) throw new Error('a node of a state proof is not the one that its parent names')
     wanted = decode(data)
-    while (!(wanted instanceof Uint8Array)) { // a node of less than 32 bytes is embedded in its parent
+    while (!(wanted instanceof Uint8Array)) {
+      // a node of less than 32 bytes is embedded in its parent
       const { next, value } = enter(wanted, path)
       if (value !== undefined) {
         if (at < proof.length - 1) throw new Error('a state proof has more nodes than it needs')

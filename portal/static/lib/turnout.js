@@ -4,15 +4,19 @@ import { count, counted, h } from './dom.js'
 
 /** @type {Record<string, [string, string]>} */
 const STATES = {
-  scheduled: ['not open yet', ''], open: ['open', 'good'], delivering: ['closed, last ballots arrive', 'warn'],
-  closed: ['closed', ''], cancelled: ['cancelled', 'bad'],
+  scheduled: ['not open yet', ''],
+  open: ['open', 'good'],
+  delivering: ['closed, last ballots arrive', 'warn'],
+  closed: ['closed', ''],
+  cancelled: ['cancelled', 'bad'],
 }
 
 /** @param {{ state: string, takes_ballots?: boolean | null }} election */
 export function stateTag({ state, takes_ballots: isReady }) {
-  const [words, tone] = state === 'open' && isReady === false ? STATES.scheduled : STATES[state] ?? [state, '']
+  const [words, tone] = state === 'open' && isReady === false ? STATES.scheduled : (STATES[state] ?? [state, ''])
   return h('span', { class: `tag ${tone}` }, words)
 }
 
 /** "12 of 50 voters", or "12 ballots". @param {{ roll?: { voters: number } | null }} election @param {{ total: number }} results */
-export const turnoutOf = ({ roll }, { total }) => (roll ? `${count(total)} of ${counted(roll.voters, 'voter')}` : counted(total, 'ballot'))
+export const turnoutOf = ({ roll }, { total }) =>
+  roll ? `${count(total)} of ${counted(roll.voters, 'voter')}` : counted(total, 'ballot')

@@ -15,7 +15,8 @@ const LABELLED_MIN = 6 // percent of a bar's width: a narrower part has no room 
 const exact = (votes) => votes.toLocaleString('en', { maximumFractionDigits: 5 })
 
 /** An option's name, and its mark. @param {string} name @param {string} [mark] */
-const named = (name, mark) => h('span', {}, h('bdi', {}, name), ' ', mark && h('span', { class: `tag ${mark === 'tie' ? 'warn' : 'good'}` }, mark))
+const named = (name, mark) =>
+  h('span', {}, h('bdi', {}, name), ' ', mark && h('span', { class: `tag ${mark === 'tie' ? 'warn' : 'good'}` }, mark))
 
 /** @param {Children[]} words */
 const note = (...words) => h('p', { class: 'soft small' }, ...words)
@@ -23,39 +24,109 @@ const note = (...words) => h('p', { class: 'soft small' }, ...words)
 /** A list with a bar for each row that has votes. @param {Row[]} rows */
 export function bars(rows) {
   const most = Math.max(1, ...rows.map((row) => row.votes ?? 0))
-  return h('ul', { class: 'bars' }, rows.map(({ name, votes, share = null, mark }) => h('li', {},
-    h('p', {}, named(name, mark), votes !== null && h('strong', {}, count(votes), share === null ? '' : ` (${share} %)`)),
-    votes !== null && s('svg', { viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': 'true' }, s('rect', { width: (100 * votes) / most, height: 1 })))))
+  return h(
+    'ul',
+    { class: 'bars' },
+    rows.map(({ name, votes, share = null, mark }) =>
+      h(
+        'li',
+        {},
+        h(
+          'p',
+          {},
+          named(name, mark),
+          votes !== null && h('strong', {}, count(votes), share === null ? '' : ` (${share} %)`),
+        ),
+        votes !== null &&
+          s(
+            'svg',
+            { viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
+            s('rect', { width: (100 * votes) / most, height: 1 }),
+          ),
+      ),
+    ),
+  )
 }
 
 /** A table of figures. If it is wider than the page, it scrolls, by the keyboard too.
  * @param {string} label @param {string} corner @param {string[]} columns @param {[string, HTMLElement[]][]} lines each with its name and cells */
-const figures = (label, corner, columns, lines, kind = '') => h('div', { class: 'figures', role: 'group', 'aria-label': label, tabindex: 0 },
-  h('table', { class: kind },
-    h('thead', {}, h('tr', {}, h('th', { scope: 'col' }, corner), columns.map((name) => h('th', { scope: 'col' }, h('bdi', {}, name))))),
-    h('tbody', {}, lines.map(([name, cells]) => h('tr', {}, h('th', { scope: 'row' }, h('bdi', {}, name)), cells)))))
+const figures = (label, corner, columns, lines, kind = '') =>
+  h(
+    'div',
+    { class: 'figures', role: 'group', 'aria-label': label, tabindex: 0 },
+    h(
+      'table',
+      { class: kind },
+      h(
+        'thead',
+        {},
+        h(
+          'tr',
+          {},
+          h('th', { scope: 'col' }, corner),
+          columns.map((name) => h('th', { scope: 'col' }, h('bdi', {}, name))),
+        ),
+      ),
+      h(
+        'tbody',
+        {},
+        lines.map(([name, cells]) => h('tr', {}, h('th', { scope: 'row' }, h('bdi', {}, name)), cells)),
+      ),
+    ),
+  )
 
 /** Each option's own count, the highest first once the result is final.
  * @param {QuestionResult} result @param {MarkOf} markOf @param {boolean} isSorted @returns {Row[]} */
 function countsOf({ results }, markOf, isSorted) {
-  const rows = results.map(({ name, count: votes, percentage: share }) => ({ name, votes: votes ?? 0, share, mark: markOf(name) }))
+  const rows = results.map(({ name, count: votes, percentage: share }) => ({
+    name,
+    votes: votes ?? 0,
+    share,
+    mark: markOf(name),
+  }))
   return isSorted ? rows.sort((a, b) => b.votes - a.votes) : rows
 }
 
 /** @param {QuestionResult} result @param {MarkOf} markOf @returns {Working} */
 function schulzeWorking({ title, order = [], pairs = {} }, markOf) {
-  const names = order.flat(), placeOf = (/** @type {string[]} */ group) => names.indexOf(group[0]) + 1
-  const cell = (/** @type {string} */ a, /** @type {string} */ b) => (a === b ? h('td', { class: 'soft' }, '–')
-    : pairs[a][b] > pairs[b][a] ? h('td', { class: 'won' }, count(pairs[a][b]), h('span', { class: 'unseen' }, ', wins')) : h('td', {}, count(pairs[a][b])))
+  const names = order.flat(),
+    placeOf = (/** @type {string[]} */ group) => names.indexOf(group[0]) + 1
+  const cell = (/** @type {string} */ a, /** @type {string} */ b) =>
+    a === b
+      ? h('td', { class: 'soft' }, '–')
+      : pairs[a][b] > pairs[b][a]
+        ? h('td', { class: 'won' }, count(pairs[a][b]), h('span', { class: 'unseen' }, ', wins'))
+        : h('td', {}, count(pairs[a][b]))
   const hasCircle = names.some((a, at) => names.slice(0, at).some((b) => pairs[a][b] > pairs[b][a]))
   return {
-    shown: [h('ol', { class: 'places' }, order.flatMap((group) => group.map((name) => h('li', { value: placeOf(group) }, named(name, markOf(name)))))),
+    shown: [
+      h(
+        'ol',
+        { class: 'places' },
+        order.flatMap((group) => group.map((name) => h('li', { value: placeOf(group) }, named(name, markOf(name))))),
+      ),
       h('h3', {}, 'The options in pairs'),
-      note('Each figure is the votes that prefer the option of its row to that of its column. Bold figures win their pair.',
-        hasCircle && ' Some options beat each other in a circle. The strongest chain of wins from one to the other then decides.'),
-      figures(`Pairs: ${title}`, 'Prefer … to', names, names.map((a) => [a, names.map((b) => cell(a, b))]), 'matches')],
-    rows: [...order.flatMap((group) => group.map((name) => ({ name: `Place ${placeOf(group)}: ${name}`, votes: null, mark: markOf(name) }))),
-      ...names.flatMap((a) => names.filter((b) => b !== a).map((b) => ({ name: `Prefer ${a} to ${b}`, votes: pairs[a][b] })))],
+      note(
+        'Each figure is the votes that prefer the option of its row to that of its column. Bold figures win their pair.',
+        hasCircle &&
+          ' Some options beat each other in a circle. The strongest chain of wins from one to the other then decides.',
+      ),
+      figures(
+        `Pairs: ${title}`,
+        'Prefer … to',
+        names,
+        names.map((a) => [a, names.map((b) => cell(a, b))]),
+        'matches',
+      ),
+    ],
+    rows: [
+      ...order.flatMap((group) =>
+        group.map((name) => ({ name: `Place ${placeOf(group)}: ${name}`, votes: null, mark: markOf(name) })),
+      ),
+      ...names.flatMap((a) =>
+        names.filter((b) => b !== a).map((b) => ({ name: `Prefer ${a} to ${b}`, votes: pairs[a][b] })),
+      ),
+    ],
   }
 }
 
@@ -63,59 +134,157 @@ function schulzeWorking({ title, order = [], pairs = {} }, markOf) {
  * @param {number[]} totals by round @param {number} quota @param {number} most the votes of a full bar @param {boolean} isOut */
 function growingBar(totals, quota, most, isOut) {
   const percent = (/** @type {number} */ votes) => `${(100 * votes) / most}%`
-  const parts = totals.map((total, at) => ({ at, from: totals[at - 1] ?? 0, gain: total - (totals[at - 1] ?? 0) })).filter(({ gain }) => gain > 0)
-  return s('svg', { class: isOut && 'out', 'aria-hidden': 'true' },
-    parts.map(({ at, from, gain }) => [s('rect', { x: percent(from), width: percent(gain), height: '100%', class: at > 0 && 'gained' }),
-      100 * gain >= LABELLED_MIN * most && s('text', { x: percent(from + gain / 2), y: '50%', class: at > 0 && 'gained' }, at + 1)]),
-    s('line', { x1: percent(quota), x2: percent(quota), y2: '100%' }))
+  const parts = totals
+    .map((total, at) => ({ at, from: totals[at - 1] ?? 0, gain: total - (totals[at - 1] ?? 0) }))
+    .filter(({ gain }) => gain > 0)
+  return s(
+    'svg',
+    { class: isOut && 'out', 'aria-hidden': 'true' },
+    parts.map(({ at, from, gain }) => [
+      s('rect', { x: percent(from), width: percent(gain), height: '100%', class: at > 0 && 'gained' }),
+      100 * gain >= LABELLED_MIN * most &&
+        s('text', { x: percent(from + gain / 2), y: '50%', class: at > 0 && 'gained' }, at + 1),
+    ]),
+    s('line', { x1: percent(quota), x2: percent(quota), y2: '100%' }),
+  )
 }
 
 /** One round of STV in words. @param {NonNullable<QuestionResult['rounds']>[number]} round @param {number} quota */
 function roundInWords({ surplus_of: surplus, excluded, totals, elected, lot }, quota) {
-  const step = surplus !== null ? `The votes that ${surplus} has above the quota move on.`
-    : excluded !== null ? `${excluded} has the fewest votes and is out; these move on.` : 'The first choices are counted.'
-  return [step, lot && 'A lot chose this option among those that tied.',
-    ...elected.map((name) => (totals[name] >= quota ? `${name} reaches the quota.` : `${name} gets a seat, since no more options than seats are left.`))].filter(Boolean).join(' ')
+  const step =
+    surplus !== null
+      ? `The votes that ${surplus} has above the quota move on.`
+      : excluded !== null
+        ? `${excluded} has the fewest votes and is out; these move on.`
+        : 'The first choices are counted.'
+  return [
+    step,
+    lot && 'A lot chose this option among those that tied.',
+    ...elected.map((name) =>
+      totals[name] >= quota
+        ? `${name} reaches the quota.`
+        : `${name} gets a seat, since no more options than seats are left.`,
+    ),
+  ]
+    .filter(Boolean)
+    .join(' ')
 }
 
 /** @param {QuestionResult} result @param {MarkOf} markOf @returns {Working} */
 function stvWorking({ title, results, winners, quota = 0, rounds = [] }, markOf) {
-  const options = results.map(({ name }) => {
-    const totals = rounds.map((round) => round.totals[name]), out = rounds.findIndex((round) => round.excluded === name)
-    const won = rounds.findIndex((round) => round.elected.includes(name))
-    const fate = won >= 0 ? `seat in round ${won + 1}` : out >= 0 ? `out in round ${out + 1}` : 'no seat left'
-    return { name, totals, out, won, fate, peak: Math.max(...totals), merit: won >= 0 ? 2 * results.length - winners.indexOf(name) + 1 : out >= 0 ? out : rounds.length }
-  }).sort((a, b) => b.merit - a.merit || b.peak - a.peak)
-  const most = 1.04 * Math.max(quota, ...options.map((one) => one.peak)), lost = 'No further choice, or rounded off'
+  const options = results
+    .map(({ name }) => {
+      const totals = rounds.map((round) => round.totals[name]),
+        out = rounds.findIndex((round) => round.excluded === name)
+      const won = rounds.findIndex((round) => round.elected.includes(name))
+      const fate = won >= 0 ? `seat in round ${won + 1}` : out >= 0 ? `out in round ${out + 1}` : 'no seat left'
+      return {
+        name,
+        totals,
+        out,
+        won,
+        fate,
+        peak: Math.max(...totals),
+        merit: won >= 0 ? 2 * results.length - winners.indexOf(name) + 1 : out >= 0 ? out : rounds.length,
+      }
+    })
+    .sort((a, b) => b.merit - a.merit || b.peak - a.peak)
+  const most = 1.04 * Math.max(quota, ...options.map((one) => one.peak)),
+    lost = 'No further choice, or rounded off'
   /** @type {[string, HTMLElement[]][]} */
-  const lines = options.map(({ name, totals, out, won }) => [name, totals.map((total, at) => (out >= 0 && at >= out ? h('td', { class: 'soft' }, at === out ? 'out' : '–')
-    : at === won ? h('td', { class: 'won' }, exact(total), h('span', { class: 'unseen' }, ', gets a seat')) : h('td', {}, exact(total))))])
+  const lines = options.map(({ name, totals, out, won }) => [
+    name,
+    totals.map((total, at) =>
+      out >= 0 && at >= out
+        ? h('td', { class: 'soft' }, at === out ? 'out' : '–')
+        : at === won
+          ? h('td', { class: 'won' }, exact(total), h('span', { class: 'unseen' }, ', gets a seat'))
+          : h('td', {}, exact(total)),
+    ),
+  ])
   return {
-    shown: [note(`The dashed line is the quota: ${count(quota)} ${quota === 1 ? 'vote wins' : 'votes win'} a seat. Each bar begins with the first choices, and grows by the votes that move to it. Its parts are numbered by round.`),
-      h('ul', { class: 'bars rounds' }, options.map(({ name, totals, out, fate, peak }) => h('li', {},
-        h('p', {}, named(name, markOf(name)), h('span', { class: 'fate' }, h('span', { class: 'soft small' }, `${fate}, with`), ' ', h('strong', {}, exact(peak)))),
-        growingBar(totals, quota, most, out >= 0)))),
-      h('h3', {}, 'The rounds'), h('ol', {}, rounds.map((round) => h('li', {}, roundInWords(round, quota)))),
-      figures(`Rounds: ${title}`, 'Votes after', rounds.map((_, at) => `Round ${at + 1}`), [...lines, [lost, rounds.map((round) => h('td', {}, exact(round.exhausted)))]])],
-    rows: [...options.map(({ name, peak }) => ({ name, votes: peak, mark: markOf(name) })), { name: 'Quota', votes: quota },
-      ...rounds.flatMap((round, at) => [...options.map(({ name, totals }) => ({ name: `Round ${at + 1}: ${name}`, votes: totals[at] })),
-        { name: `Round ${at + 1}: ${lost}`, votes: round.exhausted }])],
+    shown: [
+      note(
+        `The dashed line is the quota: ${count(quota)} ${quota === 1 ? 'vote wins' : 'votes win'} a seat. Each bar begins with the first choices, and grows by the votes that move to it. Its parts are numbered by round.`,
+      ),
+      h(
+        'ul',
+        { class: 'bars rounds' },
+        options.map(({ name, totals, out, fate, peak }) =>
+          h(
+            'li',
+            {},
+            h(
+              'p',
+              {},
+              named(name, markOf(name)),
+              h(
+                'span',
+                { class: 'fate' },
+                h('span', { class: 'soft small' }, `${fate}, with`),
+                ' ',
+                h('strong', {}, exact(peak)),
+              ),
+            ),
+            growingBar(totals, quota, most, out >= 0),
+          ),
+        ),
+      ),
+      h('h3', {}, 'The rounds'),
+      h(
+        'ol',
+        {},
+        rounds.map((round) => h('li', {}, roundInWords(round, quota))),
+      ),
+      figures(
+        `Rounds: ${title}`,
+        'Votes after',
+        rounds.map((_, at) => `Round ${at + 1}`),
+        [...lines, [lost, rounds.map((round) => h('td', {}, exact(round.exhausted)))]],
+      ),
+    ],
+    rows: [
+      ...options.map(({ name, peak }) => ({ name, votes: peak, mark: markOf(name) })),
+      { name: 'Quota', votes: quota },
+      ...rounds.flatMap((round, at) => [
+        ...options.map(({ name, totals }) => ({ name: `Round ${at + 1}: ${name}`, votes: totals[at] })),
+        { name: `Round ${at + 1}: ${lost}`, votes: round.exhausted },
+      ]),
+    ],
   }
 }
 
 /** @param {QuestionResult} result @param {MarkOf} markOf @returns {Working} */
 function starWorking(result, markOf) {
-  const scores = countsOf(result, markOf, true).map((row) => ({ ...row, share: null })), { runoffs = [] } = result
+  const scores = countsOf(result, markOf, true).map((row) => ({ ...row, share: null })),
+    { runoffs = [] } = result
   const parts = runoffs.map(({ finalists, preferred, no_preference: neither, winner, lot }, at) => {
-    const heading = runoffs.length > 1 ? `Run-off for seat ${at + 1}` : 'Run-off', [a, b] = finalists
+    const heading = runoffs.length > 1 ? `Run-off for seat ${at + 1}` : 'Run-off',
+      [a, b] = finalists
     if (finalists.length < 2) return { heading, rows: [], words: `Only ${winner} is left, and gets the seat.` }
-    const why = preferred[a] === preferred[b] ? 'The run-off is tied. Then the higher sum decides, then the number of top scores, then a lot: it goes to' : 'More votes prefer'
-    return { heading, rows: [...finalists.map((name) => ({ name, votes: preferred[name] })), { name: 'Both scored alike', votes: neither }],
-      words: `${why} ${winner}.${lot ? ' A lot was drawn for this seat.' : ''}` }
+    const why =
+      preferred[a] === preferred[b]
+        ? 'The run-off is tied. Then the higher sum decides, then the number of top scores, then a lot: it goes to'
+        : 'More votes prefer'
+    return {
+      heading,
+      rows: [
+        ...finalists.map((name) => ({ name, votes: preferred[name] })),
+        { name: 'Both scored alike', votes: neither },
+      ],
+      words: `${why} ${winner}.${lot ? ' A lot was drawn for this seat.' : ''}`,
+    }
   })
   return {
-    shown: [h('h3', {}, 'Sums of the scores'), bars(scores), ...parts.map(({ heading, rows, words }) => [h('h3', {}, heading), rows.length > 0 && bars(rows), note(words)])],
-    rows: [...scores, ...parts.flatMap(({ heading, rows }) => rows.map((row) => ({ ...row, name: `${heading}: ${row.name}` })))],
+    shown: [
+      h('h3', {}, 'Sums of the scores'),
+      bars(scores),
+      ...parts.map(({ heading, rows, words }) => [h('h3', {}, heading), rows.length > 0 && bars(rows), note(words)]),
+    ],
+    rows: [
+      ...scores,
+      ...parts.flatMap(({ heading, rows }) => rows.map((row) => ({ ...row, name: `${heading}: ${row.name}` }))),
+    ],
   }
 }
 
@@ -127,12 +296,38 @@ export function workingOf({ type, blank, majority }, result, markOf, isFinal) {
     const rows = [...countsOf(result, markOf, isFinal && !majority), ...(blank ? [abstentions] : [])]
     return { shown: [bars(rows)], rows }
   }
-  const own = countsOf(result, markOf, false), left = [abstentions, { name: 'Invalid', votes: result.invalid_count ?? 0 }]
-  const method = result.order ? schulzeWorking : result.rounds?.length ? stvWorking : result.runoffs?.length ? starWorking : null
-  const { shown, rows } = method?.(result, markOf) ?? { shown: [note(type === 'rank' ? 'First choices:' : 'Sums of the scores:'), bars(own)], rows: own }
+  const own = countsOf(result, markOf, false),
+    left = [abstentions, { name: 'Invalid', votes: result.invalid_count ?? 0 }]
+  const method = result.order
+    ? schulzeWorking
+    : result.rounds?.length
+      ? stvWorking
+      : result.runoffs?.length
+        ? starWorking
+        : null
+  const { shown, rows } = method?.(result, markOf) ?? {
+    shown: [note(type === 'rank' ? 'First choices:' : 'Sums of the scores:'), bars(own)],
+    rows: own,
+  }
   return {
-    shown: [method && !isFinal && note('This is not final. The ballots so far give:'), ...shown, result.lot && h('p', { class: 'notice warn small' }, h('span', {}, 'A tie was broken by lot, as this method’s rules demand. The lot comes from the hash of all ballots, so every recount draws the same.')),
-      note(left.map(({ name, votes }) => `${name}: ${count(votes)}.`).join(' '), left[1].votes > 0 && ' An encrypted answer is invalid if, once opened, it breaks the question’s rule.')],
+    shown: [
+      method && !isFinal && note('This is not final. The ballots so far give:'),
+      ...shown,
+      result.lot &&
+        h(
+          'p',
+          { class: 'notice warn small' },
+          h(
+            'span',
+            {},
+            'A tie was broken by lot, as this method’s rules demand. The lot comes from the hash of all ballots, so every recount draws the same.',
+          ),
+        ),
+      note(
+        left.map(({ name, votes }) => `${name}: ${count(votes)}.`).join(' '),
+        left[1].votes > 0 && ' An encrypted answer is invalid if, once opened, it breaks the question’s rule.',
+      ),
+    ],
     rows: [...rows, ...left],
   }
 }

@@ -18,15 +18,29 @@ let timer = 0
 
 /** @type {Record<string, ['good' | 'warn' | 'bad', string, string]>} */
 const WORDS = {
-  pending: ['warn', 'Waiting.', 'It is kept safely. It is final once the validators have agreed on it: mostly within a second.'],
-  processing: ['warn', 'On its way.', 'It is kept safely. It is final once the validators have agreed on it: mostly within a second.'],
+  pending: [
+    'warn',
+    'Waiting.',
+    'It is kept safely. It is final once the validators have agreed on it: mostly within a second.',
+  ],
+  processing: [
+    'warn',
+    'On its way.',
+    'It is kept safely. It is final once the validators have agreed on it: mostly within a second.',
+  ],
   completed: ['good', 'Final.', 'These products are fixed for ever: none can be added, left out or changed.'],
   failed: ['bad', 'Failed.', 'It is not on the chain. It is tried again by itself; you can do so now.'],
 }
 
 /** A button that retries a failed anchor, and asks for an API key if the gateway needs one. */
 function again() {
-  const key = h('input', { type: 'password', autocomplete: 'off', 'aria-label': 'API key', placeholder: 'API key', hidden: true })
+  const key = h('input', {
+    type: 'password',
+    autocomplete: 'off',
+    'aria-label': 'API key',
+    placeholder: 'API key',
+    hidden: true,
+  })
   const said = h('p', { role: 'alert' })
   const form = h('form', { class: 'row' }, key, h('button', {}, 'Try again'))
   form.addEventListener('submit', async (event) => {
@@ -38,7 +52,9 @@ function again() {
     } catch (error) {
       const isKeyWanted = error instanceof Refusal && (error.status === 401 || error.status === 403)
       key.hidden = !isKeyWanted
-      said.textContent = isKeyWanted ? 'Enter the API key that the operator of this gateway gave you.' : /** @type {Error} */ (error).message
+      said.textContent = isKeyWanted
+        ? 'Enter the API key that the operator of this gateway gave you.'
+        : /** @type {Error} */ (error).message
     }
   })
   return [form, said]
@@ -54,10 +70,24 @@ async function load() {
   if (anchor.error) byId('notice').append(h('p', {}, anchor.error))
   if (anchor.status === 'failed') byId('notice').append(...again())
   /** @type {[string, any][]} */
-  const facts = [['Batch', anchor.batch_id], ['Merkle root', short(anchor.merkle_root, 32)], ['Tree', anchor.algorithm]]
+  const facts = [
+    ['Batch', anchor.batch_id],
+    ['Merkle root', short(anchor.merkle_root, 32)],
+    ['Tree', anchor.algorithm],
+  ]
   if (anchor.anchored_at) {
-    facts.push(['Recorded', moment(Date.parse(anchor.anchored_at) / 1000)], ['Block', link(`/blocks/${anchor.block_number}`, anchor.block_number)],
-      ['Receipt', h('a', { href: `/v1/anchor/${batch}/receipt`, download: `anchor-${batch}.json` }, 'Save it, to check it anywhere')])
+    facts.push(
+      ['Recorded', moment(Date.parse(anchor.anchored_at) / 1000)],
+      ['Block', link(`/blocks/${anchor.block_number}`, anchor.block_number)],
+      [
+        'Receipt',
+        h(
+          'a',
+          { href: `/v1/anchor/${batch}/receipt`, download: `anchor-${batch}.json` },
+          'Save it, to check it anywhere',
+        ),
+      ],
+    )
   }
   if (anchor.anchored_by) facts.push(['Gateway’s account', addressLink(anchor.anchored_by)])
   show('facts', pairs(facts))
@@ -86,11 +116,17 @@ async function read(file) {
     if ((tree = built?.root === anchor?.merkle_root ? built : null)) break
   }
   await labels()
-  say('read', tree ? 'The list is that of this batch.' : 'This list is not that of the batch: another product, another order, or one letter more or less.')
+  say(
+    'read',
+    tree
+      ? 'The list is that of this batch.'
+      : 'This list is not that of the batch: another product, another order, or one letter more or less.',
+  )
 }
 
 async function labels() {
-  if (tree && anchor) return showLabels(anchor.batch_id, tree, /** @type {HTMLInputElement} */ (byId('name')).value.trim())
+  if (tree && anchor)
+    return showLabels(anchor.batch_id, tree, /** @type {HTMLInputElement} */ (byId('name')).value.trim())
   byId('made').hidden = byId('labels').hidden = true
 }
 

@@ -5,7 +5,12 @@ import { byId, count, fact, h, link, moment, onPress, say, show } from '../lib/d
 import { follow, throttle } from '../lib/live.js'
 
 /** How an anchor's status is shown: the colour and the word. @type {Record<string, [string, string]>} */
-const STATES = { pending: ['warn', 'waiting'], processing: ['warn', 'on its way'], completed: ['good', 'final'], failed: ['bad', 'failed'] }
+const STATES = {
+  pending: ['warn', 'waiting'],
+  processing: ['warn', 'on its way'],
+  completed: ['good', 'final'],
+  failed: ['bad', 'failed'],
+}
 /** @type {string | null} the cursor of the next page */
 let cursor = null
 let isPaged = false
@@ -14,8 +19,14 @@ let isPaged = false
 function row(one) {
   const [tone, word] = STATES[one.status]
   const time = one.anchored_at ?? one.created_at
-  return h('tr', {}, h('td', {}, link(`/anchors/${one.batch_id}`, one.batch_id)), h('td', { class: 'number' }, count(one.product_count), h('span', { class: 'narrow' }, ' products')),
-    h('td', {}, h('span', { class: `tag ${tone}` }, word)), h('td', { class: 'number' }, time && moment(Date.parse(time) / 1000)))
+  return h(
+    'tr',
+    {},
+    h('td', {}, link(`/anchors/${one.batch_id}`, one.batch_id)),
+    h('td', { class: 'number' }, count(one.product_count), h('span', { class: 'narrow' }, ' products')),
+    h('td', {}, h('span', { class: `tag ${tone}` }, word)),
+    h('td', { class: 'number' }, time && moment(Date.parse(time) / 1000)),
+  )
 }
 
 async function load(from = '') {
@@ -30,13 +41,19 @@ async function load(from = '') {
 
 async function facts() {
   const found = await ask('/v1/anchors/stats')
-  show('facts', fact('final', found.completed === null ? '–' : count(found.completed)),
-    fact('on their way', count(found.pending + found.processing)), fact('failed', count(found.failed)))
+  show(
+    'facts',
+    fact('final', found.completed === null ? '–' : count(found.completed)),
+    fact('on their way', count(found.pending + found.processing)),
+    fact('failed', count(found.failed)),
+  )
 }
 
 const showError = (/** @type {Error} */ error) => say('notice', error.message)
 const renew = throttle(async () => {
-  await facts().catch(() => { byId('facts').hidden = true })
+  await facts().catch(() => {
+    byId('facts').hidden = true
+  })
   // Do not reload the list while the user is reading it, since its rows would move.
   const isRead = isPaged || byId('anchors').contains(document.activeElement)
   if (!isRead) await load().catch(showError)

@@ -7,7 +7,13 @@ import { validatorNames } from '../lib/names.js'
 const id = location.pathname.split('/')[2]
 
 /** @param {import('../lib/api.js').Block['contents'][number]} one */
-const line = (one) => h('li', {}, link(`/tx/${one.hash}`, one.says), h('span', { class: 'soft' }, one.succeeded ? one.contract ?? '' : 'refused'))
+const line = (one) =>
+  h(
+    'li',
+    {},
+    link(`/tx/${one.hash}`, one.says),
+    h('span', { class: 'soft' }, one.succeeded ? (one.contract ?? '') : 'refused'),
+  )
 
 /** @param {import('../lib/api.js').Block} block */
 function contents(block) {
@@ -32,8 +38,14 @@ async function load() {
   tell('good', 'Final.', names, ' sealed it: this block can never change. This gateway has checked it.')
   if (block.transactions) contents(block)
   const turn = block.turn === block.proposer ? [] : [' (it was the turn of ', nameOf(block.turn), ', who missed it)']
-  const facts = pairs([['Time', moment(block.time)], ['Proposed by', [nameOf(block.proposer), ...turn]], ['Agreed in round', block.round], ['Hash', short(block.hash, 16)],
-    ['Parent', block.height > 1 ? link(`/blocks/${block.height - 1}`, `Block ${block.height - 1}`) : 'genesis'], ['Bytes', block.bytes]])
+  const facts = pairs([
+    ['Time', moment(block.time)],
+    ['Proposed by', [nameOf(block.proposer), ...turn]],
+    ['Agreed in round', block.round],
+    ['Hash', short(block.hash, 16)],
+    ['Parent', block.height > 1 ? link(`/blocks/${block.height - 1}`, `Block ${block.height - 1}`) : 'genesis'],
+    ['Bytes', block.bytes],
+  ])
   show('facts', facts, h('p', { class: 'row' }, link(`/blocks/${block.height + 1}`, 'Next block')))
   show('raw', h('summary', {}, 'Raw data, to check it yourself'), h('pre', {}, JSON.stringify(block, null, 2)))
 }

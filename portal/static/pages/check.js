@@ -32,24 +32,53 @@ async function check(files, genesis) {
   } catch (error) {
     fault = /** @type {Error} */ (error).message
     lines.push(h('li', { class: 'bad' }, `${fault.charAt(0).toUpperCase()}${fault.slice(1)}.`))
-    if (documents.length < files.length) lines.push(h('li', { class: 'bad' }, 'The file is incomplete or damaged, so it cannot be checked. This says nothing about the record itself.'))
+    if (documents.length < files.length)
+      lines.push(
+        h(
+          'li',
+          { class: 'bad' },
+          'The file is incomplete or damaged, so it cannot be checked. This says nothing about the record itself.',
+        ),
+      )
   }
   const [tone, verdict] = fault ? ['bad', 'Not valid'] : ['good', 'Valid']
-  show('verdict', h('div', { class: `notice ${tone}` }, h('h2', { class: 'verdict' }, verdict), h('p', {}, Array.from(files, ({ name }) => name).join(', ')), h('ol', { class: 'steps' }, lines),
-    !fault && documents.some((one) => (one.anchor ?? one).log?.of === 'anchors') && h('p', {}, 'This alone does not prove who made the products: whoever may use a gateway can anchor any number.')))
+  show(
+    'verdict',
+    h(
+      'div',
+      { class: `notice ${tone}` },
+      h('h2', { class: 'verdict' }, verdict),
+      h('p', {}, Array.from(files, ({ name }) => name).join(', ')),
+      h('ol', { class: 'steps' }, lines),
+      !fault &&
+        documents.some((one) => (one.anchor ?? one).log?.of === 'anchors') &&
+        h('p', {}, 'This alone does not prove who made the products: whoever may use a gateway can anchor any number.'),
+    ),
+  )
 }
 
 function start() {
   const genesis = trusted()
-  genesis.then((hash) => say('genesis', hash), () => show('verdict', h('p', { class: 'notice bad' },
-    'This gateway does not say which network it serves. Load the page again later, or use a saved checker.')))
+  genesis.then(
+    (hash) => say('genesis', hash),
+    () =>
+      show(
+        'verdict',
+        h(
+          'p',
+          { class: 'notice bad' },
+          'This gateway does not say which network it serves. Load the page again later, or use a saved checker.',
+        ),
+      ),
+  )
   const input = /** @type {HTMLInputElement} */ (byId('file'))
-  for (const field of [input, byId('tracker')]) field.addEventListener('change', () => input.files?.length && check(input.files, genesis))
+  for (const field of [input, byId('tracker')])
+    field.addEventListener('change', () => input.files?.length && check(input.files, genesis))
   if (input.files?.length) check(input.files, genesis) // it was chosen before this script had loaded
   addEventListener('dragover', (event) => event.preventDefault())
   addEventListener('drop', (event) => {
     event.preventDefault()
-    if (event.dataTransfer?.files.length) check(input.files = event.dataTransfer.files, genesis)
+    if (event.dataTransfer?.files.length) check((input.files = event.dataTransfer.files), genesis)
   })
 }
 

@@ -2,7 +2,22 @@
 
 import { Refusal, ask } from '../lib/api.js'
 import { writeCsv } from '../lib/csv.js'
-import { button, byId, copyable, count, counted, fullDate, h, link, pairs, prose, save, say, show, tell } from '../lib/dom.js'
+import {
+  button,
+  byId,
+  copyable,
+  count,
+  counted,
+  fullDate,
+  h,
+  link,
+  pairs,
+  prose,
+  save,
+  say,
+  show,
+  tell,
+} from '../lib/dom.js'
 import { follow, throttle } from '../lib/live.js'
 import { awaitsKey, isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { decidedBy } from '../lib/questions.js'
@@ -19,7 +34,8 @@ import { bars, workingOf } from '../lib/working.js'
 /** @typedef {Results['questions'][number]} QuestionResult */
 
 const DIFFERENCES_SHOWN = 20
-const id = decodeURIComponent(location.pathname.split('/')[2]), path = pathOf(id)
+const id = decodeURIComponent(location.pathname.split('/')[2]),
+  path = pathOf(id)
 const askResults = () => ask(`/api/votes/results?election_id=${encodeURIComponent(id)}`)
 /** @type {Paper} */
 let paper
@@ -27,98 +43,179 @@ let paper
 let entries = []
 /** @type {(string | number)[][]} */
 let csv = []
-let mark = '', rollRead = '', drawn = '', isAway = false
+let mark = '',
+  rollRead = '',
+  drawn = '',
+  isAway = false
 
 /** The changes to the roll, in words. An election that opens as it is created has its first slips among them, too.
  * @param {number} changes how many entries came after the opening */
 function changesInWords(changes) {
   if (!changes) return 'None since voting began.'
-  const late = entries.slice(-changes), voided = late.filter((entry) => !entry.weight).length
+  const late = entries.slice(-changes),
+    voided = late.filter((entry) => !entry.weight).length
   const what = `${counted(late.length - voided, 'voter')} listed, ${voided ? count(voided) : 'none'} struck off`
-  return changes < entries.length ? `${count(changes)} since voting began: ${what}.` : `${what}. This includes the first list, since voting was already open when it was made.`
+  return changes < entries.length
+    ? `${count(changes)} since voting began: ${what}.`
+    : `${what}. This includes the first list, since voting was already open when it was made.`
 }
 
 /** How the roll compares with the organiser's table, if this browser has it. @returns {[string, string][]} */
 function comparison() {
   const table = keptTable(paper.uuid)
   if (!table) return []
-  const found = differences(table, entries), more = found.length > DIFFERENCES_SHOWN ? ` And ${count(found.length - DIFFERENCES_SHOWN)} more.` : ''
-  return [['Organiser’s table', found.length ? `THE ROLL DIFFERS FROM IT. ${found.slice(0, DIFFERENCES_SHOWN).join(' ')}${more}` : 'The roll agrees with it.']]
+  const found = differences(table, entries),
+    more = found.length > DIFFERENCES_SHOWN ? ` And ${count(found.length - DIFFERENCES_SHOWN)} more.` : ''
+  return [
+    [
+      'Organiser’s table',
+      found.length
+        ? `THE ROLL DIFFERS FROM IT. ${found.slice(0, DIFFERENCES_SHOWN).join(' ')}${more}`
+        : 'The roll agrees with it.',
+    ],
+  ]
 }
 
 /** What the minutes say of the election as a whole. @param {Election} election @param {Results} results @returns {[string, string][]} */
 function factsOf(election, results) {
-  const { definition, fingerprint } = paper, { roll, state, opens_at: begin, closes_at: end } = election, isOver = state !== 'open' && state !== 'scheduled'
-  const planned = definition.closes_at && definition.closes_at !== end ? ` (first planned: ${fullDate(definition.closes_at)})` : ''
-  const weighted = roll && roll.weight !== roll.voters ? `, with ${count(results.total_weight)} of ${counted(roll.weight, 'vote')}` : ''
+  const { definition, fingerprint } = paper,
+    { roll, state, opens_at: begin, closes_at: end } = election,
+    isOver = state !== 'open' && state !== 'scheduled'
+  const planned =
+    definition.closes_at && definition.closes_at !== end ? ` (first planned: ${fullDate(definition.closes_at)})` : ''
+  const weighted =
+    roll && roll.weight !== roll.voters
+      ? `, with ${count(results.total_weight)} of ${counted(roll.weight, 'vote')}`
+      : ''
   const kind = { secret: 'Secret', open: 'Open', sealed: 'Sealed' }[definition.kinds] ?? 'Open or sealed'
   const facts = [
     [state === 'scheduled' ? 'Voting begins' : 'Voting began', begin ? fullDate(begin) : ''],
     [isOver ? 'Voting ended' : 'Voting ends', end && state !== 'cancelled' ? fullDate(end) + planned : ''],
-    ['Turnout', `${turnoutOf(election, results)}${weighted}${roll ? ` (${percentage(results.total_weight, roll.weight)} %)` : ''}`],
+    [
+      'Turnout',
+      `${turnoutOf(election, results)}${weighted}${roll ? ` (${percentage(results.total_weight, roll.weight)} %)` : ''}`,
+    ],
     ['On their way', results.pending ? counted(results.pending, 'ballot') : ''],
-    ['Quorum', definition.quorum ? `${definition.quorum} of all votes: ${results.quorum_met ? 'met' : isOver ? 'NOT MET' : 'not met yet'}` : ''],
+    [
+      'Quorum',
+      definition.quorum
+        ? `${definition.quorum} of all votes: ${results.quorum_met ? 'met' : isOver ? 'NOT MET' : 'not met yet'}`
+        : '',
+    ],
     ['Ballots', `${kind}. Each voter’s ${definition.revote ? 'last' : 'first'} ballot counts.`],
-    ['Changes to the roll', roll ? changesInWords(results.roll_changes ?? 0) : ''], ...comparison(),
-    ['Election', `Number ${id} on the network ${mark}`], ['Fingerprint', awaitsKey(paper) ? '' : fingerprint],
+    ['Changes to the roll', roll ? changesInWords(results.roll_changes ?? 0) : ''],
+    ...comparison(),
+    ['Election', `Number ${id} on the network ${mark}`],
+    ['Fingerprint', awaitsKey(paper) ? '' : fingerprint],
   ]
   return /** @type {[string, string][]} */ (facts.filter(([, value]) => value))
 }
 
 /** A final result in one sentence. @param {Question} question @param {QuestionResult} result @param {boolean} lacksQuorum */
 function outcomeOf({ type, seats, majority }, { winners, tied, passed }, lacksQuorum) {
-  if (majority) return passed ? 'The motion has passed.' : `The motion has not passed${lacksQuorum ? ': the quorum was not met' : ''}.`
+  if (majority)
+    return passed
+      ? 'The motion has passed.'
+      : `The motion has not passed${lacksQuorum ? ': the quorum was not met' : ''}.`
   const tie = `Tie for ${counted(seats - winners.length, 'seat')}: ${tied.join(', ')}. The count does not decide it.`
-  return [lacksQuorum && 'The quorum was not met.', winners.length && `${!lacksQuorum ? 'Elected' : type === 'choose' ? 'Most votes' : 'Ahead'}: ${winners.join(', ')}.`, tied.length && tie].filter(Boolean).join(' ')
+  return [
+    lacksQuorum && 'The quorum was not met.',
+    winners.length &&
+      `${!lacksQuorum ? 'Elected' : type === 'choose' ? 'Most votes' : 'Ahead'}: ${winners.join(', ')}.`,
+    tied.length && tie,
+  ]
+    .filter(Boolean)
+    .join(' ')
 }
 
 /** One question on the sheet, and its rows for the CSV file. @param {Question} question @param {number} at its place on the ballot
  * @param {QuestionResult} result @param {boolean} isHidden @param {boolean} isFinal @param {boolean} lacksQuorum */
 function questionPart(question, at, result, isHidden, isFinal, lacksQuorum) {
-  const markOf = (/** @type {string} */ name) => (!isFinal ? '' : result.tied.includes(name) ? 'tie' : result.winners.includes(name) && !lacksQuorum ? 'elected' : '')
-  const names = [...question.options.map((one) => one.name), ...(question.blank ? ['Abstentions (blank)'] : [])], isPlain = question.type !== 'choose' && !isHidden
-  const { shown, rows } = isHidden ? { shown: [bars(names.map((name) => ({ name, votes: null })))], rows: [] } : workingOf(question, result, markOf, isFinal)
-  const outcome = isFinal ? outcomeOf(question, result, lacksQuorum) : '', said = outcome && h('p', { class: 'outcome' }, outcome)
-  const file = (/** @type {string} */ format) => h('a', { href: `${path}/ballots?question=${at}&format=${format}`, download: `ballots-${id}-${at + 1}.${format}` }, format.toUpperCase())
-  const element = h('section', {}, h('h2', { dir: 'auto' }, question.title), prose(question.description), h('p', { class: 'soft small' }, decidedBy(question)),
+  const markOf = (/** @type {string} */ name) =>
+    !isFinal ? '' : result.tied.includes(name) ? 'tie' : result.winners.includes(name) && !lacksQuorum ? 'elected' : ''
+  const names = [...question.options.map((one) => one.name), ...(question.blank ? ['Abstentions (blank)'] : [])],
+    isPlain = question.type !== 'choose' && !isHidden
+  const { shown, rows } = isHidden
+    ? { shown: [bars(names.map((name) => ({ name, votes: null })))], rows: [] }
+    : workingOf(question, result, markOf, isFinal)
+  const outcome = isFinal ? outcomeOf(question, result, lacksQuorum) : '',
+    said = outcome && h('p', { class: 'outcome' }, outcome)
+  const file = (/** @type {string} */ format) =>
+    h(
+      'a',
+      { href: `${path}/ballots?question=${at}&format=${format}`, download: `ballots-${id}-${at + 1}.${format}` },
+      format.toUpperCase(),
+    )
+  const element = h(
+    'section',
+    {},
+    h('h2', { dir: 'auto' }, question.title),
+    prose(question.description),
+    h('p', { class: 'soft small' }, decidedBy(question)),
     isPlain ? [said, ...shown.flat()].flat() : [...shown.flat(), said].flat(),
-    isPlain && h('p', { class: 'small screen' }, 'The ballots, for any other program to count: ', file('csv'), question.type === 'rank' && [' or ', file('blt')]))
-  return { element, rows: rows.map((row) => [question.title, row.name, row.votes ?? '', row.share ?? '', row.mark ?? '', outcome]) }
+    isPlain &&
+      h(
+        'p',
+        { class: 'small screen' },
+        'The ballots, for any other program to count: ',
+        file('csv'),
+        question.type === 'rank' && [' or ', file('blt')],
+      ),
+  )
+  return {
+    element,
+    rows: rows.map((row) => [question.title, row.name, row.votes ?? '', row.share ?? '', row.mark ?? '', outcome]),
+  }
 }
 
 /** The reason why no counts are shown, in words. @param {Election} election @param {Results} results */
-function whyCountsAreHidden({ kinds, state, trustees, trustees_needed: needed, trustees_done: done }, { total, disputed }) {
+function whyCountsAreHidden(
+  { kinds, state, trustees, trustees_needed: needed, trustees_done: done },
+  { total, disputed },
+) {
   const least = paper.definition.ballots_min
   if (disputed) return 'There is no result.'
   if (kinds !== 'secret' && kinds !== 'sealed') return 'This gateway has not read the ballots yet.'
   if (kinds === 'sealed') return 'The ballots are sealed: only the organiser’s own service can open and count them.'
   if (state === 'cancelled') return 'The election was cancelled. Its ballots are never opened.'
   if (state === 'open' || state === 'scheduled') {
-    return awaitsKey(paper) ? `Voting begins once the trustees have made their key. They do so in three rounds, and ${done} of ${trustees} have done their part of this one.`
+    return awaitsKey(paper)
+      ? `Voting begins once the trustees have made their key. They do so in three rounds, and ${done} of ${trustees} have done their part of this one.`
       : 'The ballots are secret: nobody knows the counts before the end.'
   }
-  if (state === 'closed' && total < least) return `Fewer than ${least} ballots were cast. They are never opened, since so few would show how their voters chose.`
-  if (isShuffled(paper.definition)) return 'Voting is over. The trustees shuffle the ballots, so that nobody can tell whose they are, and then open them.'
+  if (state === 'closed' && total < least)
+    return `Fewer than ${least} ballots were cast. They are never opened, since so few would show how their voters chose.`
+  if (isShuffled(paper.definition))
+    return 'Voting is over. The trustees shuffle the ballots, so that nobody can tell whose they are, and then open them.'
   return `Voting is over. The trustees are opening the sum of the ballots: ${done} of ${trustees} have done their part, and ${needed} are needed.`
 }
 
 /** The steps of a shuffled count, and how far each is. Posted work may be false: only the last step checks it.
  * @param {Election} election @param {{ step: number }[]} uploads @returns {[string, boolean][]} */
 function stepsOf({ trustees_needed: threshold, counted: isAttested }, uploads) {
-  const needed = threshold ?? 0, posted = (/** @type {number} */ step) => uploads.filter((one) => one.step === step).length
+  const needed = threshold ?? 0,
+    posted = (/** @type {number} */ step) => uploads.filter((one) => one.step === step).length
   /** @type {(at: number) => [string, boolean]} */
-  const shuffle = (at) => [`Shuffle ${at + 1} of ${needed}: ${posted(at + 1) ? 'posted' : 'waiting'}`, posted(at + 1) > 0]
-  return [...Array.from({ length: needed }, (_, at) => shuffle(at)),
+  const shuffle = (at) => [
+    `Shuffle ${at + 1} of ${needed}: ${posted(at + 1) ? 'posted' : 'waiting'}`,
+    posted(at + 1) > 0,
+  ]
+  return [
+    ...Array.from({ length: needed }, (_, at) => shuffle(at)),
     [`Decryptions: ${posted(needed + 1)} posted, ${needed} needed`, posted(needed + 1) >= needed],
     [`The trustees agree on a result: ${isAttested ? 'yes' : 'not yet'}`, Boolean(isAttested)],
-    [`This gateway checks all their proofs: ${isAttested ? 'under way' : 'waiting'}`, false]]
+    [`This gateway checks all their proofs: ${isAttested ? 'under way' : 'waiting'}`, false],
+  ]
 }
 
 /** What the counts on the sheet are worth. @param {Election} election @param {Results} results */
 function standingOf({ kinds, state }, { total, stale, verified }) {
   if (kinds === 'secret') {
-    const opened = isShuffled(paper.definition) ? `shuffled ${counted(total, 'ballot')}, and then opened their rankings and scores` : `opened the sum of ${counted(total, 'ballot')}, and no single one`
-    return verified ? `Final result. The trustees have ${opened}. This gateway has verified their proofs.`
+    const opened = isShuffled(paper.definition)
+      ? `shuffled ${counted(total, 'ballot')}, and then opened their rankings and scores`
+      : `opened the sum of ${counted(total, 'ballot')}, and no single one`
+    return verified
+      ? `Final result. The trustees have ${opened}. This gateway has verified their proofs.`
       : `Not verified yet. The trustees have ${opened}, but this gateway has not checked their proofs.`
   }
   if (state === 'cancelled') return 'The election was cancelled: these ballots do not count.'
@@ -128,56 +225,136 @@ function standingOf({ kinds, state }, { total, stale, verified }) {
 
 /** @param {Election} election @param {Results} results @param {[string, boolean][]} steps see `stepsOf` */
 function showSheet(election, results, steps) {
-  const isHidden = election.kinds === 'sealed' || Boolean(results.disputed) || results.questions.some((one) => one.blank_count === null)
+  const isHidden =
+    election.kinds === 'sealed' ||
+    Boolean(results.disputed) ||
+    results.questions.some((one) => one.blank_count === null)
   const state = election.state === 'closed' && results.preliminary && !isHidden ? 'delivering' : election.state // the counts may be older than the state
-  const about = isHidden ? whyCountsAreHidden(election, results) : standingOf({ ...election, state }, results), facts = factsOf(election, results)
+  const about = isHidden ? whyCountsAreHidden(election, results) : standingOf({ ...election, state }, results),
+    facts = factsOf(election, results)
   const now = JSON.stringify([about, facts, state, results.questions, steps])
   if (now === drawn) return
   drawn = now
   const isFinal = !isHidden && state === 'closed' && (election.kinds !== 'secret' || results.verified)
-  const parts = paper.definition.questions.map((question, at) => questionPart(question, at, results.questions[at], isHidden, isFinal, results.quorum_met === false))
-  show('sheet', results.disputed && h('div', { class: 'notice bad', role: 'alert' }, h('strong', {}, 'The count is disputed.'),
-    h('p', {}, 'The trustees’ count has failed this gateway’s own check. Use no result of this election until its record has been checked: see below.'),
-    results.reason && h('p', { class: 'small' }, results.reason)),
-  h('section', {}, h('p', {}, stateTag(election), ' ', about),
-    steps.length > 0 && h('ol', { class: 'steps' }, steps.map(([words, isDone]) => h('li', { class: !isDone && 'open' }, words))), prose(paper.definition.description),
-    pairs(facts.map(([name, value]) => [name, name === 'Fingerprint' ? h('code', {}, value) : value]))), parts.map((part) => part.element))
-  csv = [['question', 'option', 'votes', 'percent', 'mark', 'outcome'], ...parts.flatMap((part) => part.rows), [],
-    ...[['Title', election.title], ['State', results.disputed ? `The count is disputed. ${about}` : about], ...facts]]
+  const parts = paper.definition.questions.map((question, at) =>
+    questionPart(question, at, results.questions[at], isHidden, isFinal, results.quorum_met === false),
+  )
+  show(
+    'sheet',
+    results.disputed &&
+      h(
+        'div',
+        { class: 'notice bad', role: 'alert' },
+        h('strong', {}, 'The count is disputed.'),
+        h(
+          'p',
+          {},
+          'The trustees’ count has failed this gateway’s own check. Use no result of this election until its record has been checked: see below.',
+        ),
+        results.reason && h('p', { class: 'small' }, results.reason),
+      ),
+    h(
+      'section',
+      {},
+      h('p', {}, stateTag(election), ' ', about),
+      steps.length > 0 &&
+        h(
+          'ol',
+          { class: 'steps' },
+          steps.map(([words, isDone]) => h('li', { class: !isDone && 'open' }, words)),
+        ),
+      prose(paper.definition.description),
+      pairs(facts.map(([name, value]) => [name, name === 'Fingerprint' ? h('code', {}, value) : value])),
+    ),
+    parts.map((part) => part.element),
+  )
+  csv = [
+    ['question', 'option', 'votes', 'percent', 'mark', 'outcome'],
+    ...parts.flatMap((part) => part.rows),
+    [],
+    ...[['Title', election.title], ['State', results.disputed ? `The count is disputed. ${about}` : about], ...facts],
+  ]
   document.title = `${election.title} · ${turnoutOf(election, results)}`
 }
 
 function showTools() {
-  const { kinds } = paper.definition, name = `election-${id}.record`, said = h('p', { role: 'status' })
-  show('keep', button('Print for the minutes', () => window.print()), button('Save the result (CSV)', () => save(`result-${id}.csv`, writeCsv(csv))),
-    keptTable(paper.uuid) && link(`/elections/${encodeURIComponent(id)}/manage`, 'Organiser’s page'))
+  const { kinds } = paper.definition,
+    name = `election-${id}.record`,
+    said = h('p', { role: 'status' })
+  show(
+    'keep',
+    button('Print for the minutes', () => window.print()),
+    button('Save the result (CSV)', () => save(`result-${id}.csv`, writeCsv(csv))),
+    keptTable(paper.uuid) && link(`/elections/${encodeURIComponent(id)}/manage`, 'Organiser’s page'),
+  )
   const again = button('Count all ballots here', () => countAgain(again, said))
-  show('recount', h('h2', {}, 'Recount it yourself'),
-    kinds !== 'secret' && kinds !== 'sealed' && [h('p', {}, 'Your browser reads every ballot, counts again, and compares its result with the one above.'), h('p', {}, again), said],
-    h('p', {}, 'The record holds every ballot, and proves each step from the network’s first block to the counts.',
-      kinds === 'secret' && ' The archive is the part of it that belenios-tool, a program that others wrote, checks too.'),
-    h('p', { class: 'row' }, h('a', { class: 'button quiet', href: `${path}/record`, download: name }, 'Download the record'),
-      kinds === 'secret' && h('a', { class: 'button quiet', href: `${path}/archive`, download: `${paper.uuid}.bel` }, 'Download the archive')),
-    copyable(`psephos election verify ${name}`))
+  show(
+    'recount',
+    h('h2', {}, 'Recount it yourself'),
+    kinds !== 'secret' &&
+      kinds !== 'sealed' && [
+        h('p', {}, 'Your browser reads every ballot, counts again, and compares its result with the one above.'),
+        h('p', {}, again),
+        said,
+      ],
+    h(
+      'p',
+      {},
+      'The record holds every ballot, and proves each step from the network’s first block to the counts.',
+      kinds === 'secret' &&
+        ' The archive is the part of it that belenios-tool, a program that others wrote, checks too.',
+    ),
+    h(
+      'p',
+      { class: 'row' },
+      h('a', { class: 'button quiet', href: `${path}/record`, download: name }, 'Download the record'),
+      kinds === 'secret' &&
+        h(
+          'a',
+          { class: 'button quiet', href: `${path}/archive`, download: `${paper.uuid}.bel` },
+          'Download the archive',
+        ),
+    ),
+    copyable(`psephos election verify ${name}`),
+  )
 }
 
 /** What two results must agree in, as a text that does not depend on the order of an object's fields.
  * @param {{ total: number, total_weight: number, quorum_met: boolean | null, questions: object[] }} result */
-const essence = ({ total, total_weight: weight, quorum_met: met, questions }) => JSON.stringify([total, weight, met, questions], (_, value) =>
-  (value && typeof value === 'object' && !Array.isArray(value) ? Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)) : value))
+const essence = ({ total, total_weight: weight, quorum_met: met, questions }) =>
+  JSON.stringify([total, weight, met, questions], (_, value) =>
+    value && typeof value === 'object' && !Array.isArray(value)
+      ? Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))
+      : value,
+  )
 
 /** @param {HTMLButtonElement} pressed @param {HTMLElement} said */
 async function countAgain(pressed, said) {
   pressed.disabled = true
   try {
-    const ballots = await ballotReader(id)((done, all) => { said.textContent = `${count(done)} of ${counted(all, 'ballot')} …` })
-    const weights = weightsOf(paper.definition.roll ? await entriesOf(id) : []), reported = await askResults()
-    const found = resultOf(paper.definition, sumsOf(paper.definition, ballots, weights), [...weights.values()].reduce((a, b) => a + b, 0), reported.state === 'cancelled')
-    const words = found.questions.map((one) => ('method' in one ? `ahead: ${one.winners.join(', ') || 'nobody'}`
-      : one.results.map((option) => `${option.name} ${count(option.count)}`).join(', '))).join('; ')
-    const agrees = essence(found) === essence(reported), why = reported.preliminary ? ' Ballots may have come meanwhile: try again.' : ''
+    const ballots = await ballotReader(id)((done, all) => {
+      said.textContent = `${count(done)} of ${counted(all, 'ballot')} …`
+    })
+    const weights = weightsOf(paper.definition.roll ? await entriesOf(id) : []),
+      reported = await askResults()
+    const found = resultOf(
+      paper.definition,
+      sumsOf(paper.definition, ballots, weights),
+      [...weights.values()].reduce((a, b) => a + b, 0),
+      reported.state === 'cancelled',
+    )
+    const words = found.questions
+      .map((one) =>
+        'method' in one
+          ? `ahead: ${one.winners.join(', ') || 'nobody'}`
+          : one.results.map((option) => `${option.name} ${count(option.count)}`).join(', '),
+      )
+      .join('; ')
+    const agrees = essence(found) === essence(reported),
+      why = reported.preliminary ? ' Ballots may have come meanwhile: try again.' : ''
     said.className = agrees ? 'good' : 'bad'
-    said.textContent = agrees ? `✓ Counted here: ${words}. This is the reported result, and the Merkle root of the ${counted(ballots.length, 'ballot')} matches the root that this gateway reports.`
+    said.textContent = agrees
+      ? `✓ Counted here: ${words}. This is the reported result, and the Merkle root of the ${counted(ballots.length, 'ballot')} matches the root that this gateway reports.`
       : `Counted here: ${words}. This is NOT the reported result.${why}`
   } catch (error) {
     said.className = 'bad'
@@ -188,10 +365,12 @@ async function countAgain(pressed, said) {
 
 async function load() {
   try {
-    const [election, results] = await Promise.all([ask(path), askResults()]), roll = JSON.stringify([election.roll, results.roll_changes, keptTable(paper?.uuid)?.length])
+    const [election, results] = await Promise.all([ask(path), askResults()]),
+      roll = JSON.stringify([election.roll, results.roll_changes, keptTable(paper?.uuid)?.length])
     if (!paper || awaitsKey(paper)) paper = await paperOf(id)
     mark ||= networkMark(await ask('/api/network'))
-    if (election.roll && roll !== rollRead && (results.roll_changes || keptTable(paper.uuid))) entries = await entriesOf(id)
+    if (election.roll && roll !== rollRead && (results.roll_changes || keptTable(paper.uuid)))
+      entries = await entriesOf(id)
     rollRead = roll
     if (isAway) byId('notice').hidden = true
     isAway = false

@@ -12,9 +12,20 @@ const rows = []
 /** @param {any} election */
 function row(election) {
   const turnout = h('span', { class: 'soft' }, '…')
-  ask(`/api/votes/results?election_id=${election.election_id}`)
-    .then((results) => { turnout.textContent = turnoutOf(election, results) }, () => { turnout.textContent = '' })
-  return h('li', {}, h('a', { href: `/elections/${election.election_id}`, dir: 'auto' }, election.title), h('span', { class: 'row' }, turnout, stateTag(election)))
+  ask(`/api/votes/results?election_id=${election.election_id}`).then(
+    (results) => {
+      turnout.textContent = turnoutOf(election, results)
+    },
+    () => {
+      turnout.textContent = ''
+    },
+  )
+  return h(
+    'li',
+    {},
+    h('a', { href: `/elections/${election.election_id}`, dir: 'auto' }, election.title),
+    h('span', { class: 'row' }, turnout, stateTag(election)),
+  )
 }
 
 async function more() {
@@ -29,6 +40,9 @@ async function more() {
   byId('older').hidden = !left
 }
 
-const load = () => more().catch((error) => { show('elections', rows, h('li', { class: 'bad' }, error.message)) })
+const load = () =>
+  more().catch((error) => {
+    show('elections', rows, h('li', { class: 'bad' }, error.message))
+  })
 byId('older').addEventListener('click', load)
 load()

@@ -12,15 +12,29 @@ const LINES_SHOWN = 6
 async function elections() {
   const { total } = await ask('/api/elections?limit=1')
   const page = await ask(`/api/elections?limit=${ELECTIONS_SHOWN}&cursor=${Math.max(total - ELECTIONS_SHOWN, 0)}`)
-  const rows = page.elections.reverse().map((one) =>
-    h('li', {}, link(`/elections/${one.election_id}`, one.title), h('span', { class: `tag ${one.state === 'open' ? 'good' : ''}` }, one.state)))
+  const rows = page.elections
+    .reverse()
+    .map((one) =>
+      h(
+        'li',
+        {},
+        link(`/elections/${one.election_id}`, one.title),
+        h('span', { class: `tag ${one.state === 'open' ? 'good' : ''}` }, one.state),
+      ),
+    )
   show('elections', rows.length ? rows : h('li', { class: 'soft' }, 'There is none yet.'))
 }
 
 async function latest() {
   const page = await ask(`/api/blocks?empty=skip&limit=${LINES_SHOWN}`)
   const rows = page.blocks.map((one) =>
-    h('li', {}, link(`/blocks/${one.height}`, one.says.length > 1 ? `${one.says[0]}, and more` : one.says[0]), h('span', { class: 'soft' }, moment(one.time))))
+    h(
+      'li',
+      {},
+      link(`/blocks/${one.height}`, one.says.length > 1 ? `${one.says[0]}, and more` : one.says[0]),
+      h('span', { class: 'soft' }, moment(one.time)),
+    ),
+  )
   show('latest', rows.length ? rows : h('li', { class: 'soft' }, 'There is none yet.'))
 }
 
@@ -28,7 +42,11 @@ async function tryVoting() {
   say('trying', 'Putting you on the list of voters …')
   try {
     const { demoLink } = await import('../lib/demo.js')
-    location.assign(await demoLink((fault) => say('trying', `${fault?.message ?? 'The network has not confirmed this yet.'} This page goes on trying.`)))
+    location.assign(
+      await demoLink((fault) =>
+        say('trying', `${fault?.message ?? 'The network has not confirmed this yet.'} This page goes on trying.`),
+      ),
+    )
     say('trying', 'Each time, you vote with a new code.')
   } catch (error) {
     say('trying', `That did not work. ${/** @type {Error} */ (error).message}`)
@@ -36,12 +54,20 @@ async function tryVoting() {
 }
 
 /** @param {string} id @param {() => Promise<void>} load */
-const fill = (id, load) => load().catch((error) => { show(id, h('li', { class: 'bad' }, error.message)) })
+const fill = (id, load) =>
+  load().catch((error) => {
+    show(id, h('li', { class: 'bad' }, error.message))
+  })
 const newRecords = throttle(() => fill('latest', latest))
 
 startSearch()
 onPress('try', tryVoting)
-ask('/api/network').then(({ demo }) => { byId('demo').hidden = !demo }, () => {}) // #state says if the gateway is away
+ask('/api/network').then(
+  ({ demo }) => {
+    byId('demo').hidden = !demo
+  },
+  () => {},
+) // #state says if the gateway is away
 newRecords()
 fill('elections', elections)
 follow({

@@ -2,7 +2,21 @@
 
 import { Refusal, ask, useApiKey } from '../lib/api.js'
 import { writeCsv } from '../lib/csv.js'
-import { button, byId, count, counted, fact, fullDate, h, localTime, save, say, secondsIn, show, tell } from '../lib/dom.js'
+import {
+  button,
+  byId,
+  count,
+  counted,
+  fact,
+  fullDate,
+  h,
+  localTime,
+  save,
+  say,
+  secondsIn,
+  show,
+  tell,
+} from '../lib/dom.js'
 import { follow, throttle } from '../lib/live.js'
 import { isShuffled, paperOf, pathOf } from '../lib/paper.js'
 import { ballotReader } from '../lib/recount.js'
@@ -14,7 +28,9 @@ import { stateTag, turnoutOf } from '../lib/turnout.js'
 
 const ROWS_SHOWN = 100
 const DAY_S = 24 * 3600
-const id = decodeURIComponent(location.pathname.split('/')[2]), path = pathOf(id), readBallots = ballotReader(id)
+const id = decodeURIComponent(location.pathname.split('/')[2]),
+  path = pathOf(id),
+  readBallots = ballotReader(id)
 const box = (/** @type {string} */ name) => /** @type {HTMLInputElement} */ (byId(name))
 /** @type {import('../lib/paper.js').Paper} */
 let paper
@@ -24,15 +40,23 @@ let table = null
 let entries = []
 /** @type {import('../lib/slips.js').Slip[]} */
 let slips = [] // made on this page
-let voted = new Set(), end = 0, mayChange = false, drawn = '', isAway = false, isChanging = false, loading = Promise.resolve()
+let voted = new Set(),
+  end = 0,
+  mayChange = false,
+  drawn = '',
+  isAway = false,
+  isChanging = false,
+  loading = Promise.resolve()
 
 /**
  * Ask before a change, and make it. If the gateway refuses it, say why, and ask for an API key if that would help.
  * @param {string} question @param {string} consequence @param {string} label @param {() => Promise<unknown>} change @param {[string, HTMLElement][]} [fields]
  */
 function confirmed(question, consequence, label, change, fields = []) {
-  const dialog = /** @type {HTMLDialogElement} */ (byId('dialog')), fault = h('p', { class: 'bad', role: 'alert', hidden: true })
-  const key = h('input', { type: 'password', autocomplete: 'off' }), keyed = h('label', { class: 'field', hidden: true }, h('span', {}, 'API key'), key)
+  const dialog = /** @type {HTMLDialogElement} */ (byId('dialog')),
+    fault = h('p', { class: 'bad', role: 'alert', hidden: true })
+  const key = h('input', { type: 'password', autocomplete: 'off' }),
+    keyed = h('label', { class: 'field', hidden: true }, h('span', {}, 'API key'), key)
   async function onsubmit(/** @type {Event} */ event) {
     event.preventDefault()
     if (key.value) useApiKey(key.value)
@@ -47,15 +71,32 @@ function confirmed(question, consequence, label, change, fields = []) {
       byId('notice').hidden = true
       fault.hidden = false
       keyed.hidden = !error.needsKey
-      fault.textContent = error.needsKey ? 'Enter the API key that the operator of this gateway gave you.' : `That did not work. ${error.message}`
+      fault.textContent = error.needsKey
+        ? 'Enter the API key that the operator of this gateway gave you.'
+        : `That did not work. ${error.message}`
       dialog.showModal()
     }
     isChanging = false
     await load()
   }
-  show('dialog', h('form', { onsubmit }, h('h2', { id: 'asked' }, question), h('p', {}, consequence),
-    fields.map(([name, input]) => h('label', { class: 'field' }, h('span', {}, name), input)), fault, keyed,
-    h('p', { class: 'row' }, button('Back', () => dialog.close()), h('button', {}, label))))
+  show(
+    'dialog',
+    h(
+      'form',
+      { onsubmit },
+      h('h2', { id: 'asked' }, question),
+      h('p', {}, consequence),
+      fields.map(([name, input]) => h('label', { class: 'field' }, h('span', {}, name), input)),
+      fault,
+      keyed,
+      h(
+        'p',
+        { class: 'row' },
+        button('Back', () => dialog.close()),
+        h('button', {}, label),
+      ),
+    ),
+  )
   dialog.showModal()
 }
 
@@ -71,9 +112,13 @@ function setTable(rows) {
 /** Void a slip, make a new one, or both in one step. The table is written first, so that it never lacks a voter of the roll.
  * @param {Row | null} lost @param {{ name: string, weight: number } | null} voter */
 async function changeRoll(lost, voter) {
-  const before = keptTable(paper.uuid) ?? table ?? [], number = before.reduce((most, row) => Math.max(most, row.number), 0) + 1
+  const before = keptTable(paper.uuid) ?? table ?? [],
+    number = before.reduce((most, row) => Math.max(most, row.number), 0) + 1
   const made = await makeSlips(paper.uuid, voter ? [{ name: voter.name, weight: voter.weight }] : [], number)
-  const after = [...before.map((row) => (row.credential === lost?.credential ? { ...row, revoked: true } : row)), ...made.map((slip) => slip.row)]
+  const after = [
+    ...before.map((row) => (row.credential === lost?.credential ? { ...row, revoked: true } : row)),
+    ...made.map((slip) => slip.row),
+  ]
   const listed = lost && weightsOf(await entriesOf(id)).get(lost.credential) ? [lost] : []
   setTable(after)
   try {
@@ -84,19 +129,47 @@ async function changeRoll(lost, voter) {
   }
   slips = [...slips.filter(({ row }) => row.credential !== lost?.credential), ...made]
   byId('done').hidden = byId('slips').hidden = true
-  if (slips.length) await handOut(`Ready to print: ${slips.map(({ row }) => slipName(row)).join(', ')}`, paper, slips, after)
+  if (slips.length)
+    await handOut(`Ready to print: ${slips.map(({ row }) => slipName(row)).join(', ')}`, paper, slips, after)
   if (!voter) tell('good', 'The slip is void.')
 }
 
 /** One line of the table. @param {Row} row @param {boolean} isListed */
 function line(row, isListed) {
-  const name = row.number ? slipName(row) : `the voter ${row.credential.slice(0, 12)}…`, hasVoted = voted.has(row.credential)
-  const act = (/** @type {string} */ verb, /** @type {string} */ consequence, /** @type {Row | null} */ voter) => button(`${verb} …`,
-    () => confirmed(`${verb} ${name}?`, consequence, `Yes, ${verb.toLowerCase()} it`, () => changeRoll(row, voter)), { class: 'quiet', 'aria-label': `${verb} ${name}` })
-  return h('li', {}, h('span', {}, row.number ? h('b', {}, `${row.number} `) : '', h('bdi', {}, row.name), row.weight > 1 && ` · ${counted(row.weight, 'vote')}`),
-    h('span', { class: 'row' }, h('span', { class: `tag ${hasVoted ? 'good' : isListed ? '' : 'bad'}` }, hasVoted ? 'voted' : isListed ? 'not voted' : 'void'),
-      mayChange && !hasVoted && (isListed || !row.revoked) && [row.number > 0 && act('Replace', 'Its code stops working, and you get a new slip for the same voter.', row),
-        act('Void', 'Its code stops working, for good. The voter no longer counts for the quorum.', null)]))
+  const name = row.number ? slipName(row) : `the voter ${row.credential.slice(0, 12)}…`,
+    hasVoted = voted.has(row.credential)
+  const act = (/** @type {string} */ verb, /** @type {string} */ consequence, /** @type {Row | null} */ voter) =>
+    button(
+      `${verb} …`,
+      () => confirmed(`${verb} ${name}?`, consequence, `Yes, ${verb.toLowerCase()} it`, () => changeRoll(row, voter)),
+      { class: 'quiet', 'aria-label': `${verb} ${name}` },
+    )
+  return h(
+    'li',
+    {},
+    h(
+      'span',
+      {},
+      row.number ? h('b', {}, `${row.number} `) : '',
+      h('bdi', {}, row.name),
+      row.weight > 1 && ` · ${counted(row.weight, 'vote')}`,
+    ),
+    h(
+      'span',
+      { class: 'row' },
+      h(
+        'span',
+        { class: `tag ${hasVoted ? 'good' : isListed ? '' : 'bad'}` },
+        hasVoted ? 'voted' : isListed ? 'not voted' : 'void',
+      ),
+      mayChange &&
+        !hasVoted &&
+        (isListed || !row.revoked) && [
+          row.number > 0 && act('Replace', 'Its code stops working, and you get a new slip for the same voter.', row),
+          act('Void', 'Its code stops working, for good. The voter no longer counts for the quorum.', null),
+        ],
+    ),
+  )
 }
 
 /** The slips that can still vote. */
@@ -106,27 +179,67 @@ function missing() {
 }
 
 function showTable() {
-  const wanted = box('find').value.trim().toLowerCase(), state = JSON.stringify([table, entries.length, voted.size, mayChange, wanted, box('only').checked])
+  const wanted = box('find').value.trim().toLowerCase(),
+    state = JSON.stringify([table, entries.length, voted.size, mayChange, wanted, box('only').checked])
   if (isChanging) return // table and roll differ until the change is final
   if (state === drawn) return // drawing again would take the keyboard's focus away
   drawn = state
   byId('roll').hidden = false
   byId('own').hidden = !table
   byId('add').hidden = byId('freeze').hidden = !mayChange
-  if (!table) return void show('compared', h('p', {}, 'This browser does not have your table. Load it to replace a slip, add a voter, or see who has not voted.'))
-  const found = differences(table, entries), weights = weightsOf(entries), own = new Set(table.map((row) => row.credential))
-  show('compared', found.length ? h('div', { class: 'notice bad' }, h('strong', {}, 'The roll differs from your table.'), h('ul', {}, found.slice(0, ROWS_SHOWN).map((one) => h('li', {}, one))))
-    : h('p', {}, `✓ The roll agrees with your table. Not voted: ${count(missing().length)}.`))
-  const strangers = [...weights].filter(([credential, weight]) => weight && !own.has(credential))
-    .map(([credential, weight]) => ({ number: 0, name: `Not in your table: ${credential.slice(0, 12)}…`, weight, credential, revoked: false }))
-  const rows = (box('only').checked ? missing() : [...strangers, ...table]).filter((row) => String(row.number) === wanted || row.name.toLowerCase().includes(wanted))
-  show('rows', rows.slice(0, ROWS_SHOWN).map((row) => line(row, Boolean(weights.get(row.credential)))),
-    rows.length > ROWS_SHOWN && h('li', { class: 'soft' }, `${count(rows.length - ROWS_SHOWN)} more: find them by name or number.`))
+  if (!table)
+    return void show(
+      'compared',
+      h(
+        'p',
+        {},
+        'This browser does not have your table. Load it to replace a slip, add a voter, or see who has not voted.',
+      ),
+    )
+  const found = differences(table, entries),
+    weights = weightsOf(entries),
+    own = new Set(table.map((row) => row.credential))
+  show(
+    'compared',
+    found.length
+      ? h(
+          'div',
+          { class: 'notice bad' },
+          h('strong', {}, 'The roll differs from your table.'),
+          h(
+            'ul',
+            {},
+            found.slice(0, ROWS_SHOWN).map((one) => h('li', {}, one)),
+          ),
+        )
+      : h('p', {}, `✓ The roll agrees with your table. Not voted: ${count(missing().length)}.`),
+  )
+  const strangers = [...weights]
+    .filter(([credential, weight]) => weight && !own.has(credential))
+    .map(([credential, weight]) => ({
+      number: 0,
+      name: `Not in your table: ${credential.slice(0, 12)}…`,
+      weight,
+      credential,
+      revoked: false,
+    }))
+  const rows = (box('only').checked ? missing() : [...strangers, ...table]).filter(
+    (row) => String(row.number) === wanted || row.name.toLowerCase().includes(wanted),
+  )
+  show(
+    'rows',
+    rows.slice(0, ROWS_SHOWN).map((row) => line(row, Boolean(weights.get(row.credential)))),
+    rows.length > ROWS_SHOWN &&
+      h('li', { class: 'soft' }, `${count(rows.length - ROWS_SHOWN)} more: find them by name or number.`),
+  )
 }
 
 async function read() {
   try {
-    const [election, results] = await Promise.all([ask(path), ask(`/api/votes/results?election_id=${encodeURIComponent(id)}`)])
+    const [election, results] = await Promise.all([
+      ask(path),
+      ask(`/api/votes/results?election_id=${encodeURIComponent(id)}`),
+    ])
     paper ??= await paperOf(id)
     const isVoting = election.state === 'open' || election.state === 'scheduled'
     end = election.closes_at ?? 0
@@ -155,30 +268,68 @@ const load = () => (loading = loading.then(read))
 
 byId('result').setAttribute('href', `/elections/${encodeURIComponent(id)}`)
 byId('extend').onclick = () => {
-  const time = h('input', { type: 'datetime-local', required: true, min: localTime(1000 * (end + 60)), value: localTime(1000 * (end + DAY_S)) })
-  confirmed('Move the end?', 'It can only move later, and the result sheet shows that it did. The slips still name the old end: tell your voters.', 'Yes, move it',
-    () => call('extend', { closes_at: secondsIn(time) }, 'The end has moved.'), [['New end', time]])
+  const time = h('input', {
+    type: 'datetime-local',
+    required: true,
+    min: localTime(1000 * (end + 60)),
+    value: localTime(1000 * (end + DAY_S)),
+  })
+  confirmed(
+    'Move the end?',
+    'It can only move later, and the result sheet shows that it did. The slips still name the old end: tell your voters.',
+    'Yes, move it',
+    () => call('extend', { closes_at: secondsIn(time) }, 'The end has moved.'),
+    [['New end', time]],
+  )
 }
-byId('close').onclick = () => confirmed('End voting now?', 'Nobody can vote afterwards. This cannot be undone.', 'Yes, end it for everybody', () => call('close', {}, 'Voting is over.'))
-byId('cancel').onclick = () => confirmed('Cancel the election?', 'No ballot counts, and there is no result. This cannot be undone.', 'Yes, cancel it',
-  () => call('cancel', {}, 'The election is cancelled.'))
-byId('freeze').onclick = () => confirmed('Close the roll?', 'Nobody can add a voter or replace a lost slip afterwards, not even you. Voting goes on.', 'Yes, close it',
-  () => call('roll', { freeze: true }, 'The roll is closed.'))
+byId('close').onclick = () =>
+  confirmed('End voting now?', 'Nobody can vote afterwards. This cannot be undone.', 'Yes, end it for everybody', () =>
+    call('close', {}, 'Voting is over.'),
+  )
+byId('cancel').onclick = () =>
+  confirmed(
+    'Cancel the election?',
+    'No ballot counts, and there is no result. This cannot be undone.',
+    'Yes, cancel it',
+    () => call('cancel', {}, 'The election is cancelled.'),
+  )
+byId('freeze').onclick = () =>
+  confirmed(
+    'Close the roll?',
+    'Nobody can add a voter or replace a lost slip afterwards, not even you. Voting goes on.',
+    'Yes, close it',
+    () => call('roll', { freeze: true }, 'The roll is closed.'),
+  )
 byId('add').onclick = () => {
-  const name = h('input', { dir: 'auto', autocomplete: 'off' }), weight = h('input', { type: 'number', min: 1, value: 1, required: true })
+  const name = h('input', { dir: 'auto', autocomplete: 'off' }),
+    weight = h('input', { type: 'number', min: 1, value: 1, required: true })
   const isOneEach = isShuffled(paper.definition)
-  confirmed('Add a voter?', `You get a new slip.${isOneEach ? '' : ' A rare number of votes can show how its voter chose.'}`, 'Yes, make the slip',
-    () => changeRoll(null, { name: name.value.trim(), weight: weight.valueAsNumber }), isOneEach ? [['Name', name]] : [['Name', name], ['Votes', weight]])
+  confirmed(
+    'Add a voter?',
+    `You get a new slip.${isOneEach ? '' : ' A rare number of votes can show how its voter chose.'}`,
+    'Yes, make the slip',
+    () => changeRoll(null, { name: name.value.trim(), weight: weight.valueAsNumber }),
+    isOneEach
+      ? [['Name', name]]
+      : [
+          ['Name', name],
+          ['Votes', weight],
+        ],
+  )
 }
 byId('save').onclick = () => save(`table-${id}.csv`, tableCsv(table ?? []))
-byId('missing').onclick = () => save(`not-voted-${id}.csv`, writeCsv([['number', 'name'], ...missing().map((row) => [row.number, row.name])]))
+byId('missing').onclick = () =>
+  save(`not-voted-${id}.csv`, writeCsv([['number', 'name'], ...missing().map((row) => [row.number, row.name])]))
 for (const name of ['find', 'only']) byId(name).oninput = showTable
 byId('file').onchange = async () => {
   try {
-    const rows = readTable(await box('file').files?.[0]?.text() ?? ''), weights = weightsOf(entries)
-    if (!rows.some((row) => weights.has(row.credential))) throw new Error('None of its slips is on this roll: it belongs to another election.')
+    const rows = readTable((await box('file').files?.[0]?.text()) ?? ''),
+      weights = weightsOf(entries)
+    if (!rows.some((row) => weights.has(row.credential)))
+      throw new Error('None of its slips is on this roll: it belongs to another election.')
     const own = new Set(rows.map((row) => row.credential))
-    if (table?.some((row) => !own.has(row.credential))) throw new Error('It is older than the table in this browser, which has further slips.')
+    if (table?.some((row) => !own.has(row.credential)))
+      throw new Error('It is older than the table in this browser, which has further slips.')
     setTable(rows)
     await load()
   } catch (error) {

@@ -12,7 +12,13 @@ let blocks = []
 /** @type {import('../lib/api.js').Network | null} */
 let network = null
 
-const WORDS = { proposed: 'proposed', took: 'took another one’s turn', sealed: 'sealed', missed: 'missed its turn', none: 'no seal' }
+const WORDS = {
+  proposed: 'proposed',
+  took: 'took another one’s turn',
+  sealed: 'sealed',
+  missed: 'missed its turn',
+  none: 'no seal',
+}
 
 /** Return the validator's role in a block, as a key of WORDS. @param {import('../lib/live.js').LiveBlock} block @param {string} address @returns {keyof WORDS} */
 function part(block, address) {
@@ -26,14 +32,20 @@ function strip(address, shown) {
   const parts = shown.map((block) => part(block, address))
   const total = (/** @type {string} */ kind) => parts.filter((one) => one === kind).length
   const label = `Of ${shown.length} blocks: ${['proposed', 'took', 'missed'].map((kind) => `${WORDS[/** @type {keyof WORDS} */ (kind)]} ${total(kind)}`).join(', ')}`
-  const cells = parts.map((kind, i) => s('rect', { class: kind, x: i * CELL, y: 0, width: CELL - 3, height: 20, rx: 3 },
-    s('title', {}, `Block ${shown[i].height}: ${WORDS[kind]}`)))
+  const cells = parts.map((kind, i) =>
+    s(
+      'rect',
+      { class: kind, x: i * CELL, y: 0, width: CELL - 3, height: 20, rx: 3 },
+      s('title', {}, `Block ${shown[i].height}: ${WORDS[kind]}`),
+    ),
+  )
   return s('svg', { class: 'strip', width: shown.length * CELL, height: 20, role: 'img', 'aria-label': label }, cells)
 }
 
 /** @param {import('../lib/api.js').Validator} one */
 function statusTag(one) {
-  if (one.status === 'unreachable') return h('span', { class: 'tag bad' }, 'away', one.silent_since && [' since ', moment(one.silent_since)])
+  if (one.status === 'unreachable')
+    return h('span', { class: 'tag bad' }, 'away', one.silent_since && [' since ', moment(one.silent_since)])
   if (one.status === 'unknown') return h('span', { class: 'tag' }, 'not asked by this gateway')
   if (one.why) return h('span', { class: 'tag warn' }, one.why)
   if (!one.decides) return h('span', { class: 'tag' }, 'observes')
@@ -44,18 +56,39 @@ function draw() {
   if (!network) return
   const room = Math.max(Math.floor(byId('validators').clientWidth / CELL), 10)
   const shown = blocks.slice(-Math.min(room, BLOCKS_MAX))
-  show('validators', network.validators.map((one) =>
-    h('li', {}, h('strong', {}, one.address ? addressLink(one.address, one.name) : one.name), statusTag(one), one.address && one.decides && strip(one.address, shown))))
+  show(
+    'validators',
+    network.validators.map((one) =>
+      h(
+        'li',
+        {},
+        h('strong', {}, one.address ? addressLink(one.address, one.name) : one.name),
+        statusTag(one),
+        one.address && one.decides && strip(one.address, shown),
+      ),
+    ),
+  )
   const last = blocks.at(-1)
   const late = shown.filter((one) => one.round).length
-  show('facts', fact('last final block', count(Math.max(network.height, last?.height ?? 0))), fact('validators needed', `${network.quorum} of ${network.deciding}`),
-    fact('records waiting', count(network.waiting)), fact('turns missed above', count(late)))
+  show(
+    'facts',
+    fact('last final block', count(Math.max(network.height, last?.height ?? 0))),
+    fact('validators needed', `${network.quorum} of ${network.deciding}`),
+    fact('records waiting', count(network.waiting)),
+    fact('turns missed above', count(late)),
+  )
 }
 
 /** @param {import('../lib/api.js').Network} news */
 function onNetwork(news) {
   if (!network) {
-    show('identity', h('dt', {}, 'Chain'), h('dd', {}, news.chain_id), h('dt', {}, 'Genesis'), h('dd', {}, copyable(news.genesis_hash)))
+    show(
+      'identity',
+      h('dt', {}, 'Chain'),
+      h('dd', {}, news.chain_id),
+      h('dt', {}, 'Genesis'),
+      h('dd', {}, copyable(news.genesis_hash)),
+    )
   }
   network = news
   showState(news, true)

@@ -21,7 +21,11 @@ async function trying(step) {
   try {
     await step()
   } catch (error) {
-    show('preview', h('strong', {}, 'This list cannot be read.'), h('p', {}, /** @type {Error} */ (error).message)).className = 'notice bad'
+    show(
+      'preview',
+      h('strong', {}, 'This list cannot be read.'),
+      h('p', {}, /** @type {Error} */ (error).message),
+    ).className = 'notice bad'
   }
 }
 
@@ -29,8 +33,10 @@ async function readFile() {
   const [file] = field('file').files ?? []
   byId('reading').hidden = byId('preview').hidden = true
   if (!file) return
-  if (file.size > BYTES_MAX || /\.(nd)?jsonl?$/i.test(file.name)) throw new Error('For JSON, and for more than 32 MiB, use the command psephos anchor.')
-  const bytes = new Uint8Array(await file.arrayBuffer()), text = textOf(bytes)
+  if (file.size > BYTES_MAX || /\.(nd)?jsonl?$/i.test(file.name))
+    throw new Error('For JSON, and for more than 32 MiB, use the command psephos anchor.')
+  const bytes = new Uint8Array(await file.arrayBuffer()),
+    text = textOf(bytes)
   Object.assign(list, { text: text ?? westernTextOf(bytes), isWestern: text === null })
   field('delimiter').value = guessDelimiter(file.name, list.text)
   byId('reading').hidden = false
@@ -43,8 +49,13 @@ function split() {
   byId('table').hidden = byId('heading').hidden = true
   list.rows = [...rowsOf(list.text, delimiter)]
   byId('table').hidden = byId('heading').hidden = !delimiter
-  const { header, column } = guessColumn(list.rows, delimiter), first = list.rows[0]?.cells ?? []
-  show('column', first.map((cell, at) => h('option', { value: at }, `${at + 1}: ${cell.slice(0, 40)}`)), h('option', { value: '' }, 'all: the whole row is the product'))
+  const { header, column } = guessColumn(list.rows, delimiter),
+    first = list.rows[0]?.cells ?? []
+  show(
+    'column',
+    first.map((cell, at) => h('option', { value: at }, `${at + 1}: ${cell.slice(0, 40)}`)),
+    h('option', { value: '' }, 'all: the whole row is the product'),
+  )
   field('column').value = String(column ?? '')
   field('header').checked = header
   preview()
@@ -53,13 +64,38 @@ function split() {
 /** Show what will be anchored. */
 function preview() {
   const column = field('column').value ? Number(field('column').value) : null
-  const products = productsOf(list.rows, { delimiter: field('delimiter').value, header: field('header').checked, column })
-  const repeats = products.length - new Set(products).size, shown = (/** @type {string} */ text) => h('code', {}, text.slice(0, 80))
-  const doubts = [repeats && `${count(repeats)} of them ${repeats === 1 ? 'is' : 'are'} the same as an earlier one. Is this the right column?`,
-    products.includes('') && 'A product has no text: its cell is empty.', list.isWestern && 'The file is not in UTF-8, so it was read as Windows-1252. Check letters with accents.'].filter(Boolean)
-  show('preview', h('strong', {}, counted(products.length, 'product')), h('p', {}, 'First: ', shown(products[0]), h('br'), 'Last: ', shown(products[products.length - 1]),
-    field('header').checked && [h('br'), 'Left out as the heading: ', shown(list.rows[0].cells.join(field('delimiter').value))]),
-    doubts.map((words) => h('p', {}, words))).className = `notice ${doubts.length ? 'warn' : 'good'}`
+  const products = productsOf(list.rows, {
+    delimiter: field('delimiter').value,
+    header: field('header').checked,
+    column,
+  })
+  const repeats = products.length - new Set(products).size,
+    shown = (/** @type {string} */ text) => h('code', {}, text.slice(0, 80))
+  const doubts = [
+    repeats &&
+      `${count(repeats)} of them ${repeats === 1 ? 'is' : 'are'} the same as an earlier one. Is this the right column?`,
+    products.includes('') && 'A product has no text: its cell is empty.',
+    list.isWestern && 'The file is not in UTF-8, so it was read as Windows-1252. Check letters with accents.',
+  ].filter(Boolean)
+  show(
+    'preview',
+    h('strong', {}, counted(products.length, 'product')),
+    h(
+      'p',
+      {},
+      'First: ',
+      shown(products[0]),
+      h('br'),
+      'Last: ',
+      shown(products[products.length - 1]),
+      field('header').checked && [
+        h('br'),
+        'Left out as the heading: ',
+        shown(list.rows[0].cells.join(field('delimiter').value)),
+      ],
+    ),
+    doubts.map((words) => h('p', {}, words)),
+  ).className = `notice ${doubts.length ? 'warn' : 'good'}`
   list.products = products
 }
 
@@ -67,12 +103,20 @@ function preview() {
 async function anchored(batch, { root, products }) {
   for (let isSent = false; ; await pause(AGAIN_MS)) {
     try {
-      if (!isSent) await ask('/v1/anchor', { body: { batch_id: batch, merkle_root: root, product_count: products.length, algorithm: SAFE } })
+      if (!isSent)
+        await ask('/v1/anchor', {
+          body: { batch_id: batch, merkle_root: root, product_count: products.length, algorithm: SAFE },
+        })
       isSent = true
       const found = await ask(`/v1/anchor/${batch}`)
-      if (found.merkle_root !== root || found.product_count !== products.length) throw new Refusal('', 409, 'anchor-exists', {})
+      if (found.merkle_root !== root || found.product_count !== products.length)
+        throw new Refusal('', 409, 'anchor-exists', {})
       if (found.status === 'completed') return found
-      tell('warn', found.error ?? 'The anchor is kept safely, and is not final yet.', 'Please keep this page open: it goes on by itself.')
+      tell(
+        'warn',
+        found.error ?? 'The anchor is kept safely, and is not final yet.',
+        'Please keep this page open: it goes on by itself.',
+      )
     } catch (error) {
       // Behind a load balancer, another gateway knows the anchor only once it is final.
       if (!(error instanceof Refusal) || !(error.isPassing || error.code === 'unknown-anchor')) throw error
@@ -86,10 +130,22 @@ async function register(products) {
   const name = field('name').value.trim()
   tell('', 'Building the batch’s tree …')
   await pause(50) // let the browser render the notice before hashing blocks the main thread
-  const tree = treeOf(products), batch = batchIdOf(tree.root, name), { anchored_at: at, anchored_by: by } = await anchored(batch, tree)
+  const tree = treeOf(products),
+    batch = batchIdOf(tree.root, name),
+    { anchored_at: at, anchored_by: by } = await anchored(batch, tree)
   await showLabels(batch, tree, name)
-  tell('good', `Anchored, and final: ${counted(products.length, 'product')}.`, 'Batch ', link(`/anchors/${batch}`, batch), ' was anchored ', at && ['(', moment(Date.parse(at) / 1000), ') '],
-    'by the gateway’s account ', by && addressLink(by), '. Keep the list: with it, the batch’s page prints these labels again. ', link('/anchors/new', 'Register another batch'))
+  tell(
+    'good',
+    `Anchored, and final: ${counted(products.length, 'product')}.`,
+    'Batch ',
+    link(`/anchors/${batch}`, batch),
+    ' was anchored ',
+    at && ['(', moment(Date.parse(at) / 1000), ') '],
+    'by the gateway’s account ',
+    by && addressLink(by),
+    '. Keep the list: with it, the batch’s page prints these labels again. ',
+    link('/anchors/new', 'Register another batch'),
+  )
 }
 
 byId('form').addEventListener('submit', async (event) => {
@@ -103,9 +159,19 @@ byId('form').addEventListener('submit', async (event) => {
     byId('form').hidden = false
     if (error instanceof Refusal && ['no-api-key', 'scope-missing'].includes(error.code)) {
       byId('keyed').hidden = false
-      tell('bad', 'This gateway needs an API key with the scope “anchor”.', 'Enter the key that its operator gave you, and press the button again. ', field('key').value && error.message)
+      tell(
+        'bad',
+        'This gateway needs an API key with the scope “anchor”.',
+        'Enter the key that its operator gave you, and press the button again. ',
+        field('key').value && error.message,
+      )
       field('key').focus()
-    } else if (error instanceof Refusal && error.status === 409) tell('bad', 'Other products were anchored under this batch’s id.', 'Give the batch another name, which gives it another id.')
+    } else if (error instanceof Refusal && error.status === 409)
+      tell(
+        'bad',
+        'Other products were anchored under this batch’s id.',
+        'Give the batch another name, which gives it another id.',
+      )
     else tell('bad', 'That did not work.', /** @type {Error} */ (error).message)
     byId('notice').scrollIntoView({ block: 'nearest' })
   }

@@ -2,7 +2,21 @@
 // The browser makes the codes, and sends only their public keys to the gateway.
 
 import { Refusal, ask, useApiKey } from '../lib/api.js'
-import { byId, count, counted, fullDate, h, localTime, onPress, pairs, prose, say, secondsIn, show, tell } from '../lib/dom.js'
+import {
+  byId,
+  count,
+  counted,
+  fullDate,
+  h,
+  localTime,
+  onPress,
+  pairs,
+  prose,
+  say,
+  secondsIn,
+  show,
+  tell,
+} from '../lib/dom.js'
 import { questionEditor } from '../lib/editor.js'
 import { isShuffled, paperOf, whoCanRead } from '../lib/paper.js'
 import { decidedBy, questionBox } from '../lib/questions.js'
@@ -13,7 +27,8 @@ import { ENGLISH, reader } from '../lib/texts.js'
 const QUESTIONS_MAX = 32
 const WEIGHT_MAX = 10 ** 10
 const SHUFFLED_MAX = 10_000 // voters times the questions that rank or score, in a secret election
-const MADE_PUBLIC = 'After the count, every ranking and every list of scores is public, without its voter. A rare one can identify a voter, ' +
+const MADE_PUBLIC =
+  'After the count, every ranking and every list of scores is public, without its voter. A rare one can identify a voter, ' +
   'for example one who was told to cast it. The ballot says so.'
 const TRIES = 30
 const WEEK_MS = 7 * 24 * 3600 * 1000
@@ -31,21 +46,35 @@ let madeId = 0
 let slips = null
 
 /** The organiser's own texts for the voters, by name. @returns {Record<string, string>} */
-const texts = () => Object.fromEntries(Object.keys(ENGLISH).map((name) => [name, field(`text-${name}`).value.trim()]).filter(([, text]) => text))
+const texts = () =>
+  Object.fromEntries(
+    Object.keys(ENGLISH)
+      .map((name) => [name, field(`text-${name}`).value.trim()])
+      .filter(([, text]) => text),
+  )
 
 /** The named voters, and then as many without a name as there are further codes. */
 function voters() {
   const named = readVoters(field('names').value)
-  return field('sealed').checked ? [] : Array.from({ length: field('codes').valueAsNumber }, (_, at) => named[at] ?? { name: '', weight: 1 })
+  return field('sealed').checked
+    ? []
+    : Array.from({ length: field('codes').valueAsNumber }, (_, at) => named[at] ?? { name: '', weight: 1 })
 }
 
 /** The election as the API takes it. */
 function wanted() {
-  const questions = editors.map((one) => one.read()), isSecret = field('secret').checked, isSealed = field('sealed').checked
+  const questions = editors.map((one) => one.read()),
+    isSecret = field('secret').checked,
+    isSealed = field('sealed').checked
   return {
-    title: field('title').value.trim() || questions[0].title, description: field('description').value.trim(), questions,
-    kinds: isSecret ? 'secret' : isSealed ? 'sealed' : 'open', revote: field('revote').checked, texts: texts(),
-    closes_at: secondsIn(field('closes')), ...(field('opens').value ? { opens_at: secondsIn(field('opens')) } : {}),
+    title: field('title').value.trim() || questions[0].title,
+    description: field('description').value.trim(),
+    questions,
+    kinds: isSecret ? 'secret' : isSealed ? 'sealed' : 'open',
+    revote: field('revote').checked,
+    texts: texts(),
+    closes_at: secondsIn(field('closes')),
+    ...(field('opens').value ? { opens_at: secondsIn(field('opens')) } : {}),
     ...(isSecret ? { ballots_min: field('least').valueAsNumber } : {}),
     ...(isSealed ? {} : { credentials: 'codes', quorum: field('quorum').value || null }),
   }
@@ -60,7 +89,10 @@ function readers() {
 
 /** Show the boxes that apply, and mark those that do not fit the rest. */
 function update() {
-  const one = wanted(), { closes_at: end, opens_at: begin = 0 } = one, named = readVoters(field('names').value), isSealed = field('sealed').checked
+  const one = wanted(),
+    { closes_at: end, opens_at: begin = 0 } = one,
+    named = readVoters(field('names').value),
+    isSealed = field('sealed').checked
   const [above, below] = field('quorum').value.split('/').map(Number)
   editors.forEach((editor, at) => editor.place(at + 1, editors.length === 1))
   for (const id of ['add-question', 'add-motion']) byId(id).hidden = editors.length === QUESTIONS_MAX
@@ -69,19 +101,26 @@ function update() {
   byId('secrecy').hidden = field('least').disabled = !field('secret').checked
   say('readers', `Voters are told: “${readers()}”`)
   field('codes').min = String(Math.max(named.length, 1))
-  field('closes').setCustomValidity(end <= Math.max(begin, Date.now() / 1000) ? 'The end must be in the future, and after the beginning.' : '')
+  field('closes').setCustomValidity(
+    end <= Math.max(begin, Date.now() / 1000) ? 'The end must be in the future, and after the beginning.' : '',
+  )
   field('quorum').setCustomValidity(above > below ? 'A quorum is at most 1/1.' : '')
-  const shuffled = isShuffled(one) ? one.questions.filter((question) => question.method).length : 0, most = Math.floor(SHUFFLED_MAX / shuffled)
+  const shuffled = isShuffled(one) ? one.questions.filter((question) => question.method).length : 0,
+    most = Math.floor(SHUFFLED_MAX / shuffled)
   byId('shuffled').hidden = !shuffled
-  field('codes').setCustomValidity(field('codes').valueAsNumber > most
-    ? `A secret election with ${counted(shuffled, 'question')} to rank or score can have at most ${count(most)} voters.` : '')
+  field('codes').setCustomValidity(
+    field('codes').valueAsNumber > most
+      ? `A secret election with ${counted(shuffled, 'question')} to rank or score can have at most ${count(most)} voters.`
+      : '',
+  )
   field('names').setCustomValidity(weightsFault(named, shuffled > 0))
 }
 
 /** Why these voters cannot have their numbers of votes, or "". @param {{ name: string, weight: number }[]} named @param {boolean} isOneEach */
 function weightsFault(named, isOneEach) {
   const heavy = isOneEach && named.find((one) => one.weight > 1)
-  if (heavy) return `${heavy.name} has ${counted(heavy.weight, 'vote')}. In a secret election that ranks or scores, each voter has one. Remove the numbers, or make the election open.`
+  if (heavy)
+    return `${heavy.name} has ${counted(heavy.weight, 'vote')}. In a secret election that ranks or scores, each voter has one. Remove the numbers, or make the election open.`
   const isWeighable = named.every((one) => one.weight) && named.reduce((sum, one) => sum + one.weight, 0) <= WEIGHT_MAX
   return isWeighable ? '' : `Each voter needs at least 1 vote, and all together have at most ${count(WEIGHT_MAX)}.`
 }
@@ -100,16 +139,45 @@ function addQuestion(isMotion) {
 }
 
 function review() {
-  const one = wanted(), all = voters(), weight = all.reduce((sum, voter) => sum + voter.weight, 0), least = one.ballots_min ?? 0
-  const warnings = [new Set(all.map((voter) => voter.weight)).size > 1 && 'Voters have different numbers of votes. A rare number can show, even in the sums alone, how its voter chose.',
+  const one = wanted(),
+    all = voters(),
+    weight = all.reduce((sum, voter) => sum + voter.weight, 0),
+    least = one.ballots_min ?? 0
+  const warnings = [
+    new Set(all.map((voter) => voter.weight)).size > 1 &&
+      'Voters have different numbers of votes. A rare number can show, even in the sums alone, how its voter chose.',
     isShuffled(one) && MADE_PUBLIC,
-    all.length < least && `You have only ${counted(all.length, 'voter')}. With fewer than ${least} ballots there is no result.`]
-  show('summary', pairs([['Title', one.title], ['Voting begins', one.opens_at ? fullDate(one.opens_at) : 'at once'], ['Voting ends', fullDate(one.closes_at)],
-    ['Voters', all.length ? `${count(all.length)}${weight > all.length ? `, with ${counted(weight, 'vote')}` : ''}` : 'those whom your service names'],
-    ['Quorum', one.quorum ? `${one.quorum} of all votes` : 'none'], ['Voting again', one.revote ? 'yes: the last ballot counts' : 'no: the first ballot counts'],
-    ['Who can read a vote', readers()]]),
-  warnings.map((words) => words && h('p', { class: 'notice warn' }, h('span', {}, words))), h('h3', {}, 'This is what voters see'), prose(one.description),
-  one.questions.map((question, at) => h('div', { class: 'shown' }, questionBox(reader(one.texts), question, at, true).element, h('p', { class: 'help' }, decidedBy(question)))))
+    all.length < least &&
+      `You have only ${counted(all.length, 'voter')}. With fewer than ${least} ballots there is no result.`,
+  ]
+  show(
+    'summary',
+    pairs([
+      ['Title', one.title],
+      ['Voting begins', one.opens_at ? fullDate(one.opens_at) : 'at once'],
+      ['Voting ends', fullDate(one.closes_at)],
+      [
+        'Voters',
+        all.length
+          ? `${count(all.length)}${weight > all.length ? `, with ${counted(weight, 'vote')}` : ''}`
+          : 'those whom your service names',
+      ],
+      ['Quorum', one.quorum ? `${one.quorum} of all votes` : 'none'],
+      ['Voting again', one.revote ? 'yes: the last ballot counts' : 'no: the first ballot counts'],
+      ['Who can read a vote', readers()],
+    ]),
+    warnings.map((words) => words && h('p', { class: 'notice warn' }, h('span', {}, words))),
+    h('h3', {}, 'This is what voters see'),
+    prose(one.description),
+    one.questions.map((question, at) =>
+      h(
+        'div',
+        { class: 'shown' },
+        questionBox(reader(one.texts), question, at, true).element,
+        h('p', { class: 'help' }, decidedBy(question)),
+      ),
+    ),
+  )
   form.hidden = byId('notice').hidden = true
   byId('review').hidden = false
   byId('review').querySelector('h2')?.focus()
@@ -132,7 +200,8 @@ async function create() {
 async function createAndHandOut() {
   tell('', 'The network is creating the election …')
   byId('notice').scrollIntoView()
-  const id = madeId ||= await create(), manage = `/elections/${id}/manage`
+  const id = (madeId ||= await create()),
+    manage = `/elections/${id}/manage`
   if (field('sealed').checked) return location.assign(manage)
   const paper = await patiently(() => paperOf(id))
   slips ??= await makeSlips(paper.uuid, voters(), 1)
@@ -141,7 +210,10 @@ async function createAndHandOut() {
   keepTable(paper.uuid, table)
   await listSlips(id, slips)
   await handOut(`Election ${id} is ready: ${paper.definition.title}`, paper, slips, table)
-  show('next', h('a', { class: 'button quiet', href: manage, target: '_blank', rel: 'noopener' }, 'Open the organiser’s page'))
+  show(
+    'next',
+    h('a', { class: 'button quiet', href: manage, target: '_blank', rel: 'noopener' }, 'Open the organiser’s page'),
+  )
 }
 
 onPress('create', async () => {
@@ -156,7 +228,11 @@ onPress('create', async () => {
     byId('back').hidden = Boolean(madeId)
     if (!error.needsKey) return tell('bad', 'The election is not ready.', error.message)
     byId('key').hidden = false
-    tell('bad', 'This gateway lets only organisers create elections.', 'Enter the API key that its operator gave you, at the end of this page, and press Create again.')
+    tell(
+      'bad',
+      'This gateway lets only organisers create elections.',
+      'Enter the API key that its operator gave you, at the end of this page, and press Create again.',
+    )
   }
 })
 byId('key').addEventListener('submit', (event) => event.preventDefault()) // Enter never creates
@@ -169,20 +245,36 @@ form.addEventListener('submit', (event) => {
   event.preventDefault()
   review()
 })
-for (const [one, other] of [['secret', 'sealed'], ['sealed', 'secret']]) {
-  field(one).addEventListener('input', () => { field(other).checked &&= !field(one).checked })
+for (const [one, other] of [
+  ['secret', 'sealed'],
+  ['sealed', 'secret'],
+]) {
+  field(one).addEventListener('input', () => {
+    field(other).checked &&= !field(one).checked
+  })
 }
-field('names').addEventListener('input', () => { field('codes').value = String(readVoters(field('names').value).length || field('codes').value) })
+field('names').addEventListener('input', () => {
+  field('codes').value = String(readVoters(field('names').value).length || field('codes').value)
+})
 form.addEventListener('input', update)
 byId('add-question').addEventListener('click', () => addQuestion(false).title.focus())
 byId('add-motion').addEventListener('click', () => addQuestion(true).title.focus())
 byId('like').addEventListener('change', async () => {
   const paper = await paperOf(/** @type {HTMLInputElement} */ (byId('like')).value).catch(() => null)
-  for (const [name, text] of Object.entries(paper?.definition.texts ?? {})) if (name in ENGLISH) field(`text-${name}`).value = text
+  for (const [name, text] of Object.entries(paper?.definition.texts ?? {}))
+    if (name in ENGLISH) field(`text-${name}`).value = text
 })
 
-byId('texts').append(...Object.entries(ENGLISH).map(([name, english]) =>
-  h('label', { class: 'field' }, h('span', {}, name === 'lang' ? 'The language, as a code: de, pt-BR' : english), h('input', { name: `text-${name}`, maxlength: 300, dir: 'auto', autocomplete: 'off' }))))
+byId('texts').append(
+  ...Object.entries(ENGLISH).map(([name, english]) =>
+    h(
+      'label',
+      { class: 'field' },
+      h('span', {}, name === 'lang' ? 'The language, as a code: de, pt-BR' : english),
+      h('input', { name: `text-${name}`, maxlength: 300, dir: 'auto', autocomplete: 'off' }),
+    ),
+  ),
+)
 say('made-public', MADE_PUBLIC)
 field('closes').value = localTime(Date.now() + WEEK_MS)
 addQuestion(false)

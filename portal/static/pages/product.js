@@ -12,35 +12,71 @@ const batch = location.pathname.split('/')[2] ?? ''
 
 /** @param {'good' | 'bad' | 'unsure'} tone @param {string} title @param {import('../lib/dom.js').Child[]} lines */
 function say(tone, title, ...lines) {
-  show('verdict', h('h1', {}, title), lines.map((line) => h('p', {}, line))).className = `whole ${tone}`
+  show(
+    'verdict',
+    h('h1', {}, title),
+    lines.map((line) => h('p', {}, line)),
+  ).className = `whole ${tone}`
 }
 
 const NO_VERDICT = 'This says nothing about the product.'
 const again = () => h('button', { type: 'button', onclick: start }, 'Try again')
-const incomplete = () => say('unsure', 'Cannot be checked', 'The link is incomplete. Scan the label again, or open the whole link.', NO_VERDICT)
+const incomplete = () =>
+  say(
+    'unsure',
+    'Cannot be checked',
+    'The link is incomplete. Scan the label again, or open the whole link.',
+    NO_VERDICT,
+  )
 
 /** @param {string} product @param {import('../lib/api.js').Anchor} anchor */
 function genuine(product, { anchored_at: published, updated_at: final, anchored_by: account }) {
-  say('good', 'GENUINE', h('strong', { class: 'serial', dir: 'auto' }, product), 'Compare this with the number on the product: a label can be copied.',
-    h('span', { class: 'origin' }, 'It is in ', link(`/anchors/${batch}`, 'a batch'), ` that was anchored on ${fullDate(Date.parse(published ?? final ?? '') / 1000)} by the gateway’s account `,
-      link(`/address/${account}`, h('code', {}, account))),
-    h('span', { class: 'small' }, 'This alone does not prove who made the product: whoever may use a gateway can anchor any number. Ask the maker whether this account is theirs.'))
+  say(
+    'good',
+    'GENUINE',
+    h('strong', { class: 'serial', dir: 'auto' }, product),
+    'Compare this with the number on the product: a label can be copied.',
+    h(
+      'span',
+      { class: 'origin' },
+      'It is in ',
+      link(`/anchors/${batch}`, 'a batch'),
+      ` that was anchored on ${fullDate(Date.parse(published ?? final ?? '') / 1000)} by the gateway’s account `,
+      link(`/address/${account}`, h('code', {}, account)),
+    ),
+    h(
+      'span',
+      { class: 'small' },
+      'This alone does not prove who made the product: whoever may use a gateway can anchor any number. Ask the maker whether this account is theirs.',
+    ),
+  )
 }
 
 async function judge() {
-  const label = readFragment(location.hash), digits = batch.replaceAll('-', '').toLowerCase()
+  const label = readFragment(location.hash),
+    digits = batch.replaceAll('-', '').toLowerCase()
   if (!label || !/^[0-9a-f]{32}$/.test(digits)) return incomplete()
-  const { index, proof, product } = label, network = await ask('/api/network')
+  const { index, proof, product } = label,
+    network = await ask('/api/network')
   /** @type {any} */
   const receipt = await ask(`/v1/anchor/${batch}/receipt`)
-  if (receipt.format !== 'psephos-receipt') return say('unsure', 'Cannot be checked yet', 'The batch of this product was handed in a moment ago, and is not final.', again())
+  if (receipt.format !== 'psephos-receipt')
+    return say(
+      'unsure',
+      'Cannot be checked yet',
+      'The batch of this product was handed in a moment ago, and is not final.',
+      again(),
+    )
   for (const _ of steps(receipt, network.genesis_hash)); // throws if the receipt is invalid
-  const { batchId, merkleRoot, leafCount, algorithm } = receipt.record, size = Number(leafCount)
+  const { batchId, merkleRoot, leafCount, algorithm } = receipt.record,
+    size = Number(leafCount)
   if (batchId !== `0x${digits.padEnd(64, '0')}`) throw new Error('it shows another batch than the label names')
-  if (algorithm !== SAFE && algorithm !== 'unspecified') return say('unsure', 'Cannot be checked', 'This batch was built in a way that labels do not support.', NO_VERDICT)
+  if (algorithm !== SAFE && algorithm !== 'unspecified')
+    return say('unsure', 'Cannot be checked', 'This batch was built in a way that labels do not support.', NO_VERDICT)
   if (index < size && proof.length < proofLength(index, size)) return incomplete()
   const fits = index < size && proof.length === proofLength(index, size)
-  if (fits && hexOf(rootFromProof(index, size, leafHash(textBytes(product)), proof)) === merkleRoot) return genuine(product, await ask(`/v1/anchor/${batch}`))
+  if (fits && hexOf(rootFromProof(index, size, leafHash(textBytes(product)), proof)) === merkleRoot)
+    return genuine(product, await ask(`/v1/anchor/${batch}`))
   return say('bad', 'NOT GENUINE', 'No product with this number is in the batch that the label names.')
 }
 
@@ -49,8 +85,16 @@ async function start() {
     await judge()
   } catch (error) {
     const { message } = /** @type {Error} */ (error)
-    if (error instanceof Refusal && error.code === 'unknown-anchor') say('bad', 'NOT GENUINE', 'This network knows no such batch.')
-    else say('unsure', 'Cannot be checked now', error instanceof Refusal ? message : `The gateway’s answer is not valid: ${message}.`, NO_VERDICT, again())
+    if (error instanceof Refusal && error.code === 'unknown-anchor')
+      say('bad', 'NOT GENUINE', 'This network knows no such batch.')
+    else
+      say(
+        'unsure',
+        'Cannot be checked now',
+        error instanceof Refusal ? message : `The gateway’s answer is not valid: ${message}.`,
+        NO_VERDICT,
+        again(),
+      )
   }
 }
 
