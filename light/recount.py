@@ -5,7 +5,7 @@ import contextlib
 import logging
 import time
 import uuid
-from collections import Counter, OrderedDict, defaultdict
+from collections import OrderedDict, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -17,9 +17,10 @@ from chain.block import Header
 from chain.contracts.elections.roll import next_hash, pack_entries, unpack_entries
 from chain.contracts.elections.storage import Roll, read_encrypted
 from chain.domain import Domain
+from chain.election.box import Counted, LastBallots, NotCounted
 from chain.election.content import Paper
 from chain.election.question import marks_count
-from chain.election.result import Result, Sums, result_of, rows_of
+from chain.election.result import Result, Sums, result_of
 from chain.receipt import TransactionReceipt
 from chain.secret.ballot import Ciphertext
 from chain.secret.batch import add_weighted
@@ -65,7 +66,7 @@ class Recount:
         self.roll_hash = bytes(32)
         self.faults = 0
         self._weights: dict[bytes, int] = {}
-        self._last: dict[bytes, tuple[int, bytes]] = {}  # for each voter: `cast_at` and marks of the ballot that counts
+        self._last = LastBallots()
 
     def add_transaction(self, transaction: Transaction, receipt: TransactionReceipt, timestamp: int) -> None:
         """Apply one transaction of a block with this time. Raises LedgerError if its event does not fit it."""
@@ -89,12 +90,14 @@ class Recount:
 
     def _count(self, ballot: Ballot) -> None:
         self.log.append(leaf_hash(leaf_data(self._domain, ballot)))
-        marks, before = self.paper.marks(ballot.kind, ballot.content), self._last.get(ballot.nullifier)
-        is_allowed = before is None or (self.paper.definition.revote and ballot.cast_at > before[0])
-        if marks is None or not is_allowed or not self._weight(ballot.nullifier):
+        marks = self.paper.marks(ballot.kind, ballot.content)
+        if marks is None or not self._weight(ballot.nullifier):
             self.faults += 1
-        else:
-            self._last[ballot.nullifier] = ballot.cast_at, marks
+            return
+        try:
+            self._last.put(ballot.nullifier, Counted(marks, ballot.cast_at), revote=self.paper.definition.revote)
+        except NotCounted:
+            self.faults += 1
 
     def _weight(self, voter: bytes) -> int:
         return self._weights.get(voter, 0) if self.paper.definition.roll else 1
@@ -106,17 +109,7 @@ class Recount:
 
     def sums(self) -> Sums:
         """The sums of each voter's last ballot. They have no marks if the election is secret: see `encrypted`."""
-        people: Counter[bytes] = Counter()
-        weights: Counter[bytes] = Counter()
-        is_secret = self.paper.definition.is_secret
-        for voter, (_, marks) in self._last.items():
-            alike = b"secret" if is_secret else marks
-            people[alike] += 1
-            weights[alike] += self._weight(voter)
-        places = range(marks_count(self.paper.definition.questions))
-        added = None if is_secret else tuple(sum(one[at] * n for one, n in weights.items() if one) for at in places)
-        rows = () if is_secret else rows_of(self.paper.definition.questions, weights)
-        return Sums(added, people.total(), weights.total(), people[b""], weights[b""], rows)
+        return self._last.sums(self.paper.definition, self._weight)
 
     def encrypted(self) -> list[Ciphertext]:
         """The encrypted sums of each voter's last ballot in a secret election. The ballots' proofs are not checked.
@@ -126,8 +119,8 @@ class Recount:
         if self.paper.definition.is_shuffled:
             return []
         by_weight = defaultdict(list)
-        for voter, (_, marks) in self._last.items():
-            by_weight[self._weight(voter)].append(marks)
+        for voter, ballot in self._last.items():
+            by_weight[self._weight(voter)].append(ballot.marks)
         return list(
             add_weighted([Ciphertext(IDENTITY, IDENTITY)] * marks_count(self.paper.definition.questions), by_weight)
         )

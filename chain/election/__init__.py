@@ -5,6 +5,7 @@
     content      how a ballot carries its marks: plain, signed or encrypted; or opaque bytes. Also its tracker
     signed       the open ballot of a voter who has a code
     state        scheduled → open → delivering → closed, and cancelled
+    box          which ballot of each voter counts, for those who count a log again
     methods      Schulze, STV and STAR, which count the answers that rank or score
     result       percentages, winners, ties, motions and quorum, from the definition and the sums
 

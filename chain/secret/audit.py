@@ -16,6 +16,7 @@ from functools import partial
 from itertools import chain, groupby, islice
 from typing import Any, NamedTuple
 
+from chain.election.box import Counted, LastBallots, NotCounted
 from chain.election.question import marks_count
 from chain.election.result import Sums
 from chain.secret import trustees
@@ -65,7 +66,7 @@ class BallotBox:
     def __init__(self, weights: Mapping[bytes, int] | None, *, revote: bool, keeps_marks: bool = False) -> None:
         """`weights` has the weight of each voter's key. If it is None, every key may vote, with weight 1."""
         self._weights, self._revote, self._keeps_marks = weights, revote, revote or keeps_marks
-        self._last: dict[bytes, tuple[str, int | None, bytes]] = {}
+        self._last = LastBallots()
         self._terms: defaultdict[int, list[bytes]] = defaultdict(list)
         self.trackers: dict[str, bool] = {}
         self.weight = 0
@@ -87,23 +88,22 @@ class BallotBox:
             raise InvalidArchive(f"{name}: its voter {point_text(voter)} may not vote")
         if tracker in self.trackers:
             raise InvalidArchive(f"{name} repeats an earlier ballot")
-        if voter in self._last:
-            replaced, before_at, before = self._last[voter]
-            if not self._revote:
-                raise InvalidArchive(f"{name} is its voter's second one, but nobody may vote again")
-            if cast_at is not None and before_at is not None and cast_at <= before_at:
-                raise InvalidArchive(f"{name} replaces a ballot that is not older")
-            self.trackers[replaced] = False
-            self._terms[-weight].append(before)
-        else:
+        ballot = Counted(marks if self._keeps_marks else b"", cast_at, tracker)
+        try:
+            replaced = self._last.put(voter, ballot, revote=self._revote)
+        except NotCounted as fault:
+            raise InvalidArchive(f"{name} {fault}") from None
+        if replaced is None:
             self.weight += weight
-        self._last[voter] = tracker, cast_at, marks if self._keeps_marks else b""
+        else:
+            self.trackers[replaced.tracker] = False
+            self._terms[-weight].append(replaced.marks)
         self._terms[weight].append(marks)
         self.trackers[tracker] = True
 
     def counted_marks(self) -> list[bytes]:
         """The marks of each ballot that counts. They are kept only with `revote` or `keeps_marks`."""
-        return [marks for _, _, marks in self._last.values()]
+        return [ballot.marks for ballot in self._last.values()]
 
     def take_terms(self) -> dict[int, list[bytes]]:
         """The marks that came since the last call, by their weights. Those of a replaced ballot have a negative one."""

@@ -2,7 +2,6 @@
 
 import argparse
 import json
-from collections import Counter
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -17,9 +16,10 @@ from chain.contracts.addresses import ANCHORS
 from chain.contracts.elections import storage
 from chain.contracts.elections.records import Outcome, ballot_at
 from chain.contracts.elections.roll import weight_of
+from chain.election.box import Counted, LastBallots
 from chain.election.content import open_marks
 from chain.election.definition import Definition
-from chain.election.result import result_of, rows_of
+from chain.election.result import Sums, result_of
 from chain.finality import sealers
 from chain.state import State
 from cluster.network import CommandError
@@ -128,7 +128,7 @@ def _election_document(head: Header, state: State, id_: int) -> Document:
     found, sums = storage.read_paper(state, election).definition, storage.read_sums(state, election)
     roll = storage.read_roll(state, election)
     if not found.is_summed and not found.is_secret:
-        sums = sums._replace(rows=rows_of(found.questions, _open_marks(state, election, found)))
+        sums = sums._replace(rows=_recounted(state, election, found).rows)
     result = result_of(found, sums, roll.weight, cancelled=storage.Flag.CANCELLED in election.flags)
     counts = [{option.name: option.count for option in question.results} for question in result.questions]
     size, root = storage.read_log(state, id_)
@@ -152,14 +152,13 @@ def _election_document(head: Header, state: State, id_: int) -> Document:
     }
 
 
-def _open_marks(state: State, election: storage.Election, definition: Definition) -> Counter[bytes]:
-    """The weight of the marks of each voter's last ballot."""
-    ballots = (ballot_at(state, election, index) for index in range(storage.read_log(state, election.id)[0]))
-    last = {ballot.nullifier: open_marks(ballot.kind, ballot.content) or b"" for ballot in ballots}
-    entries, weights = storage.read_roll(state, election).entries, Counter[bytes]()
-    for voter, marks in last.items():
-        weights[marks] += weight_of(state, election, entries, voter) if definition.roll else 1
-    return weights
+def _recounted(state: State, election: storage.Election, definition: Definition) -> Sums:
+    """The sums of an open election, from its log."""
+    last, entries = LastBallots(), storage.read_roll(state, election).entries
+    for index in range(storage.read_log(state, election.id)[0]):
+        ballot = ballot_at(state, election, index)
+        last.put(ballot.nullifier, Counted(open_marks(ballot.kind, ballot.content) or b""), revote=True)
+    return last.sums(definition, lambda voter: weight_of(state, election, entries, voter) if definition.roll else 1)
 
 
 def _height(node: StoppedNode, text: str) -> int:
