@@ -2,9 +2,10 @@
 
 A block is always checked by the rules under which it was made. So never edit a version: add a new one. Version 1 is
 that of release 1.0.0. The current version is stored in slot 14 of the Validators contract.
-Validators change the version through `chain.contracts.upgrade`.
+Validators change the version through `chain.contracts.upgrade`. docs/ARCHITECTURE.md says how to add one.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from chain.contracts.addresses import VALIDATORS
@@ -42,6 +43,14 @@ class Rules:
     """Gas per byte of a batch that is so small that its ballots are checked one by one."""
     batch_gas_min: int
     """The least gas of any larger batch. Checking ballots together has a fixed cost of about 25 such ballots."""
+    methods: Mapping[str, tuple[str | None, ...]]
+    """The types of question, each with its counting methods. A type whose marks are only summed has None."""
+    definition_fields: tuple[str, ...]
+    """The fields of an election's definition, in the order of its document. A later version only appends to them."""
+    question_fields: tuple[str, ...]
+    """The same for a question."""
+    option_fields: tuple[str, ...]
+    """The same for an option."""
 
     def secret_gas(self, bytes_count: int) -> int:
         """The gas for one transaction's secret ballots, whose packed records have `bytes_count` bytes in total."""
@@ -56,8 +65,18 @@ _VERSIONS: tuple[Rules, ...] = (
         secret_byte_gas=2_400,
         small_batch_byte_gas=20_000,
         batch_gas_min=100_000_000,
+        methods={"choose": (None,), "rank": ("schulze", "stv"), "score": ("star",)},
+        definition_fields=(
+            "uuid", "title", "questions", "description", "kinds", "credentials", "roll", "revote", "quorum",
+            "ballots_min", "opens_at", "closes_at", "delivery_grace_s", "registrars", "key_check", "texts",
+        ),
+        question_fields=(
+            "title", "options", "min", "max", "blank", "seats", "majority", "description", "random_order", "type",
+            "method", "unranked",
+        ),
+        option_fields=("name", "description"),
     ),
-)
+)  # fmt: skip
 NEWEST = len(_VERSIONS)
 
 

@@ -5,10 +5,12 @@ builds it. The OpenAPI document is made from the same type, with the description
 the client library returns it.
 """
 
-from typing import Annotated, Any, Literal, NotRequired
+from typing import TYPE_CHECKING, Annotated, Any, Literal, NotRequired
 
 from pydantic import Field
 from typing_extensions import TypedDict
+
+from chain.election.result import METHODS
 
 HASH = "0x3f1c9a1f6d0e4f5b8a7c6d5e4f3a2b1c0d9e8f7a6b5c4d3e2f1a0b9c8d7e6f5a"
 BLOCK = "0x9d3b5c7e1f2a4b6c8d0e2f4a6b8c0d2e4f6a8b0c2d4e6f8a0b2c4d6e8f0a2b4c"
@@ -22,7 +24,10 @@ Source = Literal["poa", "journal"]
 ElectionKinds = Literal["open", "sealed", "both", "secret"]
 ElectionStateName = Literal["scheduled", "open", "delivering", "closed", "cancelled"]
 VoterKey = Literal["shared", "random", "none", "elsewhere"]
-Method = Literal["schulze", "stv", "star"]
+if TYPE_CHECKING:
+    Method = str
+else:
+    Method = Literal[*METHODS]
 AnchorStatus = Literal["pending", "processing", "completed", "failed"]
 
 Hash = Annotated[str, Field(pattern="^0x[0-9a-f]{64}$", examples=[HASH])]

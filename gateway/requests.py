@@ -46,6 +46,7 @@ from chain.election.question import (
 )
 from chain.rules import NEWEST, rules
 from chain.secret.group import compact_json
+from gateway.answers import Method
 from gateway.bodies import Body, invalid_body
 from gateway.elections.nullifier import ID_BYTES_MAX
 from gateway.elections.texts import TEXTS_SCHEMA, check_texts
@@ -409,7 +410,7 @@ class QuestionBody(_Asked):
         description=f"a question that ranks or scores has a `method`, at most {RANKED_OPTIONS_MAX} options, and no "
         "`min`, `blank` or `majority`",
     )
-    method: Literal["schulze", "stv", "star"] | None = Field(
+    method: Method | None = Field(
         None, description="`schulze` or `stv` (the Scottish rules of 2007) for ranks; `star` for scores"
     )
     unranked: Literal["last", "ignored"] | None = Field(

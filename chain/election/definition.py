@@ -1,13 +1,13 @@
 """An election's definition, and the one canonical document in which the chain stores it.
 
-The document is compact JSON in UTF-8. It has every field of `Definition` and of `Question`, in their order; only
-`method` and `unranked` are left out where they are not set. So equal definitions have equal bytes, and its SHA-256
-names the election: the `uuid` in it differs for each network and id.
+The document is compact JSON in UTF-8. It has the fields that `Rules` lists, in that order. A field that is None is left
+out, except `quorum` and `majority`; so a field of a later version changes no document that does not set it. Equal
+definitions have equal bytes, and their SHA-256 names the election: the `uuid` in it differs for each network and id.
 """
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields
 from fractions import Fraction
 from hashlib import sha256
@@ -17,7 +17,6 @@ from chain.domain import Domain
 from chain.election.question import (
     MARK_MAX,
     MARKS_MAX,
-    METHODS,
     OPTIONS_MAX,
     QUESTIONS_MAX,
     RANKED_OPTIONS_MAX,
@@ -26,6 +25,7 @@ from chain.election.question import (
     Question,
     marks_count,
 )
+from chain.rules import NEWEST, Rules, rules
 from chain.secret.group import compact_json
 
 DEFINITION_BYTES_MAX = 128 << 10
@@ -40,6 +40,7 @@ KINDS = ("open", "sealed", "both", "secret")
 CREDENTIALS = ("derived", "codes")
 FRACTION_PATTERN = "[1-9][0-9]{0,5}/[1-9][0-9]{0,5}"
 _CONTAINERS_MAX = 4 + 2 * QUESTIONS_MAX + MARKS_MAX  # the lists and objects of the largest document
+_WRITTEN_AS_NULL = ("quorum", "majority")
 _BASE58 = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 
 
@@ -111,11 +112,17 @@ def uuid_of(domain: Domain, id_: int) -> str:
     return text
 
 
-def write_definition(definition: Definition) -> bytes:
-    """The canonical document of a definition. Raises InvalidDefinition if the definition breaks a rule."""
-    _check(definition)
-    document = {field.name: getattr(definition, field.name) for field in fields(definition)}
-    document["questions"] = list(map(question_document, definition.questions))
+def write_definition(definition: Definition, allowed: Rules | None = None) -> bytes:
+    """The canonical document of a definition. It is the same under each version of the rules that allows it.
+
+    Raises InvalidDefinition if the definition breaks a rule of `allowed`, which is the newest version by default.
+    """
+    allowed = allowed or rules(NEWEST)
+    _check(definition, allowed)
+    values = {field.name: getattr(definition, field.name) for field in fields(definition)}
+    document = _document(values, allowed.definition_fields, "")
+    numbered = enumerate(definition.questions)
+    document["questions"] = [question_document(one, allowed, f"questions[{number}].") for number, one in numbered]
     document["registrars"] = ["0x" + address.hex() for address in definition.registrars]
     document["key_check"] = "0x" + definition.key_check.hex()
     document["texts"] = dict(sorted(definition.texts))
@@ -124,31 +131,52 @@ def write_definition(definition: Definition) -> bytes:
     return written
 
 
-def question_document(question: Question) -> dict[str, Any]:
-    """A question as the canonical document has it."""
-    document = question._asdict() | {"options": [option._asdict() for option in question.options]}
-    return {name: value for name, value in document.items() if value is not None or name == "majority"}
+def question_document(question: Question, allowed: Rules | None = None, path: str = "") -> dict[str, Any]:
+    """A question as the canonical document has it. Raises InvalidDefinition for a field that is not `allowed`."""
+    allowed, numbered = allowed or rules(NEWEST), enumerate(question.options)
+    options = [_document(one._asdict(), allowed.option_fields, f"{path}options[{at}].") for at, one in numbered]
+    return _document(question._asdict(), allowed.question_fields, path) | {"options": options}
 
 
-def read_definition(written: bytes) -> Definition:
-    """Parse a canonical document. Raises InvalidDefinition for anything that `write_definition` would not write."""
+def _document(values: Mapping[str, Any], names: tuple[str, ...], path: str) -> dict[str, Any]:
+    for name, value in values.items():
+        if value is not None and name not in names:
+            raise InvalidDefinition(f"{path}{name}: {_shown(value)}, expected none")
+    return {name: values[name] for name in names if values.get(name) is not None or name in _WRITTEN_AS_NULL}
+
+
+def _only(document: dict[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
+    """Raise KeyError for a later version's field, so that it is refused as by a program that does not know it."""
+    if unknown := document.keys() - names:
+        raise KeyError(unknown)
+    return document
+
+
+def read_definition(written: bytes, allowed: Rules | None = None) -> Definition:
+    """Parse a canonical document. Raises InvalidDefinition for anything that `write_definition` would not write.
+
+    The newest rules, which are the default, read the documents of all versions.
+    """
+    allowed = allowed or rules(NEWEST)
     _require(len(written) <= DEFINITION_BYTES_MAX, "definition", f"{len(written)} bytes", _AT_MOST_BYTES)
     _require(_containers(written) <= _CONTAINERS_MAX, "definition", "too many lists and objects", "an election")
     try:
-        document = json.loads(written.decode())
-        document["questions"] = tuple(
-            Question(**question | {"options": tuple(Option(**option) for option in question["options"])})
-            for question in document["questions"]
-        )
+        document = _only(json.loads(written.decode()), allowed.definition_fields)
+        document["questions"] = tuple(_read_question(question, allowed) for question in document["questions"])
         document["registrars"] = tuple(bytes.fromhex(address[2:]) for address in document["registrars"])
         document["key_check"] = bytes.fromhex(document["key_check"][2:])
         document["texts"] = tuple(document["texts"].items())
         definition = Definition(**document)
     except (ValueError, KeyError, TypeError, AttributeError):
         raise InvalidDefinition("definition: expected the JSON document of an election, with all its fields") from None
-    if write_definition(definition) != written:
+    if write_definition(definition, allowed) != written:
         raise InvalidDefinition("definition: expected the canonical form: compact JSON, with all fields in their order")
     return definition
+
+
+def _read_question(document: dict[str, Any], allowed: Rules) -> Question:
+    options = tuple(Option(**_only(option, allowed.option_fields)) for option in document["options"])
+    return Question(**_only(document, allowed.question_fields) | {"options": options})
 
 
 def _containers(written: bytes) -> int:
@@ -165,13 +193,13 @@ def _containers(written: bytes) -> int:
 _AT_MOST_BYTES = f"at most {DEFINITION_BYTES_MAX} bytes"
 
 
-def _check(one: Definition) -> None:
+def _check(one: Definition, allowed: Rules) -> None:
     _text(one.uuid, "uuid", 1, 64)
     _text(one.title, "title", 1, TITLE_BYTES_MAX)
     _text(one.description, "description", 0, DESCRIPTION_BYTES_MAX)
     _number(len(one.questions), "questions", 1, QUESTIONS_MAX, "questions")
     for number, question in enumerate(one.questions):
-        _check_question(question, f"questions[{number}]")
+        _check_question(question, f"questions[{number}]", allowed)
     _number(marks_count(one.questions), "questions", 1, MARKS_MAX, "marks in all (each option, and each blank, is one)")
     _require(one.kinds in KINDS, "kinds", _shown(one.kinds), " or ".join(KINDS))
     _require(one.credentials in CREDENTIALS, "credentials", _shown(one.credentials), " or ".join(CREDENTIALS))
@@ -203,9 +231,9 @@ def _check_schedule(one: Definition) -> None:
         _require(not one.is_secret, "closes_at", "none", "a time: trustees must know how long to keep their secrets")
 
 
-def _check_question(one: Question, path: str) -> None:
-    _require(one.type in tuple(METHODS), f"{path}.type", _shown(one.type), " or ".join(METHODS))
-    _one_of(one.method, f"{path}.method", METHODS[one.type], f"the type is {one.type}")
+def _check_question(one: Question, path: str, allowed: Rules) -> None:
+    _require(one.type in tuple(allowed.methods), f"{path}.type", _shown(one.type), " or ".join(allowed.methods))
+    _one_of(one.method, f"{path}.method", allowed.methods[one.type], f"the type is {one.type}")
     is_schulze = one.method == "schulze"
     _one_of(one.unranked, f"{path}.unranked", UNRANKED if is_schulze else (None,), "only Schulze's method has a choice")
     _text(one.title, f"{path}.title", 1, TITLE_BYTES_MAX)

@@ -13,7 +13,6 @@ OPTIONS_MAX = 128
 MARKS_MAX = 256
 RANKED_OPTIONS_MAX = 30  # of a question that ranks or scores: its marks must fit into one point of the curve
 MARK_MAX = 255  # the last rank, and the greatest `max` of scores
-METHODS = {"choose": (None,), "rank": ("schulze", "stv"), "score": ("star",)}  # by the type of question
 UNRANKED = ("last", "ignored")
 
 Mark = TypeVar("Mark")

@@ -1,7 +1,7 @@
 """Makes an election's result from its definition and its sums. Everything that shows a result calls this."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from fractions import Fraction
 from typing import Any, NamedTuple
 
@@ -171,7 +171,7 @@ def _by_method(question: Question, plain: Rows, *, decides: bool) -> QuestionRes
     result = QuestionResult(question.title, _options(question, counts, weight * question.max), blank, working=working)
     if not decides:
         return result
-    winners, tied, shown = {"schulze": _schulze, "stv": _stv, "star": _star}[question.method or ""](question, ballots)
+    winners, tied, shown = METHODS[question.method or ""].decide(question, ballots)
     if not ballots:  # nobody is elected by the lot alone
         winners, tied = methods.best_of(list(range(len(counts))), counts, question.seats)
     return result._replace(winners=_named(question, winners), tied=_named(question, tied), working=working | shown)
@@ -224,3 +224,14 @@ def _star(question: Question, ballots: methods.Ballots) -> _Verdict:
     ]
     working = {"scores": dict(zip(names, scores, strict=True)), "runoffs": shown, "lot": any(r.lot for r in runoffs)}
     return [one.winner for one in runoffs], [], working
+
+
+class Method(NamedTuple):
+    """A counting method: its name for people, and how it finds the winners from the valid rows that are not blank."""
+
+    title: str
+    decide: Callable[[Question, methods.Ballots], _Verdict]
+
+
+METHODS = {"schulze": Method("Schulze's method", _schulze), "stv": Method("STV", _stv), "star": Method("STAR", _star)}
+"""The methods that this program can count. `Rules.methods` says which of them a network allows."""

@@ -11,6 +11,7 @@ from typing import Literal
 from chain.contracts.elections.storage import Flag
 from chain.election.definition import Definition, write_definition
 from chain.election.state import ElectionState
+from chain.rules import NEWEST
 from chain.secret.group import read_point
 from gateway import answers
 from gateway.elections.contents import voter_key
@@ -43,6 +44,9 @@ _ENDED = {"close": (ElectionState.DELIVERING, ElectionState.CLOSED), "cancel": (
 async def create(gateway: Gateway, body: ElectionBody, wait_s: float) -> tuple[answers.ElectionChanged, bool]:
     """Create an election. Returns the answer, and False if the same election existed already. Raises Problem."""
     elections, id_ = gateway.elections, body.election_id
+    if elections.rules.version < NEWEST:
+        with contextlib.suppress(NoValidator):
+            await elections.get(id_, fresh=True)  # also learns whether newer rules are in force by now
     definition = elections.definition_of(body)
     key = await elections.random_key(id_) if body.voter_key == "random" else elections.keys.derived(id_)
     definition = replace(definition, key_check=key.check)

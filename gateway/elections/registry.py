@@ -298,11 +298,16 @@ class Elections:
         """The definition that a request asks for, with the shared key. Raises Invalid."""
         id_ = body.election_id
         definition = body.definition(uuid_of(self._follower.domain, id_), self._ballots_min)
-        try:
-            write_definition(definition)
-        except InvalidDefinition as error:
-            fault = str(error) if body.questions is not None else str(error).removeprefix("questions[0].")
-            raise Invalid("not-valid", f"The body is not valid: {fault}.") from None
+        too_old = (
+            f" This network has version {self.rules.version} of the rules. Its validators can vote for version "
+            f"{NEWEST}, which allows this: see `psephos rules --help`."
+        )
+        for allowed, remedy in ((rules(NEWEST), ""), (self.rules, too_old)):
+            try:
+                write_definition(definition, allowed)
+            except InvalidDefinition as error:
+                fault = str(error) if body.questions is not None else str(error).removeprefix("questions[0].")
+                raise Invalid("not-valid", f"The body is not valid: {fault}.{remedy}") from None
         return replace(definition, key_check=self.keys.derived(id_).check)
 
     async def erase_old_keys(self) -> None:

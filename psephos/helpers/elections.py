@@ -10,6 +10,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from chain.election.result import METHODS
 from psephos.helpers.follow import add_source_options
 from psephos.helpers.gatewayclient import GatewayClient, add_gateway_options, find_gateway
 from psephos.helpers.newelection import WHEN, parse_time
@@ -18,7 +19,7 @@ from psephos.helpers.output import add_json
 from psephos.helpers.verification import printable
 from psephos.helpers.votercodes import proven_roll, read_election_id, require_equal
 from psephos.helpers.votertable import read_table
-from psephos.helpers.working import METHOD_NAMES, working_lines
+from psephos.helpers.working import working_lines
 
 Answer = dict[str, Any]
 
@@ -135,7 +136,7 @@ def _show(election: Answer) -> Iterator[str]:
         rule = f"choose {least if least == most else f'{least} to {most}'}{' or leave blank' * question['blank']}"
         if "method" in question:
             rule = (
-                f"{'rank' if question['type'] == 'rank' else f'score 0 to {most}'}, {METHOD_NAMES[question['method']]}"
+                f"{'rank' if question['type'] == 'rank' else f'score 0 to {most}'}, {METHODS[question['method']].title}"
             )
             rule += f", options without a rank: {question['unranked']}" if "unranked" in question else ""
         goal = f"the first option needs a {majority} majority" if majority else f"seats: {question['seats']}"

@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from chain.election.definition import KINDS
-from chain.election.question import METHODS, UNRANKED
+from chain.election.question import UNRANKED
+from chain.rules import NEWEST, rules
 from cluster.network import CommandError, as_cluster_error
 from light.strictjson import loads
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
@@ -18,7 +19,7 @@ from psephos.helpers.verification import printable
 
 _SECONDS = {"m": 60, "h": 3_600, "d": 86_400}
 _DURATION = re.compile(r"(\d{1,6})([mhd])", re.ASCII)
-_TYPES = {method: type_ for type_, methods in METHODS.items() for method in methods if method}
+_TYPES = {method: type_ for type_, methods in rules(NEWEST).methods.items() for method in methods if method}
 FILE_BYTES_MAX = 1 << 20
 FEW_BALLOTS = 5
 """A tally of fewer ballots than this reveals much about how individual voters chose."""

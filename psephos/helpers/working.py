@@ -3,7 +3,8 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-METHOD_NAMES = {"schulze": "Schulze's method", "stv": "STV", "star": "STAR"}
+from chain.election.result import METHODS
+
 _BY_LOT = ", by lot"
 
 
@@ -12,7 +13,7 @@ def working_lines(question: Mapping[str, Any]) -> Iterator[str]:
     if question.get("invalid_count") is None:
         return
     counts = "total scores" if question["method"] == "star" else "first preferences"
-    yield f"These are the {counts}. Counted by {METHOD_NAMES[question['method']]}; seats: {question['seats']}"
+    yield f"These are the {counts}. Counted by {METHODS[question['method']].title}; seats: {question['seats']}"
     if question["invalid_count"]:
         yield f"Invalid ballots, which count for no option: {question['invalid_count']:,}"
     if "order" in question:

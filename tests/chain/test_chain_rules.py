@@ -11,6 +11,8 @@ from chain.block import Block
 from chain.contracts.elections.records import Outcome
 from chain.contracts.proposals import NOBODY, ProposalStatus
 from chain.contracts.upgrade import NO_UPGRADE, NOTICE_BLOCKS, Upgrade, decided
+from chain.election.definition import InvalidDefinition, read_definition, write_definition
+from chain.election.result import Rows, Sums, result_of
 from chain.errors import InvalidBlock
 from chain.execution import NeedsNewerRules, build_block
 from chain.genesis import GenesisError, genesis_document, parse_genesis
@@ -30,7 +32,7 @@ from tests.support.chain import (
     pack,
     word,
 )
-from tests.support.elections import one_of
+from tests.support.elections import document, one_of, question
 from tests.support.next_rules import NEXT_CONTRACT, NEXT_RULES, knowing_rules
 
 pytestmark = pytest.mark.usefixtures("next_rules")
@@ -201,6 +203,47 @@ def test_a_new_contract_appears_with_its_version() -> None:
     called = next(iter(NEXT_CONTRACT.abi.functions.values())).id
     assert chain.call_raw(address, called).output == b"new"
     assert chain.call_raw(address, called, height=5).output == b""
+
+
+def _later_documents(chain: Chain) -> dict[str, bytes]:
+    ranked = question("a", "b", "c", type="rank", method="borda")
+    return {
+        "method": document(chain.domain, 1, questions=(ranked,)),
+        "motto": document(chain.domain, 1)[:-1] + b',"motto":"One pebble each"}',
+    }
+
+
+@pytest.mark.parametrize("added", ["method", "motto"])
+def test_what_a_version_adds_is_refused_before_it_just_as_by_the_older_program(added: str) -> None:
+    chain = Chain()
+    written = _later_documents(chain)[added]
+    creation = chain.sign(GATEWAY, ELECTIONS, ABIS[ELECTIONS].encode_call("create", 1, written))
+    with knowing_rules(1):
+        refusal, old = chain.refusal(GATEWAY, ELECTIONS, "create", 1, written), Chain().build([creation])
+    assert refusal[0] == "InvalidElection"
+    assert chain.refusal(GATEWAY, ELECTIONS, "create", 1, written) == refusal
+    assert [receipt.succeeded for receipt in Chain().check(old.block).receipts] == [False]
+    with pytest.raises(InvalidDefinition, match=f"{added}: "):
+        write_definition(read_definition(written), rules.rules(1))
+
+    propose(chain, Upgrade(2, 1))
+    while version(chain) == 1:
+        chain.take()
+    assert chain.send(GATEWAY, ELECTIONS, "create", 1, written).succeeded
+
+
+def test_a_later_field_is_left_out_while_it_is_not_set() -> None:
+    with knowing_rules(1):
+        written = document(Chain().domain, 1)
+    assert write_definition(read_definition(written)) == written
+    with pytest.raises(InvalidDefinition, match="canonical form"):
+        read_definition(written[:-1] + b',"motto":null}')
+
+
+def test_a_later_method_counts() -> None:
+    found = read_definition(_later_documents(Chain())["method"])
+    rows = Rows({bytes([1, 2, 3]): 3, bytes([3, 1, 2]): 2})  # most voters prefer a, but b has 7 points against 6
+    assert result_of(found, Sums((0, 0, 0), 5, 5, rows=(rows,)), 0).questions[0].winners == ("b",)
 
 
 def test_a_transaction_may_ask_for_all_of_the_gas_limit() -> None:

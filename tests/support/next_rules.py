@@ -1,19 +1,31 @@
-"""Version 2 of the rules, which exists only in tests: it allows larger sealed ballots, and adds a contract.
+"""Version 2 of the rules, which exists only in tests: it follows the recipe in docs/ARCHITECTURE.md.
 
+It allows larger sealed ballots, and adds a contract, the counting method `borda` and the field `motto`.
 The program has no switch for it. `know_rules` changes the tables in which a later release would list the version.
 """
 
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from typing import Any
 
 from chain import rules
 from chain.contracts import anchors, registry
 from chain.contracts.contract import Abi, NativeContract
+from chain.election import definition, methods, result
+from chain.election.definition import Definition
+from chain.election.question import Question
 
 _ADDRESS = b"psephos" + bytes(12) + b"\x7f"
-NEXT_RULES = replace(rules.rules(1), version=2, sealed_bytes_max=300 << 10)
+_BEFORE = rules.rules(1)
+NEXT_RULES = replace(
+    _BEFORE,
+    version=2,
+    sealed_bytes_max=300 << 10,
+    methods={**_BEFORE.methods, "rank": (*_BEFORE.methods["rank"], "borda")},
+    definition_fields=(*_BEFORE.definition_fields, "motto"),
+)
 NEXT_CONTRACT = NativeContract(
     Abi("Anchors", _ADDRESS),
     dict.fromkeys(anchors.CONTRACT.abi.functions, lambda _: b"new"),
@@ -21,10 +33,26 @@ NEXT_CONTRACT = NativeContract(
 )
 
 
+@dataclass(frozen=True, slots=True)
+class NextDefinition(Definition):
+    motto: str | None = None
+
+
+def _borda(question: Question, ballots: methods.Ballots) -> tuple[list[int], list[int], dict[str, Any]]:
+    """An option gets a point for each option that a ballot ranks below it."""
+    options = list(range(len(question.options)))
+    points = [sum(weight for row, weight in ballots.items() for rank in row if 0 < row[at] < rank) for at in options]
+    return *methods.best_of(options, points, question.seats), {}
+
+
 def know_rules(newest: int) -> None:
     """Make this process a program that knows the versions up to `newest`, which is 1 or 2."""
     rules._VERSIONS = (rules.rules(1), NEXT_RULES)[:newest]
     registry._ADDED[2] = (NEXT_CONTRACT,)
+    vars(definition)["Definition"] = NextDefinition if newest == 2 else Definition
+    result.METHODS.pop("borda", None)
+    if newest == 2:
+        result.METHODS["borda"] = result.Method("Borda's count", _borda)
     for module in list(sys.modules.values()):  # `chain.rules`, and each module that has imported the constant
         if type(getattr(module, "__dict__", {}).get("NEWEST")) is int:
             vars(module)["NEWEST"] = newest

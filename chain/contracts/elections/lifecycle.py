@@ -95,7 +95,7 @@ def _require_definition(call: Call, id_: int, document: bytes) -> Definition:
     state, now = call.block.state, call.block.timestamp
     least = state.storage(ELECTIONS, storage.BALLOTS_MIN_SLOT)
     try:
-        definition = read_definition(document)
+        definition = read_definition(document, call.block.rules)
         if definition.uuid != (uuid := uuid_of(call.block.domain, id_)):
             raise InvalidDefinition(f"uuid: {definition.uuid!a}, expected {uuid}")
         if definition.closes_at and definition.closes_at <= now:

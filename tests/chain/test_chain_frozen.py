@@ -1,0 +1,113 @@
+"""Released rules cannot drift: each change to the code that executes blocks must say for which version it is."""
+
+import ast
+import re
+from dataclasses import fields
+from hashlib import sha256
+from pathlib import Path
+
+import pytest
+
+from chain.election.definition import Definition
+from chain.election.question import Option, Question
+from chain.election.result import METHODS
+from chain.rules import NEWEST, rules
+
+ROOT = Path(__file__).resolve().parents[2]
+DECLARED = Path(__file__).with_name("executing.txt")
+FIRST_MODULES = ("chain.execution", "chain.genesis", "chain.finality", "chain.override")
+# For each released version: how many parameters `Rules` had then, and a digest of their values. Never change a line.
+RELEASED = {1: (10, "577ae026f4e8")}
+
+
+def digest(text: str) -> str:
+    return sha256(text.encode()).hexdigest()[:12]
+
+
+def code_of(node: object) -> str:
+    """A syntax tree as a text without docstrings, which is the same on every Python."""
+    if isinstance(node, list):
+        return ",".join(filter(None, map(code_of, node)))
+    if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+        return ""
+    if isinstance(node, ast.JoinedStr):  # some Pythons add empty parts
+        return f"f({code_of([part for part in node.values if getattr(part, 'value', None) != ''])})"
+    if isinstance(node, ast.AST):
+        parts = (f"{name}={code}" for name, value in ast.iter_fields(node) if (code := code_of(value)))
+        return f"{type(node).__name__}({';'.join(parts)})"
+    return ascii(node)
+
+
+def fingerprints() -> dict[str, str]:
+    """By path: all that FIRST_MODULES import from this project, however indirectly, and the data files of `chain`."""
+    data = (path for pattern in ("*.json", "*.wat") for path in (ROOT / "chain").rglob(pattern))
+    found = {str(path.relative_to(ROOT)): digest(path.read_text()) for path in data}
+    modules = list(FIRST_MODULES)
+    while modules:
+        name = modules.pop().replace(".", "/") + ".py"
+        if name in found or not (ROOT / name).is_file():
+            continue
+        tree = ast.parse((ROOT / name).read_text())
+        found[name] = digest(code_of(tree))
+        for node in ast.walk(tree):
+            if isinstance(node, ast.ImportFrom):
+                modules += [f"{node.module}", *(f"{node.module}.{one.name}" for one in node.names)]
+            elif isinstance(node, ast.Import):
+                modules += [one.name for one in node.names]
+    return found
+
+
+def test_each_change_to_code_that_executes_blocks_names_its_version() -> None:
+    declared, allowed = {}, {"none", *map(str, range(1, NEWEST + 1))}
+    for line in DECLARED.read_text().splitlines():
+        if released := re.fullmatch(r"released (\d+)", line):
+            allowed.remove(released[1])
+        elif line and not line.startswith("#"):
+            path, fingerprint, version, *reason = line.split()
+            assert version in allowed, (
+                f"{line}: expected one of the versions {sorted(allowed)}; a released one is frozen"
+            )
+            assert reason not in ([], ["REASON"]), f"{line}: expected a reason after the version"
+            declared[path] = fingerprint
+    assert allowed.isdisjoint(map(str, RELEASED)), f"{DECLARED.name} lacks the line `released N` of a version"
+    changed = [
+        f"{path} {now} VERSION REASON" for path, now in sorted(fingerprints().items()) if declared.get(path) != now
+    ]
+    if changed:
+        pytest.fail(
+            "Code that executes blocks has changed, but old blocks must never execute differently: see 'To change "
+            f"the rules' in docs/ARCHITECTURE.md. Append these lines to {DECLARED.relative_to(ROOT)}. VERSION is the "
+            "new version that the change is for, or `none` if no block executes differently.\n\n" + "\n".join(changed),
+            pytrace=False,
+        )
+
+
+@pytest.mark.parametrize(
+    ("changed", "is_same"),
+    [
+        ('def f(x):\n    """Another text."""\n    return (x <\n 1)  # a comment', True),
+        ("def f(x): return x <= 1", False),
+        ("def f(x): return x < True", False),
+        ("def f(x=None): return x < 1", False),
+    ],
+)
+def test_a_fingerprint_covers_code_and_not_its_texts_or_layout(changed: str, is_same: bool) -> None:
+    assert (code_of(ast.parse(changed)) == code_of(ast.parse("def f(x): return x < 1"))) == is_same
+
+
+@pytest.mark.parametrize("version", RELEASED)
+def test_a_released_version_keeps_its_parameters(version: int) -> None:
+    (count, expected), found = RELEASED[version], rules(version)
+    values = [getattr(found, field.name) for field in fields(found)[:count]]
+    assert digest(ascii(values)) == expected, f"version {version} is released: add a new one, and new parameters last"
+
+
+def test_the_newest_rules_name_each_method_and_field() -> None:
+    newest = rules(NEWEST)
+    assert {method for some in newest.methods.values() for method in some} == {None, *METHODS}
+    assert newest.definition_fields == tuple(field.name for field in fields(Definition))
+    assert (newest.question_fields, newest.option_fields) == (Question._fields, Option._fields)
+
+
+def test_recounts_do_not_share_their_rule_with_the_contract() -> None:
+    assert "chain/election/box.py" not in fingerprints()
