@@ -22,11 +22,11 @@ from typing import Any
 import uvloop
 
 from bench import tables
+from chain.errors import CommandError
 from cluster.bench import testbed, transactions
 from cluster.bench.run import SendingPace, measure
 from cluster.bench.testbed import Testbed
 from cluster.bench.wire import RpcFailed
-from cluster.network import CommandError
 from node.rpc.dev_accounts import COUNT as ACCOUNTS
 from node.rpc.dev_accounts import MNEMONIC
 from psephos.helpers.output import add_json, result

@@ -1,5 +1,7 @@
 """Error types. The type shows who must fix the fault: the sender of invalid data, or this node's operator."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from enum import StrEnum
 
 
@@ -41,6 +43,19 @@ class InvalidSignature(PeerError):
 
 class OperatorError(RuntimeError):
     """A fault that the operator can fix; the message says how."""
+
+
+class CommandError(OperatorError):
+    """An error that the user can correct; its message says what is wrong and what to do."""
+
+
+@contextmanager
+def as_command_error(*kinds: type[Exception], prefix: str = "") -> Iterator[None]:
+    """Turn an exception of these kinds into a CommandError whose message is `prefix` and the exception's message."""
+    try:
+        yield
+    except kinds as error:
+        raise CommandError(f"{prefix}{error}") from None
 
 
 class UnfitLibrary(OperatorError):

@@ -11,12 +11,13 @@ from pathlib import Path
 import orjson
 
 from bootnode import config as bootnode_config
+from chain.errors import CommandError, as_command_error
 from chain.evm.settings import EvmSettings
 from chain.genesis import Alloc, Genesis, GenesisError, domain_of, genesis_document, parse_genesis
 from chain.hexes import parse_data
 from chain.rules import NEWEST
 from cluster.configs import render, render_client, secrets_folder
-from cluster.network import CONFIG_FILES, FILE, CommandError, Network, Process, ProcessKind, as_cluster_error, dump
+from cluster.network import CONFIG_FILES, FILE, Network, Process, ProcessKind, dump
 from gateway import config as gateway_config
 from node import config as node_config
 from node.rpc.dev_accounts import COUNT, MNEMONIC, derive
@@ -69,7 +70,7 @@ def join(folder: Path, kind: str, address: str, genesis_file: Path) -> None:
 
     The key of `address` must be new: a validator gets an empty sign guard, which is safe only for an unused key.
     """
-    with as_cluster_error(OSError, ConfigError, prefix="--genesis: "):
+    with as_command_error(OSError, ConfigError, prefix="--genesis: "):
         domain = domain_of(load_genesis(genesis_file))
         document = genesis_file.read_bytes()
     write_atomically(folder / "genesis.json", document)
@@ -118,7 +119,7 @@ def _genesis(
         # Validators that are also trustees could decrypt every ballot, which is acceptable only in development. Other
         # networks start without trustees and appoint them by vote. Here, even a tally of one ballot is decrypted.
         genesis = replace(genesis, trustees=validators, trustees_threshold=len(validators) // 2 + 1, ballots_min=1)
-    with as_cluster_error(GenesisError, prefix="these settings result in an invalid genesis: "):
+    with as_command_error(GenesisError, prefix="these settings result in an invalid genesis: "):
         return parse_genesis(genesis_document(genesis))  # validate the genesis as a node would
 
 

@@ -2,12 +2,11 @@
 
 import json
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Literal
 
-from chain.errors import OperatorError
+from chain.errors import CommandError
 from chain.formats import FORMAT, check_format
 
 FILE = "cluster.json"
@@ -26,19 +25,6 @@ COMMANDS: Mapping[ProcessKind, str] = {
 }
 CONFIG_FILES = {kind: f"{command}.toml" for kind, command in COMMANDS.items()}
 NODES: tuple[ProcessKind, ...] = ("validator", "observer")
-
-
-class CommandError(OperatorError):
-    """An error that the user can correct; its message says what is wrong and what to do."""
-
-
-@contextmanager
-def as_cluster_error(*kinds: type[Exception], prefix: str = "") -> Iterator[None]:
-    """Turn an exception of these kinds into a CommandError whose message is `prefix` and the exception's message."""
-    try:
-        yield
-    except kinds as error:
-        raise CommandError(f"{prefix}{error}") from None
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,8 @@ from typing import Any
 
 import httpx
 
-from cluster.network import NODES, CommandError, Process
+from chain.errors import CommandError
+from cluster.network import NODES, Process
 from cluster.processes import POLL_S, ProcessTable
 
 TIMEOUT_S = 1.0

@@ -19,8 +19,9 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Literal
 
+from chain.errors import CommandError
 from cluster import lan
-from cluster.network import COMMANDS, CONFIG_FILES, CommandError, Network, Process
+from cluster.network import COMMANDS, CONFIG_FILES, Network, Process
 from serving.files import write_atomically
 
 ROOT = Path(__file__).resolve().parent.parent

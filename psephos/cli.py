@@ -100,6 +100,8 @@ def build_parser(commands: Collection[str] = tuple(COMMANDS)) -> Parser:
         command = found.add_parser(name, help=summary)
         if name in commands:
             module = import_module(f"psephos.commands.{name.replace('-', '_')}")
+            if hasattr(module, "__path__"):  # a command with a folder of its own
+                module = import_module(f"{module.__name__}.command")
             module.add_options(command)
             command.set_examples(module.EXAMPLES)
             command.set_defaults(run=module.run)

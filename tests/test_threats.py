@@ -15,7 +15,7 @@ from chain.contracts.elections import counting, roll, storage, voters
 from chain.contracts.elections.records import Outcome, Record, pack_record
 from chain.election.content import KIND_OPEN
 from chain.election.signed import sign_ballot
-from chain.errors import InvalidTransaction
+from chain.errors import CommandError, InvalidTransaction
 from chain.secret import ballot as encrypting
 from chain.secret import factors, group, points, trustees
 from chain.secret.archive import Event, setup_of, write_archive
@@ -23,8 +23,7 @@ from chain.secret.ballot import Ciphertext, check_signature
 from chain.secret.codes import write_code
 from chain.secret.packed import encrypt_and_pack, shape_of, unpack_ballot
 from chain.signing import SigningKey
-from cluster.network import CommandError
-from psephos.helpers import encryption
+from psephos.commands.election import encrypt as encryption
 from tests.support.belenios import events_of
 from tests.support.boards import ORDER, Ranking
 from tests.support.lone_node import ALICE, VALIDATOR_KEYS, LoneNode

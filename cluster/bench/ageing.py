@@ -14,13 +14,13 @@ from chain.contracts.elections.storage import ABI
 from chain.election.content import KIND_OPEN, KIND_SECRET
 from chain.election.definition import Definition, uuid_of, write_definition
 from chain.election.question import Option, Question
+from chain.errors import CommandError
 from chain.finality import Certificate, proposer, quorum, seal_digest
 from chain.secret.packed import encrypt_and_pack
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from cluster.bench.testbed import Testbed
 from cluster.creation import KEY_FILES
-from cluster.network import CommandError
 from light.records import cast_batch
 from node.rpc.dev_accounts import MNEMONIC, derive
 from node.storage.ledger import Ledger

@@ -8,13 +8,13 @@ from typing import Any
 
 from rich.console import Console
 
+from chain.errors import CommandError
 from cluster.bench import machine, transactions
 from cluster.bench.filling import BALLOTS_A_TRANSACTION, check_logs, new_filler
 from cluster.bench.follower import FinalityWatcher, log_reader
 from cluster.bench.run import make_final
 from cluster.bench.testbed import Testbed
 from cluster.bench.wire import RpcCaller, RpcFailed
-from cluster.network import CommandError
 from node.rpc.dev_accounts import COUNT as SENDERS
 
 COUNTS = {"ballots": 200_000, "transactions": 60_000}

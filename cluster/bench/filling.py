@@ -12,6 +12,7 @@ from chain.domain import Domain
 from chain.election.content import KIND_SEALED
 from chain.election.definition import Definition, uuid_of, write_definition
 from chain.election.question import Option, Question
+from chain.errors import CommandError
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from cluster.bench import transactions
@@ -21,7 +22,6 @@ from cluster.bench.run import make_final
 from cluster.bench.testbed import Testbed
 from cluster.bench.votes import OPTIONS
 from cluster.bench.wire import HttpTarget, RpcCaller
-from cluster.network import CommandError
 from node.rpc.dev_accounts import MNEMONIC, derive
 
 REGISTRARS = 12

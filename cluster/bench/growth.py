@@ -8,12 +8,12 @@ import httpx
 from rich.console import Console
 from rich.table import Table
 
+from chain.errors import CommandError
 from cluster.bench import machine
 from cluster.bench.filling import BALLOTS_A_TRANSACTION, REGISTRARS, BallotFiller, check_logs, new_filler
 from cluster.bench.follower import FinalityWatcher, log_reader
 from cluster.bench.speed import SpeedProbe
 from cluster.bench.testbed import Testbed
-from cluster.network import CommandError
 
 COUNT = 2_000_000
 CHUNKS_MIN, CHUNK_MAX = 10, 100_000

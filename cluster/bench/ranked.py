@@ -13,13 +13,13 @@ from rich.console import Console
 
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.storage import ABI, SHUFFLED_ANSWERS_MAX, Flag
+from chain.errors import CommandError
 from cluster.bench import figures, machine, secretvotes, votes
 from cluster.bench.follower import FinalityWatcher, log_reader
 from cluster.bench.generator import Generator, Requests
 from cluster.bench.run import make_final
 from cluster.bench.testbed import Testbed
 from cluster.bench.wire import HttpTarget
-from cluster.network import CommandError
 
 COUNT = SHUFFLED_ANSWERS_MAX
 OPTIONS = tuple(f"candidate {number}" for number in range(1, 11))

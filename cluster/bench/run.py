@@ -12,12 +12,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from chain.errors import CommandError
 from cluster.bench import figures, machine
 from cluster.bench.follower import FinalityWatcher, Read
 from cluster.bench.generator import Generator, Judge, Requests
 from cluster.bench.testbed import Testbed
 from cluster.bench.wire import HttpTarget
-from cluster.network import CommandError
 from serving.connections import raise_file_limit
 
 STALLED_S = 30.0

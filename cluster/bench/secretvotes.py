@@ -12,11 +12,11 @@ from typing import Any
 
 import httpx
 
+from chain.errors import CommandError
 from chain.genesis import domain_of
 from chain.secret.ballot import derive_credential, read_election
 from chain.secret.packed import encrypt_and_pack, packed_text
 from cluster.bench.testbed import Testbed
-from cluster.network import CommandError
 from gateway.elections.keys import ElectionKeys
 from serving.keyfiles import random_scalar, read_secret
 from serving.settings import load_genesis

@@ -11,11 +11,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from chain.errors import CommandError
 from chain.evm.settings import EvmSettings
 from cluster.bench.machine import folder_bytes
 from cluster.bench.wire import RpcCaller
 from cluster.creation import create
-from cluster.network import CommandError, Network, Ports, ProcessKind, local_network
+from cluster.network import Network, Ports, ProcessKind, local_network
 from cluster.probe import Health, wait_for_start
 from cluster.processes import ProcessTable, port_is_free
 from cluster.supervisor import stop_all

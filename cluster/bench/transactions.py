@@ -9,13 +9,13 @@ from functools import partial
 import orjson
 
 from chain import hexes
+from chain.errors import CommandError
 from chain.transaction import sign_transaction
 from cluster.bench.follower import FinalityWatcher, transactions_reader
 from cluster.bench.generator import Generator, Requests
 from cluster.bench.run import Workload
 from cluster.bench.testbed import Testbed
 from cluster.bench.wire import HttpTarget, RpcCaller, RpcFailed
-from cluster.network import CommandError
 from light.rpc_client import rpc_call
 from merkle.keccak import keccak256
 from node.rpc.dev_accounts import COUNT as SENDERS

@@ -11,13 +11,13 @@ import orjson
 
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.storage import ABI
+from chain.errors import CommandError
 from cluster.bench import secretvotes
 from cluster.bench.follower import log_reader
 from cluster.bench.generator import Requests
 from cluster.bench.run import Workload
 from cluster.bench.testbed import Testbed
 from cluster.bench.wire import HttpTarget, RpcFailed
-from cluster.network import CommandError
 
 OPTIONS = ("red", "green", "blue")
 BATCH = 500  # the default number of votes in a batch

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import orjson
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from light.rpc_client import rpc_call
 
 ANSWER_BYTES_MAX = 256 << 20

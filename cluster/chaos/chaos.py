@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 import httpx
 from rich.console import Console
 
+from chain.errors import CommandError
 from chain.genesis import domain_of
 from cluster.chaos.disks import read_disk
 from cluster.chaos.history import Violation, check
@@ -14,7 +15,7 @@ from cluster.chaos.injector import Injector
 from cluster.chaos.load import OPTIONS, WAITS_S, Load
 from cluster.chaos.report import RunResult
 from cluster.chaos.sampler import NetworkSampler
-from cluster.network import CommandError, Network
+from cluster.network import Network
 from cluster.processes import ProcessTable
 from gateway.elections.nullifier import ElectionKey, election_key
 from serving.keyfiles import read_secret

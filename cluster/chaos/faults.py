@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Literal
 
-from cluster.network import CommandError, Network
+from chain.errors import CommandError
+from cluster.network import Network
 
 Action = Literal["kill", "stop", "pause"]  # these send SIGKILL, SIGTERM and SIGSTOP; each is undone later
 

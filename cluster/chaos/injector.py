@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVarTuple
 
+from chain.errors import CommandError
 from cluster.chaos.faults import Fault
-from cluster.network import CommandError, Network
+from cluster.network import Network
 from cluster.processes import ProcessTable, send
 from gateway.outbox.check import check_journal
 from gateway.outbox.format import JournalCorrupt

@@ -10,6 +10,7 @@ from typing import Any
 
 from rich.console import Console
 
+from chain.errors import CommandError
 from cluster.chaos.attacks import verdict
 from cluster.chaos.attacks.runner import AttackPhase
 from cluster.chaos.faults import KINDS
@@ -18,7 +19,7 @@ from cluster.chaos.injector import InjectedFault
 from cluster.chaos.load import Load
 from cluster.chaos.sampler import HeightSample, Usage
 from cluster.chart import COLOURS, Band, Curve, Panel, draw
-from cluster.network import CommandError, Network
+from cluster.network import Network
 from serving.files import write_atomically
 
 SHOWN_MAX = 20

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from merkle import trees
 from psephos.helpers.batchfile import Batch, add_file_options, build_tree, check_files
 from psephos.helpers.gatewayclient import GatewayClient, GatewayFault, add_gateway_options, find_gateway

@@ -12,10 +12,9 @@ import jwt
 import msgpack
 
 from chain import hexes
-from chain.errors import describe
+from chain.errors import CommandError, describe
 from chain.formats import FORMAT
 from chain.genesis import domain_of
-from cluster.network import CommandError
 from node.config import NodeConfig, load_config
 from node.rpc.token import SCHEME
 from node.storage.leveldb import LevelDB

@@ -12,6 +12,7 @@ import uvloop
 from rich.console import Console
 
 from chain.contracts.elections.lifecycle import BALLOTS_MIN
+from chain.errors import CommandError
 from chain.evm.settings import EvmSettings
 from cluster.bench import age, catchup, growth, ranked, report
 from cluster.bench.run import Run, SendingPace, measure, reserve_files
@@ -19,7 +20,6 @@ from cluster.bench.secretvotes import FORMS
 from cluster.bench.testbed import Testbed, existing_network, fresh_network
 from cluster.bench.workloads import SIZES, workload_of
 from cluster.chart import require_library
-from cluster.network import CommandError
 from psephos.helpers.output import add_json
 
 Result = TypeVar("Result")

@@ -11,6 +11,7 @@ from dataclasses import replace
 import uvloop
 from rich.console import Console
 
+from chain.errors import CommandError
 from chain.signing import SigningKey
 from cluster.chaos import report as chaosreport
 from cluster.chaos.attacks.admission import admitted
@@ -24,7 +25,7 @@ from cluster.chaos.injector import Injector
 from cluster.chaos.load import Load
 from cluster.chaos.report import RunResult
 from cluster.creation import KEY_FILES
-from cluster.network import LOCAL, CommandError, require
+from cluster.network import LOCAL, require
 from cluster.processes import ProcessTable
 from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import add_json

@@ -13,11 +13,10 @@ from chain.contracts.elections import roll, storage, voters
 from chain.contracts.elections.records import Outcome
 from chain.election.content import KIND_NAMES, open_marks
 from chain.election.question import allows, answers_of, single_choice
-from chain.errors import LedgerError
+from chain.errors import CommandError, LedgerError
 from chain.receipt import TransactionReceipt
 from chain.state import State
 from chain.transaction import Transaction
-from cluster.network import CommandError
 from light.contents import read_anchored, read_cast
 from light.records import ELECTIONS_ABI
 from psephos.commands.inspect import Document, block_line, head_of

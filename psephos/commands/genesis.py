@@ -5,7 +5,8 @@ import re
 from typing import Any
 
 from chain.address import parse_address
-from cluster.network import ANYWHERE, CommandError, Network, Ports, Process, ProcessKind, as_cluster_error, load
+from chain.errors import CommandError, as_command_error
+from cluster.network import ANYWHERE, Network, Ports, Process, ProcessKind, load
 from psephos.commands.init import write_network
 from psephos.helpers.options import (
     add_closed_options,
@@ -69,7 +70,7 @@ def _parse_process(kind: ProcessKind, number: int | None, text: str, default: in
     if kind != "bootnode" or address:  # a bootnode needs no address, but one that is given must be valid
         if not at:
             raise CommandError(f"{option}: expected ADDRESS@HOST, with the address printed by `psephos keys new`")
-        with as_cluster_error(ValueError, prefix=f"{option}: "):
+        with as_command_error(ValueError, prefix=f"{option}: "):
             parse_address(address)
     host, colon, port = place.partition(":")
     if not re.fullmatch(r"[A-Za-z0-9.-]+", host) or (colon and not port.isdecimal()):

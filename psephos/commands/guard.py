@@ -6,8 +6,8 @@ from pathlib import Path
 
 from chain import hexes
 from chain.domain import Domain
+from chain.errors import CommandError
 from chain.genesis import domain_of
-from cluster.network import CommandError
 from node.config import load_config
 from node.consensus.guard import GuardState, replay
 from node.storage.guardfile import GuardFile

@@ -3,8 +3,9 @@
 import argparse
 import os
 
+from chain.errors import CommandError
 from cluster.creation import create
-from cluster.network import CommandError, Network, load
+from cluster.network import Network, load
 from psephos.helpers.options import (
     add_closed_options,
     add_local_options,

@@ -20,9 +20,9 @@ from chain.election.box import Counted, LastBallots
 from chain.election.content import open_marks
 from chain.election.definition import Definition
 from chain.election.result import Sums, result_of
+from chain.errors import CommandError
 from chain.finality import sealers
 from chain.state import State
-from cluster.network import CommandError
 from cluster.view import make_console
 from light.contents import read_anchored, read_cast
 from node.storage.store import KEY_CLASSES

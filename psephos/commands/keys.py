@@ -4,9 +4,9 @@ import argparse
 import sys
 from pathlib import Path
 
+from chain.errors import CommandError
 from chain.signing import SigningKey
 from cluster.creation import KEY_FILES, finish_gateway, join, new_keys
-from cluster.network import CommandError
 from psephos.helpers.output import add_json, result
 from serving.keyfiles import SecretError, describe_key, key_text, load_key, read_password, store_key
 

@@ -6,7 +6,8 @@ import sys
 import time
 from pathlib import Path
 
-from cluster.network import CommandError, require
+from chain.errors import CommandError
+from cluster.network import require
 from cluster.processes import ProcessTable
 from psephos.helpers.options import add_data_dir
 

@@ -5,7 +5,7 @@ import json
 import sys
 from pathlib import Path
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from light.product import (
     ProductReceipt,
     check_match,

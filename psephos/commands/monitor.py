@@ -11,8 +11,7 @@ from pathlib import Path
 import httpx
 
 from chain.domain import Domain
-from chain.errors import describe
-from cluster.network import CommandError
+from chain.errors import CommandError, describe
 from light.overrides import load_overrides
 from light.product import parse_any
 from light.receipt import DOCUMENT_BYTES_MAX, InvalidReceipt, LogHead

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from chain import hexes
 from chain.address import parse_address
+from chain.errors import CommandError, as_command_error
 from chain.override import Override, OverrideError, verify_override
-from cluster.network import CommandError, as_cluster_error
 from light.overrides import read_overrides
 from node.config import load_config, override_text
 from node.storage.ledger import Ledger
@@ -71,7 +71,7 @@ def _read_one(path: Path) -> Override:
 def _make_override(options: argparse.Namespace) -> Override:
     """Write an override that applies after a stopped node's last block."""
     config = load_config(config_file(options.folder))
-    with as_cluster_error(ValueError):
+    with as_command_error(ValueError):
         validators = tuple(sorted({parse_address(text) for text in options.validator}))
     if options.out.exists():
         raise CommandError(f"{options.out} exists already and was not overwritten")

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import uvloop
 
+from chain.errors import CommandError
 from chain.signing import SigningKey
-from cluster.network import CommandError
 from connectors.publish.config import PublishConfig
 from connectors.publish.preflight import check_endpoints
 from connectors.publish.service import publish

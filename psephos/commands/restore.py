@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from chain import hexes
-from cluster.network import CommandError
+from chain.errors import CommandError
 from node.config import NodeConfig
 from node.storage.restoring import beside, finish_restore, unused
 from psephos.helpers.backups import CHAIN, MANIFEST, Manifest, check_network, checksum, proven_head, read_manifest

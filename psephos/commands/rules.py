@@ -6,9 +6,9 @@ from typing import Any
 
 from chain.contracts.proposals import Change, ProposalKind, ProposalStatus
 from chain.contracts.upgrade import HEIGHT_MAX, NO_UPGRADE, NOTICE_BLOCKS, VERSION_MAX, Upgrade
+from chain.errors import CommandError
 from chain.finality import quorum
 from chain.rules import NEWEST
-from cluster.network import CommandError
 from psephos.helpers.governance import describe_upgrade, read_proposals, show_proposal, vote, voting_keys
 from psephos.helpers.nodeclient import NodeClient, find_node
 from psephos.helpers.options import add_key_options, add_node_options

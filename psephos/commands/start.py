@@ -2,8 +2,9 @@
 
 import argparse
 
+from chain.errors import CommandError
 from cluster.creation import check_formats
-from cluster.network import CommandError, require
+from cluster.network import require
 from cluster.probe import wait_for_start
 from cluster.processes import ProcessTable
 from psephos.helpers.options import add_process_name

@@ -11,9 +11,10 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from chain.errors import CommandError
 from chain.finality import quorum
 from cluster import view
-from cluster.network import CONFIG_FILES, NODES, CommandError, Network, Process, require
+from cluster.network import CONFIG_FILES, NODES, Network, Process, require
 from cluster.probe import Health, Prober
 from cluster.processes import ProcessTable
 from cluster.supervisor import NAME as SUPERVISOR

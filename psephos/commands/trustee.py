@@ -8,11 +8,12 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from chain.contracts.trustees import CONTRACT, Phase
+from chain.errors import CommandError, as_command_error
 from chain.secret.group import multiply_base
 from chain.secret.trustees import InvalidTrustees, read_trustees
 from cluster.configs import render
 from cluster.creation import KEY_FILES, join, new_keys
-from cluster.network import CONFIG_FILES, LOCAL, CommandError, Network, Ports, Process, as_cluster_error
+from cluster.network import CONFIG_FILES, LOCAL, Network, Ports, Process
 from node.config import NodeConfig, load_config
 from node.trustee.duties import TrusteeSecrets
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
@@ -80,7 +81,7 @@ def _init(options: argparse.Namespace) -> int:
 
 def _bootnode(url: str) -> Process:
     parts = urlsplit(url)
-    with as_cluster_error(ValueError, prefix=f"--bootnode {url}: "):
+    with as_command_error(ValueError, prefix=f"--bootnode {url}: "):
         if parts.scheme != "http" or not parts.hostname:
             raise ValueError("expected one like http://host:30300")
         return Process("bootnode", "bootnode", parts.hostname, parts.hostname, parts.port or Ports().bootnode)
@@ -181,7 +182,7 @@ def _read_public_share(node: NodeClient, number: int, address: str) -> bytes | N
     """Verify the proofs in a ceremony's document, and return the public key of this trustee's share."""
     members = read_ceremony(node, number).members
     (text,) = node.read(CONTRACT, "document", number)
-    with as_cluster_error(InvalidTrustees, ValueError, prefix=f"{node.url} reports an invalid trustee key: "):
+    with as_command_error(InvalidTrustees, ValueError, prefix=f"{node.url} reports an invalid trustee key: "):
         (group,) = read_trustees(text)
     return dict(zip(members, group.shares, strict=True)).get(address)
 

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from chain.address import parse_address
 from chain.contracts import trustees
 from chain.contracts.trustees import CONTRACT, Phase
+from chain.errors import CommandError, as_command_error
 from chain.signing import SigningKey
-from cluster.network import CommandError, as_cluster_error
 from psephos.helpers.governance import voting_keys
 from psephos.helpers.nodeclient import NodeClient, find_node
 from psephos.helpers.options import add_key_options, add_node_options
@@ -127,7 +127,7 @@ def _read_proposed_set(options: argparse.Namespace, node: NodeClient) -> tuple[t
         if newest is None:
             raise CommandError("there are no trustees yet. Run: psephos trustees propose ADDRESS …")
         return tuple(map(parse_address, newest.members)), newest.threshold
-    with as_cluster_error(ValueError):
+    with as_command_error(ValueError):
         members = tuple(map(parse_address, options.members))
     threshold = options.threshold or len(members) // 2 + 1
     if fault := trustees.check_set(members, threshold):

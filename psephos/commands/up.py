@@ -3,9 +3,10 @@
 import argparse
 from dataclasses import replace
 
+from chain.errors import CommandError, as_command_error
 from cluster.creation import check_formats, create, reconfigure
 from cluster.lan import close_gateway, open_gateway
-from cluster.network import COMMANDS, NODES, CommandError, Network, as_cluster_error, load
+from cluster.network import COMMANDS, NODES, Network, load
 from cluster.processes import ProcessTable
 from cluster.supervisor import Supervisor, stop_all
 from cluster.terminal import own_foreground
@@ -89,7 +90,7 @@ def _check_genesis(options: argparse.Namespace, table: ProcessTable) -> None:
     evm = read_evm_settings(options)
     if evm is None and options.alloc is None:
         return
-    with as_cluster_error(ConfigError):
+    with as_command_error(ConfigError):
         genesis = load_genesis(table.data_dir / "genesis.json")
     alloc = read_alloc(options, has_evm=True)
     if evm is not None and genesis.evm is None:

@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.markup import escape
 
 from chain.domain import Domain
-from cluster.network import CommandError
+from chain.errors import CommandError
 from light.identifiers import batch_text
 from light.overrides import load_overrides
 from light.product import Checkable, ProductReceipt, TreeProof, check_any, check_match, parse_any

@@ -11,12 +11,11 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from chain import hexes
 from chain.block import Header
-from chain.errors import LedgerError, PeerError
+from chain.errors import CommandError, LedgerError, PeerError
 from chain.finality import InvalidCertificate, verify_certificate
 from chain.formats import check_format
 from chain.genesis import Genesis, domain_of, validators_hash
 from chain.override import Override, OverrideError, override_after
-from cluster.network import CommandError
 from light.overrides import read_overrides
 from light.validator_sets import required_sealers
 from node.config import NodeConfig

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from light.product import TreeProof, proof_document
 from merkle import trees
 from merkle.leaves import leaf_of

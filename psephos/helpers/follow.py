@@ -3,8 +3,9 @@
 import argparse
 from pathlib import Path
 
+from chain.errors import CommandError
 from chain.genesis import domain_of
-from cluster.network import NODES, CommandError, require
+from cluster.network import NODES, require
 from light.overrides import load_overrides
 from light.pool import ValidatorNode
 from light.source import Source

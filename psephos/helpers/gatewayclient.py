@@ -7,8 +7,8 @@ from typing import Any
 
 import httpx
 
-from chain.errors import describe
-from cluster.network import CommandError, as_cluster_error, require
+from chain.errors import CommandError, as_command_error, describe
+from cluster.network import require
 from cluster.processes import ProcessTable
 from serving.documents import parse_json
 from serving.fetching import fetch
@@ -104,7 +104,7 @@ def find_gateway(options: argparse.Namespace) -> GatewayClient:
     """A client for the gateway given by --gateway. The default is the data directory's gateway."""
     key = None
     if options.api_key_file is not None:
-        with as_cluster_error(OSError, prefix=f"--api-key-file {options.api_key_file} cannot be read: "):
+        with as_command_error(OSError, prefix=f"--api-key-file {options.api_key_file} cannot be read: "):
             key = api_key_in(options.api_key_file, options.api_key_file.read_bytes())
     if options.gateway:
         return GatewayClient(options.gateway, key)

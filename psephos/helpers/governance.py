@@ -8,9 +8,9 @@ from typing import Any
 from chain.address import parse_address
 from chain.contracts.proposals import NOBODY, Change, ProposalKind, ProposalStatus
 from chain.contracts.upgrade import Upgrade
+from chain.errors import CommandError, as_command_error
 from chain.signing import SigningKey
 from cluster.creation import KEY_FILES
-from cluster.network import CommandError, as_cluster_error
 from psephos.commands.keys import open_key
 from psephos.helpers.nodeclient import ContractRefusal, NodeClient
 from psephos.helpers.options import add_key_options, add_node_options
@@ -67,7 +67,7 @@ def read_change(options: argparse.Namespace) -> Change:
         raise CommandError("`replace` takes two addresses: the old member's and the new member's")
     if not kind.replaces and options.new is not None:
         raise CommandError(f"`{options.change}` takes only one address")
-    with as_cluster_error(ValueError):
+    with as_command_error(ValueError):
         return Change(kind, parse_address(options.address), parse_address(options.new) if kind.replaces else NOBODY)
 
 

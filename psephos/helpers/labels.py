@@ -14,13 +14,13 @@ from urllib.parse import quote
 
 import segno
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from light.identifiers import uuid_text
 from merkle import trees
 from merkle.leaves import leaf_of
 from psephos.helpers.batchfile import Batch
+from psephos.helpers.output import inert
 from psephos.helpers.treefile import TreeFile
-from psephos.helpers.votertable import inert
 
 LENGTH_MAX = 0xFFFF
 _UNESCAPED = "!*'()"  # as in JavaScript's encodeURIComponent

@@ -14,7 +14,7 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import IO
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from light.strictjson import loads
 
 LINE_CHARS_MAX = 16 << 20

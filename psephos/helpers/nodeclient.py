@@ -9,12 +9,12 @@ import httpx
 from chain.contracts import validators
 from chain.contracts.contract import NativeContract
 from chain.contracts.refusals import describe_error
-from chain.errors import describe
+from chain.errors import CommandError, describe
 from chain.hexes import parse_data
 from chain.receipt import EventLog
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
-from cluster.network import CommandError, Network, load, require
+from cluster.network import Network, load, require
 from cluster.processes import ProcessTable
 from light.rpc_client import ANSWER_BYTES_MAX, ANSWER_VALUES_MAX
 from serving.documents import parse_json

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from chain.domain import Domain
-from chain.errors import LedgerError, PeerError
+from chain.errors import CommandError, LedgerError, PeerError, as_command_error
 from chain.genesis import Genesis, domain_of
 from chain.override import Override, OverrideError
-from cluster.network import NODES, CommandError, as_cluster_error, load
+from cluster.network import NODES, load
 from light.overrides import read_overrides
 from node.config import NodeConfig, load_config
 from node.storage.leveldb import DatabaseError, LevelDB
@@ -65,7 +65,7 @@ def open_stopped_node(data_dir: Path, name: str | None) -> Iterator[StoppedNode]
         raise CommandError(
             f"{config.data} belongs to user {owner}, and this command creates files there: run this as that user"
         )
-    with as_cluster_error(ConfigError, DatabaseError, OverrideError, prefix=f"{config.name}: "):
+    with as_command_error(ConfigError, DatabaseError, OverrideError, prefix=f"{config.name}: "):
         genesis = load_genesis(config.genesis)
         overrides = read_overrides(config.override) if config.override else ()
         database = LevelDB(config.data)

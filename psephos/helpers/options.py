@@ -6,9 +6,10 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 from chain.address import parse_address
+from chain.errors import CommandError, as_command_error
 from chain.evm.settings import CONTRACT_GAS, CONTRACT_GAS_RANGE, EvmSettings
 from chain.genesis import CHAIN_ID_MAX, Alloc, parse_alloc
-from cluster.network import VALIDATORS_MAX, CommandError, Network, Ports, as_cluster_error, local_network
+from cluster.network import VALIDATORS_MAX, Network, Ports, local_network
 from serving.settings import BLOCK_TIME_S_MAX
 
 DEFAULT_CHAIN_ID = 7770
@@ -178,7 +179,7 @@ def read_accounts(options: argparse.Namespace) -> tuple[bytes, ...] | None:
 
     Raises CommandError.
     """
-    with as_cluster_error(ValueError, prefix="--account: "):
+    with as_command_error(ValueError, prefix="--account: "):
         accounts = {parse_address(text) for text in options.account}
     if options.account and not options.closed:
         raise CommandError("--account applies only to a closed network: give --closed as well")
@@ -187,7 +188,7 @@ def read_accounts(options: argparse.Namespace) -> tuple[bytes, ...] | None:
 
 def read_evm_settings(options: argparse.Namespace) -> EvmSettings | None:
     """The EVM settings of the new network; None without --evm. Raises CommandError."""
-    with as_cluster_error(ValueError, prefix="--deployer: "):
+    with as_command_error(ValueError, prefix="--deployer: "):
         deployers = tuple(sorted({parse_address(text) for text in getattr(options, "deployer", ())}))
     if not options.evm and options.evm_gas is None:
         if deployers:
@@ -204,7 +205,7 @@ def read_alloc(options: argparse.Namespace, *, has_evm: bool) -> Alloc:
     """The accounts in the file of --alloc: geth's `alloc` object, or a genesis that has one. Raises CommandError."""
     if options.alloc is None:
         return Alloc({}, {})
-    with as_cluster_error(OSError, ValueError, prefix=f"--alloc {options.alloc}: "):
+    with as_command_error(OSError, ValueError, prefix=f"--alloc {options.alloc}: "):
         document = json.loads(options.alloc.read_bytes())
         return parse_alloc(document.get("alloc", document) if isinstance(document, dict) else document, has_evm=has_evm)
 

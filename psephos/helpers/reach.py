@@ -4,8 +4,8 @@ import time
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from chain.errors import CommandError
 from chain.finality import quorum
-from cluster.network import CommandError
 from psephos.helpers.nodeclient import NodeClient
 
 SYNCED_S = 3.0  # a validator counts as active if it reaches the queried node's height within this time

@@ -6,8 +6,8 @@ import sys
 from pathlib import Path
 
 from chain.domain import Domain
+from chain.errors import CommandError
 from chain.genesis import domain_of
-from cluster.network import CommandError
 from light.product import ProductReceipt, TreeProof, parse_any
 from light.receipt import DOCUMENT_BYTES_MAX
 from serving.settings import load_genesis

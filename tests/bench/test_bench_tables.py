@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from bench import peers, tables, targets
+from chain.errors import CommandError
 from cluster.bench import speed
 from cluster.bench.speed import Speed, SpeedProbe, work
-from cluster.network import CommandError
 
 
 def test_target_table_compares_each_median_with_its_bound() -> None:

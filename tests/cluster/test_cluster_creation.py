@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 from eth_account import Account
 
+from chain.errors import CommandError
 from chain.evm.settings import EvmSettings
 from chain.genesis import domain_of, parse_genesis
 from cluster.configs import render
 from cluster.creation import DEV_BALANCE_WEI, create, new_keys, reconfigure
-from cluster.network import FILE, CommandError, Network, Ports, dump, load, local_network, parse
+from cluster.network import FILE, Network, Ports, dump, load, local_network, parse
 from gateway.config import load_config as load_gateway
 from node.config import load_config
 from node.rpc.dev_accounts import MNEMONIC

@@ -7,18 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from chain.errors import CommandError
 from chain.formats import FORMAT, FormatError
-from cluster.network import (
-    FILE,
-    CommandError,
-    Network,
-    Ports,
-    dump,
-    load,
-    local_network,
-    parse,
-    require,
-)
+from cluster.network import FILE, Network, Ports, dump, load, local_network, parse, require
 
 ports = st.integers(-5, 70_000)
 

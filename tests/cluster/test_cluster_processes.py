@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from cluster.processes import (
     ProcessIdentity,
     ProcessTable,

@@ -5,7 +5,7 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from psephos.commands.rules import _propose, _withdraw
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from connectors.mirror import mirror, postgres
 from connectors.mirror.mirror import Mirror
 from connectors.mirror.store import MirrorError, StoreNotFound

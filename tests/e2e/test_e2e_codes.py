@@ -11,7 +11,8 @@ import pytest
 
 from chain.secret.codes import public_credential, write_code
 from chain.secret.group import point_text
-from psephos.helpers import votercodes, votertable
+from psephos.commands.election import codes as votercodes
+from psephos.commands.election import votertable
 from psephos.helpers.gatewayclient import GatewayClient
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import Cluster

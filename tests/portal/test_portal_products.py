@@ -6,7 +6,7 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from merkle import trees
 from merkle.leaves import leaf_of
 from psephos.helpers.batchfile import add_file_options, build_tree

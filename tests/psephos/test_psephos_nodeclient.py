@@ -6,7 +6,7 @@ from contextlib import closing
 import httpx
 import pytest
 
-from cluster.network import CommandError
+from chain.errors import CommandError
 from psephos.helpers.gatewayclient import ANSWER_BYTES_MAX, GatewayClient
 from psephos.helpers.nodeclient import NodeClient
 from serving.fetching import fetch

@@ -13,8 +13,8 @@ import pytest
 
 from chain import keyspace
 from chain.contracts.elections import storage
+from chain.errors import CommandError
 from chain.genesis import domain_of, genesis_document
-from cluster.network import CommandError
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import prune

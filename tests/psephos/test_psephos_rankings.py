@@ -10,12 +10,13 @@ import pytest
 
 from chain.contracts.elections.records import Outcome, Record
 from chain.election.content import KIND_OPEN, KIND_SIGNED
+from chain.errors import CommandError
 from chain.secret.codes import write_code
-from cluster.network import CommandError
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from psephos.cli import main
-from psephos.helpers import encryption, verification
+from psephos.commands.election import encrypt as encryption
+from psephos.commands.election import verify as verification
 from tests.support.ledgers import catch_up
 from tests.support.meeting import Meeting, run_helper
 from tests.support.ranked import SCHULZE, STAR, STV, held_openly

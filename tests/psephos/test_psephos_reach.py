@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
+from chain.errors import CommandError
 from chain.finality import quorum
-from cluster.network import CommandError
 from psephos.helpers.reach import absent_of, check_quorum
 
 OWN, NEAR, FAR, NEW, GONE = ("0x" + digit * 40 for digit in "12345")

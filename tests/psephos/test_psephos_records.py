@@ -13,12 +13,13 @@ from chain.contracts.elections.records import Outcome, Record
 from chain.contracts.layout import StorageReader
 from chain.election.content import KIND_SEALED, kinds_taken
 from chain.election.question import Option, Question
+from chain.errors import CommandError
 from chain.secret.archive import BLOCK_BYTES, InvalidArchive, read_entry
 from chain.secret.codes import write_code
-from cluster.network import CommandError
 from light.record_check import check_record
 from node.storage.pruning import prune
-from psephos.helpers import encryption, verification
+from psephos.commands.election import encrypt as encryption
+from psephos.commands.election import verify as verification
 from tests.support.belenios import ask_belenios
 from tests.support.lone_node import LoneNode
 from tests.support.meeting import BLANK, NO, YES, Meeting, counts_in, entries_of, run_helper, verify

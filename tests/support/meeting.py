@@ -33,7 +33,7 @@ from light.record_format import END
 from light.record_writer import RecordWriter
 from light.source import Source
 from node.rpc.server import RpcServer
-from psephos.helpers import verification
+from psephos.commands.election import verify as verification
 from tests.support.lone_node import ABIS, ADDRESSES, GATEWAY_KEY, VALIDATOR_KEYS, LoneNode
 
 BOARD = Question("Board", tuple(map(Option, ("Ada", "Bo", "Cy"))), min=0, max=2, seats=2)

@@ -8,9 +8,9 @@ import signal
 from collections.abc import Callable
 from multiprocessing.connection import Connection
 
+from chain.errors import CommandError
 from cluster.chaos.attacks.catalogue import ATTACKS
 from cluster.chaos.attacks.target import AttackTarget
-from cluster.network import CommandError
 from serving.connections import raise_file_limit
 
 NICE = 19  # the lowest priority, since attackers share the cores with the attacked network

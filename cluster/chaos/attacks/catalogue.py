@@ -3,9 +3,9 @@
 from collections.abc import Awaitable, Callable, Mapping
 from types import MappingProxyType
 
+from chain.errors import CommandError
 from cluster.chaos.attacks import ballots, bodies, connections, contracts, followers, peers, questions, transactions
 from cluster.chaos.attacks.target import AttackTarget
-from cluster.network import CommandError
 
 ALL = "all"  # run each attack alone, then all together
 TOGETHER = "together"  # run all attacks together, and none alone

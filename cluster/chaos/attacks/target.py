@@ -16,9 +16,10 @@ from typing import NamedTuple
 import aiohttp
 
 from chain.domain import Domain
+from chain.errors import CommandError
 from chain.genesis import Genesis, domain_of
 from chain.transaction import usable_gas
-from cluster.network import CommandError, Network
+from cluster.network import Network
 
 REQUESTS_MAX = 1_000_000  # an upper bound that keeps the attack loops finite
 TIMEOUT_S = 30.0

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from chain.errors import CommandError
 from chain.genesis import Genesis
 from cluster.chaos.attacks.catalogue import ATTACKS, parse_attacks
 from cluster.chaos.attacks.runner import AttackPhase, ballot_latencies
@@ -12,7 +13,7 @@ from cluster.chaos.attacks.target import AttackTarget, attack_target_of
 from cluster.chaos.attacks.verdict import MEMORY_MAX, judge, violations
 from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, LoggedAnchor, LoggedBallot, Outcome
 from cluster.chaos.sampler import Usage
-from cluster.network import CommandError, Network, Ports, local_network
+from cluster.network import Network, Ports, local_network
 
 GENESIS = Genesis(chain_id=1, timestamp=1, validators=(b"\1" * 20,))
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "OPERATIONS.md"

@@ -14,12 +14,13 @@ from matplotlib.image import imread
 
 from chain import keyspace
 from chain.contracts.elections.storage import ABI
+from chain.errors import CommandError
 from cluster.chaos.disks import read_disk
 from cluster.chaos.faults import KINDS, Fault, draw_plan, parse_kinds
 from cluster.chaos.history import LoggedBallot
 from cluster.chaos.report import picture
 from cluster.chart import Band, Curve, Panel, draw
-from cluster.network import CommandError, Network, Ports, local_network
+from cluster.network import Network, Ports, local_network
 from tests.support.disk_chain import ELECTION, Chain, number
 from tests.support.elections import one_of
 

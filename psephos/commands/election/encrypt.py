@@ -12,17 +12,18 @@ from chain.election import signed
 from chain.election.content import KIND_SECRET, KIND_SIGNED, tracker
 from chain.election.question import Answer, Question, marks_of
 from chain.election.state import ElectionState
+from chain.errors import CommandError, as_command_error
 from chain.secret import archive
 from chain.secret.archive import InvalidArchive
 from chain.secret.ballot import derive_credential
 from chain.secret.codes import read_code
 from chain.secret.group import multiply_base
 from chain.secret.packed import encrypt_and_pack
-from cluster.network import CommandError, as_cluster_error
 from light.definitions import option_number
 from light.record_check import CheckedRecord
+from psephos.commands.election.verify import check_with_options, network_mark, opened
+from psephos.helpers.output import printable
 from psephos.helpers.trust import add_trust_options
-from psephos.helpers.verification import check_with_options, network_mark, opened, printable
 from serving.keyfiles import random_scalar
 
 _MARKED = re.compile(r"(.+)=(\d{1,9})", re.ASCII | re.DOTALL)
@@ -52,12 +53,12 @@ def run(options: argparse.Namespace) -> int:
     checked = _read(options)
     paper, questions = checked.paper, checked.paper.definition.questions
     answers = _answers(questions, options.choice)
-    with as_cluster_error(ValueError):
+    with as_command_error(ValueError):
         marks = marks_of(questions, answers)
     for number, (question, chosen) in enumerate(zip(questions, answers, strict=True), 1):
         _say(f"{number}. {question.title}: {question.in_words(chosen) or '(none)'}")
     typed = getpass.getpass("your code: ") if sys.stdin.isatty() else sys.stdin.readline()
-    with as_cluster_error(ValueError):
+    with as_command_error(ValueError):
         credential = derive_credential(paper.definition.uuid, read_code(typed.strip()))
     _check_voter(checked, multiply_base(credential))
     if paper.form is None:
@@ -78,7 +79,7 @@ def run(options: argparse.Namespace) -> int:
 def _read(options: argparse.Namespace) -> CheckedRecord:
     """Verify the record, and say whose it is. Raises CommandError unless a voter can make a ballot from it."""
     with (
-        as_cluster_error(InvalidArchive, prefix=f"{options.file} is not valid: "),
+        as_command_error(InvalidArchive, prefix=f"{options.file} is not valid: "),
         opened(options.file) as (first, read),
     ):
         if first.name == archive.FIRST_NAME:

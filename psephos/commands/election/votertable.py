@@ -11,14 +11,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from chain.contracts.elections.roll import WEIGHT_MAX
-from cluster.network import CommandError, as_cluster_error
-from psephos.helpers.verification import printable
+from chain.errors import CommandError, as_command_error
+from psephos.helpers.output import FORMULA, inert, printable
 from serving.files import sync_folder, write_atomically
 
 Row = dict[str, str]
 
 CREDENTIAL = re.compile("[0-9a-f]{64}")
-_FORMULA = re.compile(r"'*[=+\-@\t\r]")  # a spreadsheet would run such a cell, so it gets an apostrophe in front
 _NUMBER = re.compile(r"\d{1,11}", re.ASCII)
 
 
@@ -41,7 +40,7 @@ def read_rows(path: Path, known: str, columns: Sequence[str] = ()) -> list[Row]:
 
     The first line names the columns if it has the cell `known`. Otherwise the file must have just `columns`.
     """
-    with as_cluster_error(OSError, ValueError, csv.Error, prefix=f"{path} cannot be read as CSV in UTF-8: "):
+    with as_command_error(OSError, ValueError, csv.Error, prefix=f"{path} cannot be read as CSV in UTF-8: "):
         text = path.read_text(encoding="utf-8-sig")
         delimiter = next((one for one in "\t;" if one in text.partition("\n")[0]), ",")
         lines = [list(map(_plain, line)) for line in csv.reader(io.StringIO(text), delimiter=delimiter) if any(line)]
@@ -55,12 +54,7 @@ def read_rows(path: Path, known: str, columns: Sequence[str] = ()) -> list[Row]:
 
 
 def _plain(cell: str) -> str:
-    return (cell[1:] if cell.startswith("'") and _FORMULA.match(cell) else cell).strip()
-
-
-def inert(cell: str) -> str:
-    """The cell's text, with an apostrophe in front if a spreadsheet would run it as a formula."""
-    return "'" * bool(_FORMULA.match(cell)) + cell
+    return (cell[1:] if cell.startswith("'") and FORMULA.match(cell) else cell).strip()
 
 
 def write_rows(path: Path, columns: Sequence[str], rows: Iterable[Mapping[str, str]]) -> None:

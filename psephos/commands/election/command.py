@@ -2,7 +2,7 @@
 
 import argparse
 
-from psephos.helpers import elections, encryption, newelection, verification, votercodes
+from psephos.commands.election import codes, create, encrypt, manage, verify
 
 EXAMPLES = (
     'psephos election create 7 --title "Lunch?" --option pizza --option salad --closes 2h --codes',
@@ -23,18 +23,18 @@ EXAMPLES = (
 def add_options(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     for name, module, summary in (
-        ("create", newelection, "create an election"),
-        ("codes", votercodes, "make the voters' codes, revoke a lost one, or list who has not voted"),
-        ("encrypt", encryption, "make a ballot on the voter's own computer"),
-        ("verify", verification, "check an election's record: its network, every ballot, the sums and the decryption"),
+        ("create", create, "create an election"),
+        ("codes", codes, "make the voters' codes, revoke a lost one, or list who has not voted"),
+        ("encrypt", encrypt, "make a ballot on the voter's own computer"),
+        ("verify", verify, "check an election's record: its network, every ballot, the sums and the decryption"),
     ):
         action = actions.add_parser(name, help=summary)
         module.add_options(action)
         action.set_defaults(act=module.run)
-    for name, summary in elections.SUMMARIES.items():
+    for name, summary in manage.SUMMARIES.items():
         action = actions.add_parser(name, help=summary)
-        elections.add_options(action, name)
-        action.set_defaults(act=elections.run)
+        manage.add_options(action, name)
+        action.set_defaults(act=manage.run)
 
 
 def run(options: argparse.Namespace) -> int:

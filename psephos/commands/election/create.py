@@ -10,12 +10,12 @@ from typing import Any
 
 from chain.election.definition import KINDS
 from chain.election.question import UNRANKED
+from chain.errors import CommandError, as_command_error
 from chain.rules import NEWEST, rules
-from cluster.network import CommandError, as_cluster_error
 from light.strictjson import loads
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir
-from psephos.helpers.verification import printable
+from psephos.helpers.output import printable
 
 _SECONDS = {"m": 60, "h": 3_600, "d": 86_400}
 _DURATION = re.compile(r"(\d{1,6})([mhd])", re.ASCII)
@@ -110,7 +110,7 @@ def _body(options: argparse.Namespace, now: float) -> dict[str, Any]:
 
 def _read_json(path: Path) -> Any:
     """Read a JSON file. Raises CommandError."""
-    with as_cluster_error(OSError, ValueError, prefix=f"{path} cannot be read as JSON: "):
+    with as_command_error(OSError, ValueError, prefix=f"{path} cannot be read as JSON: "):
         text = path.read_text(encoding="utf-8-sig")  # editors on Windows may add a byte order mark
         return loads(text.encode(), bytes_max=FILE_BYTES_MAX)
 

@@ -11,15 +11,14 @@ from pathlib import Path
 from typing import Any
 
 from chain.election.result import METHODS
+from psephos.commands.election.codes import proven_roll, read_election_id, require_equal
+from psephos.commands.election.create import WHEN, parse_time
+from psephos.commands.election.votertable import read_table
+from psephos.commands.election.working import working_lines
 from psephos.helpers.follow import add_source_options
 from psephos.helpers.gatewayclient import GatewayClient, add_gateway_options, find_gateway
-from psephos.helpers.newelection import WHEN, parse_time
 from psephos.helpers.options import add_data_dir
-from psephos.helpers.output import add_json
-from psephos.helpers.verification import printable
-from psephos.helpers.votercodes import proven_roll, read_election_id, require_equal
-from psephos.helpers.votertable import read_table
-from psephos.helpers.working import working_lines
+from psephos.helpers.output import add_json, printable
 
 Answer = dict[str, Any]
 

@@ -22,9 +22,9 @@ from typing import Any
 from chain.contracts.elections.lifecycle import VOTING
 from chain.contracts.elections.records import leaf_prefix
 from chain.contracts.elections.roll import ENTRIES_PER_CALL_MAX, VOTERS_MAX, WEIGHT_MAX
+from chain.errors import CommandError, as_command_error
 from chain.secret.codes import CODES, public_credential, read_code, write_code
 from chain.secret.group import point_text
-from cluster.network import CommandError, as_cluster_error
 from light.definitions import ProvenElection
 from light.identifiers import election_id_of_text
 from light.logs import Logs
@@ -32,12 +32,8 @@ from light.pool import NoValidator
 from light.reads import ChainReader
 from light.source import Source
 from merkle.log import Frontier, leaf_hash
-from psephos.helpers.follow import add_source_options, open_source
-from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
-from psephos.helpers.output import Document, add_json, result
-from psephos.helpers.progress import progress
-from psephos.helpers.verification import network_mark
-from psephos.helpers.votertable import (
+from psephos.commands.election.verify import network_mark
+from psephos.commands.election.votertable import (
     CREDENTIAL,
     Row,
     Slip,
@@ -49,6 +45,10 @@ from psephos.helpers.votertable import (
     write_rows,
     write_table,
 )
+from psephos.helpers.follow import add_source_options, open_source
+from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
+from psephos.helpers.output import Document, add_json, result
+from psephos.helpers.progress import progress
 from serving.files import sync_folder
 
 PROVEN_WITHIN_S = 30.0
@@ -121,7 +121,7 @@ def run(options: argparse.Namespace) -> int:
 
 def read_election_id(text: str) -> int:
     """Parse an election's id that the user typed. Raises CommandError."""
-    with as_cluster_error(ValueError, prefix=f"{text!r} is not an election's id: "):
+    with as_command_error(ValueError, prefix=f"{text!r} is not an election's id: "):
         return election_id_of_text(text)
 
 
@@ -277,7 +277,7 @@ class _Clerk:
 
     def _by_credential(self, rows: Sequence[Row]) -> dict[str, Row]:
         uuid = self._roll.election.definition.uuid
-        with as_cluster_error(ValueError, prefix=f"{self._options.out} is damaged: "):
+        with as_command_error(ValueError, prefix=f"{self._options.out} is damaged: "):
             return {point_text(public_credential(uuid, read_code(row["code"]))): row for row in rows}
 
     def _begun(self) -> dict[str, Row]:

@@ -19,21 +19,20 @@ from chain.contracts.elections.storage import Flag
 from chain.election.definition import Definition
 from chain.election.result import QuestionResult, Result, result_of
 from chain.election.state import ElectionState
+from chain.errors import CommandError
 from chain.secret import archive
 from chain.secret.archive import BLOCK_BYTES, Entry, InvalidArchive, Read, read_entry
 from chain.secret.audit import AuditResult, BallotBox, audit_election
 from chain.secret.ballot import UnsupportedElection
-from cluster.network import CommandError
 from light.overrides import load_overrides
 from light.record_check import CheckedRecord, check_record
-from psephos.helpers.output import add_json
+from psephos.commands.election.working import working_lines
+from psephos.helpers.output import add_json, printable
 from psephos.helpers.progress import progress
 from psephos.helpers.trust import add_trust_options, trusted_domain
-from psephos.helpers.working import working_lines
 
 VALID, FALSE, UNPROVEN = 0, 1, 3
 _VERDICTS = {VALID: "valid", FALSE: "false", UNPROVEN: "unproven"}
-_CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
 
 @dataclass(slots=True)
@@ -125,11 +124,6 @@ def check_with_options(first: Entry, read: Read, options: argparse.Namespace) ->
 def network_mark(genesis_hash: bytes) -> str:
     """The name of a network on a voter's slip: the first eight bytes of its genesis hash."""
     return "0x" + genesis_hash[:8].hex()
-
-
-def printable(text: str) -> str:
-    """A text from a file without control characters, with which it could forge lines on a terminal."""
-    return _CONTROL.sub(" ", text)
 
 
 # --- what was shown ----------------------------------------------------------------------------------------------
