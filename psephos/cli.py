@@ -69,7 +69,7 @@ SECTIONS = {
     "Test and measure": {
         "chaos": "inject faults into a running network under load, and check that its guarantees hold",
         "bench": "benchmark a newly created network",
-        "sim": "simulate networks with seeded random faults (needs a checkout of the repository)",
+        "sim": "simulate a network with planned or random faults",
     },
     "Your shell": {
         "completion": "print a script with which your shell completes commands",

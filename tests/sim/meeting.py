@@ -4,7 +4,7 @@ Two gateways with different clocks take the ballots. They have outages, replay t
 each other's ballots. In the end, each voter's last ballot must count, whatever order the chain saw.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from random import Random
 
 from chain.contracts.addresses import ELECTIONS
@@ -20,16 +20,19 @@ from chain.contracts.elections.records import (
 from chain.contracts.elections.storage import ABI
 from chain.election.question import marks_of
 from chain.election.result import Sums
+from chain.genesis import Genesis
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
-from tests.sim.clock import WALL_START_S
-from tests.sim.foundation import CHAIN_ID, MEETING_KEYS
-from tests.sim.node import Process
-from tests.sim.referee import Violation
-from tests.sim.tellers import WorldView
+from cluster.sim.clock import WALL_START_S
+from cluster.sim.foundation import CHAIN_ID
+from cluster.sim.node import Process
+from cluster.sim.referee import Violation
+from cluster.sim.world import World
+from merkle.keccak import keccak256
 from tests.support.elections import document, question
 
 ID = 3
+MEETING_KEYS = tuple(SigningKey(keccak256(b"sim meeting %d" % number)) for number in range(3))
 GAS = 20_000_000
 WORK_US = 200_000
 QUESTIONS = (question("a", "b", "c", min=0, max=2), question("yes", "no", blank=True))
@@ -52,7 +55,7 @@ class SimGateway:
 class Meeting:
     """Plays the organiser, the voters and both gateways. `outcomes` lists what the chain has answered."""
 
-    def __init__(self, world: WorldView) -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self._random = Random(f"meeting {world.random.random()}")
         self._organiser, *keys = MEETING_KEYS
@@ -64,6 +67,10 @@ class Meeting:
     @property
     def _is_voting(self) -> bool:
         return not self._world.faults_ended or len(self._cast) < BALLOTS_MIN
+
+    @staticmethod
+    def amend(genesis: Genesis) -> Genesis:
+        return replace(genesis, gateways=tuple(sorted((*genesis.gateways, *(key.address for key in MEETING_KEYS)))))
 
     def start(self) -> None:
         """Start voting; this goes on until the end of the run."""

@@ -3,15 +3,17 @@
 import argparse
 import os
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import count, islice
 
 from rich.console import Console
 
-from tests.sim.faults import ISOLATED_PROPOSERS, draw_plan
+from cluster.sim.faults import ISOLATED_PROPOSERS, draw_plan
+from cluster.sim.run import Result, run_plan
+from cluster.sim.workers import workers
+from tests.sim.meeting import Meeting
 from tests.sim.mutation import Change
-from tests.sim.run import Result, run_plan
-from tests.sim.workers import workers
+from tests.sim.tellers import SecretElection
 
 SEEDS_MAX = 500
 
@@ -199,18 +201,18 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         Change(f"{ENGINE}._begin_override", "if guard is not None and override is not None:", "if False:"),
     ),
     "the guard is not synced when it is opened": (
-        Change("tests.sim.node:Process._open_guard", "    storage.sync()\n", ""),
+        Change("cluster.sim.node:Process._open_guard", "    storage.sync()\n", ""),
     ),
     "acknowledged at the mempool": (
         Change(
-            "tests.sim.client:Client._submit",
+            "cluster.sim.client:Client._submit",
             "process.submit([sent.transaction.raw], self._answered)",
             "[self._referee.acknowledge(each.nullifier, each.content) for each in sent.ballots]",
         ),
     ),
     "a nonce that is used up counts as success": (
-        Change("tests.sim.client:Client._look", "process.ledger.locate(sent.transaction.hash) is None", "False"),
-        Change("tests.sim.client:Client._acknowledge", "standing is None or ", "standing is None or True or "),
+        Change("cluster.sim.client:Client._look", "process.ledger.locate(sent.transaction.hash) is None", "False"),
+        Change("cluster.sim.client:Client._acknowledge", "standing is None or ", "standing is None or True or "),
     ),
 }
 
@@ -300,12 +302,9 @@ def hunt(mutant: str, seeds_max: int = SEEDS_MAX) -> Verdict:
         change.apply()
     needed = NEEDS.get(mutant)
     plans = (plan for plan in map(draw_plan, count()) if not needed or needed in plan.kinds)
-    if mutant in SECRET:
-        plans = (replace(plan, is_secret=True) for plan in plans)
-    if mutant in MEETING:
-        plans = (replace(plan, has_meeting=True) for plan in plans)
+    guest = SecretElection if mutant in SECRET else Meeting if mutant in MEETING else None
     for played, plan in enumerate(islice(plans, seeds_max), 1):
-        result = run_plan(plan)
+        result = run_plan(plan, guest)
         if result.invariant:
             return Verdict(mutant, result, played)
     return Verdict(mutant, None, seeds_max)

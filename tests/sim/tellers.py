@@ -5,9 +5,9 @@ faulty one lies, stalls or vanishes.
 """
 
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
-from typing import Any, Protocol
+from typing import Any
 
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections import board, counting, storage
@@ -15,6 +15,7 @@ from chain.contracts.elections.records import ballot_by_nullifier, pack_record
 from chain.contracts.elections.storage import ABI, Election, Flag
 from chain.election.content import KIND_SECRET
 from chain.election.state import ElectionState
+from chain.genesis import Genesis
 from chain.secret import group
 from chain.secret.ballot import BallotForm
 from chain.secret.board import upload_bytes
@@ -22,18 +23,19 @@ from chain.secret.packed import encrypt_and_pack
 from chain.signing import SigningKey
 from chain.state import State
 from chain.transaction import sign_transaction
+from cluster.sim.clock import WALL_START_S
+from cluster.sim.foundation import CHAIN_ID
+from cluster.sim.node import Machine, Process
+from cluster.sim.referee import Violation
+from cluster.sim.world import World
+from merkle.keccak import keccak256
 from node.trustee.duties import TrusteeSecrets
 from node.trustee.planner import Planner, elections_in
-from tests.sim.clock import WALL_START_S
-from tests.sim.faults import Plan
-from tests.sim.foundation import CHAIN_ID, CHEAT_KEY, ORGANISER_KEY, TRUSTEE_KEYS, Foundation
-from tests.sim.node import Machine, Process
-from tests.sim.referee import Violation
-from tests.sim.scheduler import Scheduler
 from tests.support.elections import document, one_of, question
 from tests.support.trustees import RANK, plan_now, read_count
 
 ID = 2
+ORGANISER_KEY, CHEAT_KEY, *TRUSTEE_KEYS = (SigningKey(keccak256(b"sim secret %d" % number)) for number in range(5))
 GAS = 200_000_000
 WORK_US = 150_000
 OPTIONS = ["a", "b"]
@@ -45,19 +47,6 @@ DECRYPT, UPLOAD = ABI.functions["decrypt"].id, ABI.functions["upload"].id
 # How much faster than the truth a trustee's clock runs. One with a fast clock waits for nobody's turn.
 CLOCK_RATES = (10, 10, 10_000)
 FALSE_COUNT = ABI.encode_call("count", ID, [VOTERS + 1, 0])
-
-
-class WorldView(Protocol):
-    """The part of the simulated world that this module uses."""
-
-    plan: Plan
-    random: Random
-    scheduler: Scheduler
-    foundation: Foundation
-    machines: list[Machine]
-    faults_ended: bool
-
-    def honest_processes(self) -> list[Process]: ...
 
 
 @dataclass
@@ -79,7 +68,7 @@ class SimTrustee:
 class SecretElection:
     """Plays every role in the election. It reads a node's state to choose the next step, and retries failed steps."""
 
-    def __init__(self, world: WorldView) -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self._random = random = Random(f"secret {world.random.random()}")
         self._draw: group.Draw = lambda: random.randrange(group.ORDER)
@@ -96,6 +85,12 @@ class SecretElection:
         self._choices = [random.randrange(len(OPTIONS)) for _ in range(VOTERS)]
         self._ballots: list[bytes] = []
         self._opened: set[bytes] = set()  # the encrypted sums that trustees have decrypted
+
+    @staticmethod
+    def amend(genesis: Genesis) -> Genesis:
+        gateways = tuple(sorted((*genesis.gateways, ORGANISER_KEY.address, CHEAT_KEY.address)))
+        members = tuple(sorted(key.address for key in TRUSTEE_KEYS))
+        return replace(genesis, gateways=gateways, trustees=members, trustees_threshold=2, ballots_min=1)
 
     def start(self) -> None:
         """Start voting and counting; this goes on until the end of the run."""

@@ -11,12 +11,12 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from cluster.sim.disk import MachineStorage, Operation, SimDatabase, SimDisk
+from cluster.sim.faults import draw_plan
+from cluster.sim.tasks import Resume
+from cluster.sim.world import World
 from node.consensus.guard import replay
 from node.storage.leveldb import LevelDB
-from tests.sim.disk import MachineStorage, Operation, SimDatabase, SimDisk
-from tests.sim.faults import draw_plan
-from tests.sim.tasks import Resume
-from tests.sim.world import World
 
 KEYS = st.binary(min_size=1, max_size=3)
 BATCHES = st.dictionaries(KEYS, st.binary(max_size=40), min_size=1, max_size=6)

@@ -6,9 +6,9 @@ from types import FunctionType
 
 import pytest
 
+from cluster.sim.workers import workers
 from tests.sim.mutants import MUTANTS, hunt
 from tests.sim.mutation import Change, StaleMutant
-from tests.sim.workers import workers
 
 
 @pytest.mark.parametrize("name", MUTANTS)

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.sim.faults import SEVERAL_GUARDS, Fault, Plan
-from tests.sim.world import World
+from cluster.sim.faults import SEVERAL_GUARDS, Fault, Plan
+from cluster.sim.world import World
 
 OUTAGE_MS = 200_000
 BASE_TIMEOUTS_US = 3 * 1_000_000

@@ -1,14 +1,13 @@
 """Secret elections in seeded runs with every fault: each gets a key and ballots, and is counted correctly."""
 
-from dataclasses import replace
-
 import pytest
 
-from tests.sim.faults import draw_plan
-from tests.sim.run import run_plan
+from cluster.sim.faults import draw_plan
+from cluster.sim.run import run_plan
+from tests.sim.tellers import SecretElection
 
 
 @pytest.mark.parametrize("seed", range(12))
 def test_a_secret_election_is_counted_under_faults(seed: int) -> None:
-    result = run_plan(replace(draw_plan(seed), is_secret=True))
+    result = run_plan(draw_plan(seed), SecretElection)
     assert not result.invariant, result.detail

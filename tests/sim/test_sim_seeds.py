@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.sim.faults import CHANGES, draw_plan
-from tests.sim.run import describe, run_plan, run_seed, shrink, trace
-from tests.sim.world import World
+from cluster.sim.faults import CHANGES, draw_plan
+from cluster.sim.run import describe, run_plan, run_seed, shrink, trace
+from cluster.sim.world import World
 
 SEEDS = 300
 SEEDS_A_TEST = 10
@@ -73,7 +73,7 @@ def _check_seed(seed: int) -> None:
 @pytest.mark.parametrize("seed", [3, 20])
 def test_a_seed_replays_identically_in_another_process(seed: int) -> None:
     here = [trace(seed), trace(seed)]
-    script = f"from tests.sim.run import trace; print(trace({seed}))"
+    script = f"from cluster.sim.run import trace; print(trace({seed}))"
     environment = {**os.environ, "PYTHONHASHSEED": "12345"}
     there = subprocess.run([sys.executable, "-c", script], env=environment, capture_output=True, text=True, check=True)
     assert here[0] == here[1] == there.stdout.strip()

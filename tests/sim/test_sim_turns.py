@@ -4,10 +4,10 @@ from itertools import pairwise
 
 import pytest
 
+from cluster.sim.faults import Fault, Plan
+from cluster.sim.network import LinkQuality
+from cluster.sim.world import World
 from node.consensus.events import Policy
-from tests.sim.faults import Fault, Plan
-from tests.sim.network import LinkQuality
-from tests.sim.world import World
 
 BUSY_MS = 4_000  # duration of the load; the nodes connect in its first second
 SHARE = 0.5  # a slow validator must produce a block in at least this fraction of its turns

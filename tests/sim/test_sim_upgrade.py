@@ -5,11 +5,11 @@ import pytest
 from chain.contracts.addresses import VALIDATORS
 from chain.contracts.validators import ABI
 from chain.transaction import sign_transaction
-from tests.sim.faults import draw_plan
-from tests.sim.foundation import CHAIN_ID
-from tests.sim.governor import GAS, WORK_US
-from tests.sim.node import Process
-from tests.sim.world import World
+from cluster.sim.faults import draw_plan
+from cluster.sim.foundation import CHAIN_ID
+from cluster.sim.governor import GAS, WORK_US
+from cluster.sim.node import Process
+from cluster.sim.world import World
 
 
 class UpgradingWorld(World):

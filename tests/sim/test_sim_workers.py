@@ -43,7 +43,7 @@ def runs(pid: int) -> bool:
 # A very long task. Without its watcher thread, a worker would notice the parent's death only after finishing the task.
 LONG = """
 import os, time
-from tests.sim.workers import workers
+from cluster.sim.workers import workers
 pool = workers(len(os.sched_getaffinity(0)))
 pool.map(time.sleep, [10_000] * 8, chunksize=1)
 """

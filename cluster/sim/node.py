@@ -13,6 +13,13 @@ from chain.outcome import Executed
 from chain.override import Override
 from chain.signing import SigningKey
 from chain.transaction import Transaction
+from cluster.sim.clock import Clock
+from cluster.sim.disk import DiskFailed, MachineStorage, SimDisk
+from cluster.sim.foundation import RUN_KEYS, Foundation
+from cluster.sim.network import SimNetwork, SimPeers
+from cluster.sim.referee import Referee, Violation
+from cluster.sim.scheduler import Scheduler, Timer
+from cluster.sim.tasks import Resume, Suspension, Task
 from node import payloads
 from node.consensus import events as consensus
 from node.consensus.codec import decode_message
@@ -28,13 +35,6 @@ from node.p2p.kinds import FrameKind
 from node.ports import Peers
 from node.runtime import Runtime
 from node.storage.ledger import Ledger
-from tests.sim.clock import Clock
-from tests.sim.disk import DiskFailed, MachineStorage, SimDisk
-from tests.sim.foundation import RUN_KEYS, Foundation
-from tests.sim.network import SimNetwork, SimPeers
-from tests.sim.referee import Referee, Violation
-from tests.sim.scheduler import Scheduler, Timer
-from tests.sim.tasks import Resume, Suspension, Task
 
 CLOCK_DRIFT_MAX_S = 15
 SPINS_MAX = 2_000  # limit on wake-ups per simulated second; more than this means a busy loop

@@ -6,16 +6,16 @@ from typing import Protocol
 from chain.block import Block
 from chain.finality import MessageKind, proposed_by_round, quorum, tolerance
 from chain.override import Override
+from cluster.sim.budget import FaultBudget
+from cluster.sim.faults import Fault
+from cluster.sim.foundation import RUN_KEYS, Foundation
+from cluster.sim.governor import Governor
+from cluster.sim.network import SimNetwork
+from cluster.sim.node import Machine
+from cluster.sim.referee import Referee
+from cluster.sim.scheduler import Scheduler
 from node.consensus.messages import SignedStatement
 from node.storage.ledger import Ledger
-from tests.sim.budget import FaultBudget
-from tests.sim.faults import Fault
-from tests.sim.foundation import RUN_KEYS, Foundation
-from tests.sim.governor import Governor
-from tests.sim.network import SimNetwork
-from tests.sim.node import Machine
-from tests.sim.referee import Referee
-from tests.sim.scheduler import Scheduler
 
 # How long to wait for a block to be in its PREPARE phase. After this time, the quorum is destroyed in any phase.
 PATIENCE_US = 4_000_000

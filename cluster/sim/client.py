@@ -11,14 +11,14 @@ from random import Random
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.records import ballot_by_nullifier, pack_record
 from chain.contracts.elections.storage import ABI, require_election
+from chain.election.question import marks_of
 from chain.errors import InvalidTransaction
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
-from tests.sim.foundation import CHAIN_ID, ELECTION, OPTIONS
-from tests.sim.node import Process
-from tests.sim.referee import Referee
-from tests.sim.scheduler import Scheduler
-from tests.support.elections import one_of
+from cluster.sim.foundation import CHAIN_ID, ELECTION, OPTIONS, QUESTIONS
+from cluster.sim.node import Process
+from cluster.sim.referee import Referee
+from cluster.sim.scheduler import Scheduler
 
 GAS = 400_000
 BATCH_MAX = 4
@@ -103,9 +103,9 @@ class Client:
     def _new_ballot(self) -> Ballot:
         random = self._random
         known = list(self._referee.election_model.ballots)
-        if known and random.random() < 0.1:  # a voter votes twice
-            return Ballot(random.choice(known), random.randbytes(32), one_of(random.randrange(OPTIONS), OPTIONS))
-        return Ballot(random.randbytes(32), random.randbytes(32), one_of(random.randrange(OPTIONS), OPTIONS))
+        votes_again = known and random.random() < 0.1
+        voter = random.choice(known) if votes_again else random.randbytes(32)
+        return Ballot(voter, random.randbytes(32), marks_of(QUESTIONS, [[random.randrange(OPTIONS)]]))
 
     def _look(self, process: Process) -> None:
         """Acknowledge final ballots. If another transaction took a batch's nonce, queue the batch again."""

@@ -1,6 +1,6 @@
 """The clocks of a machine: a monotonic clock that may run fast or slow, and a wall clock that may be wrong and jump."""
 
-from tests.sim.scheduler import Scheduler
+from cluster.sim.scheduler import Scheduler
 
 WALL_START_S = 1_800_000_000
 

@@ -3,15 +3,15 @@
 from chain.evm.calls import created_address
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
+from cluster.sim.foundation import CHAIN_ID
+from cluster.sim.node import Process
+from cluster.sim.referee import Violation
 from merkle.keccak import keccak256
-from tests.sim.foundation import CHAIN_ID
-from tests.sim.node import Process
-from tests.sim.referee import Violation
-from tests.support.assembler import assemble, creation_of
 
 KEY = SigningKey(keccak256(b"sim researcher"))
 CONTRACT = created_address(KEY.address, 0)
-CREATION = creation_of(assemble("0 SLOAD 1 ADD 0 SSTORE STOP"))
+# Deploys the code PUSH0 SLOAD PUSH1 1 ADD PUSH0 SSTORE STOP.
+CREATION = bytes.fromhex("61000880600a5f395ff35f546001015f5500")
 GAS = 200_000
 
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 
 from chain.finality import quorum, tolerance
-from tests.sim.network import LinkQuality
+from cluster.sim.network import LinkQuality
 
 NODES_WEIGHTS = {1: 1, 2: 1, 3: 4, 4: 5, 5: 2, 6: 2, 7: 2}
 LIES = ("twin", "forgetful twin", "equivocate", "bad justification", "replay", "foreign", "bad blocks")
@@ -53,8 +53,6 @@ class Plan:
     ballots_max: int = 12
     candidates: int = 0  # machines beyond `nodes`: observers that may become validators
     empty_candidates: bool = False  # the candidates begin with an empty disk
-    is_secret: bool = False  # there is a secret election, too
-    has_meeting: bool = False  # there is an election with a roll and second ballots, too
 
     @property
     def machines(self) -> int:

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from chain.finality import quorum, tolerance
-from tests.sim.node import Machine
-from tests.sim.referee import Referee
+from cluster.sim.node import Machine
+from cluster.sim.referee import Referee
 
 
 class WorldView(Protocol):

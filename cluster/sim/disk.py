@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Mapping
 from random import Random
 from typing import TypeAlias
 
+from cluster.sim.scheduler import Scheduler
+from cluster.sim.tasks import Resume, Suspension
 from node.consensus.guard import GuardState
-from tests.sim.scheduler import Scheduler
-from tests.sim.tasks import Resume, Suspension
 
 GUARD_COMPACT_BYTES = 6_000  # small, so that the sign guard is compacted even in short runs
 GARBAGE = bytes(range(7, 71))

@@ -1,29 +1,30 @@
 """The initial state that all simulated networks of the same size share: keys, genesis and block 1 with an election."""
 
-from dataclasses import dataclass, replace
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import cache
 
 from chain.block import Block
 from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.storage import ABI
 from chain.domain import Domain
+from chain.election.definition import Definition, uuid_of, write_definition
+from chain.election.question import Option, Question
 from chain.evm.settings import EvmSettings
 from chain.finality import Certificate, proposer, seal_digest
 from chain.genesis import Genesis
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
+from cluster.sim.clock import WALL_START_S
+from cluster.sim.disk import SimDatabase
 from merkle.keccak import keccak256
 from node.storage.ledger import Ledger
-from tests.sim.clock import WALL_START_S
-from tests.sim.disk import SimDatabase
-from tests.support.elections import document
 
 CHAIN_ID = 7770
 ELECTION = 1
 OPTIONS = 3
+QUESTIONS = (Question("Demo", tuple(Option(f"option {number}") for number in range(OPTIONS))),)
 GATEWAY_KEYS = tuple(SigningKey(keccak256(b"sim gateway %d" % number)) for number in range(2))
-ORGANISER_KEY, CHEAT_KEY, *TRUSTEE_KEYS = (SigningKey(keccak256(b"sim secret %d" % number)) for number in range(5))
-MEETING_KEYS = tuple(SigningKey(keccak256(b"sim meeting %d" % number)) for number in range(3))
 CAST_BATCH = ABI.encode_call("castBatch", ELECTION, b"")[:36]  # the selector and the election's id
 CREATE_GAS = 5_000_000
 # The record index stores its ids in sorted runs of this size. It is small, so that even a short simulation fills some.
@@ -42,11 +43,10 @@ class Foundation:
 
 
 @cache
-def foundation(count: int, candidates: int = 0, *, is_secret: bool = False, has_meeting: bool = False) -> Foundation:
+def foundation(count: int, candidates: int = 0, amend: Callable[[Genesis], Genesis] | None = None) -> Foundation:
     """A network of `count` validators. Their keys are sorted by address, and the candidates' keys follow.
 
-    If `is_secret` is set, the network also has the trustees and gateways that a secret election needs. `has_meeting`
-    adds the gateways of `tests.sim.meeting`.
+    `amend` changes the genesis.
     """
     made = [SigningKey(keccak256(b"sim validator %d" % number)) for number in range(count + candidates)]
     keys = tuple(sorted(made[:count], key=lambda key: key.address))
@@ -57,16 +57,12 @@ def foundation(count: int, candidates: int = 0, *, is_secret: bool = False, has_
         gateways=tuple(sorted(key.address for key in GATEWAY_KEYS)),
         evm=EvmSettings(),
     )
-    if is_secret:
-        gateways = tuple(sorted((*genesis.gateways, ORGANISER_KEY.address, CHEAT_KEY.address)))
-        members = tuple(sorted(key.address for key in TRUSTEE_KEYS))
-        genesis = replace(genesis, gateways=gateways, trustees=members, trustees_threshold=2, ballots_min=1)
-    if has_meeting:
-        genesis = replace(genesis, gateways=tuple(sorted((*genesis.gateways, *(key.address for key in MEETING_KEYS)))))
+    if amend is not None:
+        genesis = amend(genesis)
     database = SimDatabase()
     ledger = Ledger(database, genesis)
-    options = [f"option {number}" for number in range(OPTIONS)]
-    data = ABI.encode_call("create", ELECTION, document(ledger.domain, ELECTION, options=options, kinds="open"))
+    definition = Definition(uuid_of(ledger.domain, ELECTION), "Demo", questions=QUESTIONS, kinds="open")
+    data = ABI.encode_call("create", ELECTION, write_definition(definition))
     gateway = GATEWAY_KEYS[0]
     creation = sign_transaction(gateway, chain_id=CHAIN_ID, nonce=0, to=ELECTIONS, gas_limit=CREATE_GAS, data=data)
     miner = proposer(genesis.validators, 1, 0)

@@ -9,9 +9,9 @@ from random import Random
 from typing import Protocol
 
 from chain.rules import NEWEST
+from cluster.sim.scheduler import Scheduler
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerEvent, PeerInfo
 from node.p2p.kinds import URGENT_KINDS, FrameKind
-from tests.sim.scheduler import Scheduler
 
 DEAD_PEER_US = 5_000_000  # a silent session ends after this time
 REDIAL_US = (5_000, 1_000_000)  # the time until two processes connect (again)

@@ -7,19 +7,19 @@ from typing import Protocol
 
 from chain.finality import MessageKind as Step
 from chain.finality import proposer
+from cluster.sim.budget import FaultBudget
+from cluster.sim.client import Client
+from cluster.sim.disk import SimDatabase
+from cluster.sim.faults import ISOLATED_PROPOSERS, SEVERAL_GUARDS, Fault, Plan
+from cluster.sim.foundation import Foundation
+from cluster.sim.governor import Governor
+from cluster.sim.network import Link, SimNetwork
+from cluster.sim.node import Machine
+from cluster.sim.override import QuorumLoss
+from cluster.sim.referee import Referee
+from cluster.sim.scheduler import Scheduler
 from node.consensus.codec import decode_message
 from node.consensus.guard import create_records, replay
-from tests.sim.budget import FaultBudget
-from tests.sim.client import Client
-from tests.sim.disk import SimDatabase
-from tests.sim.faults import ISOLATED_PROPOSERS, SEVERAL_GUARDS, Fault, Plan
-from tests.sim.foundation import Foundation
-from tests.sim.governor import Governor
-from tests.sim.network import Link, SimNetwork
-from tests.sim.node import Machine
-from tests.sim.override import QuorumLoss
-from tests.sim.referee import Referee
-from tests.sim.scheduler import Scheduler
 
 SNAPSHOT_US = 700_000
 SNAPSHOTS_MAX = 8

@@ -9,13 +9,13 @@ from chain.contracts.proposals import NOBODY
 from chain.contracts.validators import ABI
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
-from tests.sim.budget import FaultBudget
-from tests.sim.faults import NODES_MAX
-from tests.sim.foundation import CHAIN_ID, Foundation
-from tests.sim.model import ADD, REMOVE, REPLACE
-from tests.sim.node import Machine, Process
-from tests.sim.referee import Referee, Violation
-from tests.sim.scheduler import Scheduler
+from cluster.sim.budget import FaultBudget
+from cluster.sim.faults import NODES_MAX
+from cluster.sim.foundation import CHAIN_ID, Foundation
+from cluster.sim.model import ADD, REMOVE, REPLACE
+from cluster.sim.node import Machine, Process
+from cluster.sim.referee import Referee, Violation
+from cluster.sim.scheduler import Scheduler
 
 GAS = 5_000_000
 WORK_US = 400_000

@@ -15,6 +15,8 @@ from chain.finality import Certificate, MessageKind, Recover, Statement
 from chain.receipt import TransactionReceipt
 from chain.state import State
 from chain.transaction import Transaction
+from cluster.sim.foundation import CAST_BATCH, ELECTION, OPTIONS
+from cluster.sim.model import ElectionModel, ValidatorSetModel
 from merkle import rlp
 from merkle.keccak import keccak256
 from merkle.log import leaf_hash
@@ -22,8 +24,6 @@ from merkle.log import root as log_root
 from merkle.patricia import EMPTY_ROOT
 from node.consensus.messages import SignedStatement
 from node.storage.ledger import Ledger
-from tests.sim.foundation import CAST_BATCH, ELECTION, OPTIONS
-from tests.sim.model import ElectionModel, ValidatorSetModel
 
 NODE_SPECIFIC = (keyspace.CERTIFICATE, keyspace.EVIDENCE)  # prefixes of entries that may differ between nodes
 

@@ -4,34 +4,34 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import lru_cache
 from random import Random
+from typing import Protocol
 from unittest.mock import patch
 
 from chain import signing
 from chain.block import Block
 from chain.finality import MessageKind, Recover, Statement
+from chain.genesis import Genesis
+from cluster.sim import researcher
+from cluster.sim.budget import FaultBudget
+from cluster.sim.byzantine import Liar
+from cluster.sim.client import Client
+from cluster.sim.clock import Clock
+from cluster.sim.disk import MachineStorage, SimDatabase
+from cluster.sim.faults import Plan
+from cluster.sim.foundation import GATEWAY_KEYS, Foundation, foundation
+from cluster.sim.governor import Governor
+from cluster.sim.injector import Injector
+from cluster.sim.network import LinkQuality, SimNetwork
+from cluster.sim.node import Machine, Process
+from cluster.sim.override import QuorumLoss
+from cluster.sim.referee import Referee, Violation
+from cluster.sim.scheduler import Scheduler
 from merkle import patricia, trienode
 from merkle.trienode import Node
 from node import signer_cache
 from node.consensus.guard import create_records
 from node.consensus.messages import Message, SignedStatement
 from node.ports import Peers
-from tests.sim import researcher
-from tests.sim.budget import FaultBudget
-from tests.sim.byzantine import Liar
-from tests.sim.client import Client
-from tests.sim.clock import Clock
-from tests.sim.disk import MachineStorage, SimDatabase
-from tests.sim.faults import Plan
-from tests.sim.foundation import GATEWAY_KEYS, Foundation, foundation
-from tests.sim.governor import Governor
-from tests.sim.injector import Injector
-from tests.sim.meeting import Meeting
-from tests.sim.network import LinkQuality, SimNetwork
-from tests.sim.node import Machine, Process
-from tests.sim.override import QuorumLoss
-from tests.sim.referee import Referee, Violation
-from tests.sim.scheduler import Scheduler
-from tests.sim.tellers import SecretElection
 
 RECOVERY_US = 60_000_000  # once the faults end, all heads must be equal and advancing within this time
 QUORUM_BACK_US = 8_000_000 + 3_500_000  # deadline for a block after reconnection: the longest timeout plus one round
@@ -77,10 +77,26 @@ def _shared_caches() -> Iterator[None]:
         yield
 
 
+class Guest(Protocol):
+    """Further users of a simulated network, such as the voters and trustees of a secret election."""
+
+    def __init__(self, world: "World") -> None: ...
+
+    @staticmethod
+    def amend(genesis: Genesis) -> Genesis:
+        """The genesis with the accounts that these users need."""
+
+    def start(self) -> None:
+        """Begin to use the network."""
+
+    def is_done(self, process: Process) -> bool:
+        """Whether this node's chain has all their work. Raises Violation if it is wrong."""
+
+
 class World:
     """A network in one process and one thread. All its random choices come from the plan's seed."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: Plan, guest: type[Guest] | None = None) -> None:
         self.plan = plan
         self.random = Random(f"world {plan.seed}")
         self.scheduler = Scheduler()
@@ -89,9 +105,7 @@ class World:
         self.overheard: list[tuple[bytes, bytes]] = []  # (signer, payload), for liars that replay messages
         # (height, round) → signer → its ROUND-CHANGE
         self.round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]] = {}
-        self.foundation: Foundation = foundation(
-            plan.nodes, plan.candidates, is_secret=plan.is_secret, has_meeting=plan.has_meeting
-        )
+        self.foundation: Foundation = foundation(plan.nodes, plan.candidates, guest.amend if guest else None)
         self.proposed: dict[bytes, Block] = {}
         self._has_replayer = "replay" in plan.liars.values()
         self.network = SimNetwork(self.scheduler, self.random, plan.link_quality)
@@ -108,8 +122,7 @@ class World:
         self.injector = Injector(self)
         self.contract_calls = 0
         self.faults_ended = False
-        self.secret_election = SecretElection(self) if plan.is_secret else None
-        self.meeting = Meeting(self) if plan.has_meeting else None
+        self.guest = guest(self) if guest else None
         self.has_recovered = False
         # Set while every node holds an executable transaction: the time (µs) and the height at which that wait began.
         self._waits: tuple[int, int] | None = None
@@ -197,10 +210,8 @@ class World:
             self.injector.start()
             self.governor.start()
             self.scheduler.after(CONTRACT_CALL_US, self._call_contract)
-            if self.secret_election is not None:
-                self.secret_election.start()
-            if self.meeting is not None:
-                self.meeting.start()
+            if self.guest is not None:
+                self.guest.start()
             self.scheduler.after(self.plan.faulty_ms * 1000, self._end_faults)
             for _ in range(EVENTS_MAX):
                 if not self.scheduler.run_next() or self.has_recovered:
@@ -277,8 +288,7 @@ class World:
             and all(process.ledger.head.number == height for process in processes)
             and self._do_all_sign(processes)
             and self.governor.is_done
-            and (self.secret_election is None or self.secret_election.is_done(processes[0]))
-            and (self.meeting is None or self.meeting.is_done(processes[0]))
+            and (self.guest is None or self.guest.is_done(processes[0]))
         )
         return self.has_recovered
 

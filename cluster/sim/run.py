@@ -1,22 +1,21 @@
 """Runs seeded simulations on every core, and reduces each failure to the fewest faults that still cause it."""
 
-import argparse
 import logging
 import os
 import signal
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
-from tests.sim.faults import Fault, Plan, draw_plan
-from tests.sim.network import LinkQuality
-from tests.sim.referee import Violation
-from tests.sim.workers import workers
-from tests.sim.world import World
+from cluster.sim.faults import Fault, Plan, draw_plan
+from cluster.sim.network import LinkQuality
+from cluster.sim.referee import Violation
+from cluster.sim.workers import workers
+from cluster.sim.world import Guest, World
 
 SHRINK_RUNS_MAX = 200
 SHOWN_MAX = 10
@@ -37,10 +36,10 @@ class Result:
     acknowledged: int = 0
 
 
-def run_plan(plan: Plan) -> Result:
+def run_plan(plan: Plan, guest: type[Guest] | None = None) -> Result:
     """Run one plan. An unexpected exception from the code under test is reported as a broken invariant."""
     logging.disable(logging.CRITICAL)
-    world = World(plan)
+    world = World(plan, guest)
     try:
         with _step_limit():
             world.run()
@@ -186,7 +185,7 @@ def main(seeds: int, first: int = 0, nodes: int | None = None, twins: bool = Fal
             figures = f"{per_minute:.0f} seeds/min, {len(failed)} failed"
             progress.update(task, advance=1, description=figures)
             if not console.is_terminal and done % PROGRESS_EVERY == 0:
-                print(f"{done} of {seeds} seeds, {figures}", flush=True)  # noqa: T201 - a bar is not for files
+                print(f"{done} of {seeds} seeds, {figures}", flush=True)
     console.print(
         f"{seeds} seeds in {time.monotonic() - began:.0f} s ({seeds / (time.monotonic() - began) * 60:.0f} seeds/min): "
         f"{heights} heights, {acknowledged} ballots acknowledged, {simulated_ms / 3_600_000:.1f} simulated hours; "
@@ -196,22 +195,3 @@ def main(seeds: int, first: int = 0, nodes: int | None = None, twins: bool = Fal
         plan, smallest = shrink(draw_plan(result.seed, nodes=nodes, twins=twins))
         console.print(describe(plan, smallest), markup=False)
     return 1 if failed else 0
-
-
-def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m tests.sim.run", description=__doc__)
-    parser.add_argument("--seeds", type=int, default=100, help="how many (default: 100)")
-    parser.add_argument("--from", dest="first", type=int, default=0, help="the first seed (default: 0)")
-    parser.add_argument(
-        "--nodes", type=int, choices=range(1, 8), help="how many validators (default: as the seed draws)"
-    )
-    parser.add_argument("--twins", action="store_true", help="every run has twins: one key on two nodes")
-    return parser.parse_args(arguments)
-
-
-if __name__ == "__main__":
-    chosen = _parse(None)
-    try:
-        raise SystemExit(main(chosen.seeds, chosen.first, chosen.nodes, chosen.twins))
-    except KeyboardInterrupt:
-        raise SystemExit(130) from None

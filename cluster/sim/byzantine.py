@@ -14,16 +14,16 @@ from chain.domain import Domain
 from chain.finality import Certificate, Statement, pack_certificate, proposer
 from chain.finality import MessageKind as Step
 from chain.signing import SigningKey
+from cluster.sim.foundation import Foundation
+from cluster.sim.network import SimNetwork
+from cluster.sim.node import Process
+from cluster.sim.override import OLD_PREPARES_LIE, QuorumLoss
+from cluster.sim.scheduler import Scheduler
 from node import payloads
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement, Unsigned
 from node.p2p.kinds import FrameKind
 from node.ports import Peers
-from tests.sim.foundation import Foundation
-from tests.sim.network import SimNetwork
-from tests.sim.node import Process
-from tests.sim.override import OLD_PREPARES_LIE, QuorumLoss
-from tests.sim.scheduler import Scheduler
 
 REPLAY_US = 60_000
 
