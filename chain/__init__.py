@@ -9,6 +9,7 @@ and the time are arguments, and the result says what to write.
   `state`, in a native contract (`contracts/`) or in the EVM (`evm/`). The result is an `outcome.Executed`. `calls` does
   the same without a transaction. `secret/` has the cryptography of secret ballots.
 - **Finality.** `finality` checks certificates. `override` replaces validators after a quorum is lost for good.
+  A `fork` is the evidence that finality was broken.
 - **Storage and change.** `keyspace` and `stored` lay out the database. `rules` lists the versions of the rules, and
   `formats` numbers the format of stored data.
 

@@ -106,6 +106,7 @@ LOOP_LAG = Metric(
 )
 DISK_FREE = Metric("psephos_disk_free_bytes", "gauge", "Bytes left on the disk that this process writes to.", ("what",))
 COMMON = (INFO, LOOP_LAG, DISK_FREE)
+FORK_DETECTED = Metric("psephos_fork_detected", "gauge", "1 from the sight of a fork until an operator accepts it.")
 
 
 def disk_free_bytes(folder: Path) -> int:

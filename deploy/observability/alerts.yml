@@ -49,6 +49,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has caught a validator that signed two conflicting statements"
+      - alert: PsephosFork
+        expr: psephos_fork_detected == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has seen a fork: two certified blocks of one height"
       - alert: PsephosGuardLost
         expr: psephos_guard_lost == 1
         for: 1m

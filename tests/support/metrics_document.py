@@ -12,14 +12,15 @@ from bootnode.server import METRICS as BOOTNODE
 from connectors.metrics import AFFORDABLE, MIRRORED
 from gateway.metrics import METRICS as GATEWAY
 from node.metrics import METRICS as NODE
-from serving.metrics import COMMON, Metric
+from serving.metrics import COMMON, FORK_DETECTED, Metric
 
 PATH = Path(__file__).resolve().parents[2] / "docs" / "OPERATIONS.md"
 BEGIN, END = "<!-- metrics: written by tests/support/metrics_document.py -->\n", "<!-- end of metrics -->\n"
 GROUPS: tuple[tuple[str, Sequence[Metric]], ...] = (
     ("every process", COMMON),
-    ("a node", [metric for metric in NODE if metric not in COMMON]),
-    ("a gateway", [metric for metric in GATEWAY if metric not in COMMON]),
+    ("a node, a gateway, `psephos publish`", [FORK_DETECTED]),
+    ("a node", [metric for metric in NODE if metric not in (*COMMON, FORK_DETECTED)]),
+    ("a gateway", [metric for metric in GATEWAY if metric not in (*COMMON, FORK_DETECTED)]),
     ("a bootnode", [metric for metric in BOOTNODE if metric not in COMMON]),
     ("`psephos publish`", [AFFORDABLE]),
     ("`psephos mirror`", [MIRRORED]),

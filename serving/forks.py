@@ -1,0 +1,86 @@
+"""Names the forks that a process has seen, and remembers them in its folder until an operator accepts them."""
+
+import json
+import logging
+from pathlib import Path
+
+from chain import hexes
+from chain.errors import OperatorError
+from chain.fork import Fork, fork_document, parse_fork
+from serving.files import write_atomically
+from serving.logs import fields
+
+log = logging.getLogger(__name__)
+
+FILE_NAME = "forks.json"
+OPEN_MAX = 16  # whoever holds the keys of a quorum can make any number of forks; the first ones tell enough
+ACCEPTED_MAX = 64  # the oldest accepted forks are forgotten
+
+
+class Forks:
+    """The forks in `folder`/forks.json. That file exists only once there was a fork; with None, no file is kept.
+
+    `open` are those that raise the alarm, and `accepted` those that never do again; both have the oldest first.
+    `next_step` tells the operator what to do. Raises OperatorError if the file cannot be read.
+    """
+
+    def __init__(self, folder: Path | None, next_step: str = "") -> None:
+        self._path = None if folder is None else folder / FILE_NAME
+        self._next_step = next_step
+        self.open, self.accepted = ((), ()) if self._path is None else _read(self._path)
+
+    def __contains__(self, fork: Fork) -> bool:
+        return any(map(fork.is_same, self.open + self.accepted))
+
+    def describe(self, fork: Fork) -> str:
+        """The sentence for logs and concerns: the word "fork", the height, both hashes, and the next step."""
+        return f"{fork}. {self._next_step} (docs/OPERATIONS.md, Forks)"
+
+    def remind(self) -> None:
+        """Log each open fork. Call this once, when the process starts."""
+        for fork in self.open:
+            self._log(fork)
+
+    def report(self, fork: Fork) -> bool:
+        """Log and store a fork, unless it is known or too many are open. Returns whether it did so.
+
+        The caller must have verified both blocks, and have them from configured validators or peers, not from callers.
+        This waits for the disk, but at most OPEN_MAX times. If the disk fails, the fork is kept in memory.
+        """
+        if fork in self or len(self.open) >= OPEN_MAX:
+            return False
+        self.open += (fork,)
+        try:
+            self._write(self.open, self.accepted)
+        except OSError as error:
+            log.warning("cannot write %s, so a restart will forget the next error: %s", self._path, error)
+        self._log(fork)
+        return True
+
+    def accept(self, *others: Fork) -> None:
+        """Durably accept all open forks, and `others` that the process had not seen. Raises OSError."""
+        if new := self.open + tuple(each for each in others if each not in self):
+            accepted = (self.accepted + new)[-ACCEPTED_MAX:]
+            self._write((), accepted)
+            self.open, self.accepted = (), accepted
+
+    def _log(self, fork: Fork) -> None:
+        extra = fields(event="fork", height=fork.height, ours=hexes.data(fork.ours), theirs=hexes.data(fork.theirs))
+        log.error("%s", self.describe(fork), extra=extra)
+
+    def _write(self, open_: tuple[Fork, ...], accepted: tuple[Fork, ...]) -> None:
+        if self._path is not None:
+            document = {"open": list(map(fork_document, open_)), "accepted": list(map(fork_document, accepted))}
+            write_atomically(self._path, json.dumps(document, indent=2) + "\n")
+
+
+def _read(path: Path) -> tuple[tuple[Fork, ...], tuple[Fork, ...]]:
+    try:
+        match json.loads(path.read_bytes()):
+            case {"open": [*open_], "accepted": [*accepted]}:
+                return tuple(map(parse_fork, open_)), tuple(map(parse_fork, accepted))
+        raise ValueError("expected an object with the lists open and accepted")
+    except FileNotFoundError:
+        return (), ()
+    except (OSError, ValueError) as error:
+        raise OperatorError(f"cannot read {path}: {error}. It tells of a fork: mend it, or move it away") from None
