@@ -272,8 +272,6 @@ class Injector:
         world = self._world
         if self._stopped or world.budget.unhealthy() or world.budget.proposed_set or world.quorum_loss.happened:
             return
-        for machine in world.machines:
-            machine.policy = replace(machine.policy, absent_wait_ms=10**9)  # going on without a node is a known risk
         self._all_lose_power(replace(fault, for_ms=fault.for_ms // 4), world.machines[0])
         victims = [world.machines[index] for index in fault.nodes]
         newest = max(victims, key=lambda machine: machine.storage.database.head_height)

@@ -60,7 +60,6 @@ class Engine:
         self._has_work = False
         # The highest (height, round) of the statements that this node signed, but that are missing from its guard.
         self._forgotten = (0, 0)
-        self._absent_wait_until_ms: int | None = None  # see `_resume_guard`
         self._head = head
         self._final_ms = {head.header.number: now_ms}  # for each recent height, when it became final on this node
         self._status_wait_until_ms: int | None = now_ms + policy.round_timeout_ms  # see `_enable_signing`
@@ -99,7 +98,7 @@ class Engine:
         out = Ready()
         for event in events:
             self._handle(event, now_ms, out)
-        self._recover_guard(now_ms, out)
+        self._recover_guard(out)
         if self._signer.enabled_for != self._head.validators:
             self._enable_signing(now_ms, out)
         self._agreement.advance(now_ms, out)
@@ -121,7 +120,7 @@ class Engine:
 
     def deadline_ms(self) -> int | None:
         """The time at which to call `step(Tick())` if no other event comes first. None if no timer is pending."""
-        deadlines = (self._agreement.deadline_ms(), self._status_wait_until_ms, self._absent_wait_until_ms)
+        deadlines = (self._agreement.deadline_ms(), self._status_wait_until_ms)
         return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
     def status(self) -> EngineStatus:
@@ -309,7 +308,7 @@ class Engine:
             self._signer.enabled_for = self._head.validators
             self._agreement.resume(out)
 
-    def _recover_guard(self, now_ms: int, out: Ready) -> None:
+    def _recover_guard(self, out: Ready) -> None:
         """Recover a lost guard by finding a floor: a height above which it is safe to sign again.
 
         Let h be our head. The floor is h + 2. It is set once a quorum of the other validators have reported their
@@ -335,7 +334,6 @@ class Engine:
         asked = validators_hash(head.validators)
         if guard.asked not in (None, asked) and not guard.lost and head.header.number < guard.floor:
             guard.note_lost()
-        wait_until_ms, self._absent_wait_until_ms = self._absent_wait_until_ms, None
         if not guard.needs_floor or guard.address not in head.validators:
             return
         others = [each for each in head.validators if each != guard.address]
@@ -349,21 +347,17 @@ class Engine:
             if head.header.number > 0:
                 guard.note_floor(head.header.number + 2, asked)
         elif guard.resumption is not None:
-            if wait_until_ms is None:
-                wait_until_ms = now_ms + self._policy.absent_wait_ms
-            self._resume_guard(guard, reports, wait_until_ms, now_ms, out)
+            self._resume_guard(guard, reports, out)
 
-    def _resume_guard(
-        self, guard: GuardState, reports: list[PeerStatus], wait_until_ms: int, now_ms: int, out: Ready
-    ) -> None:
+    def _resume_guard(self, guard: GuardState, reports: list[PeerStatus], out: Ready) -> None:
         """With an operator's permission, sign the very next block. No head in `reports` is above this node's head.
 
         This cannot contradict a final block if every validator has reported, and one of them still has the newest
         block: a block is shown to nobody before it is on a validator's disk. So the node waits for all reports.
         Otherwise, validators that were restored from an old backup could form a quorum, and decide old heights again.
 
-        An absent validator may never return. The node goes on without it if the operator has named the highest head.
-        It also does so at `wait_until_ms` if a present validator has kept its guard, and so was not restored.
+        An absent validator may never return. The node goes on without it only if the operator has named the highest
+        head. No timer can replace that: a host that is merely late may be the only one with the newest block.
 
         The node begins in a round above those of all reports, and of its own statements that peers have sent back. So
         it cannot help to prepare a second block in a round in which a validator holds a prepared one.
@@ -374,11 +368,7 @@ class Engine:
         if len(reports) < self._agreement.committee.quorum - 1:
             return
         if len(reports) < len(self._head.validators) - 1 and guard.resumption == Resumption(above=None):
-            if not any(each.may_sign for each in reports):
-                return
-            if now_ms < wait_until_ms:
-                self._absent_wait_until_ms = wait_until_ms
-                return
+            return
         rounds = [self._agreement.round, *(each.round for each in reports if each.height == head)]
         if self._forgotten[0] == head + 1:
             rounds.append(self._forgotten[1])

@@ -27,7 +27,6 @@ class Policy:
     # A message that arrives within this time after its height was decided does not show that its sender is lagging.
     # ROUND-CHANGEs are an exception.
     lagging_grace_ms: int = 250
-    absent_wait_ms: int = 30_000  # how long a resumed guard waits for absent validators: see `Engine._resume_guard`
     future_heights_max: int = 3  # messages are kept for this many heights beyond the current one
     future_messages_max: int = 32  # maximum number of buffered messages for future heights, per validator
     future_bytes_max: int = 16 * 2**20  # maximum bytes buffered for future heights, per validator

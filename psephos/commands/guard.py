@@ -30,8 +30,8 @@ signs. Resuming is safe if all of this is true:
   - you stop ALL validators now, and then start them all again.
 
 The resumed validator signs only when all other validators have reported their heads, and it has caught up with them.
-If some are absent, but one that kept its guard is present, it goes on after 30 s. With --above HEIGHT, it does not wait
-for absent validators at all. In both cases, any block that only an absent validator has is lost.
+It waits for an absent validator however long that takes. Only with --above HEIGHT does it go on without one: then any
+block that only an absent validator has is lost, and the chain forks at that block.
 """
 EXAMPLES = ("psephos guard show data/validator-2", "psephos guard resume data/validator-2")
 

@@ -336,7 +336,7 @@ def test_resumed_guard_catches_up_and_signs_above_every_round_in_use() -> None:
 
 @pytest.mark.parametrize(
     ("above", "has_witness", "signs_from_ms"),
-    [(None, False, None), (None, True, 31_000), (3, False, 1_000), (4, True, None)],
+    [(None, False, None), (None, True, None), (3, False, 1_000), (4, True, None)],
 )
 def test_resumed_guard_waits_for_a_validator_that_may_have_newer_blocks(
     above: int | None, has_witness: bool, signs_from_ms: int | None
@@ -348,6 +348,8 @@ def test_resumed_guard_waits_for_a_validator_that_may_have_newer_blocks(
         if (now_ms := engine.deadline_ms()) is not None:
             engine.step(Tick(), now_ms=now_ms)
     assert now_ms == signs_from_ms
+    engine.step(Tick(), now_ms=10**12)
+    assert engine.status().signs is (signs_from_ms is not None)
 
 
 def test_resumed_guard_takes_the_safe_way_if_the_others_are_a_quorum() -> None:
