@@ -843,6 +843,7 @@ class ReadyAnswer(Answer):
     height: Height
     block_hash: BlockHash
     journal_depth: Annotated[int, Field(description="number of records that are not final yet", examples=[0])]
+    concerns: Annotated[list[str], Field(description="what the operator should mend, and how", examples=[[]])]
 
 
 class ProblemDocument(Answer):

@@ -14,6 +14,7 @@ from gateway.anchors.callbacks import Callbacks
 from gateway.anchors.publications import Publications
 from gateway.anchors.service import AnchorService
 from gateway.answers import Degradation
+from gateway.concerns import Concerns
 from gateway.config import GatewayConfig
 from gateway.elections.ballots import BallotKind
 from gateway.elections.boards import Boards
@@ -125,6 +126,7 @@ class Gateway:
         )
         self.counts = Counts(self.pool, self.follower, self.chain)
         self.ballots = self.outbox.register(BallotKind(self.chain, self.elections, config.batch))
+        self.concerns = Concerns(self.pool, self.follower, self.chain, self.address)
         self.gatekeeper = Gatekeeper(config.api_keys, config.rates)
         self.long_work = Budget(LONG_WORK_SHARE)
         self.touched: set[int] = set()  # elections with new ballots since their tallies were last read
@@ -159,6 +161,7 @@ class Gateway:
             await self.callbacks.start()  # before the delivery starts, so that no anchor's outcome is missed
             await self.anchors.start()
             self._tasks.spawn(self._maintain_periodically(), forever=True)
+            self._tasks.spawn(self.concerns.run(), forever=True)
             endings = Endings(self.chain, self.follower, self._state, self.elections, self.outbox, self.address)
             self._tasks.spawn(endings.run(), forever=True)
         self.outbox.delivery.start()

@@ -45,5 +45,6 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
         "height": head.number,
         "block_hash": "0x" + head.hash.hex(),
         "journal_depth": gateway.outbox.pending_count,
+        "concerns": gateway.concerns.sentences(),
     }
     return answer(shown, 200 if is_ready else 503)

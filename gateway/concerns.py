@@ -1,0 +1,53 @@
+"""Finds faults in a gateway's set-up that its operator should mend, although the gateway can serve requests."""
+
+import asyncio
+import contextlib
+import logging
+
+from light.follower import Follower
+from light.pool import NoValidator, Pool
+from light.reads import ChainReader
+
+log = logging.getLogger(__name__)
+
+INTERVAL_S = 2.0
+
+
+class Concerns:
+    """The `concerns` of `/ready`, for the gateway whose account is `address`."""
+
+    def __init__(self, pool: Pool, follower: Follower, chain: ChainReader, address: bytes) -> None:
+        self._pool, self._follower, self._chain, self._address = pool, follower, chain, address
+        self._is_voted_in = True  # until a proof shows the opposite
+
+    def sentences(self) -> list[str]:
+        """Each present concern, and what to do about it. This asks no validator."""
+        found = []
+        if not self._is_voted_in:
+            found.append(
+                "this gateway is not voted in, so it cannot anchor, and casts ballots only where it is a registrar: "
+                f"let the validators run `psephos gateways propose add 0x{self._address.hex()}`"
+            )
+        listed = [one.address for one in self._pool.validators]
+        missing = [f"0x{one.hex()}" for one in self._follower.head.validators if one not in listed]
+        if len(missing) > listed.count(b""):  # one that has never answered may be any of them
+            found.append(
+                f"this gateway does not know all validators: none of its URLs has answered as {', '.join(missing)}. "
+                "List every validator under [[validators]] in its configuration, and restart it"
+            )
+        return found
+
+    async def run(self) -> None:
+        """Keep track of this gateway's membership, and log each concern when it begins, until cancelled."""
+        read_at, logged = -1, list[str]()
+        while True:
+            height = self._follower.head.header.number
+            is_current = self._follower.caught_up or 0 <= self._pool.best_height() <= height
+            if is_current and height != read_at:
+                with contextlib.suppress(NoValidator):
+                    self._is_voted_in, read_at = await self._chain.is_gateway(self._address), height
+            before, logged = logged, self.sentences()
+            for sentence in logged:
+                if sentence not in before:
+                    log.warning("%s", sentence)
+            await asyncio.sleep(INTERVAL_S if read_at >= 0 else INTERVAL_S / 10)

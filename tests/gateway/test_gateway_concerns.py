@@ -1,0 +1,27 @@
+"""`/ready` names faults in a gateway's set-up, and stays 200."""
+
+from chain.signing import SigningKey
+from tests.support.gateway_network import Network, until
+
+
+async def test_a_gateway_that_is_not_voted_in_says_so(network: Network) -> None:
+    stranger = SigningKey(bytes([77] * 32))
+    async with network.gateway(key=stranger) as (gateway, api):
+        await until(gateway.concerns.sentences, "it has read the list of gateways", 30)
+        ready = await api.get("/ready")
+    (concern,) = ready.json()["concerns"]
+    assert ready.status_code == 200
+    assert f"psephos gateways propose add 0x{stranger.address.hex()}" in concern
+
+
+async def test_a_validator_that_is_not_listed_is_a_concern_and_one_that_is_down_is_none(network: Network) -> None:
+    first, _, last = network.proxies
+    last.alive = False
+    async with network.gateway() as (gateway, api):
+        await until(lambda: gateway.level() == 2, "two validators answer")
+        assert (await api.get("/ready")).json()["concerns"] == []
+        missing, last.address, last.alive = last.address, first.address, True  # two URLs of one validator
+        await until(gateway.concerns.sentences, "all URLs have answered", 30)
+        ready = await api.get("/ready")
+    (concern,) = ready.json()["concerns"]
+    assert (ready.status_code, missing in concern, first.address in concern) == (200, True, False)
