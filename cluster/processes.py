@@ -5,7 +5,6 @@ pid has since been reused. Each process has its own session, so that Ctrl-C in a
 """
 
 import contextlib
-import fcntl
 import json
 import os
 import shlex
@@ -14,23 +13,20 @@ import socket
 import subprocess  # nosec B404 # this module starts processes
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Literal
 
 from chain.errors import CommandError
 from cluster import lan
-from cluster.network import COMMANDS, CONFIG_FILES, Network, Process
+from cluster.control import STOP_GRACE_S, Control, State
+from cluster.network import COMMANDS, CONFIG_FILES, Process
 from serving.files import write_atomically
 
 ROOT = Path(__file__).resolve().parent.parent
 LOG_BYTES_MAX = 64 << 20
-STOP_GRACE_S = 10.0
 KILLED_WITHIN_S = 10.0
 POLL_S = 0.05
-
-State = Literal["running", "paused", "stopped"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +103,7 @@ def port_is_free(bind: str, port: int) -> bool:
     return True
 
 
-class ProcessTable:
+class ProcessTable(Control):
     """The processes of one data directory."""
 
     def __init__(self, data_dir: Path) -> None:
@@ -127,17 +123,26 @@ class ProcessTable:
     def _run_file(self, name: str) -> Path:
         return self.data_dir / "run" / f"{name}.json"
 
-    @contextlib.contextmanager
-    def locked(self, name: str, refusal: str) -> Iterator[None]:
-        """Lock the file run/<name> during the `with` block. Raises CommandError(refusal) if it is locked already."""
-        path = self.data_dir / "run" / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        with path.open("a") as lock:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                raise CommandError(refusal) from None
-            yield
+    def places(self, process: Process) -> dict[str, str | None]:
+        metrics = self.read(process, "metrics.url") if self.alive(process.name) else None
+        return {
+            "data_dir": str(self.folder(process)),
+            "config": str(self.folder(process) / CONFIG_FILES[process.kind]),
+            "log": str(self.log_file(process.name)),
+            "metrics": metrics.decode().strip() if metrics else None,
+        }
+
+    def copy(self, process: Process, path: str) -> contextlib.AbstractContextManager[Path]:
+        return contextlib.nullcontext(self.folder(process) / path)
+
+    def write(self, process: Process, path: str, content: bytes) -> None:
+        write_atomically(self.folder(process) / path, content, mode=0o600)
+
+    def replace_folder(self, process: Process, path: str, files: Mapping[str, bytes]) -> None:
+        for file in (self.folder(process) / path).iterdir():
+            file.unlink()
+        for name, content in files.items():
+            self.write(process, f"{path}/{name}", content)
 
     def recorded(self, name: str) -> ProcessIdentity | None:
         """The process last started under this name, even if it has ended."""
@@ -161,18 +166,11 @@ class ProcessTable:
         is_default = self.data_dir == Path("data").resolve()
         return f"`psephos {words}{'' if is_default else ' --data-dir ' + shlex.quote(str(self.data_dir))}`"
 
-    def advice(self, network: Network, processes: Iterable[Process] | None = None) -> list[str]:
-        """A sentence for each of `processes` (default: all) that does not run, with the command that helps."""
-        if all(self.state(process.name) == "stopped" for process in network):
-            return [f"the network is not running: {self.command_line('up')} starts it"]
-        return [told for process in processes or network if (told := self.advice_for(process.name))]
+    def pid(self, name: str) -> int | None:
+        return identity.pid if (identity := self.alive(name)) else None
 
-    def advice_for(self, name: str) -> str:
-        """The state of a process, and the command that makes it run; empty if it runs."""
-        state = self.state(name)
-        if state == "paused":
-            return f"{name} is paused: {self.command_line(f'resume {name}')} wakes it"
-        return f"{name} is not running: {self.command_line(f'start {name}')} starts it" if state == "stopped" else ""
+    def crash(self, name: str) -> str:
+        return "" if self.alive(name) else self.exit_reason(name)
 
     def record(self, name: str, identity: ProcessIdentity) -> None:
         """Record the process that runs under this name."""
@@ -269,6 +267,12 @@ class ProcessTable:
         if number == signal.SIGKILL:
             self.wait_gone([identity])
         return identity
+
+    def kill_all(self, names: Iterable[str]) -> None:
+        identities = [identity for name in names if (identity := self.alive(name))]
+        for identity in identities:
+            send(identity, signal.SIGKILL)
+        self.wait_gone(identities)
 
     def stop(
         self, names: Iterable[str], *, grace_s: float = STOP_GRACE_S, hurry: Callable[[], bool] = lambda: False

@@ -15,9 +15,10 @@ from rich.live import Live
 from chain.errors import describe
 from chain.finality import quorum
 from cluster import view
+from cluster.control import State
 from cluster.network import CONFIG_FILES, Network, Process, ProcessKind
 from cluster.probe import Health, Prober
-from cluster.processes import ProcessTable, State, identify
+from cluster.processes import ProcessTable, identify
 from gateway.config import load_config
 from node.warnings import TOO_FEW_SIGN
 from serving.settings import load_genesis

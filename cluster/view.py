@@ -14,10 +14,10 @@ from chain.address import with_checksum
 from chain.domain import Domain
 from chain.finality import quorum
 from chain.genesis import Genesis
+from cluster.control import State
 from cluster.lan import address, qr_text
 from cluster.network import Network, Process
 from cluster.probe import Health
-from cluster.processes import State
 from node.rpc.dev_accounts import MNEMONIC, dev_accounts
 from portal.site import checker
 
@@ -144,7 +144,7 @@ def status_table(rows: list[dict[str, object]], data_dir: Path) -> Table:
         table.add_column(heading, overflow="fold")
     for row in rows:
         cells = [row["name"], row["pid"], row["height"], row["health"], row["url"], row["p2p"]]
-        cells += [os.path.relpath(str(row[path]), data_dir) for path in ("data_dir", "log")]
+        cells += [str(row[path]).removeprefix(f"{data_dir}/") for path in ("data_dir", "log")]
         table.add_row(*("–" if cell is None else str(cell) for cell in cells))
     return table
 

@@ -15,8 +15,9 @@ from cluster.chaos.injector import Injector
 from cluster.chaos.load import OPTIONS, WAITS_S, Load
 from cluster.chaos.report import RunResult
 from cluster.chaos.sampler import NetworkSampler
+from cluster.configs import secrets_folder
+from cluster.control import Control
 from cluster.network import Network
-from cluster.processes import ProcessTable
 from gateway.elections.nullifier import ElectionKey, election_key
 from serving.keyfiles import read_secret
 from serving.settings import load_genesis
@@ -31,7 +32,7 @@ RECOVERS = "the network recovers after the faults"
 class Chaos:
     """Injects faults into one network. Uses `table` to start the network's processes and to send them signals."""
 
-    def __init__(self, network: Network, table: ProcessTable, console: Console) -> None:
+    def __init__(self, network: Network, table: Control, console: Console) -> None:
         """Raises CommandError if the network has no gateway, or if one of the network's processes is not running."""
         gateway = network.gateway
         if gateway is None:
@@ -40,7 +41,8 @@ class Chaos:
             raise CommandError(f"chaos needs every process, but {'; '.join(advice)}")
         self.network, self.table = network, table
         self._console, self._gateway = console, gateway
-        self.genesis = load_genesis(table.data_dir / "genesis.json")
+        with table.copy(gateway, "genesis.json") as file:
+            self.genesis = load_genesis(file)
 
     async def run(
         self,
@@ -111,7 +113,8 @@ class Chaos:
 
     def _key(self, election: int) -> ElectionKey:
         """Derive the election's key, which lets us compute a ballot's id even if the gateway never answered."""
-        secret = read_secret(self.table.data_dir / self._gateway.name / "master.secret", "master secret")
+        with self.table.copy(self._gateway, f"{secrets_folder(self.network, self._gateway)}master.secret") as file:
+            secret = read_secret(file, "master secret")
         return ElectionKey(election_key(secret, domain_of(self.genesis), election), election)
 
     async def _disturb(self, disturb: Disturbance, load: Load, injector: Injector, duration_s: float) -> None:
@@ -159,6 +162,6 @@ class Chaos:
     async def _read_disks(self, election: int, result: RunResult) -> None:
         for validator in self.network.of_kind("validator"):
             self.print_progress(f"reading the database of {validator.name} after killing it …")
-            folder = self.table.folder(validator) / "chain"
-            disk = await asyncio.to_thread(read_disk, validator.name, folder, self.genesis, election)
+            with self.table.copy(validator, "chain") as folder:
+                disk = await asyncio.to_thread(read_disk, validator.name, folder, self.genesis, election)
             result.disks.append(disk)

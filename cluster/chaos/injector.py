@@ -8,16 +8,14 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TypeVarTuple
 
 from chain.errors import CommandError
 from cluster.chaos.faults import Fault
+from cluster.control import Control
 from cluster.network import Network
-from cluster.processes import ProcessTable, send
 from gateway.outbox.check import check_journal
 from gateway.outbox.format import JournalCorrupt
-from serving.files import write_atomically
 
 START_TRIES_S = 10.0
 STOP_GRACE_S = 15.0
@@ -39,7 +37,7 @@ class Injector:
     """Injects the faults of one plan. `now_s` returns the elapsed time. `print_progress` reports each fault."""
 
     def __init__(
-        self, network: Network, table: ProcessTable, now_s: Callable[[], float], print_progress: Callable[[str], None]
+        self, network: Network, table: Control, now_s: Callable[[], float], print_progress: Callable[[str], None]
     ) -> None:
         self._network, self._table = network, table
         self._now_s, self._print_progress = now_s, print_progress
@@ -97,8 +95,11 @@ class Injector:
 
     def _keep_journal(self, name: str) -> None:
         """Keep a copy of a stopped gateway's journal, if it has more pending records than the copy so far."""
-        folder = self._table.folder(self._network.named(name)) / JOURNAL
-        with contextlib.suppress(OSError, JournalCorrupt):  # the gateway reports a damaged journal when it starts
+        # The gateway reports a damaged journal when it starts.
+        with (
+            self._table.copy(self._network.named(name), JOURNAL) as folder,
+            contextlib.suppress(OSError, JournalCorrupt),
+        ):
             if (waiting := check_journal(folder).waiting) > self._journals.get(name, (0, {}))[0]:
                 self._journals[name] = waiting, {path.name: path.read_bytes() for path in folder.iterdir()}
 
@@ -111,13 +112,13 @@ class Injector:
             with self.holding([name]):
                 self._print_progress(f"{self._now_s():6.1f} s  {name} gets an old journal with {waiting} records")
                 await self._call(self._signal, name, signal.SIGKILL)
-                await self._call(_restore, self._table.folder(self._network.named(name)) / JOURNAL, files)
+                await self._call(self._table.replace_folder, self._network.named(name), JOURNAL, files)
                 await self._call(self._start, name)
         return sum(waiting for waiting, _ in self._journals.values())
 
     def _start(self, name: str) -> None:
         deadline = time.monotonic() + START_TRIES_S
-        while self._table.alive(name) is None:
+        while self._table.state(name) == "stopped":
             try:
                 self._table.start(self._network.named(name))
             except CommandError:  # try again: the kernel may still be closing a connection at this port
@@ -137,8 +138,8 @@ class Injector:
             await asyncio.sleep(interval_s)
 
     def _restart_if_dead(self, name: str) -> None:
-        if not self._holds[name] and self._table.state(name) == "stopped":
-            self.deaths.append(f"{name} {self._table.exit_reason(name)}")
+        if not self._holds[name] and (how := self._table.crash(name)):
+            self.deaths.append(f"{name} {how}")
             self._print_progress(f"{self._now_s():6.1f} s  {self.deaths[-1]}")
             self._start(name)
 
@@ -150,18 +151,8 @@ class Injector:
 
     async def power_off(self) -> None:
         """Send SIGKILL to all processes at once. Cancel `watch` first, or it will restart them."""
-        identities = [identity for process in self._network if (identity := self._table.alive(process.name))]
-        for identity in identities:
-            send(identity, signal.SIGKILL)
-        await self._call(self._table.wait_gone, identities)
+        await self._call(self._table.kill_all, [process.name for process in self._network])
 
     def close(self) -> None:
         """End the thread that starts and stops the processes."""
         self._thread.shutdown()
-
-
-def _restore(folder: Path, files: dict[str, bytes]) -> None:
-    for path in folder.iterdir():
-        path.unlink()
-    for name, content in files.items():
-        write_atomically(folder / name, content, mode=0o600)

@@ -5,8 +5,8 @@ import os
 from dataclasses import dataclass
 
 from cluster.chaos.load import Load
+from cluster.control import Control
 from cluster.network import Network, Process
-from cluster.processes import ProcessTable
 from light.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int
 from serving.interpreter import resident_bytes
 
@@ -49,7 +49,7 @@ def usage_of(pid: int) -> tuple[int, int] | None:
 class NetworkSampler:
     """Samples a network's heights, tally and resource usage until cancelled. Times are those of `load`."""
 
-    def __init__(self, network: Network, table: ProcessTable, load: Load) -> None:
+    def __init__(self, network: Network, table: Control, load: Load) -> None:
         self._network, self._table, self._load = network, table, load
         self._rpc = RpcClient(connections_max=64)
         self.heights: list[HeightSample] = []
@@ -90,8 +90,8 @@ class NetworkSampler:
     async def _usage(self) -> None:
         while len(self.usages) < SAMPLES_MAX:
             for process in self._network:
-                identity = self._table.recorded(process.name)
-                found = usage_of(identity.pid) if identity else None
-                if identity and found:
-                    self.usages.append(Usage(self._load.now_s(), process.name, identity.pid, *found))
+                pid = self._table.pid(process.name)
+                found = usage_of(pid) if pid else None
+                if pid and found:
+                    self.usages.append(Usage(self._load.now_s(), process.name, pid, *found))
             await asyncio.sleep(USAGE_INTERVAL_S)

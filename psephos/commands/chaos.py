@@ -24,11 +24,12 @@ from cluster.chaos.faults import KINDS, draw_plan, parse_kinds
 from cluster.chaos.injector import Injector
 from cluster.chaos.load import Load
 from cluster.chaos.report import RunResult
+from cluster.compose import ComposeProject
 from cluster.creation import KEY_FILES
-from cluster.network import LOCAL, require
+from cluster.network import LOCAL
 from cluster.processes import ProcessTable
-from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import add_json
+from psephos.helpers.target import add_target, open_target
 from serving.keyfiles import load_key
 
 FAULTS = ",".join(KINDS)
@@ -47,7 +48,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "to D/chaos. It exits with 1 if a check fails. With --attack, no process is killed; instead, attackers on this "
         "machine flood the network."
     )
-    add_data_dir(parser)
+    add_target(parser)
     parser.add_argument("--duration", type=float, default=120.0, metavar="S", help="seconds of load (default: 120)")
     parser.add_argument("--seed", type=int, metavar="N", help="seed for the faults (default: a random seed, printed)")
     parser.add_argument("--faults", default=FAULTS, metavar="LIST", help=f"the kinds of faults (default: {FAULTS})")
@@ -80,7 +81,9 @@ def run(options: argparse.Namespace) -> int:
     if options.clients is not None and not 1 <= options.clients <= 200:
         raise CommandError(f"--clients {options.clients}: must be from 1 to 200")
     console = Console(highlight=False, stderr=options.json)
-    network, table = require(options.data_dir), ProcessTable(options.data_dir)
+    network, table = open_target(options)
+    if isinstance(table, ComposeProject):
+        table.check_fixed_ports(network)
     remote = [process.name for process in network if process.host != LOCAL]
     if remote:
         raise CommandError(f"{remote[0]} is on another host: chaos needs all processes on this machine")
@@ -116,6 +119,10 @@ def _run_faults(chaos: Chaos, options: argparse.Namespace, seed: int, kinds: Seq
 
 def _run_attacks(chaos: Chaos, options: argparse.Namespace, seed: int, names: Sequence[str]) -> RunResult:
     """Run attacks under load."""
+    if not isinstance(chaos.table, ProcessTable):
+        raise CommandError(
+            "--attack does not work with --compose: Docker hides the attackers' addresses and the p2p ports"
+        )
     key = SigningKey(secrets.token_bytes(32))
     target = attack_target_of(chaos.network, chaos.genesis, key.secret)
     if BALLOTS in names:

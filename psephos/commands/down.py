@@ -4,8 +4,9 @@ import argparse
 import signal
 import time
 
+from cluster.control import STOP_GRACE_S
 from cluster.network import require
-from cluster.processes import STOP_GRACE_S, ProcessTable
+from cluster.processes import ProcessTable
 from cluster.supervisor import NAME as SUPERVISOR
 from cluster.supervisor import stop_all
 from psephos.helpers.options import add_data_dir

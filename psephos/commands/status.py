@@ -14,17 +14,17 @@ from rich.text import Text
 from chain.errors import CommandError
 from chain.finality import quorum
 from cluster import view
-from cluster.network import CONFIG_FILES, NODES, Network, Process, require
+from cluster.control import Control
+from cluster.network import NODES, Network, Process
 from cluster.probe import Health, Prober
-from cluster.processes import ProcessTable
 from cluster.supervisor import NAME as SUPERVISOR
 from psephos.helpers.nodeclient import NodeClient
-from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import add_json
+from psephos.helpers.target import add_target, open_target
 
 Row = dict[str, object]
 _NUMBERS = ("height", "behind", "blocks/s", "round", "peers", "mempool", "ballots", "ballots/s", "anchors", "pid")
-EXAMPLES = ("psephos status", "psephos status --json")
+EXAMPLES = ("psephos status", "psephos status --json", "psephos status --compose")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -32,7 +32,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "Shows the state, address and height of each process, and the command that helps if one does not run. "
         "Exit code 0: a quorum of the validators is ready; 1: there is no quorum, so no block can become final."
     )
-    add_data_dir(parser)
+    add_target(parser)
     parser.add_argument("--once", action="store_true", help="print once (the default if the output is not a terminal)")
     add_json(parser)
     parser.add_argument("--interval-s", type=float, default=1.0, metavar="S", help="time between updates (default: 1)")
@@ -40,8 +40,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Show the processes of a network as a live table, as a table printed once, or as JSON."""
-    network = require(options.data_dir)
-    table = ProcessTable(options.data_dir)
+    network, table = open_target(options)
     console = view.make_console()
     if options.interval_s <= 0:
         raise CommandError(f"--interval-s {options.interval_s:g}: expected more than 0")
@@ -76,11 +75,11 @@ def _has_quorum(network: Network, health: Mapping[str, Health]) -> bool:
     return False
 
 
-def _ask(network: Network, table: ProcessTable, prober: Prober) -> Mapping[str, Health]:
+def _ask(network: Network, table: Control, prober: Prober) -> Mapping[str, Health]:
     return prober.ask(process for process in network if table.state(process.name) != "stopped")
 
 
-def _watch(network: Network, table: ProcessTable, prober: Prober, console: Console, interval_s: float) -> int:
+def _watch(network: Network, table: Control, prober: Prober, console: Console, interval_s: float) -> int:
     """Redraw the table until Ctrl-C; the last table stays on the screen."""
     pace = GrowthRate()
     health: Mapping[str, Health] = {}
@@ -155,28 +154,27 @@ def _cell(value: object) -> str:
     return "–" if value is None else f"{value:.1f}" if isinstance(value, float) else str(value)
 
 
-def _heading(network: Network, table: ProcessTable) -> str:
-    supervisor = table.alive(SUPERVISOR)
-    looked_after = f", supervised by pid {supervisor.pid}" if supervisor else ""
+def _heading(network: Network, table: Control) -> str:
+    supervisor = table.pid(SUPERVISOR)
+    looked_after = f", supervised by pid {supervisor}" if supervisor else ""
     return f"{table.data_dir}: chain {network.chain_id}{looked_after}"
 
 
-def _document(network: Network, table: ProcessTable, rows: list[Row]) -> dict[str, object]:
+def _document(network: Network, table: Control, rows: list[Row]) -> dict[str, object]:
     return {
         "data_dir": str(table.data_dir),
         "chain_id": network.chain_id,
         "genesis_hash": network.genesis_hash,
-        "supervisor": owner.pid if (owner := table.alive(SUPERVISOR)) else None,
+        "supervisor": table.pid(SUPERVISOR),
         "processes": rows,
     }
 
 
-def _rows(network: Network, table: ProcessTable, health: Mapping[str, Health]) -> list[Row]:
+def _rows(network: Network, table: Control, health: Mapping[str, Health]) -> list[Row]:
     return [_row(process, table, health.get(process.name, Health())) for process in network]
 
 
-def _row(process: Process, table: ProcessTable, health: Health) -> Row:
-    identity = table.alive(process.name)
+def _row(process: Process, table: Control, health: Health) -> Row:
     state = table.state(process.name)
     if state != "running":
         told: str = state
@@ -189,14 +187,11 @@ def _row(process: Process, table: ProcessTable, health: Health) -> Row:
         "name": process.name,
         "kind": process.kind,
         "state": state,
-        "pid": identity.pid if identity else None,
+        "pid": table.pid(process.name),
         "address": process.address or None,
         "url": process.url,
-        "metrics": _metrics_url(process, table) if state != "stopped" else None,
         "p2p": f"{process.host}:{process.p2p_port}" if process.p2p_port else None,
-        "data_dir": str(table.folder(process)),
-        "log": str(table.log_file(process.name)),
-        "config": str(table.folder(process) / CONFIG_FILES[process.kind]),
+        **table.places(process),
         "height": health.height,
         "round": health.round,
         "peers": health.peers,
@@ -208,11 +203,3 @@ def _row(process: Process, table: ProcessTable, health: Health) -> Row:
         "ready": health.ready,
         "health": told,
     }
-
-
-def _metrics_url(process: Process, table: ProcessTable) -> str | None:
-    """The URL of the process's metrics; None if it serves none."""
-    try:
-        return (table.folder(process) / "metrics.url").read_text().strip()
-    except OSError:
-        return None

@@ -1,0 +1,231 @@
+"""Acts on the containers of the Docker Compose project in the current folder, through the command `docker`.
+
+Compose only names the containers, so COMPOSE_PROJECT_NAME, COMPOSE_FILE and .env count as usual. Files travel by
+`docker cp`, which needs no root and also reaches the volumes of stopped and paused containers.
+"""
+
+import contextlib
+import io
+import json
+import posixpath
+import subprocess  # nosec B404 # this module drives docker
+import tarfile
+import tempfile
+import threading
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from signal import SIGKILL, SIGSTOP, Signals
+from typing import Any
+
+from chain.errors import CommandError
+from cluster.control import STOP_GRACE_S, Control, State
+from cluster.network import CONFIG_FILES, FILE, LOCAL, Network, Process, parse
+
+ROOT = "/network"  # holds the folders of the processes, in every container
+USER_ID = 10001  # as in the Dockerfile
+FRESH_S = 0.5  # for how long one `docker inspect` answers all questions
+PAUSE_TRIES = 20  # a busy engine can fail to freeze all threads
+TIMEOUT_S = 600.0
+VERBS = {"up": "up --wait", "down": "down", "start": "start", "resume": "unpause", "logs": "logs"}
+
+
+def docker(*words: str, given: bytes = b"", check: bool = True) -> bytes:
+    """Run `docker WORDS` with the input `given`, and return its output. Raises CommandError."""
+    try:
+        done = subprocess.run(  # nosec B603 B607 # the user's own docker, no shell
+            # In its own session: Ctrl-C must not cut an action in half.
+            ["docker", *words],
+            input=given,
+            capture_output=True,
+            timeout=TIMEOUT_S,
+            check=False,
+            start_new_session=True,
+        )
+    except FileNotFoundError:
+        raise CommandError("--compose needs the command `docker`, which is not on the PATH") from None
+    except subprocess.TimeoutExpired:
+        raise CommandError(f"`docker {' '.join(words)}` did not end within {TIMEOUT_S:.0f} s") from None
+    if check and done.returncode:
+        raise CommandError(f"`docker {' '.join(words)}` failed: {done.stderr.decode(errors='replace').strip()[:500]}")
+    return done.stdout
+
+
+def _inspect(containers: Iterable[str]) -> dict[str, dict[str, Any]]:
+    """What Docker knows of those containers that exist, by service; those of `docker compose run` are left out."""
+    found = json.loads(docker("container", "inspect", *containers, check=False) or b"[]")
+    return {
+        labels["com.docker.compose.service"]: one
+        for one in found
+        if (labels := one["Config"]["Labels"]).get("com.docker.compose.oneoff") != "True"
+    }
+
+
+class ComposeProject(Control):
+    """The containers of a project; each service is named like its process. Raises CommandError if there are none."""
+
+    def __init__(self) -> None:
+        self.data_dir = Path.cwd()
+        try:
+            ids = docker("compose", "ps", "--all", "--quiet").decode().split()
+        except CommandError as error:
+            raise CommandError(f"{error}. Use --compose in the folder where `docker compose up` was run") from None
+        self._seen, self._seen_s = _inspect(ids), time.monotonic()
+        if not self._seen:
+            raise CommandError(
+                f"the compose project in {self.data_dir} has no containers: `docker compose up --wait` starts it. "
+                "If it runs under another name, set COMPOSE_PROJECT_NAME"
+            )
+        # A container that is made anew keeps its name, but not its id.
+        self._names = {service: one["Name"].lstrip("/") for service, one in self._seen.items()}
+        self._restarts = {service: one["RestartCount"] for service, one in self._seen.items()}
+        self._lock = threading.Lock()
+
+    def network(self) -> Network:
+        """The network as this machine reaches it, by the published ports. An observer counts if it has a container."""
+        source = f"{ROOT}/{FILE}"
+        if "init" in self._names:
+            with self._copy("init", source) as file:
+                if not file.exists():
+                    raise CommandError("the compose project has no network: `docker compose logs init` may show why")
+                text = file.read_bytes()
+        else:  # `docker container prune` removes it
+            text = docker("compose", "run", "--rm", "-T", "--entrypoint", "cat", "init", source)
+        network = parse(text.decode(), Path(source))
+        wanted = (process for process in network if process.kind != "observer" or process.name in self._names)
+        return replace(network, processes=tuple(map(self._published, wanted)))
+
+    def _published(self, process: Process) -> Process:
+        if found := self.inspect(process.name):
+            for ports in (found["NetworkSettings"]["Ports"], found["HostConfig"]["PortBindings"]):
+                for binding in (ports or {}).get(f"{process.port}/tcp") or ():
+                    return replace(process, host=LOCAL, port=int(binding["HostPort"] or 0), p2p_port=0)
+        return process
+
+    def check_fixed_ports(self, network: Network) -> None:
+        """Raise CommandError if a node or gateway would come back from a restart at another port."""
+        for process in network:
+            ports = self.inspect(process.name).get("HostConfig", {}).get("PortBindings") or {}
+            if process.kind != "bootnode" and any(one[0]["HostPort"] in ("", "0") for one in ports.values()):
+                raise CommandError(
+                    f"{process.name} is published at port 0, so each restart would move it: set a fixed port "
+                    "(see .env.example), and run `docker compose up --wait` again"
+                )
+
+    def inspect(self, name: str) -> dict[str, Any]:
+        """What `docker inspect` says of a service's container; empty if it has none."""
+        with self._lock:
+            if time.monotonic() - self._seen_s > FRESH_S:
+                self._seen, self._seen_s = _inspect(self._names.values()), time.monotonic()
+            return self._seen.get(name, {})
+
+    def _container(self, name: str) -> str:
+        if name not in self._names:
+            raise CommandError(self.advice_for(name))
+        return str(self._names[name])
+
+    def _act(self, *words: str, names: Iterable[str], check: bool = True) -> None:
+        try:
+            if containers := [self._container(name) for name in names]:
+                docker(*words, *containers, check=check)
+        finally:
+            with self._lock:
+                self._seen_s = float("-inf")
+
+    def state(self, name: str) -> State:
+        status = self.inspect(name).get("State", {}).get("Status")
+        return "running" if status == "running" else "paused" if status == "paused" else "stopped"
+
+    def pid(self, name: str) -> None:
+        """None: the engine may run in a virtual machine, whose ids mean nothing here."""
+
+    def crash(self, name: str) -> str:
+        found = self.inspect(name)
+        before, self._restarts[name] = self._restarts.get(name, 0), found.get("RestartCount", 0)
+        if self._restarts[name] > before:
+            how = "ended, and Docker started it again"
+        elif not found:
+            return "has lost its container"
+        elif found["State"]["Running"]:
+            return ""
+        else:
+            how = f"ended with exit code {found['State']['ExitCode']}"
+        return f"{how}; {self.command_line(f'logs {name}')} may show why"
+
+    def signal(self, name: str, number: Signals) -> None:
+        if self.state(name) == "stopped":
+            raise CommandError(self.advice_for(name))
+        if number == SIGKILL:
+            self.kill_all([name])
+        elif number == SIGSTOP:
+            for left in reversed(range(PAUSE_TRIES)):
+                if self.state(name) == "running":
+                    self._act("pause", names=[name], check=not left)
+        elif self.state(name) == "paused":
+            self._act("unpause", names=[name])
+
+    def kill_all(self, names: Iterable[str]) -> None:
+        self._act("kill", names=[name for name in names if self.state(name) != "stopped"])
+
+    def stop(self, names: Iterable[str], *, grace_s: float = STOP_GRACE_S) -> list[str]:
+        going = [name for name in names if self.state(name) != "stopped"]
+        self._act("stop", "-t", str(round(grace_s)), names=going)
+        return going
+
+    def start(self, process: Process) -> None:
+        self._act("start", names=[process.name])
+        self._restarts[process.name] = 0  # as Docker does
+
+    def copy(self, process: Process, path: str) -> contextlib.AbstractContextManager[Path]:
+        return self._copy(process.name, _inside(process, path))
+
+    @contextlib.contextmanager
+    def _copy(self, name: str, source: str) -> Iterator[Path]:
+        with tempfile.TemporaryDirectory(prefix="psephos-") as folder:
+            target = Path(folder, posixpath.basename(source))
+            try:
+                docker("cp", f"{self._container(name)}:{source}", str(target))
+            except CommandError as error:
+                if not any(words in str(error) for words in ("Could not find the file", "No such container:path")):
+                    raise
+            yield target
+
+    def write(self, process: Process, path: str, content: bytes) -> None:
+        self._put(process, "", {path: content})
+
+    def replace_folder(self, process: Process, path: str, files: Mapping[str, bytes]) -> None:
+        helper = "run", "--rm", "--network", "none", "--volumes-from", self._container(process.name)
+        image = self.inspect(process.name)["Image"]
+        docker(*helper, "--entrypoint", "find", image, _inside(process, path), "-type", "f", "-delete")
+        self._put(process, path, files)
+
+    def _put(self, process: Process, folder: str, files: Mapping[str, bytes]) -> None:
+        packed = io.BytesIO()
+        with tarfile.open(fileobj=packed, mode="w") as archive:
+            for name, content in files.items():
+                entry = tarfile.TarInfo(name)
+                entry.size, entry.mode, entry.mtime = len(content), 0o600, time.time()
+                entry.uid = entry.gid = USER_ID
+                archive.addfile(entry, io.BytesIO(content))
+        docker("cp", "-", f"{self._container(process.name)}:{_inside(process, folder)}", given=packed.getvalue())
+
+    def places(self, process: Process) -> dict[str, str | None]:
+        return {
+            "data_dir": _inside(process, ""),
+            "config": _inside(process, CONFIG_FILES[process.kind]),
+            "log": f"docker compose logs {process.name}",
+            "metrics": None,
+        }
+
+    def command_line(self, words: str) -> str:
+        verb, _, rest = words.partition(" ")
+        if verb == "start" and not self.inspect(rest):
+            verb = "up"
+        return (
+            f"`docker compose {VERBS[verb]} {rest}".rstrip() + "`" if verb in VERBS else f"`psephos {words} --compose`"
+        )
+
+
+def _inside(process: Process, path: str) -> str:
+    return posixpath.normpath(f"{ROOT}/{process.name}/{path}")

@@ -1,0 +1,27 @@
+"""The options that name the running network on which a command acts: --data-dir, or --compose."""
+
+import argparse
+from pathlib import Path
+
+from cluster.control import Control
+from cluster.network import Network, require
+from cluster.processes import ProcessTable
+
+
+def add_target(parser: argparse.ArgumentParser) -> None:
+    """Add --data-dir and --compose, which `open_target` reads."""
+    which = parser.add_mutually_exclusive_group()
+    which.add_argument(
+        "--data-dir", type=Path, default=Path("data"), metavar="D", help="the network's folder (default: ./data)"
+    )
+    which.add_argument("--compose", action="store_true", help="use the Docker Compose project of the current folder")
+
+
+def open_target(options: argparse.Namespace) -> tuple[Network, Control]:
+    """The network, with URLs that this machine reaches, and its processes. Raises CommandError if there is none."""
+    if not options.compose:
+        return require(options.data_dir), ProcessTable(options.data_dir)
+    from cluster.compose import ComposeProject
+
+    project = ComposeProject()
+    return project.network(), project
