@@ -8,25 +8,15 @@ from pathlib import Path
 import segno
 
 from cluster.network import ANYWHERE, CONFIG_FILES, Process
+from cluster.processes import ENVIRONMENT_FILE, environment
 from gateway.access import hash_api_key, new_api_key
 from gateway.config import load_config
 from serving.files import write_atomically
 
-# `lan.json`, in the gateway's folder, holds the environment variables that make the gateway reachable from the LAN.
-ENVIRONMENT_FILE = "lan.json"
 KEY_FILE = "admin.key"
 KEY_NAME = "lan"
 # A reserved address (RFC 5737). `_own_host` looks up the route to this address, but sends nothing to it.
 _ELSEWHERE = ("192.0.2.1", 9)
-
-
-def environment(folder: Path) -> dict[str, str]:
-    """Extra environment variables for the process that owns this folder."""
-    try:
-        found: dict[str, str] = json.loads((folder / ENVIRONMENT_FILE).read_text())
-    except FileNotFoundError:
-        return {}
-    return found
 
 
 def open_gateway(folder: Path, gateway: Process) -> tuple[str, bool]:

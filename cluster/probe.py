@@ -1,5 +1,6 @@
 """Checks the health of a network's processes, all at the same time and with a short timeout."""
 
+import ssl
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
@@ -45,7 +46,7 @@ class Prober:
     """Keeps one connection to each process; `close` it at the end."""
 
     def __init__(self) -> None:
-        tls = httpx.create_ssl_context(trust_env=False)  # slow to create, so the clients share it
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # all URLs are plain HTTP, so httpx need not load certificates
         # Use a separate client for each probed process: threads that share a client can close each other's connections.
         # trust_env=False: requests to the processes must not go through a proxy that environment variables name.
         self._clients = defaultdict[str, httpx.Client](
@@ -65,11 +66,17 @@ class Prober:
         clients = [self._clients[p.name] for p in wanted]
         return dict(zip((p.name for p in wanted), self._threads.map(self._ask, clients, wanted), strict=True))
 
+    def validators(self, node: Process) -> set[str]:
+        """The addresses (0x-hex) of the next height's validators, as a node names them; empty if it does not."""
+        with suppress(httpx.HTTPError):
+            return set(self._call(self._clients[node.name], node, "poa_getValidators", 10 * TIMEOUT_S).get("next", ()))
+        return set()
+
     def _ask(self, client: httpx.Client, process: Process) -> Health:
         try:
             healthy = client.get(f"{process.url}/health")
             ready = client.get(f"{process.url}/ready")
-            status = self._status(client, process) if process.kind in NODES and healthy.is_success else {}
+            status = self._call(client, process, "poa_status") if process.kind in NODES and healthy.is_success else {}
         except httpx.TimeoutException:
             return Health(detail="no answer in time")
         except httpx.HTTPError:
@@ -91,9 +98,11 @@ class Prober:
             level=_number(told.get("level")),
         )
 
-    def _status(self, client: httpx.Client, process: Process) -> dict[str, Any]:
-        call = {"jsonrpc": "2.0", "id": 1, "method": "poa_status", "params": []}
-        result = _object(client.post(process.url, json=call)).get("result")
+    def _call(
+        self, client: httpx.Client, process: Process, method: str, timeout_s: float = TIMEOUT_S
+    ) -> dict[str, Any]:
+        call = {"jsonrpc": "2.0", "id": 1, "method": method, "params": []}
+        result = _object(client.post(process.url, json=call, timeout=timeout_s)).get("result")
         return result if isinstance(result, dict) else {}
 
 

@@ -18,15 +18,18 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from chain.errors import CommandError
-from cluster import lan
 from cluster.control import STOP_GRACE_S, Control, State
-from cluster.network import COMMANDS, CONFIG_FILES, Process
+from cluster.network import COMMANDS, CONFIG_FILES, Network, Process, ProcessKind
 from serving.files import write_atomically
 
 ROOT = Path(__file__).resolve().parent.parent
 LOG_BYTES_MAX = 64 << 20
 KILLED_WITHIN_S = 10.0
 POLL_S = 0.05
+STOP_ORDER: tuple[ProcessKind, ...] = ("gateway", "observer", "validator", "bootnode")
+SUPERVISOR = "supervisor"  # the name under which `psephos up` records itself
+# This file, in a gateway's folder, holds the environment variables that make the gateway reachable from the LAN.
+ENVIRONMENT_FILE = "lan.json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +91,15 @@ def send(identity: ProcessIdentity, number: signal.Signals) -> None:
             os.killpg(identity.pid, number)
         else:
             os.kill(identity.pid, number)
+
+
+def environment(folder: Path) -> dict[str, str]:
+    """Extra environment variables for the process that owns this folder."""
+    try:
+        found: dict[str, str] = json.loads((folder / ENVIRONMENT_FILE).read_text())
+    except FileNotFoundError:
+        return {}
+    return found
 
 
 def port_is_free(bind: str, port: int) -> bool:
@@ -218,7 +230,7 @@ class ProcessTable(Control):
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 cwd=self.folder(process),
-                env={**os.environ, "PYTHONPATH": path, **lan.environment(self.folder(process)), **self.environment},
+                env={**os.environ, "PYTHONPATH": path, **environment(self.folder(process)), **self.environment},
                 start_new_session=True,
             )
         self._children[child.pid] = child
@@ -313,3 +325,12 @@ class ProcessTable(Control):
         for child in self._children.values():
             child.poll()
         return found
+
+
+def stop_all(table: ProcessTable, network: Network, hurry: Callable[[], bool] = lambda: False) -> list[str]:
+    """Stop all processes in the order of STOP_ORDER, and return the names of those that were running."""
+    stopped: list[str] = []
+    for kind in STOP_ORDER:
+        names = [process.name for process in network.of_kind(kind)]
+        stopped += table.stop(names, hurry=hurry)
+    return stopped

@@ -14,16 +14,15 @@ from rich.live import Live
 
 from chain.errors import describe
 from chain.finality import quorum
-from cluster import view
+from cluster import view, welcome
 from cluster.control import State
-from cluster.network import CONFIG_FILES, Network, Process, ProcessKind
+from cluster.network import CONFIG_FILES, Network, Process
 from cluster.probe import Health, Prober
-from cluster.processes import ProcessTable, identify
+from cluster.processes import SUPERVISOR, ProcessTable, identify, stop_all
 from gateway.config import load_config
 from node.warnings import TOO_FEW_SIGN
 from serving.settings import load_genesis
 
-NAME = "supervisor"
 DEMO_ELECTION = 1
 # A vote with an unknown election id creates an open election with that id, and users tend to try small ids.
 # The secret demo election has a large id, so that it does not clash with such an election.
@@ -33,7 +32,6 @@ TICK_S = 1.0
 BLOCKED_S = 10.0  # stop waiting for readiness once lost sign guards have blocked the chain for this long
 PLAIN_STATUS_S = 30.0
 GATEWAY_LEVEL_QUORUM = 2  # a gateway's highest degradation `level` that still counts as ready: a quorum answers
-STOP_ORDER: tuple[ProcessKind, ...] = ("gateway", "observer", "validator", "bootnode")
 
 
 class Interrupts:
@@ -76,27 +74,18 @@ class Interrupts:
 @contextlib.contextmanager
 def sole_supervisor(table: ProcessTable) -> Iterator[None]:
     """Lock the data directory during the `with` block: two supervisors would stop each other's processes."""
-    owner = table.alive(NAME)
+    owner = table.alive(SUPERVISOR)
     refusal = (
         f"another `psephos up`{f' (pid {owner.pid})' if owner else ''} already manages {table.data_dir}: "
         f"stop it with Ctrl-C or `psephos down --data-dir {table.data_dir}`, or use another --data-dir"
     )
     with table.locked("lock", refusal):
         if identity := identify(os.getpid()):
-            table.record(NAME, identity)
+            table.record(SUPERVISOR, identity)
         try:
             yield
         finally:
-            table.forget(NAME)
-
-
-def stop_all(table: ProcessTable, network: Network, interrupts: Interrupts | None = None) -> list[str]:
-    """Stop all processes in the order of STOP_ORDER, and return the names of those that were running."""
-    stopped: list[str] = []
-    for kind in STOP_ORDER:
-        names = [process.name for process in network.of_kind(kind)]
-        stopped += table.stop(names, hurry=lambda: bool(interrupts and interrupts.hurry))
-    return stopped
+            table.forget(SUPERVISOR)
 
 
 class Supervisor:
@@ -134,7 +123,7 @@ class Supervisor:
             finally:
                 if not keep:
                     self.console.print("stopping …" if not interrupts.hurry else "killing …")
-                    stopped = stop_all(self.table, self.network, interrupts)
+                    stopped = stop_all(self.table, self.network, lambda: interrupts.hurry)
                     self.console.print(f"stopped {', '.join(stopped) or 'nothing: no process was running'}")
         return code
 
@@ -236,18 +225,18 @@ class Supervisor:
     def _print_welcome(self, detach: bool) -> None:
         pids = {p.name: identity.pid for p in self.network if (identity := self.table.alive(p.name))}
         self.console.print()
-        self.console.print(view.endpoints_table(self.network, pids))
-        view.show_accounts(self.console, load_genesis(self.table.data_dir / "genesis.json"))
+        self.console.print(welcome.endpoints_table(self.network, pids))
+        welcome.show_accounts(self.console, load_genesis(self.table.data_dir / "genesis.json"))
         gateway = self.network.gateway
         if gateway is not None and gateway.name in pids:
             if load_config(self.table.folder(gateway) / CONFIG_FILES["gateway"]).pages.enabled:
-                view.show_pages(self.console, self.network, gateway)
+                welcome.show_pages(self.console, self.network, gateway)
             if self.admin_key:
-                view.show_lan(self.console, gateway, self.admin_key)
+                welcome.show_lan(self.console, gateway, self.admin_key)
             else:
-                line = view.vote_line(gateway, DEMO_ELECTION)
-                view.print_copyable(self.console, "cast a ballot, again and again", line)
-            view.print_copyable(self.console, "and count them", view.results_line(gateway, DEMO_ELECTION))
+                line = welcome.vote_line(gateway, DEMO_ELECTION)
+                welcome.print_copyable(self.console, "cast a ballot, again and again", line)
+            welcome.print_copyable(self.console, "and count them", welcome.results_line(gateway, DEMO_ELECTION))
         data_dir = self.table.data_dir
         self.console.print(f"\nlogs: {data_dir / 'logs'}, or {self.table.command_line('logs -f')}", soft_wrap=True)
         if detach:

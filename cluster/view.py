@@ -1,29 +1,19 @@
-"""Formats terminal output: the endpoint table, an example vote command, the live status line and the status table."""
+"""Formats terminal output: the live status line and the status table."""
 
-import hashlib
 import os
 from collections.abc import Mapping
-from decimal import Decimal
 from pathlib import Path
 
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from chain.address import with_checksum
-from chain.domain import Domain
 from chain.finality import quorum
-from chain.genesis import Genesis
 from cluster.control import State
-from cluster.lan import address, qr_text
-from cluster.network import Network, Process
+from cluster.network import Network
 from cluster.probe import Health
-from node.rpc.dev_accounts import MNEMONIC, dev_accounts
-from portal.site import checker
 
 FILE_WIDTH = 200  # table width when writing to a file or pipe; wide enough that no name or address wraps
-ACCOUNTS_SHOWN = 3
-PURPOSE = {"bootnode": "peer records", "validator": "JSON-RPC", "observer": "JSON-RPC", "gateway": "HTTP API"}
 
 
 def make_console() -> Console:
@@ -32,77 +22,6 @@ def make_console() -> Console:
     if not console.is_terminal and "COLUMNS" not in os.environ:
         console.width = FILE_WIDTH
     return console
-
-
-def endpoints_table(network: Network, pids: Mapping[str, int]) -> Table:
-    """The table of processes and their addresses."""
-    table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0), header_style="bold")
-    for heading in ("process", "pid", "address for", "URL", "p2p"):
-        table.add_column(heading, no_wrap=True)
-    for process in network:
-        table.add_row(
-            process.name,
-            str(pids.get(process.name, "–")),
-            PURPOSE[process.kind],
-            process.url,
-            f"{process.host}:{process.p2p_port}" if process.p2p_port else "",
-        )
-    return table
-
-
-def checker_hash(network: Network) -> str:
-    """The SHA-256 of this network's receipt checker page. Users can verify a saved copy against this hash."""
-    page, _ = checker(Domain(network.chain_id, bytes.fromhex(network.genesis_hash[2:])))
-    return hashlib.sha256(page).hexdigest()
-
-
-def show_pages(console: Console, network: Network, gateway: Process) -> None:
-    """Print the address of the pages, and the hash of the receipt checker."""
-    console.print(f"\n[bold]open in a browser[/bold]\n{gateway.url}/", soft_wrap=True)
-    checker_line = f"the receipt checker {gateway.url}/check.html has the SHA-256 {checker_hash(network)}"
-    console.print(checker_line, soft_wrap=True)
-
-
-def show_accounts(console: Console, genesis: Genesis) -> None:
-    """Print whether the EVM is on, and the first accounts that genesis funds. Only public test keys are shown."""
-    if genesis.evm is None:
-        console.print("\n[bold]EVM: off[/bold]. For Solidity contracts, make a new network with --evm", soft_wrap=True)
-    else:
-        console.print(f"\n[bold]EVM: on[/bold], with {genesis.evm.gas:,} gas for contracts in a block", soft_wrap=True)
-    keys = dev_accounts(genesis)
-    others = [account for account, wei in genesis.alloc.items() if wei and account not in keys]
-    for accounts, heading in (
-        (list(keys), f'funded accounts[/bold]: {len(keys)}, from the public mnemonic "{MNEMONIC}"'),
-        (others, f"funded by --alloc[/bold]: {len(others)}"),
-    ):
-        if accounts:
-            console.print(f"[bold]{heading}", soft_wrap=True)
-        for account in accounts[:ACCOUNTS_SHOWN]:
-            key = f"  private key 0x{keys[account].secret.hex()}" if account in keys else ""
-            ether = f"{Decimal(genesis.alloc[account]).scaleb(-18).normalize():,f}"
-            console.print(f"{with_checksum(account)}  {ether} ether{key}", soft_wrap=True)
-
-
-def show_lan(console: Console, gateway: Process, key: str) -> None:
-    """Print the address of the pages for phones on the same network, and the API key for creating elections."""
-    url = address(gateway) + "/"
-    console.print(f"\n[bold]open on a phone in the same LAN[/bold]\n{url}", soft_wrap=True)
-    console.file.write(qr_text(url))
-    print_copyable(console, "API key for creating elections and sending anchors", key)
-
-
-def vote_line(gateway: Process, election_id: int) -> str:
-    """A shell command that casts an open ballot, with a new voter id each time it runs."""
-    # macOS's `date` may lack %N, and Debian's `sh` lacks $RANDOM.
-    return (
-        f"curl -s {gateway.url}/api/votes/submit -H 'content-type: application/json' "
-        f"""-d '{{"voter_id": "voter-'$(date +%s%N)$RANDOM'", "election_id": {election_id}, "choice": 0}}'"""
-    )
-
-
-def results_line(gateway: Process, election_id: int) -> str:
-    """A shell command that reads the tally."""
-    return f"curl -s '{gateway.url}/api/votes/results?election_id={election_id}'"
 
 
 def _largest(values: list[int | None]) -> str:
@@ -147,9 +66,3 @@ def status_table(rows: list[dict[str, object]], data_dir: Path) -> Table:
         cells += [str(row[path]).removeprefix(f"{data_dir}/") for path in ("data_dir", "log")]
         table.add_row(*("–" if cell is None else str(cell) for cell in cells))
     return table
-
-
-def print_copyable(console: Console, label: str, command: str) -> None:
-    """Print a command on its own line, which is never wrapped, so that it can be copied."""
-    console.print(f"\n[bold]{label}[/bold]")
-    console.print(command, soft_wrap=True, markup=False, highlight=False)

@@ -1,6 +1,5 @@
 """Runs one gateway: reads its configuration and serves its HTTP API until it is told to stop."""
 
-import json
 import logging
 import re
 import sys
@@ -32,7 +31,7 @@ from gateway.api import (
 from gateway.api.common import CALLS, GATEWAY, GUARD, LOGS
 from gateway.api.common import OPERATIONS as BY_HANDLER
 from gateway.api.csrf import CORS, HOSTS
-from gateway.api.documentation import DOCUMENT, PAGE
+from gateway.api.documentation import DOCUMENTATION, Documentation
 from gateway.api.fast_records import FastRecordHandler, FastRecords, handle_or_finish
 from gateway.api.operations import Operation, operations_of
 from gateway.api.unreadable import RequestHandler
@@ -101,9 +100,7 @@ def make_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
     app[HOSTS] = Hosts(gateway.config.hosts, plain=True)
     app[CORS] = Cors(gateway.config.cors_origins)
     app[CORS].install(app)
-    document = documentation.openapi(operations, body_bytes_max=limits.body_bytes_max)
-    app[DOCUMENT] = json.dumps(document).encode()  # not orjson, which refuses the document's largest numbers
-    app[PAGE] = documentation.page(document)
+    app[DOCUMENTATION] = Documentation(partial(documentation.openapi, operations, body_bytes_max=limits.body_bytes_max))
     for one in operations:
         if one.method == hdrs.METH_GET:
             app.router.add_get(_route(one.path), one.handler)  # answers HEAD, too

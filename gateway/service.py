@@ -5,8 +5,6 @@ import contextlib
 import logging
 import time
 
-import httpx
-
 from chain.genesis import Genesis, domain_of
 from chain.signing import SigningKey
 from gateway.access import Gatekeeper
@@ -112,9 +110,7 @@ class Gateway:
         )
         self.outbox = Outbox(journal, self.sender, self.chain, config.limits)
         self.outbox.register(CallKind())
-        # Callbacks have no connection limit, so that one slow server does not delay callbacks to others.
-        self._http = httpx.AsyncClient(trust_env=False, limits=httpx.Limits(max_connections=None))
-        self.callbacks = Callbacks(config.callbacks, self._http)
+        self.callbacks = Callbacks(config.callbacks)
         self.publications = Publications(config.publications, self.domain)
         self.anchors = AnchorService(
             self.outbox, self.pool, self.chain, self.domain, config.anchors, self.callbacks, self.publications
@@ -195,7 +191,6 @@ class Gateway:
             with contextlib.suppress(OSError):
                 await self._save()
         await self._rpc.close()
-        await self._http.aclose()
         for lock in self._locks:
             lock.release()
 

@@ -2,19 +2,16 @@
 
 import gzip
 import hashlib
-import json
 import re
-from importlib import resources
+from functools import cache
 from typing import NamedTuple
 
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Middleware
 
-from chain.domain import Domain
 from gateway.api.common import GATEWAY
 from gateway.api.operations import Handler
-from gateway.elections.texts import ENGLISH
-from portal.onefile import bundle_page, bundle_script
+from portal.sources import checker, read_sources
 
 # The pages, by path. Page NAME is `portal/static/pages/NAME.html`; its script is `NAME.js` beside it.
 PAGES = {
@@ -45,10 +42,9 @@ POLICY = (
 
 
 class File(NamedTuple):
-    """A file that is served at one address: its bytes, plain and compressed, and its headers."""
+    """A file that is served at one address: its bytes and its headers."""
 
     body: bytes
-    compressed: bytes
     headers: dict[str, str]
 
     async def serve(self, request: web.Request) -> web.Response:
@@ -56,8 +52,13 @@ class File(NamedTuple):
         if self.headers[hdrs.ETAG] in request.headers.get(hdrs.IF_NONE_MATCH, ""):
             return web.Response(status=304, headers=self.headers)
         if "gzip" in request.headers.get(hdrs.ACCEPT_ENCODING, ""):
-            return web.Response(body=self.compressed, headers={**self.headers, hdrs.CONTENT_ENCODING: "gzip"})
+            return web.Response(body=_compressed(self.body), headers={**self.headers, hdrs.CONTENT_ENCODING: "gzip"})
         return web.Response(body=self.body, headers=self.headers)
+
+
+@cache
+def _compressed(body: bytes) -> bytes:
+    return gzip.compress(body, mtime=0)
 
 
 def file(body: bytes, content_type: str, policy: str = POLICY) -> File:
@@ -71,7 +72,7 @@ def file(body: bytes, content_type: str, policy: str = POLICY) -> File:
         "Referrer-Policy": "no-referrer",
         "X-Content-Type-Options": "nosniff",
     }
-    return File(body, gzip.compress(body, mtime=0), headers)
+    return File(body, headers)
 
 
 def frame_page(name: str, frame: str, page: str) -> str:
@@ -114,23 +115,3 @@ def _page_if_unknown(page: File) -> Middleware:
         return await handler(request)
 
     return middleware
-
-
-def checker(domain: Domain) -> tuple[bytes, str]:
-    """Build the receipt checker as a single HTML file. Returns the file and its Content-Security-Policy.
-
-    All gateways of a network serve the same bytes.
-    """
-    sources = {name: body.decode() for name, body in read_sources().items()}
-    title, _, content = sources["pages/check.html"].partition("\n")
-    content = re.sub(r'\n<p id="offline">.*</p>', "", content)
-    facts = {"genesis": "0x" + domain.genesis_hash.hex()}
-    page, policy = bundle_page(title, content, sources["lib/base.css"], bundle_script("pages/check", sources), facts)
-    return page.encode(), policy
-
-
-def read_sources() -> dict[str, bytes]:
-    """The files of `portal/static` by their paths in that folder, and a module with the voters' English texts."""
-    static = resources.files("portal") / "static"
-    sources = {f"{part}/{one.name}": one.read_bytes() for part in ("pages", "lib") for one in (static / part).iterdir()}
-    return sources | {"lib/english.js": f"export const ENGLISH = {json.dumps(ENGLISH)}\n".encode()}

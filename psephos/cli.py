@@ -5,11 +5,13 @@ command lines for the help, at least one for each action. Only the selected comm
 does not load the libraries for drawing tables.
 """
 
+import gc
 import os
 import shutil
 import sys
 import textwrap
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from importlib import import_module
 
 from chain.errors import OperatorError, describe
@@ -108,12 +110,24 @@ def build_parser(commands: Collection[str] = tuple(COMMANDS)) -> Parser:
     return parser
 
 
+@contextmanager
+def _loading() -> Iterator[None]:
+    """Hide the block's objects from the garbage collector. Modules stay, and scanning them took a sixth of a start."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code."""
     words = sys.argv[1:] if arguments is None else arguments
     try:
         # Importing a command runs the self-tests of the libraries that it uses.
-        options = build_parser([word for word in words if not word.startswith("-")][:1]).parse_args(words)
+        with _loading() if arguments is None else nullcontext():  # a caller's process is not ours to tune
+            options = build_parser([word for word in words if not word.startswith("-")][:1]).parse_args(words)
         code: int = options.run(options)
         sys.stdout.flush()
     except BrokenPipeError:  # the reader, such as `head`, has seen enough

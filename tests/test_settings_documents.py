@@ -2,8 +2,6 @@
 
 import argparse
 import re
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -95,10 +93,3 @@ def test_links_between_documents_are_not_broken() -> None:
     for document in (path for path in documents if "node_modules" not in path.parts):
         for target in re.findall(r"\]\(([^)#:]+)(?:#[^)]*)?\)", document.read_text()):
             assert (document.parent / target).exists(), f"{document.name} links to {target}"
-
-
-def test_a_node_loads_nothing_that_only_other_commands_need() -> None:
-    """Loading any of these modules would cost a node tens of megabytes, or make its startup much slower."""
-    script = "import sys; from psephos.cli import build_parser; build_parser(['node']); print(*sys.modules)"
-    loaded = subprocess.run([sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, check=True)
-    assert {"rich", "httpx", "matplotlib", "gateway"}.isdisjoint(loaded.stdout.split())

@@ -18,8 +18,7 @@ from cluster.bench.wire import RpcCaller
 from cluster.creation import create
 from cluster.network import Network, Ports, ProcessKind, local_network
 from cluster.probe import Health, wait_for_start
-from cluster.processes import ProcessTable, port_is_free
-from cluster.supervisor import stop_all
+from cluster.processes import ProcessTable, port_is_free, stop_all
 
 CHAIN_ID = 7770
 READY_WITHIN_S = 60.0

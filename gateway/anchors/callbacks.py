@@ -8,10 +8,8 @@ import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
-
-import httpx
 
 from chain.errors import describe
 from gateway.config import CallbacksConfig
@@ -19,6 +17,9 @@ from gateway.problems import Forbidden, Invalid, Problem, Unavailable
 from serving.files import make_folder, write_atomically
 from serving.keyfiles import read_or_make_secret
 from serving.tasks import cancel_and_wait, in_thread, spawn
+
+if TYPE_CHECKING:
+    import httpx
 
 log = logging.getLogger(__name__)
 
@@ -49,13 +50,20 @@ class _Entry:
         return urlsplit(self.url).netloc.lower()
 
 
+def _make_client() -> "httpx.AsyncClient":
+    import httpx  # imported here: with its certificates it takes 0.2 s, and most gateways send no callbacks
+
+    # There is no connection limit, so that one slow server does not delay callbacks to others.
+    return httpx.AsyncClient(trust_env=False, limits=httpx.Limits(max_connections=None))
+
+
 class Callbacks:
     """Sends callbacks. Each is kept in a small file until it has been sent, so that a restart loses none."""
 
-    def __init__(self, config: CallbacksConfig, http: httpx.AsyncClient) -> None:
+    def __init__(self, config: CallbacksConfig) -> None:
         """If callbacks are enabled, load the signing secret or create it. Raises SecretError."""
         self._config = config
-        self._http = http
+        self._http = _make_client() if config.hosts else None
         self._hosts = frozenset(config.hosts)
         self._secret = read_or_make_secret(config.secret, "the callbacks' secret") if self._hosts else b""
         self._entries: dict[bytes, _Entry] = {}  # callbacks that are still to be sent, by batch id
@@ -70,6 +78,8 @@ class Callbacks:
 
     async def stop(self) -> None:
         await cancel_and_wait(*(entry.task for entry in self._entries.values()))
+        if self._http is not None:
+            await self._http.aclose()
 
     def check(self, url: str) -> None:
         """Raise Forbidden unless a callback may go to this URL."""
@@ -185,6 +195,10 @@ class Callbacks:
 
     async def _post(self, url: str, body: dict[str, Any]) -> str | None:
         """Send one POST. Returns an error message, or None on success."""
+        if self._http is None:
+            return "callbacks.hosts names no host"
+        import httpx
+
         data = json.dumps(body).encode()
         headers = {"content-type": "application/json", "psephos-signature": sign(self._secret, data, int(time.time()))}
         try:

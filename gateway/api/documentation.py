@@ -1,8 +1,9 @@
 """The OpenAPI document of the HTTP API, made from the operations and their models, and a page that shows it."""
 
+import asyncio
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from html import escape
 from typing import Any
 
@@ -14,8 +15,7 @@ from gateway.api.operations import Operation, Parameter, Reply, adapter_of, exam
 from gateway.problems import Problem
 from serving.version import VERSION
 
-DOCUMENT: web.AppKey[bytes] = web.AppKey("openapi")
-PAGE: web.AppKey[str] = web.AppKey("docs")
+DOCUMENTATION: web.AppKey["Documentation"] = web.AppKey("documentation")
 
 _Schemas = Mapping[Any, Mapping[str, Any]]
 
@@ -186,12 +186,31 @@ def _problem(status: int, schemas: _Schemas) -> dict[str, Any]:
     return {"description": _PROBLEM_TEXTS[status], "headers": headers, "content": content}
 
 
+class Documentation:
+    """The document and its page. They are built at the first request, once, and in a thread, since that is slow."""
+
+    def __init__(self, describe: Callable[[], Mapping[str, Any]]) -> None:
+        self._describe = describe
+        self._built: asyncio.Future[tuple[bytes, str]] | None = None
+
+    async def get(self) -> tuple[bytes, str]:
+        """The document as JSON, and the page as HTML."""
+        if self._built is None:
+            self._built = asyncio.get_running_loop().run_in_executor(None, self._build)
+        return await asyncio.shield(self._built)  # a caller that leaves must not cancel it for the others
+
+    def _build(self) -> tuple[bytes, str]:
+        document = self._describe()
+        return json.dumps(document).encode(), page(document)  # not orjson, which refuses the largest numbers
+
+
 @operation(
     "GET /openapi.json", "open", "operation", Reply({"type": "object"}, "The document.", example={"openapi": "3.1.0"})
 )
 async def openapi_json(request: web.Request) -> web.Response:
     """This API, as OpenAPI 3.1."""
-    return web.Response(body=request.app[DOCUMENT], content_type="application/json")
+    document, _ = await request.app[DOCUMENTATION].get()
+    return web.Response(body=document, content_type="application/json")
 
 
 @operation(
@@ -202,7 +221,8 @@ async def openapi_json(request: web.Request) -> web.Response:
 )
 async def docs(request: web.Request) -> web.Response:
     """This API, as a web page. The page loads no other files."""
-    return web.Response(text=request.app[PAGE], content_type="text/html", headers={"Content-Security-Policy": _POLICY})
+    _, html = await request.app[DOCUMENTATION].get()
+    return web.Response(text=html, content_type="text/html", headers={"Content-Security-Policy": _POLICY})
 
 
 _STYLE = """

@@ -54,8 +54,13 @@ def adapter_of(model: Any) -> TypeAdapter[Any]:
 
 def example_of(model: type | UnionType, **instead: Any) -> dict[str, Any]:
     """A complete example of a type, made from the examples of its fields. Of a union, it shows the first member."""
-    schema = adapter_of(model).json_schema()
+    schema = _schema_of(model)
     return {**_example(schema, schema.get("$defs", {})), **instead}
+
+
+@cache
+def _schema_of(model: Any) -> Mapping[str, Any]:
+    return adapter_of(model).json_schema()
 
 
 def _example(schema: Mapping[str, Any], known: Mapping[str, Any]) -> Any:

@@ -6,9 +6,7 @@ import time
 
 from cluster.control import STOP_GRACE_S
 from cluster.network import require
-from cluster.processes import ProcessTable
-from cluster.supervisor import NAME as SUPERVISOR
-from cluster.supervisor import stop_all
+from cluster.processes import SUPERVISOR, ProcessTable, stop_all
 from psephos.helpers.options import add_data_dir
 
 EXAMPLES = ("psephos down", "psephos down --data-dir other")

@@ -8,7 +8,7 @@ from chain.address import parse_address
 from chain.errors import CommandError, as_command_error
 from cluster.network import ANYWHERE, Network, Ports, Process, ProcessKind, load
 from psephos.commands.init import write_network
-from psephos.helpers.options import (
+from psephos.helpers.newnetwork import (
     add_closed_options,
     add_network_options,
     read_chain_id,

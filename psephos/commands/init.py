@@ -6,7 +6,7 @@ import os
 from chain.errors import CommandError
 from cluster.creation import create
 from cluster.network import Network, load
-from psephos.helpers.options import (
+from psephos.helpers.newnetwork import (
     add_closed_options,
     add_local_options,
     add_network_options,

@@ -4,7 +4,7 @@ import argparse
 import json
 import time
 from collections.abc import Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 
 from rich.console import Console, Group
 from rich.live import Live
@@ -17,8 +17,7 @@ from cluster import view
 from cluster.control import Control
 from cluster.network import NODES, Network, Process
 from cluster.probe import Health, Prober
-from cluster.supervisor import NAME as SUPERVISOR
-from psephos.helpers.nodeclient import NodeClient
+from cluster.processes import SUPERVISOR
 from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
 
@@ -68,10 +67,10 @@ def _has_quorum(network: Network, health: Mapping[str, Health]) -> bool:
     nodes = network.of_kind(*NODES)
     ready = [node for node in nodes if health.get(node.name, Health()).ready]
     absent = {node.address for node in nodes if node not in ready}
-    for node in ready:
-        with suppress(CommandError), closing(NodeClient(node.url)) as client:
-            validators = set(client.ask("poa_getValidators")["next"])
-            return len(validators - absent) >= quorum(len(validators))
+    with closing(Prober()) as prober:
+        for node in ready:
+            if validators := prober.validators(node):
+                return len(validators - absent) >= quorum(len(validators))
     return False
 
 

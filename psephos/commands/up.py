@@ -7,11 +7,11 @@ from chain.errors import CommandError, as_command_error
 from cluster.creation import check_formats, create, reconfigure
 from cluster.lan import close_gateway, open_gateway
 from cluster.network import COMMANDS, NODES, Network, load
-from cluster.processes import ProcessTable
-from cluster.supervisor import Supervisor, stop_all
+from cluster.processes import ProcessTable, stop_all
+from cluster.supervisor import Supervisor
 from cluster.terminal import own_foreground
 from cluster.view import make_console
-from psephos.helpers.options import (
+from psephos.helpers.newnetwork import (
     add_local_options,
     add_network_options,
     read_alloc,

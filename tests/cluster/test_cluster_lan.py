@@ -5,8 +5,9 @@ from pathlib import Path
 import pytest
 
 from cluster.creation import create
-from cluster.lan import close_gateway, environment, open_gateway, qr_text
+from cluster.lan import close_gateway, open_gateway, qr_text
 from cluster.network import Ports, local_network
+from cluster.processes import environment
 from gateway.access import hash_api_key
 from gateway.config import load_config
 

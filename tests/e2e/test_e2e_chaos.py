@@ -18,8 +18,7 @@ from cluster.chaos.load import Load
 from cluster.chaos.report import RunResult
 from cluster.chaos.sampler import Usage
 from cluster.network import require
-from cluster.processes import ProcessTable
-from cluster.supervisor import stop_all
+from cluster.processes import ProcessTable, stop_all
 from tests.support.processes import Cluster
 
 KILLS = 200

@@ -17,8 +17,7 @@ from cluster.chaos.faults import Fault
 from cluster.chaos.injector import Injector
 from cluster.chaos.load import Load
 from cluster.network import require
-from cluster.processes import ProcessTable
-from cluster.supervisor import stop_all
+from cluster.processes import ProcessTable, stop_all
 from gateway.blockchain_client import BlockchainClient
 from tests.support.processes import ROOT, Cluster, until
 

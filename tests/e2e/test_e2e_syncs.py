@@ -14,8 +14,7 @@ from cluster.chaos.chaos import Chaos
 from cluster.chaos.injector import Injector
 from cluster.chaos.load import Load
 from cluster.network import CONFIG_FILES, require
-from cluster.processes import ProcessTable
-from cluster.supervisor import stop_all
+from cluster.processes import ProcessTable, stop_all
 from node.storage.leveldb import LevelDB
 from node.storage.store import Store
 from tests.support.processes import ENVIRONMENT, Cluster

@@ -7,8 +7,7 @@ import pytest
 
 from cluster.creation import create
 from cluster.network import Network, Process
-from cluster.processes import ProcessTable
-from cluster.supervisor import stop_all
+from cluster.processes import ProcessTable, stop_all
 from tests.support.namespaces import NamespacedTable, Namespaces, missing
 
 

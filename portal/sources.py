@@ -1,0 +1,29 @@
+"""The files in `portal/static`, and the receipt checker that is made of them."""
+
+import json
+import re
+from importlib import resources
+
+from chain.domain import Domain
+from gateway.elections.texts import ENGLISH
+from portal.onefile import bundle_page, bundle_script
+
+
+def read_sources() -> dict[str, bytes]:
+    """The files of `portal/static` by their paths in that folder, and a module with the voters' English texts."""
+    static = resources.files("portal") / "static"
+    sources = {f"{part}/{one.name}": one.read_bytes() for part in ("pages", "lib") for one in (static / part).iterdir()}
+    return sources | {"lib/english.js": f"export const ENGLISH = {json.dumps(ENGLISH)}\n".encode()}
+
+
+def checker(domain: Domain) -> tuple[bytes, str]:
+    """Build the receipt checker as a single HTML file. Returns the file and its Content-Security-Policy.
+
+    All gateways of a network serve the same bytes.
+    """
+    sources = {name: body.decode() for name, body in read_sources().items()}
+    title, _, content = sources["pages/check.html"].partition("\n")
+    content = re.sub(r'\n<p id="offline">.*</p>', "", content)
+    facts = {"genesis": "0x" + domain.genesis_hash.hex()}
+    page, policy = bundle_page(title, content, sources["lib/base.css"], bundle_script("pages/check", sources), facts)
+    return page.encode(), policy
