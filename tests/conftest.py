@@ -1,5 +1,6 @@
 """Settings and fixtures for all tests."""
 
+import gc
 import logging
 from collections.abc import Iterator
 
@@ -9,6 +10,8 @@ from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
 from tests.support.next_rules import knowing_rules
+
+pytest_plugins = ["tests.support.leaks", "tests.support.tiers"]
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -29,6 +32,12 @@ def pytest_configure(config: pytest.Config) -> None:
         patch = pytest.MonkeyPatch()
         patch.setattr(providers, "_get_local_constants", Constants)
         config.add_cleanup(patch.undo)
+
+
+def pytest_collection_finish() -> None:
+    """Spare each later collection of garbage the modules and the thousands of tests that are loaded by now."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True)
