@@ -320,3 +320,9 @@ def test_no_message_relies_on_an_exception_being_false() -> None:
                     assert all(ast.unparse(one) != handler.name for one in node.values[:-1]), (
                         f"{shown(path)}:{node.lineno}"
                     )
+
+
+def test_lines_of_the_pages_scripts_have_at_most_120_characters() -> None:
+    """Their formatter breaks neither comments nor texts."""
+    lines = ((path, line) for path in ROOT.glob("portal/static/*/*.js") for line in path.read_text().splitlines())
+    assert [f"{path.name}: {line}" for path, line in lines if len(line) > 120] == []

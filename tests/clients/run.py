@@ -1,4 +1,4 @@
-"""Type-checks the web pages' scripts, then runs the JavaScript clients against a network of real processes."""
+"""Lints and type-checks the web pages' scripts, then runs the JavaScript clients against a network of real processes."""
 
 import os
 import shutil
@@ -40,10 +40,10 @@ def install() -> None:
 
 
 def types() -> int:
-    """Type-check the web pages' scripts against the gateway's API. Returns the exit code."""
+    """Lint the web pages' scripts, and type-check them against the gateway's API. Returns the exit code."""
     answers.write()
-    command = ["npm", "run", "types", "--silent"]
-    return subprocess.run(command, cwd=FOLDER, check=False, timeout=TESTS_WITHIN_S).returncode
+    commands = (["npm", "run", script, "--silent"] for script in ("lint", "types"))
+    return any(subprocess.run(one, cwd=FOLDER, check=False, timeout=TESTS_WITHIN_S).returncode for one in commands)
 
 
 def test(script: str, *options: str) -> int:

@@ -1,10 +1,13 @@
 /**
- * Makes ballots on the voter's device: Belenios' encrypted ones in packed form, and signed open ones. With the same random
+ * Makes ballots on the voter's device: Belenios' encrypted ones in packed form, and signed open ones. With the same
+ * random
  * numbers, `chain/secret/packed.py` and `chain/election/signed.py` make the same bytes.
  *
  * @import { Draw, Point, Proof, Table } from './group.js'
- * @typedef {{ question: string, answers: string[], min: number, max: number, blank?: boolean }} Summed - A question that chooses.
- * @typedef {Summed | { type: string, value: { question: string, answers: string[] } }} Question - The second kind ranks or scores.
+ * @typedef {{ question: string, answers: string[], min: number, max: number, blank?: boolean }} Summed - A question
+ * that chooses.
+ * @typedef {Summed | { type: string, value: { question: string, answers: string[] } }} Question - The second kind ranks
+ * or scores.
  * @typedef {{ uuid: string, fingerprint: string, key: Table, keyText: string, questions: Question[] }} Election
  * @typedef {[number, number]} Branch - A pair [i, value], which claims that ciphertext i of an answer encrypts `value`.
  *   The index i may also be the constant SUM.
@@ -101,8 +104,10 @@ function statements(context, question, pairs, total) {
 }
 
 /**
- * A row of marks for each question: a 0 or 1 for each option. If blank answers are allowed, a mark for "blank" comes first.
- * Ranks and scores are their own marks. Throws an Error if a question forbids its answer, as far as Belenios' text tells.
+ * A row of marks for each question: a 0 or 1 for each option. If blank answers are allowed, a mark for "blank" comes
+ * first.
+ * Ranks and scores are their own marks. Throws an Error if a question forbids its answer, as far as Belenios' text
+ * tells.
  * @param {Question[]} questions @param {number[][]} chosen see `makeBallot`
  */
 function marksOf(questions, chosen) {
@@ -156,7 +161,12 @@ function encryptRow(key, question, marks, draw) {
   }
 }
 
-/** Encrypt a ranking or scoring as one point. `points` are alpha and beta. @param {Table} key @param {number[]} marks @param {Draw} draw */
+/**
+ * Encrypt a ranking or scoring as one point. `points` are alpha and beta.
+ * @param {Table} key
+ * @param {number[]} marks
+ * @param {Draw} draw
+ */
 function encryptWhole(key, marks, draw) {
   const random = draw()
   return { random, points: pointTexts([multiply(BASE, random), add(multiply(key, random), pointOfMarks(marks))]) }

@@ -98,13 +98,20 @@ export const link = (href, ...children) => h('a', { href }, ...children)
 /** A whole number in the format of the page's language. @param {number} value */
 export const count = (value) => new Intl.NumberFormat(document.documentElement.lang).format(value)
 
-/** Format a number with a singular or plural noun: "1 ballot", "2 ballots". @param {number} number @param {string} noun */
+/**
+ * Format a number with a singular or plural noun: "1 ballot", "2 ballots".
+ * @param {number} number
+ * @param {string} noun
+ */
 export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? '' : 's'}`
 
 /** An amount in coins, without rounding. @param {string} wei decimal digits; 10^18 are one coin */
 export function coins(wei) {
   const fraction = wei.padStart(18, '0').slice(-18).replace(/0+$/, '')
-  return `${BigInt(wei.slice(0, -18)).toLocaleString('en')}${fraction && `.${fraction}`} ${wei === String(10n ** 18n) ? 'coin' : 'coins'}`
+  return (
+    `${BigInt(wei.slice(0, -18)).toLocaleString('en')}${fraction && `.${fraction}`} ` +
+    `${wei === String(10n ** 18n) ? 'coin' : 'coins'}`
+  )
 }
 
 /** A short local time, with the exact time as its tooltip. @param {number} seconds since 1970 */
@@ -115,7 +122,11 @@ export function moment(seconds) {
   return h('time', { datetime: date.toISOString(), title: date.toLocaleString() }, text)
 }
 
-/** A time with its full date and its time zone, for paper. @param {number} seconds since 1970 @param {string} [language] */
+/**
+ * A time with its full date and its time zone, for paper.
+ * @param {number} seconds since 1970
+ * @param {string} [language]
+ */
 export const fullDate = (seconds, language) =>
   new Date(seconds * 1000).toLocaleString(language, {
     year: 'numeric',
@@ -140,7 +151,12 @@ export const prose = (text) =>
       )
     : null
 
-/** A button that submits no form. @param {string} label @param {() => unknown} onclick @param {Attributes} [attributes] */
+/**
+ * A button that submits no form.
+ * @param {string} label
+ * @param {() => unknown} onclick
+ * @param {Attributes} [attributes]
+ */
 export const button = (label, onclick, attributes = { class: 'quiet' }) =>
   h('button', { type: 'button', onclick, ...attributes }, label)
 

@@ -21,10 +21,12 @@ const DECIDERS = [
 /** @type {Record<string, string | undefined>} */
 const METHODS = {
   schulze:
-    'Voters rank the options; ties are allowed. The options are compared in pairs, so similar ones do not split their votes. ' +
+    'Voters rank the options; ties are allowed. The options are compared in pairs, ' +
+    'so similar ones do not split their votes. ' +
     'Choose this for one winner, or for a whole order. With several seats, a majority can fill them all.',
   stv:
-    'Voters number the options 1, 2, 3 …. A vote that its first choice does not need, or cannot use, moves on to the next. ' +
+    'Voters number the options 1, 2, 3 …. A vote that its first choice does not need, or cannot use, ' +
+    'moves on to the next. ' +
     'Choose this for a board on which minorities get their share of the seats. With one seat it is an instant run-off.',
   star:
     'Voters give each option a score. Of the two with the highest sums, the one that more voters prefer wins. ' +
@@ -38,7 +40,11 @@ const field = (label, box) => h('label', { class: 'field' }, h('span', {}, label
 const tick = (label, box) => h('label', { class: 'tick' }, box, h('span', {}, label))
 /** @param {number} min */
 const numberBox = (min) => h('input', { type: 'number', min, value: 1, required: true })
-/** Show a box with its label, or hide it and leave it out of the form's checks. @param {HTMLInputElement | HTMLSelectElement} box @param {boolean} applies */
+/**
+ * Show a box with its label, or hide it and leave it out of the form's checks.
+ * @param {HTMLInputElement | HTMLSelectElement} box
+ * @param {boolean} applies
+ */
 function offer(box, applies) {
   box.disabled = /** @type {HTMLElement} */ (box.parentElement).hidden = !applies
 }

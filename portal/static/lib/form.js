@@ -7,7 +7,7 @@ const data = /^0x([0-9a-f]{2})*$/,
 const quantity = /^0x(0|[1-9a-f][0-9a-f]{0,63})$/,
   decimal = /^(0|[1-9][0-9]{0,77})$/,
   plain = /^[0-9a-f]{64}$/,
-  text = /^[^]*$/
+  text = /^.*$/s
 const whole = Number
 
 /** @param {any} form */
@@ -129,7 +129,10 @@ export function readDocument(bytes) {
   }
   const strings = /"(?:[^"\\]|\\.)*"(\s*:)?/g
   let named = 0
-  const bare = source.replace(strings, (_, colon) => ((named += colon ? 1 : 0), ''))
+  const bare = source.replace(strings, (_, colon) => {
+    if (colon) named++
+    return ''
+  })
   must(named === names(document), 'an object has the same name twice')
   must(!/\d[.eE]/.test(bare), 'a number has a fraction or an exponent')
   fit(document, formOf(document), 'the file')

@@ -98,7 +98,12 @@ export function readPoint(text) {
   return point
 }
 
-/** The point of the curve with this y, or null. @param {bigint} y @param {bigint} sign the lowest bit of x @returns {Point | null} */
+/**
+ * The point of the curve with this y, or null.
+ * @param {bigint} y
+ * @param {bigint} sign the lowest bit of x
+ * @returns {Point | null}
+ */
 function pointAt(y, sign) {
   const above = modulo(y * y - 1n, PRIME),
     below = (D * y * y + 1n) % PRIME
@@ -140,13 +145,19 @@ function sumOf(table, scalar) {
   return sum
 }
 
-/** Whether a point is in the group and is not the identity. `table` is `precomputeTable(point)`. @param {Table} table */
+/**
+ * Whether a point is in the group and is not the identity. `table` is `precomputeTable(point)`.
+ * @param {Table} table
+ */
 export const isValid = (table) => !isIdentity(sumOf(table, 1n)) && isIdentity(sumOf(table, ORDER))
 
 /** @param {Point} point */
 const isIdentity = ([x, y, z]) => x % PRIME === 0n && (y - z) % PRIME === 0n
 
-/** Whether a point of the curve is in the group. For a single use, this is faster than making a table. @param {Point} point */
+/**
+ * Whether a point of the curve is in the group. For a single use, this is faster than making a table.
+ * @param {Point} point
+ */
 function isInGroup(point) {
   let sum = IDENTITY
   for (const bit of ORDER.toString(2)) sum = bit === '1' ? add(add(sum, sum), point) : add(sum, sum)
@@ -154,7 +165,8 @@ function isInGroup(point) {
 }
 
 /**
- * A ranking or scoring as one point, as Belenios encodes it: the first point of the group whose y begins with the marks.
+ * A ranking or scoring as one point, as Belenios encodes it: the first point of the group whose y begins with the
+ * marks.
  * All zeros give the identity. @param {number[]} marks at most 30, each from 0 to 255 @returns {Point}
  */
 export function pointOfMarks(marks) {

@@ -49,7 +49,8 @@ export async function showLabels(batch, tree, name) {
       h(
         'p',
         {},
-        `Labels ${count(first + 1)} to ${count(last)} of ${count(products.length)}. Print each code at least ${width} cm wide.`,
+        `Labels ${count(first + 1)} to ${count(last)} of ${count(products.length)}. ` +
+          `Print each code at least ${width} cm wide.`,
       ),
       LOCAL.test(site) &&
         h(

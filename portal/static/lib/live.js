@@ -11,7 +11,8 @@ const THROTTLE_MS = 4000 // minimum time between reloads, so that many open page
  * - `blocks` receives new final blocks. The first call gets the last 120.
  * - `network` receives the response of /api/network whenever it changes.
  * - `away` is called while the gateway is unreachable.
- * @param {{ blocks?: (news: LiveBlock[]) => void, network?: (network: import('./api.js').Network) => void, away?: () => void }} handlers
+ * @param {{ blocks?: (news: LiveBlock[]) => void, network?: (network: import('./api.js').Network) => void, away?: () =>
+ * void }} handlers
  */
 export function follow({ blocks, network, away }) {
   /** @type {WebSocket | null} */

@@ -1,9 +1,13 @@
-// Counts ranked and scored ballots by Schulze, Scottish STV and Bloc STAR. A port of `chain/election/methods.py`, which has the rules.
+// Counts ranked and scored ballots by Schulze, Scottish STV and Bloc STAR. A port of `chain/election/methods.py`, which
+// has the rules.
 
 import { joined, numberOf, word } from './bytes.js'
 import { sha256 } from './hashes.js'
 
-/** @typedef {{ row: number[], weight: number }[]} Ballots - The different rows of marks in ascending order, without the blank one. */
+/**
+ * @typedef {{ row: number[], weight: number }[]} Ballots - The different rows of marks in ascending order, without the
+ * blank one.
+ */
 /** @typedef {{ totals: number[], elected: number[], surplusOf?: number, excluded?: number, lot: boolean }} Stage */
 
 export const VOTE = 100_000 // STV counts in units of 0.00001 votes; all totals stay below 2^53
@@ -52,7 +56,9 @@ export function schulze(ballots, options, ignoresUnranked) {
 }
 
 /** The option with the highest, or lowest, total; and whether it took the lot. Earlier stages break a tie.
- * @param {(...totals: number[]) => number} extreme @param {number[]} among in the order of the lot @param {Stage[]} stages */
+ * @param {(...totals: number[]) => number} extreme
+ * @param {number[]} among in the order of the lot
+ * @param {Stage[]} stages */
 function extremeOf(extreme, among, stages) {
   const tied = stages.reduceRight(
     (left, { totals }) => left.filter((one) => totals[one] === extreme(...left.map((other) => totals[other]))),
@@ -61,7 +67,12 @@ function extremeOf(extreme, among, stages) {
   return { source: tied[0], lot: tied.length > 1 }
 }
 
-/** The quota in whole votes, and the stages of the count. @param {Ballots} ballots @param {number[]} options @param {number} seats */
+/**
+ * The quota in whole votes, and the stages of the count.
+ * @param {Ballots} ballots
+ * @param {number[]} options
+ * @param {number} seats
+ */
 export function stv(ballots, options, seats) {
   /** @typedef {{ wanted: number[], value: number, papers: number }} Papers */
   const quota = Math.floor(sum(ballots.map((one) => one.weight)) / (seats + 1)) + 1,
@@ -92,7 +103,8 @@ export function stv(ballots, options, seats) {
       .sort((a, b) => totals[b] - totals[a])
     stages.push({ ...stage, totals: [...totals], elected })
     for (const one of elected) continuing.delete(one)
-    if (!(seats -= elected.length)) return { quota, stages }
+    seats -= elected.length
+    if (!seats) return { quota, stages }
     const above = drawn.filter((one) => totals[one] > full)
     if (above.length) {
       const { source, lot } = extremeOf(Math.max, above, stages),
@@ -113,7 +125,11 @@ export function stv(ballots, options, seats) {
 }
 
 /** The two options that advance, the higher total first; and whether it took the lot.
- * @param {number[]} left @param {number[]} scores @param {number[][]} pairs @param {number[]} tops @param {number[]} drawn */
+ * @param {number[]} left
+ * @param {number[]} scores
+ * @param {number[][]} pairs
+ * @param {number[]} tops
+ * @param {number[]} drawn */
 function finalistsOf(left, scores, pairs, tops, drawn) {
   let [through, tied] = bestOf(left, scores, 2)
   while (tied.length) {

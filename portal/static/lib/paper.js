@@ -5,10 +5,13 @@ import { base64Of, textBytes } from './bytes.js'
 import { sha256 } from './hashes.js'
 
 /**
- * @typedef {{ title: string, description: string, options: { name: string, description: string }[], min: number, max: number,
- *   blank: boolean, seats: number, majority: string | null, random_order: boolean, type: string, method?: string | null,
+ * @typedef {{ title: string, description: string, options: { name: string, description: string }[], min: number, max:
+ * number,
+ *   blank: boolean, seats: number, majority: string | null, random_order: boolean, type: string, method?: string |
+ * null,
  *   unranked?: string | null }} Question
- * @typedef {{ uuid: string, title: string, description: string, questions: Question[], kinds: string, credentials: string,
+ * @typedef {{ uuid: string, title: string, description: string, questions: Question[], kinds: string, credentials:
+ * string,
  *   roll: boolean, revote: boolean, quorum: string | null, ballots_min: number, closes_at: number,
  *   texts: Partial<import('./texts.js').Texts> }} Definition - As in `chain/election/definition.py`.
  * @typedef {import('./api.js').Got<'/api/trustees'>} Trustees
@@ -40,7 +43,10 @@ export function readPaper(written, key) {
   return { definition, uuid, questions, encryption, fingerprint, hash: sha256(textBytes(written)) }
 }
 
-/** Fetch an election's paper. `election` is the gateway's view at this moment. Throws Refusal. @param {string | number} id */
+/**
+ * Fetch an election's paper. `election` is the gateway's view at this moment. Throws Refusal.
+ * @param {string | number} id
+ */
 export async function paperOf(id) {
   const election = await ask(pathOf(id)),
     paper = readPaper(election.definition, election.encryption ? JSON.parse(election.encryption).public_key : null)
@@ -56,7 +62,11 @@ export const awaitsKey = ({ definition, encryption }) => definition.kinds === 's
  * @param {Pick<Definition, 'kinds' | 'questions'>} definition */
 export const isShuffled = ({ kinds, questions }) => kinds === 'secret' && questions.some((one) => one.type !== 'choose')
 
-/** One line that says who can read a vote. @param {import('./texts.js').Reader} text @param {Trustees | null} trustees null if the election is open */
+/**
+ * One line that says who can read a vote.
+ * @param {import('./texts.js').Reader} text
+ * @param {Trustees | null} trustees null if the election is open
+ */
 export function whoCanRead(text, trustees) {
   if (!trustees) return text('read_by_all')
   if (trustees.on_this_computer) return text('read_by_computer')

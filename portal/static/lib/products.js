@@ -7,6 +7,7 @@
  */
 
 export const DELIMITERS = [',', ';', '\t', '|']
+// biome-ignore lint/suspicious/noControlCharactersInRegex: Python counts them as white space
 const BLANK = /^[\t-\r\x1c- \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]*$/ // Python's white space
 const CELL_CHARS_MAX = 131_072 // the limit of Python's `csv`
 const SEPARATOR_LINE = /^sep=([,;\t|])(?:\r\n?|\n)/ // tells Excel the delimiter of the lines below
@@ -82,7 +83,10 @@ export function productsOf(rows, reading) {
   return products
 }
 
-/** The rows of a text for each delimiter that splits it without a fault; at last, its whole lines. @param {string} text */
+/**
+ * The rows of a text for each delimiter that splits it without a fault; at last, its whole lines.
+ * @param {string} text
+ */
 function* tablesIn(text) {
   for (const delimiter of [...DELIMITERS, '']) {
     try {

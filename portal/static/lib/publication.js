@@ -68,16 +68,21 @@ function* publicSteps(publication, receipt) {
   const late = Number(numberOf(fields[11]) - numberOf(header[11]))
   must(
     Math.abs(late) <= LATE_S_MAX,
-    `it was published ${Math.floor(Math.abs(late) / 3600)} hours ${late > 0 ? 'after' : 'before'} the Psephos block; the limit is 48 hours`,
+    `it was published ${Math.floor(Math.abs(late) / 3600)} hours ${late > 0 ? 'after' : 'before'} the Psephos ` +
+      'block; the limit is 48 hours',
   )
   const [name, explorer] = NETWORKS[publication.network] ?? [`chain-${publication.network}`, '']
   const number = numberOf(fields[8])
-  yield `Account ${hexOf(sender)} wrote the Psephos block’s hash into block ${number} of ${name}, ${Math.floor(Math.max(late, 0) / 60)} minutes after the Psephos block was created.`
-  yield `Look up block ${number} of ${name}, which must have the hash ${hexOf(keccak256(theirs))}: ${explorer ? explorer + number : `ask any node of ${name}`}`
+  yield `Account ${hexOf(sender)} wrote the Psephos block’s hash into block ${number} of ${name}, ` +
+    `${Math.floor(Math.max(late, 0) / 60)} minutes after the Psephos block was created.`
+  yield `Look up block ${number} of ${name}, which must have the hash ${hexOf(keccak256(theirs))}: ` +
+    `${explorer ? explorer + number : `ask any node of ${name}`}`
 }
 
 /** Verify a receipt and its optional publication. Yields and throws in the same way as `steps`.
- * @param {any[]} documents as `readDocument` gives them @param {string} genesisHash the trusted hash of block 0 @returns {Generator<string>} */
+ * @param {any[]} documents as `readDocument` gives them
+ * @param {string} genesisHash the trusted hash of block 0
+ * @returns {Generator<string>} */
 export function* allSteps(documents, genesisHash) {
   const receipts = documents.filter(({ format }) => format !== 'psephos-publication')
   const publications = documents.filter(({ format }) => format === 'psephos-publication')

@@ -43,7 +43,9 @@ for (let i = 0, x = 1; i < 255; i++, x = (x << 1) ^ (x & 128 ? 0x11d : 0)) {
 /** @param {number} a @param {number} b */
 const times = (a, b) => (a && b ? EXP[LOG[a] + LOG[b]] : 0)
 
-/** @typedef {(boolean | null)[][]} Modules rows of modules: true is dark, false is light, null is still free for data */
+/**
+ * @typedef {(boolean | null)[][]} Modules rows of modules: true is dark, false is light, null is still free for data
+ */
 
 /** The Reed-Solomon correction bytes for `data`. @param {number[]} data @param {number} length */
 function correction(data, length) {
@@ -112,7 +114,12 @@ function frame(version) {
   return rows
 }
 
-/** A number with its error-correcting remainder (BCH code). @param {number} value @param {number} polynomial @param {number} length */
+/**
+ * A number with its error-correcting remainder (BCH code).
+ * @param {number} value
+ * @param {number} polynomial
+ * @param {number} length
+ */
 function protectedBits(value, polynomial, length) {
   let rest = value << length
   for (let bit = 31; bit >= length; bit--) if ((rest >>> bit) & 1) rest ^= polynomial << (bit - length)
@@ -142,7 +149,11 @@ function setVersion(rows, version) {
   }
 }
 
-/** The QR code's bytes in order: data and correction bytes of its blocks, interleaved. @param {Uint8Array} text @param {number} version */
+/**
+ * The QR code's bytes in order: data and correction bytes of its blocks, interleaved.
+ * @param {Uint8Array} text
+ * @param {number} version
+ */
 function codewords(text, version) {
   const blocks = BLOCKS[version - 1],
     extra = BYTES[version - 1],

@@ -25,13 +25,20 @@ const shuffled = (items) =>
     .sort((a, b) => a.place - b.place)
     .map(({ item }) => item)
 
-/** The same order with the ranks 1, 2, 3 …. Gaps mean nothing, and would only make a ranking rarer. @param {number[]} ranks */
+/**
+ * The same order with the ranks 1, 2, 3 …. Gaps mean nothing, and would only make a ranking rarer.
+ * @param {number[]} ranks
+ */
 const withoutGaps = (ranks) => ranks.map((rank) => new Set(ranks.filter((other) => other && other <= rank)).size)
 
 /** Whether an answer chooses, ranks or scores nothing. @param {Question} question @param {number[]} answer */
 const isEmpty = ({ type }, answer) => (type === 'choose' ? !answer.length : !answer.some(Boolean))
 
-/** A ranking as one line for each rank, the best first. @param {Question} question @param {number[]} ranks without gaps */
+/**
+ * A ranking as one line for each rank, the best first.
+ * @param {Question} question
+ * @param {number[]} ranks without gaps
+ */
 const rankLines = ({ options }, ranks) =>
   range(1, Math.max(...ranks)).map(
     (rank) =>
@@ -41,7 +48,12 @@ const rankLines = ({ options }, ranks) =>
         .join(' = ')}`,
   )
 
-/** An answer as lines for the voter's review. @param {Reader} text @param {Question} question @param {number[]} answer */
+/**
+ * An answer as lines for the voter's review.
+ * @param {Reader} text
+ * @param {Question} question
+ * @param {number[]} answer
+ */
 export function answerLines(text, question, answer) {
   const { type, options, blank } = question
   if (isEmpty(question, answer)) return [text(blank || type !== 'choose' ? 'blank' : 'nothing')]
@@ -51,7 +63,13 @@ export function answerLines(text, question, answer) {
   return [...rankLines(question, answer), ...(rest.length ? [text('not_ranked', { options: rest.join(', ') })] : [])]
 }
 
-/** @param {Reader} text @param {Question} question @param {string} name @param {string} type of the boxes @returns {Controls} */
+/**
+ * @param {Reader} text
+ * @param {Question} question
+ * @param {string} name
+ * @param {string} type of the boxes
+ * @returns {Controls}
+ */
 function chooseControls(text, { options, min, max }, name, type) {
   const boxes = options.map(() => h('input', { type, name }))
   const rule =
@@ -70,8 +88,13 @@ function chooseControls(text, { options, min, max }, name, type) {
   }
 }
 
-/** The browser's own list of the marks from 0 to `last`. It works by touch, by typing a number, and with a screen reader.
- * @param {string} zero the label of 0 @param {number} last @param {string} label */
+/**
+ * The browser's own list of the marks from 0 to `last`. It works by touch, by typing a number, and with a screen
+ * reader.
+ * @param {string} zero the label of 0
+ * @param {number} last
+ * @param {string} label
+ */
 const markList = (zero, last, label) =>
   h(
     'select',
@@ -197,11 +220,17 @@ export function questionBox(text, question, at, isTitled) {
 export function decidedBy({ method, unranked, majority, seats, options, max }) {
   const filled = seats === 1 ? 'one seat' : `${seats} seats`
   if (method === 'schulze')
-    return `Ranked, for ${filled}, by Schulze’s method. An option without a rank ${unranked === 'ignored' ? 'is compared with no other' : 'comes last'}.`
+    return (
+      `Ranked, for ${filled}, by Schulze’s method. ` +
+      `An option without a rank ${unranked === 'ignored' ? 'is compared with no other' : 'comes last'}.`
+    )
   if (method === 'stv') return `Ranked, for ${filled}, by the single transferable vote (STV, Scottish rules).`
   if (method === 'star')
     return `Scored from 0 to ${max}, for ${filled}, by STAR: for each seat, a run-off between the two highest scores.`
   if (majority)
-    return `“${options[0].name}” needs ${majority === 'simple' ? 'more than half' : `at least ${majority}`} of the votes that are not blank.`
+    return (
+      `“${options[0].name}” needs ${majority === 'simple' ? 'more than half' : `at least ${majority}`} of the ` +
+      'votes that are not blank.'
+    )
   return `${seats === 1 ? 'The option' : `The ${seats} options`} with the most votes ${seats === 1 ? 'wins' : 'win'}.`
 }

@@ -1,4 +1,5 @@
-// Checks a receipt step by step, offline: only the hash of the network's first block is trusted. docs/RECEIPTS.md has the rules.
+// Checks a receipt step by step, offline: only the hash of the network's first block is trusted. docs/RECEIPTS.md has
+// the rules.
 
 import { bytesOf, decode, encode, hexOf, integer, joined, numberOf, same, textBytes, word } from './bytes.js'
 import { must } from './form.js'
@@ -14,7 +15,10 @@ const [ELECTIONS, ANCHORS, TRUSTEES] = [1, 2, 4] // the last byte of each contra
 const ORDER = 2n ** 252n + 27742317777372353535851937790883648493n // of the group in which secret ballots are encrypted
 const FIELDS = 16
 
-/** @typedef {{ hash: Uint8Array, miner: string, stateRoot: Uint8Array, number: number, time: number, next: Uint8Array }} Header */
+/**
+ * @typedef {{ hash: Uint8Array, miner: string, stateRoot: Uint8Array, number: number, time: number, next: Uint8Array }}
+ * Header
+ */
 
 /** @param {string} hex @returns {Header} */
 function headerOf(hex) {
@@ -193,7 +197,10 @@ function beleniosText(definition, key, packed) {
       : [],
   )
   const signature = take(1)
-  /** A proof's last challenge is left out, since all its challenges add up to a hash. @param {ReturnType<claim>} claim */
+  /**
+   * A proof's last challenge is left out, since all its challenges add up to a hash.
+   * @param {ReturnType<claim>} claim
+   */
   const proof = ({ prefix, commitments }) => {
     const given = take(Math.ceil(commitments.length / 2) - 1).map((one) => BigInt(`0x${one}`))
     const last =
@@ -223,10 +230,9 @@ function beleniosText(definition, key, packed) {
 /** Answers as a text that does not depend on the order of their names. @param {object[] | null} answers */
 const answersText = (answers) =>
   JSON.stringify(
-    answers &&
-      answers.map((one) =>
-        Array.isArray(one) ? one : { marks: Object.entries(one).sort(([a], [b]) => (a < b ? -1 : 1)) },
-      ),
+    answers?.map((one) =>
+      Array.isArray(one) ? one : { marks: Object.entries(one).sort(([a], [b]) => (a < b ? -1 : 1)) },
+    ),
   )
 
 /** Check the election's definition and key against the block's state, and yield what they show of the ballot.
@@ -271,7 +277,8 @@ function* ballotSteps({ log, record }, block) {
     yield `It is the encrypted ballot in this file, ${where}. ${
       questions.every((one) => one.type === 'choose')
         ? 'Nobody opens it alone.'
-        : 'Its rankings and scores are opened only after they are shuffled. A receipt does not show that they are valid.'
+        : 'Its rankings and scores are opened only after they are shuffled. ' +
+          'A receipt does not show that they are valid.'
     }`
   else yield `It is ${kind === 'sealed' ? 'the sealed ballot in this file,' : 'an open ballot'} ${where}.`
   for (const [at, answer] of (answers ?? []).entries()) {
@@ -288,7 +295,11 @@ function* ballotSteps({ log, record }, block) {
     yield 'Voters may vote again in this election: a receipt cannot show that no later ballot replaced this one.'
 }
 
-/** Check that one of some valid documents is the receipt of the ballot with this tracker. @param {any[]} documents @param {string} tracker */
+/**
+ * Check that one of some valid documents is the receipt of the ballot with this tracker.
+ * @param {any[]} documents
+ * @param {string} tracker
+ */
 export function checkTracker(documents, tracker) {
   const found = documents.map((document) => document.record?.tracker).filter(Boolean)
   must(found.length > 0, 'the file has no ballot, so it shows no tracker: ask for a receipt that includes your ballot')
@@ -297,7 +308,9 @@ export function checkTracker(documents, tracker) {
 }
 
 /** Verify a document, and yield a description of each step that passes. Throws an Error at the first failure.
- * @param {any} document as `readDocument` gives it @param {string} genesisHash the trusted hash of block 0 @returns {Generator<string>} */
+ * @param {any} document as `readDocument` gives it
+ * @param {string} genesisHash the trusted hash of block 0
+ * @returns {Generator<string>} */
 export function* steps(document, genesisHash) {
   if (document.format === 'psephos-tree-proof') {
     checkProduct(document)
@@ -327,10 +340,12 @@ export function* steps(document, genesisHash) {
   const block = headerOf(document.block.header)
   const validators = validatorsOf(document, block)
   const seals = checkSeals(block, document.block.certificate, validators, document)
-  yield `Block ${block.number} of ${new Date(block.time * 1000).toLocaleString()} is final: ${seals} of ${validators.length} validators sealed it.`
+  yield `Block ${block.number} of ${new Date(block.time * 1000).toLocaleString()} is final: ` +
+    `${seals} of ${validators.length} validators sealed it.`
   checkState(document, block)
   const { log } = document
-  yield `The block says that the list of ${log.of === 'anchors' ? 'anchors' : `ballots of election ${log.election}`} has ${log.size} entries.`
+  yield `The block says that the list of ${log.of === 'anchors' ? 'anchors' : `ballots of election ${log.election}`} ` +
+    `has ${log.size} entries.`
   if (document.format === 'psephos-log-head') return
   must(
     hexOf(rootFromProof(log.index, log.size, bytesOf(log.leafHash), log.inclusionProof.map(bytesOf))) === log.root,

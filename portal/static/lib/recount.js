@@ -78,9 +78,11 @@ export function ballotReader(id) {
 }
 
 /**
- * Add up the last ballot of each voter, with the voter's weight. Throws an Error at a ballot that must not be in the log.
+ * Add up the last ballot of each voter, with the voter's weight. Throws an Error at a ballot that must not be in the
+ * log.
  * @param {Definition} definition of an election that is not secret @param {Cast[]} ballots
- * @param {Map<string, number>} weights the roll; not used if the election has none @returns {import('./result.js').Sums}
+ * @param {Map<string, number>} weights the roll; not used if the election has none
+ * @returns {import('./result.js').Sums}
  */
 export function sumsOf({ questions, revote, roll }, ballots, weights) {
   /** @type {Map<string, Cast>} */

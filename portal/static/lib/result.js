@@ -5,8 +5,11 @@ import { VOTE, bestOf, schulze, star, stv, sum } from './methods.js'
 
 /** @import { Ballots } from './methods.js' */
 /** @import { Definition, Question } from './paper.js' */
-/** @typedef {{ marks: number[], voters: number, weight: number, sealedWeight: number, rows: Map<string, number>[] }} Sums -
- *   `rows` has, for each question that ranks or scores, the weight of each row of marks in hex; for other questions it is empty. */
+/**
+ * @typedef {{ marks: number[], voters: number, weight: number, sealedWeight: number, rows: Map<string, number>[] }}
+ * Sums - `rows` has, for each question that ranks or scores, the weight of each row of marks in hex; for other
+ * questions it is empty.
+ */
 
 /** Whether `part` is more than half ("simple"), or at least this fraction, of `whole`. Never if `whole` is 0.
  * @param {number} part @param {string} needed @param {number} whole */
@@ -16,7 +19,11 @@ function reaches(part, needed, whole) {
   return BigInt(part) * below >= above * BigInt(whole)
 }
 
-/** Percent with two decimals. As in Python, an exact half goes to the even digit. @param {number} count @param {number} base */
+/**
+ * Percent with two decimals. As in Python, an exact half goes to the even digit.
+ * @param {number} count
+ * @param {number} base
+ */
 export function percentage(count, base) {
   const exact = base ? (100 * count) / base : 0
   return (8 * exact) % 2 === 1 ? (2 * Math.round(50 * exact)) / 100 : Number(exact.toFixed(2))
@@ -39,7 +46,13 @@ function winnersBy({ options, seats }, merits) {
   return { winners, tied }
 }
 
-/** @param {Question} question @param {number[]} row @param {number} weight @param {boolean} hasQuorum @param {boolean} decides */
+/**
+ * @param {Question} question
+ * @param {number[]} row
+ * @param {number} weight
+ * @param {boolean} hasQuorum
+ * @param {boolean} decides
+ */
 function choiceResult(question, row, weight, hasQuorum, decides) {
   const { title, blank, majority } = question,
     blankCount = blank ? row[0] : 0,
@@ -60,7 +73,11 @@ function choiceResult(question, row, weight, hasQuorum, decides) {
   }
 }
 
-/** The winners by a question's method, and the fields that show how it found them. @param {Question} question @param {Ballots} ballots */
+/**
+ * The winners by a question's method, and the fields that show how it found them.
+ * @param {Question} question
+ * @param {Ballots} ballots
+ */
 function verdictOf(question, ballots) {
   const { method, seats } = question,
     names = question.options.map((one) => one.name),
@@ -107,8 +124,13 @@ function verdictOf(question, ballots) {
   }
 }
 
-/** The result of a question that ranks or scores. Validators take no open ballot that breaks its rule, so none is invalid.
- * @param {Question} question @param {Map<string, number>} rows @param {boolean} decides */
+/**
+ * The result of a question that ranks or scores. Validators take no open ballot that breaks its rule, so none is
+ * invalid.
+ * @param {Question} question
+ * @param {Map<string, number>} rows
+ * @param {boolean} decides
+ */
 function methodResult(question, rows, decides) {
   const { title, type, options, method, seats, max } = question
   const ballots = [...rows]

@@ -1,4 +1,5 @@
-// The roll on the chain, and the organiser's own table of it. The table has names and public credentials, and never a code.
+// The roll on the chain, and the organiser's own table of it. The table has names and public credentials, and never a
+// code.
 
 import { ask } from './api.js'
 import { readCsv, writeCsv } from './csv.js'
@@ -41,7 +42,8 @@ export function differences(table, entries) {
   return [
     ...strangers.map(
       ([credential, weight]) =>
-        `Somebody else has added the voter ${credential.slice(0, 12)}…, ${weight ? `with the weight ${weight}` : 'who is void now'}.`,
+        `Somebody else has added the voter ${credential.slice(0, 12)}…, ` +
+        `${weight ? `with the weight ${weight}` : 'who is void now'}.`,
     ),
     ...found,
   ]
@@ -73,8 +75,11 @@ export function readTable(text) {
   })
 }
 
-/** Voters as an organiser types or pastes them: a name on each line, and perhaps a weight after a tab, comma or semicolon.
- * @param {string} text */
+/**
+ * Voters as an organiser types or pastes them: a name on each line, and perhaps a weight after a tab, comma or
+ * semicolon.
+ * @param {string} text
+ */
 export const readVoters = (text) =>
   text
     .split('\n')

@@ -31,7 +31,12 @@ export const sent = (path, body) =>
     ),
   )
 
-/** Make a code for each voter. @param {string} uuid @param {{ name: string, weight: number }[]} voters @param {number} first the first slip's number */
+/**
+ * Make a code for each voter.
+ * @param {string} uuid
+ * @param {{ name: string, weight: number }[]} voters
+ * @param {number} first the first slip's number
+ */
 export async function makeSlips(uuid, voters, first) {
   /** @type {Slip[]} */
   const slips = []
@@ -52,7 +57,9 @@ export async function makeSlips(uuid, voters, first) {
 /**
  * Put slips on the roll, and return once that is final. Throws Refusal. A repeat changes nothing.
  * The entries are sorted, so that their order on the chain does not tell whose they are.
- * @param {string | number} id @param {Slip[]} slips @param {Row[]} [lost] these are voided in the same step, or nothing changes
+ * @param {string | number} id
+ * @param {Slip[]} slips
+ * @param {Row[]} [lost] these are voided in the same step, or nothing changes
  */
 export async function listSlips(id, slips, lost = []) {
   const add = slips
@@ -64,7 +71,11 @@ export async function listSlips(id, slips, lost = []) {
   }
 }
 
-/** Wait for the roll, and throw Refusal unless it has all these slips. @param {string | number} id @param {Slip[]} slips */
+/**
+ * Wait for the roll, and throw Refusal unless it has all these slips.
+ * @param {string | number} id
+ * @param {Slip[]} slips
+ */
 async function requireListed(id, slips) {
   const weights = weightsOf(await patiently(() => entriesOf(id)))
   if (slips.some(({ row }) => weights.get(row.credential) !== row.weight)) {
@@ -91,7 +102,14 @@ export async function patiently(read) {
   }
 }
 
-/** Returns a function that draws one slip. @param {Paper} paper @param {string} site @param {string} mark @param {number | null} end @param {string} contact */
+/**
+ * Returns a function that draws one slip.
+ * @param {Paper} paper
+ * @param {string} site
+ * @param {string} mark
+ * @param {number | null} end
+ * @param {string} contact
+ */
 function slipDrawer({ id, definition, trustees }, site, mark, end, contact) {
   const text = reader(definition.texts),
     line = (/** @type {string} */ words) => h('span', { dir: 'auto' }, words)
@@ -170,7 +188,8 @@ export async function handOut(heading, paper, slips, table) {
       {},
       `Print ${counted(slips.length, 'slip')}, or save the links for a mail merge. `,
       h('strong', {}, 'The codes are kept nowhere else'),
-      `: once you leave this page, they are gone. Whoever has a code can cast${paper.definition.revote ? ' or replace' : ''} its ballot, so delete the links once they are sent.`,
+      ': once you leave this page, they are gone. Whoever has a code can ' +
+        `cast${paper.definition.revote ? ' or replace' : ''} its ballot, so delete the links once they are sent.`,
     ),
     h(
       'p',
@@ -184,7 +203,8 @@ export async function handOut(heading, paper, slips, table) {
     h(
       'p',
       {},
-      'Your table says who has which slip, and holds no code. This browser keeps it. Save it, too: you need it to void a lost slip, and to see who has not voted.',
+      'Your table says who has which slip, and holds no code. This browser keeps it. Save it, too: ' +
+        'you need it to void a lost slip, and to see who has not voted.',
     ),
     h(
       'p',
@@ -196,7 +216,8 @@ export async function handOut(heading, paper, slips, table) {
     tell(
       'warn',
       'Phones cannot open these links: they lead to this computer alone.',
-      'To try it here, use the saved links. For real voters, start the network by “psephos up --lan”, or set url under [pages] in gateway.toml to an address that they reach, and create the election there.',
+      'To try it here, use the saved links. For real voters, start the network by “psephos up --lan”, ' +
+        'or set url under [pages] in gateway.toml to an address that they reach, and create the election there.',
     )
   }
   byId('done').querySelector('h2')?.focus()

@@ -25,7 +25,9 @@ function stateOf(network) {
       tone: 'bad',
       away,
       title: 'No records are taken: this gateway cannot keep any.',
-      text: 'Nothing that was taken is lost. Its disks are full or fail: make room on them, then start the gateway again.',
+      text:
+        'Nothing that was taken is lost. Its disks are full or fail: make room on them, ' +
+        'then start the gateway again.',
     }
   }
   if (network.level === 4) {
@@ -55,7 +57,11 @@ function stateOf(network) {
       tone: 'warn',
       away,
       title: `${away.length === 1 ? 'One validator is' : `${away.length} validators are`} away: ${names(away)}.`,
-      text: `Nothing is lost. ${spare > 0 ? `${counted(spare, 'more validator')} may stop before the network waits.` : 'If one more stops, the network waits.'}`,
+      text:
+        'Nothing is lost. ' +
+        (spare > 0
+          ? `${counted(spare, 'more validator')} may stop before the network waits.`
+          : 'If one more stops, the network waits.'),
     }
   }
   return {

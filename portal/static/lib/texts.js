@@ -1,4 +1,5 @@
-// All texts that voters read: on the slip with their code, on the voting page and on the receipt. Organisers may translate them.
+// All texts that voters read: on the slip with their code, on the voting page and on the receipt. Organisers may
+// translate them.
 
 import { ENGLISH } from './english.js'
 

@@ -39,7 +39,11 @@ export const SAFE = 'rfc6962-sha256'
 export const isKnown = (algorithm) => Object.hasOwn(TREES, algorithm)
 
 /** Compute the root from a leaf's inclusion proof (RFC 9162, 2.1.3.2).
- * @param {number} index @param {number} size @param {Uint8Array} leaf @param {Uint8Array[]} proof @param {Join} [join] */
+ * @param {number} index
+ * @param {number} size
+ * @param {Uint8Array} leaf
+ * @param {Uint8Array[]} proof
+ * @param {Join} [join] */
 export function rootFromProof(index, size, leaf, proof, join = node) {
   let fn = BigInt(index),
     sn = BigInt(size) - 1n,
@@ -56,7 +60,10 @@ export function rootFromProof(index, size, leaf, proof, join = node) {
   return hash
 }
 
-/** Check that a product is in a batch (a `psephos-tree-proof`). Throws an Error that says what is wrong. @param {any} document */
+/**
+ * Check that a product is in a batch (a `psephos-tree-proof`). Throws an Error that says what is wrong.
+ * @param {any} document
+ */
 export function checkProduct({ algorithm, leaf, leaf_hash: hash, index, tree_size: size, proof, root }) {
   must(isKnown(algorithm), `nobody knows the algorithm “${algorithm.slice(0, 60)}”`)
   const how = TREES[algorithm]

@@ -17,6 +17,10 @@ export function stateTag({ state, takes_ballots: isReady }) {
   return h('span', { class: `tag ${tone}` }, words)
 }
 
-/** "12 of 50 voters", or "12 ballots". @param {{ roll?: { voters: number } | null }} election @param {{ total: number }} results */
+/**
+ * "12 of 50 voters", or "12 ballots".
+ * @param {{ roll?: { voters: number } | null }} election
+ * @param {{ total: number }} results
+ */
 export const turnoutOf = ({ roll }, { total }) =>
   roll ? `${count(total)} of ${counted(roll.voters, 'voter')}` : counted(total, 'ballot')

@@ -1,4 +1,5 @@
-// Shows how the result of one question came about: its counts as bars, Schulze's pairs, the rounds of STV, the run-offs of STAR.
+// Shows how the result of one question came about: its counts as bars, Schulze's pairs, the rounds of STV, the run-offs
+// of STAR.
 
 import { count, h, s } from './dom.js'
 
@@ -6,7 +7,10 @@ import { count, h, s } from './dom.js'
 /** @import { Question } from './paper.js' */
 /** @typedef {import('./api.js').Got<'/api/votes/results'>['questions'][number]} QuestionResult */
 /** @typedef {(name: string) => string} MarkOf - Returns "elected", "tie" or "" for an option. */
-/** @typedef {{ name: string, votes: number | null, share?: number | null, mark?: string }} Row - A line of the sheet, or of its CSV file. */
+/**
+ * @typedef {{ name: string, votes: number | null, share?: number | null, mark?: string }} Row - A line of the sheet, or
+ * of its CSV file.
+ */
 /** @typedef {{ shown: Children[], rows: Row[] }} Working - `rows` has the same figures as `shown`, for the CSV file. */
 
 const LABELLED_MIN = 6 // percent of a bar's width: a narrower part has no room for its round's number
@@ -49,7 +53,10 @@ export function bars(rows) {
 }
 
 /** A table of figures. If it is wider than the page, it scrolls, by the keyboard too.
- * @param {string} label @param {string} corner @param {string[]} columns @param {[string, HTMLElement[]][]} lines each with its name and cells */
+ * @param {string} label
+ * @param {string} corner
+ * @param {string[]} columns
+ * @param {[string, HTMLElement[]][]} lines each with its name and cells */
 const figures = (label, corner, columns, lines, kind = '') =>
   h(
     'div',
@@ -107,7 +114,8 @@ function schulzeWorking({ title, order = [], pairs = {} }, markOf) {
       ),
       h('h3', {}, 'The options in pairs'),
       note(
-        'Each figure is the votes that prefer the option of its row to that of its column. Bold figures win their pair.',
+        'Each figure is the votes that prefer the option of its row to that of its column. ' +
+          'Bold figures win their pair.',
         hasCircle &&
           ' Some options beat each other in a circle. The strongest chain of wins from one to the other then decides.',
       ),
@@ -131,7 +139,10 @@ function schulzeWorking({ title, order = [], pairs = {} }, markOf) {
 }
 
 /** One option's votes as a bar with a part for each round that added to them, and the quota as a line.
- * @param {number[]} totals by round @param {number} quota @param {number} most the votes of a full bar @param {boolean} isOut */
+ * @param {number[]} totals by round
+ * @param {number} quota
+ * @param {number} most the votes of a full bar
+ * @param {boolean} isOut */
 function growingBar(totals, quota, most, isOut) {
   const percent = (/** @type {number} */ votes) => `${(100 * votes) / most}%`
   const parts = totals
@@ -205,7 +216,9 @@ function stvWorking({ title, results, winners, quota = 0, rounds = [] }, markOf)
   return {
     shown: [
       note(
-        `The dashed line is the quota: ${count(quota)} ${quota === 1 ? 'vote wins' : 'votes win'} a seat. Each bar begins with the first choices, and grows by the votes that move to it. Its parts are numbered by round.`,
+        `The dashed line is the quota: ${count(quota)} ${quota === 1 ? 'vote wins' : 'votes win'} a seat. Each ` +
+          'bar begins with the first choices, and grows by the votes that move to it. ' +
+          'Its parts are numbered by round.',
       ),
       h(
         'ul',
@@ -289,7 +302,11 @@ function starWorking(result, markOf) {
 }
 
 /** The counts of a question, and the steps from them to its winners.
- * @param {Question} question @param {QuestionResult} result @param {MarkOf} markOf @param {boolean} isFinal @returns {Working} */
+ * @param {Question} question
+ * @param {QuestionResult} result
+ * @param {MarkOf} markOf
+ * @param {boolean} isFinal
+ * @returns {Working} */
 export function workingOf({ type, blank, majority }, result, markOf, isFinal) {
   const abstentions = { name: 'Abstentions (blank)', votes: result.blank_count ?? 0 }
   if (type === 'choose') {
@@ -320,7 +337,8 @@ export function workingOf({ type, blank, majority }, result, markOf, isFinal) {
           h(
             'span',
             {},
-            'A tie was broken by lot, as this method’s rules demand. The lot comes from the hash of all ballots, so every recount draws the same.',
+            'A tie was broken by lot, as this method’s rules demand. ' +
+              'The lot comes from the hash of all ballots, so every recount draws the same.',
           ),
         ),
       note(

@@ -113,7 +113,8 @@ async function read(file) {
   tree = null
   for (const products of listsIn(new Uint8Array(await file.arrayBuffer()))) {
     const built = products.length === anchor?.product_count ? treeOf(products) : null
-    if ((tree = built?.root === anchor?.merkle_root ? built : null)) break
+    tree = built?.root === anchor?.merkle_root ? built : null
+    if (tree) break
   }
   await labels()
   say(

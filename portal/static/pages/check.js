@@ -78,7 +78,9 @@ function start() {
   addEventListener('dragover', (event) => event.preventDefault())
   addEventListener('drop', (event) => {
     event.preventDefault()
-    if (event.dataTransfer?.files.length) check((input.files = event.dataTransfer.files), genesis)
+    if (!event.dataTransfer?.files.length) return
+    input.files = event.dataTransfer.files
+    check(input.files, genesis)
   })
 }
 

@@ -1,4 +1,5 @@
-// The public page of one election: its turnout, its result as a sheet for the minutes, and a recount that anybody can run.
+// The public page of one election: its turnout, its result as a sheet for the minutes, and a recount that anybody can
+// run.
 
 import { Refusal, ask } from '../lib/api.js'
 import { writeCsv } from '../lib/csv.js'
@@ -76,7 +77,12 @@ function comparison() {
   ]
 }
 
-/** What the minutes say of the election as a whole. @param {Election} election @param {Results} results @returns {[string, string][]} */
+/**
+ * What the minutes say of the election as a whole.
+ * @param {Election} election
+ * @param {Results} results
+ * @returns {[string, string][]}
+ */
 function factsOf(election, results) {
   const { definition, fingerprint } = paper,
     { roll, state, opens_at: begin, closes_at: end } = election,
@@ -93,7 +99,8 @@ function factsOf(election, results) {
     [isOver ? 'Voting ended' : 'Voting ends', end && state !== 'cancelled' ? fullDate(end) + planned : ''],
     [
       'Turnout',
-      `${turnoutOf(election, results)}${weighted}${roll ? ` (${percentage(results.total_weight, roll.weight)} %)` : ''}`,
+      `${turnoutOf(election, results)}${weighted}` +
+        (roll ? ` (${percentage(results.total_weight, roll.weight)} %)` : ''),
     ],
     ['On their way', results.pending ? counted(results.pending, 'ballot') : ''],
     [
@@ -111,7 +118,12 @@ function factsOf(election, results) {
   return /** @type {[string, string][]} */ (facts.filter(([, value]) => value))
 }
 
-/** A final result in one sentence. @param {Question} question @param {QuestionResult} result @param {boolean} lacksQuorum */
+/**
+ * A final result in one sentence.
+ * @param {Question} question
+ * @param {QuestionResult} result
+ * @param {boolean} lacksQuorum
+ */
 function outcomeOf({ type, seats, majority }, { winners, tied, passed }, lacksQuorum) {
   if (majority)
     return passed
@@ -128,8 +140,15 @@ function outcomeOf({ type, seats, majority }, { winners, tied, passed }, lacksQu
     .join(' ')
 }
 
-/** One question on the sheet, and its rows for the CSV file. @param {Question} question @param {number} at its place on the ballot
- * @param {QuestionResult} result @param {boolean} isHidden @param {boolean} isFinal @param {boolean} lacksQuorum */
+/**
+ * One question on the sheet, and its rows for the CSV file.
+ * @param {Question} question
+ * @param {number} at its place on the ballot
+ * @param {QuestionResult} result
+ * @param {boolean} isHidden
+ * @param {boolean} isFinal
+ * @param {boolean} lacksQuorum
+ */
 function questionPart(question, at, result, isHidden, isFinal, lacksQuorum) {
   const markOf = (/** @type {string} */ name) =>
     !isFinal ? '' : result.tied.includes(name) ? 'tie' : result.winners.includes(name) && !lacksQuorum ? 'elected' : ''
@@ -180,14 +199,24 @@ function whyCountsAreHidden(
   if (state === 'cancelled') return 'The election was cancelled. Its ballots are never opened.'
   if (state === 'open' || state === 'scheduled') {
     return awaitsKey(paper)
-      ? `Voting begins once the trustees have made their key. They do so in three rounds, and ${done} of ${trustees} have done their part of this one.`
+      ? 'Voting begins once the trustees have made their key. They do so in three rounds, ' +
+          `and ${done} of ${trustees} have done their part of this one.`
       : 'The ballots are secret: nobody knows the counts before the end.'
   }
   if (state === 'closed' && total < least)
-    return `Fewer than ${least} ballots were cast. They are never opened, since so few would show how their voters chose.`
+    return (
+      `Fewer than ${least} ballots were cast. They are never opened, ` +
+      'since so few would show how their voters chose.'
+    )
   if (isShuffled(paper.definition))
-    return 'Voting is over. The trustees shuffle the ballots, so that nobody can tell whose they are, and then open them.'
-  return `Voting is over. The trustees are opening the sum of the ballots: ${done} of ${trustees} have done their part, and ${needed} are needed.`
+    return (
+      'Voting is over. The trustees shuffle the ballots, so that nobody can tell whose they are, ' +
+      'and then open them.'
+    )
+  return (
+    'Voting is over. The trustees are opening the sum of the ballots: ' +
+    `${done} of ${trustees} have done their part, and ${needed} are needed.`
+  )
 }
 
 /** The steps of a shuffled count, and how far each is. Posted work may be false: only the last step checks it.
@@ -220,7 +249,10 @@ function standingOf({ kinds, state }, { total, stale, verified }) {
   }
   if (state === 'cancelled') return 'The election was cancelled: these ballots do not count.'
   if (state === 'closed') return 'Final result.'
-  return `Result so far${stale ? ', from before this gateway lost the network' : ''}. Choices in this election are public, and anybody can read them on the chain.`
+  return (
+    `Result so far${stale ? ', from before this gateway lost the network' : ''}. ` +
+    'Choices in this election are public, and anybody can read them on the chain.'
+  )
 }
 
 /** @param {Election} election @param {Results} results @param {[string, boolean][]} steps see `stepsOf` */
@@ -229,7 +261,8 @@ function showSheet(election, results, steps) {
     election.kinds === 'sealed' ||
     Boolean(results.disputed) ||
     results.questions.some((one) => one.blank_count === null)
-  const state = election.state === 'closed' && results.preliminary && !isHidden ? 'delivering' : election.state // the counts may be older than the state
+  // the counts may be older than the state
+  const state = election.state === 'closed' && results.preliminary && !isHidden ? 'delivering' : election.state
   const about = isHidden ? whyCountsAreHidden(election, results) : standingOf({ ...election, state }, results),
     facts = factsOf(election, results)
   const now = JSON.stringify([about, facts, state, results.questions, steps])
@@ -249,7 +282,8 @@ function showSheet(election, results, steps) {
         h(
           'p',
           {},
-          'The trustees’ count has failed this gateway’s own check. Use no result of this election until its record has been checked: see below.',
+          'The trustees’ count has failed this gateway’s own check. ' +
+            'Use no result of this election until its record has been checked: see below.',
         ),
         results.reason && h('p', { class: 'small' }, results.reason),
       ),
@@ -354,7 +388,8 @@ async function countAgain(pressed, said) {
       why = reported.preliminary ? ' Ballots may have come meanwhile: try again.' : ''
     said.className = agrees ? 'good' : 'bad'
     said.textContent = agrees
-      ? `✓ Counted here: ${words}. This is the reported result, and the Merkle root of the ${counted(ballots.length, 'ballot')} matches the root that this gateway reports.`
+      ? `✓ Counted here: ${words}. This is the reported result, and the Merkle root of the ` +
+        `${counted(ballots.length, 'ballot')} matches the root that this gateway reports.`
       : `Counted here: ${words}. This is NOT the reported result.${why}`
   } catch (error) {
     said.className = 'bad'
@@ -378,7 +413,8 @@ async function load() {
     if (!drawn) showTools()
     const isCounting = isShuffled(paper.definition) && election.state === 'closed' && results.preliminary
     showSheet(election, results, isCounting ? stepsOf(election, (await ask(`${path}/board`)).uploads) : [])
-    if (results.stale || (election.counted && !results.verified && !results.disputed)) again() // no block tells when the gateway is done
+    // no block tells when the gateway is done
+    if (results.stale || (election.counted && !results.verified && !results.disputed)) again()
   } catch (error) {
     if (!(error instanceof Refusal)) throw error
     if (error.status === 404) say('title', 'There is no such election')

@@ -1,4 +1,5 @@
-// The organiser's page of one election: move its end, close or cancel it, replace slips, add voters, and see who has not voted.
+// The organiser's page of one election: move its end, close or cancel it, replace slips, add voters, and see who has
+// not voted.
 
 import { Refusal, ask, useApiKey } from '../lib/api.js'
 import { writeCsv } from '../lib/csv.js'
@@ -50,7 +51,11 @@ let voted = new Set(),
 
 /**
  * Ask before a change, and make it. If the gateway refuses it, say why, and ask for an API key if that would help.
- * @param {string} question @param {string} consequence @param {string} label @param {() => Promise<unknown>} change @param {[string, HTMLElement][]} [fields]
+ * @param {string} question
+ * @param {string} consequence
+ * @param {string} label
+ * @param {() => Promise<unknown>} change
+ * @param {[string, HTMLElement][]} [fields]
  */
 function confirmed(question, consequence, label, change, fields = []) {
   const dialog = /** @type {HTMLDialogElement} */ (byId('dialog')),
@@ -106,11 +111,16 @@ const call = (what, body, done) => sent(`${path}/${what}`, body).then(() => tell
 /** @param {Row[]} rows */
 function setTable(rows) {
   table = rows
-  if (!keepTable(paper.uuid, rows)) localStorage.removeItem(`table ${paper.uuid}`) // an outdated copy must not come back
+  // an outdated copy must not come back
+  if (!keepTable(paper.uuid, rows)) localStorage.removeItem(`table ${paper.uuid}`)
 }
 
-/** Void a slip, make a new one, or both in one step. The table is written first, so that it never lacks a voter of the roll.
- * @param {Row | null} lost @param {{ name: string, weight: number } | null} voter */
+/**
+ * Void a slip, make a new one, or both in one step. The table is written first, so that it never lacks a voter of the
+ * roll.
+ * @param {Row | null} lost
+ * @param {{ name: string, weight: number } | null} voter
+ */
 async function changeRoll(lost, voter) {
   const before = keptTable(paper.uuid) ?? table ?? [],
     number = before.reduce((most, row) => Math.max(most, row.number), 0) + 1
@@ -276,7 +286,8 @@ byId('extend').onclick = () => {
   })
   confirmed(
     'Move the end?',
-    'It can only move later, and the result sheet shows that it did. The slips still name the old end: tell your voters.',
+    'It can only move later, and the result sheet shows that it did. The slips still name the old end: ' +
+      'tell your voters.',
     'Yes, move it',
     () => call('extend', { closes_at: secondsIn(time) }, 'The end has moved.'),
     [['New end', time]],

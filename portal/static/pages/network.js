@@ -20,7 +20,12 @@ const WORDS = {
   none: 'no seal',
 }
 
-/** Return the validator's role in a block, as a key of WORDS. @param {import('../lib/live.js').LiveBlock} block @param {string} address @returns {keyof WORDS} */
+/**
+ * Return the validator's role in a block, as a key of WORDS.
+ * @param {import('../lib/live.js').LiveBlock} block
+ * @param {string} address
+ * @returns {keyof WORDS}
+ */
 function part(block, address) {
   if (block.proposer === address) return block.turn === address ? 'proposed' : 'took'
   if (block.turn === address) return 'missed'
@@ -31,7 +36,8 @@ function part(block, address) {
 function strip(address, shown) {
   const parts = shown.map((block) => part(block, address))
   const total = (/** @type {string} */ kind) => parts.filter((one) => one === kind).length
-  const label = `Of ${shown.length} blocks: ${['proposed', 'took', 'missed'].map((kind) => `${WORDS[/** @type {keyof WORDS} */ (kind)]} ${total(kind)}`).join(', ')}`
+  const totals = /** @type {const} */ (['proposed', 'took', 'missed']).map((kind) => `${WORDS[kind]} ${total(kind)}`)
+  const label = `Of ${shown.length} blocks: ${totals.join(', ')}`
   const cells = parts.map((kind, i) =>
     s(
       'rect',

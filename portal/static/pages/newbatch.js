@@ -14,7 +14,10 @@ const field = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (byI
 /** @type {{ text: string, isWestern: boolean, rows: import('../lib/products.js').Row[], products: string[] | null }} */
 const list = { text: '', isWestern: false, rows: [], products: null }
 
-/** Run a step of reading the file, and show its fault instead of the products. @param {() => void | Promise<void>} step */
+/**
+ * Run a step of reading the file, and show its fault instead of the products.
+ * @param {() => void | Promise<void>} step
+ */
 async function trying(step) {
   list.products = null
   byId('notice').hidden = byId('help').hidden = true
@@ -99,7 +102,11 @@ function preview() {
   list.products = products
 }
 
-/** Send the anchor, and return it once it is final. Throws Refusal. @param {string} batch @param {import('../lib/batch.js').Tree} tree */
+/**
+ * Send the anchor, and return it once it is final. Throws Refusal.
+ * @param {string} batch
+ * @param {import('../lib/batch.js').Tree} tree
+ */
 async function anchored(batch, { root, products }) {
   for (let isSent = false; ; await pause(AGAIN_MS)) {
     try {

@@ -28,7 +28,8 @@ const QUESTIONS_MAX = 32
 const WEIGHT_MAX = 10 ** 10
 const SHUFFLED_MAX = 10_000 // voters times the questions that rank or score, in a secret election
 const MADE_PUBLIC =
-  'After the count, every ranking and every list of scores is public, without its voter. A rare one can identify a voter, ' +
+  'After the count, every ranking and every list of scores is public, without its voter. ' +
+  'A rare one can identify a voter, ' +
   'for example one who was told to cast it. The ballot says so.'
 const TRIES = 30
 const WEEK_MS = 7 * 24 * 3600 * 1000
@@ -110,17 +111,25 @@ function update() {
   byId('shuffled').hidden = !shuffled
   field('codes').setCustomValidity(
     field('codes').valueAsNumber > most
-      ? `A secret election with ${counted(shuffled, 'question')} to rank or score can have at most ${count(most)} voters.`
+      ? `A secret election with ${counted(shuffled, 'question')} to rank or score can have at most ` +
+          `${count(most)} voters.`
       : '',
   )
   field('names').setCustomValidity(weightsFault(named, shuffled > 0))
 }
 
-/** Why these voters cannot have their numbers of votes, or "". @param {{ name: string, weight: number }[]} named @param {boolean} isOneEach */
+/**
+ * Why these voters cannot have their numbers of votes, or "".
+ * @param {{ name: string, weight: number }[]} named
+ * @param {boolean} isOneEach
+ */
 function weightsFault(named, isOneEach) {
   const heavy = isOneEach && named.find((one) => one.weight > 1)
   if (heavy)
-    return `${heavy.name} has ${counted(heavy.weight, 'vote')}. In a secret election that ranks or scores, each voter has one. Remove the numbers, or make the election open.`
+    return (
+      `${heavy.name} has ${counted(heavy.weight, 'vote')}. In a secret election that ranks or scores, ` +
+      'each voter has one. Remove the numbers, or make the election open.'
+    )
   const isWeighable = named.every((one) => one.weight) && named.reduce((sum, one) => sum + one.weight, 0) <= WEIGHT_MAX
   return isWeighable ? '' : `Each voter needs at least 1 vote, and all together have at most ${count(WEIGHT_MAX)}.`
 }
@@ -200,7 +209,8 @@ async function create() {
 async function createAndHandOut() {
   tell('', 'The network is creating the election …')
   byId('notice').scrollIntoView()
-  const id = (madeId ||= await create()),
+  madeId ||= await create()
+  const id = madeId,
     manage = `/elections/${id}/manage`
   if (field('sealed').checked) return location.assign(manage)
   const paper = await patiently(() => paperOf(id))

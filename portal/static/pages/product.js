@@ -47,7 +47,8 @@ function genuine(product, { anchored_at: published, updated_at: final, anchored_
     h(
       'span',
       { class: 'small' },
-      'This alone does not prove who made the product: whoever may use a gateway can anchor any number. Ask the maker whether this account is theirs.',
+      'This alone does not prove who made the product: whoever may use a gateway can anchor any number. ' +
+        'Ask the maker whether this account is theirs.',
     ),
   )
 }

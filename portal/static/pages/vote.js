@@ -1,5 +1,7 @@
-// The voter's page: checks the code, asks the questions, lets the voter review the ballot, casts it, and shows its tracker.
-// The ballot is signed or encrypted in the browser. The code stays in this script's memory: the next voter may use this device.
+// The voter's page: checks the code, asks the questions, lets the voter review the ballot, casts it, and shows its
+// tracker.
+// The ballot is signed or encrypted in the browser. The code stays in this script's memory: the next voter may use this
+// device.
 
 import { Refusal, ask, pause, settle } from '../lib/api.js'
 import { makeBallot, publicCredentials, readElection, signBallot } from '../lib/ballot.js'
@@ -12,7 +14,10 @@ import { networkMark } from '../lib/slips.js'
 import { reader } from '../lib/texts.js'
 
 /** @import { Paper } from '../lib/paper.js' */
-/** @typedef {{ body: object, tracker: string, isCounted?: boolean }} Ballot - `body` is the request, which retries send again. */
+/**
+ * @typedef {{ body: object, tracker: string, isCounted?: boolean }} Ballot - `body` is the request, which retries send
+ * again.
+ */
 
 const AGAIN_MS = 2000
 const WAIT_S = 10
@@ -95,8 +100,12 @@ function typedCode() {
   })
 }
 
-/** Get a code that is on the roll, and the tracker of the ballot that was cast with it, if any. If the roll cannot be read
- * just now, the voter goes on: the gateway takes ballots in an outage. @param {Paper} paper @param {string} given in the link */
+/**
+ * Get a code that is on the roll, and the tracker of the ballot that was cast with it, if any. If the roll cannot be
+ * read just now, the voter goes on: the gateway takes ballots in an outage.
+ * @param {Paper} paper
+ * @param {string} given in the link
+ */
 async function admitted({ uuid }, given) {
   for (let typed = given || (await typedCode()); ; typed = await typedCode()) {
     const code = readCode(typed)
@@ -134,8 +143,9 @@ function answersFrom({ definition, trustees }, end, weight) {
     h('button', { class: 'wide' }, text('review')),
   )
   const turnTo = (/** @type {HTMLElement} */ part) => {
-    for (const one of [form, byId('review')]) one.hidden = one !== part /** @type {HTMLElement | null} */
-    ;(part.querySelector('h2, input, select'))?.focus()
+    for (const one of [form, byId('review')]) one.hidden = one !== part
+    /** @type {HTMLElement | null} */
+    part.querySelector('h2, input, select')?.focus()
   }
   return new Promise((resolve) => {
     form.onsubmit = (event) => {
@@ -164,7 +174,13 @@ function answersFrom({ definition, trustees }, end, weight) {
   })
 }
 
-/** Sign the answers, and encrypt them if the election is secret. @param {Paper} paper @param {string} code @param {number[][]} answers @returns {Promise<Ballot>} */
+/**
+ * Sign the answers, and encrypt them if the election is secret.
+ * @param {Paper} paper
+ * @param {string} code
+ * @param {number[][]} answers
+ * @returns {Promise<Ballot>}
+ */
 async function ballotOf(paper, code, answers) {
   byId('review').hidden = true
   if (paper.definition.kinds !== 'secret') {
@@ -177,7 +193,11 @@ async function ballotOf(paper, code, answers) {
   return { body: { encrypted_vote: packed }, tracker }
 }
 
-/** Tell the voter that the ballot counts, and offer its receipt. @param {Ballot} ballot @param {any} found the gateway's answer */
+/**
+ * Tell the voter that the ballot counts, and offer its receipt.
+ * @param {Ballot} ballot
+ * @param {any} found the gateway's answer
+ */
 async function showCounted({ body, tracker }, found) {
   const keep = button(
     text('keep'),
@@ -241,13 +261,21 @@ async function showCounted({ body, tracker }, found) {
   byId('counted').querySelector('h2')?.focus()
 }
 
-/** The name under which this tab keeps a voter's ballot. Only the code leads to it. @param {Paper} paper @param {string} code */
+/**
+ * The name under which this tab keeps a voter's ballot. Only the code leads to it.
+ * @param {Paper} paper
+ * @param {string} code
+ */
 const keptAs = ({ uuid }, code) => `ballot ${publicCredentials(uuid, [code])[0]}`
 
 /** The ballot that this tab has sent for a code. @param {string} name @returns {Ballot | null} */
 const keptBallot = (name) => JSON.parse(sessionStorage.getItem(name) ?? 'null')
 
-/** Send a ballot until it is final or refused, and say which. @param {Ballot} ballot @param {string} name see `keptAs` */
+/**
+ * Send a ballot until it is final or refused, and say which.
+ * @param {Ballot} ballot
+ * @param {string} name see `keptAs`
+ */
 async function cast(ballot, name) {
   byId('form').hidden = true
   tell('', text('sending'))
