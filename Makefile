@@ -4,14 +4,18 @@
 #   ARGS="--validators 4"         arguments for the command, such as `psephos up`
 #   TESTS="tests/merkle -k log"   arguments for pytest
 .PHONY: bench-targets bench-peers help up down status check test test-clients test-pages test-evm test-netns test-kubernetes test-long sim mutants fuzz sbom compose clean environment environment-dev
+.PHONY: test-all
 .DEFAULT_GOAL := help
+# With this variable, which many images set, each process would compile our code anew at each start.
+unexport PYTHONDONTWRITEBYTECODE
 
 help:
 	@echo "make up       run three validators, a bootnode and a gateway with data in ./data (Ctrl-C stops them)"
 	@echo "make down     stop all of these processes that still run"
 	@echo "make status   show the state and the address of each process"
-	@echo "make check    ruff, mypy --strict, import-linter, bandit, architecture tests"
-	@echo "make test     the whole test suite, from fixed seeds"
+	@echo "make check    formatting, ruff, mypy --strict, import-linter, bandit, architecture tests"
+	@echo "make test     the quick tests of every room, and the README on a real network: under five minutes"
+	@echo "make test-all the whole test suite, from fixed seeds"
 	@echo "make test-clients  ethers, viem, cast and @ethereumjs against a running network (needs Node.js 20)"
 	@echo "make test-pages    the web pages in a real browser (needs chromium)"
 	@echo "make test-evm      all of Ethereum's public state tests, and random contracts compared with its specification: half a minute"
@@ -42,6 +46,7 @@ status: environment
 	@.venv/bin/psephos status $(ARGS)
 
 check: environment-dev
+	.venv/bin/ruff format --check .
 	.venv/bin/ruff check .
 	.venv/bin/mypy
 	.venv/bin/lint-imports
@@ -49,6 +54,9 @@ check: environment-dev
 	.venv/bin/pytest -q tests/test_architecture.py
 
 test: environment-dev
+	PYTHONHASHSEED=0 .venv/bin/pytest -n 2 --dist worksteal --quick $(TESTS)
+
+test-all: environment-dev
 	PYTHONHASHSEED=0 .venv/bin/pytest -n 2 --dist worksteal $(TESTS)
 
 test-clients: environment-dev

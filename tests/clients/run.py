@@ -1,4 +1,4 @@
-"""Lints and type-checks the web pages' scripts, then runs the JavaScript clients against a network of real processes."""
+"""Checks the web pages' scripts, then runs the JavaScript clients against a network of real processes."""
 
 import os
 import shutil

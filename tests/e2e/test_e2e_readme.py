@@ -11,7 +11,7 @@ import pytest
 from psephos.cli import build_parser
 from tests.support.processes import ENVIRONMENT, ROOT, Cluster, command, until, with_cluster_ports
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.essential]
 
 # The commands in ELSEWHERE are tested by test_e2e_up.py and tests/cluster/bench/test_bench_run.py instead.
 # The network in docker-compose.yml is checked by scripts/compose-check.sh.
@@ -46,7 +46,13 @@ def run(cluster: Cluster, line: str) -> str:
 
 def test_readme_commands_work(cluster: Cluster) -> None:
     cluster.up()
-    outputs = {line: run(cluster, line) for line in commands() if line not in ELSEWHERE}
+    outputs = {}
+    for line in (line for line in commands() if line not in ELSEWHERE):
+        outputs[line] = run(cluster, line)
+        if "psephos kill" in line:
+            body, url = {"voter_id": "bob", "election_id": 1, "choice": 1}, f"{cluster.gateway_url}/api/votes/submit"
+            outputs["vote without a validator"] = cluster.http.post(url, json=body, headers={"Prefer": "wait=25"}).text
+    assert json.loads(outputs["vote without a validator"])["status"] == "confirmed"
     assert len(outputs) >= 6
     answers = {line: json.loads(output) for line, output in outputs.items() if line.startswith("curl")}
     vote = next(answer for line, answer in answers.items() if "votes/submit" in line)

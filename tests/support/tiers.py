@@ -21,6 +21,7 @@ _left_out = Counter[tuple[str, str]]()  # by command and room
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--quick", action="store_true", help="leave out the slow tests, and name what was left out")
+    parser.addoption("--slow", action="store_true", help="run only the tests that --quick leaves out")
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -29,8 +30,9 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if config.getoption("quick"):
-        config.option.markexpr = f"({config.option.markexpr}) and not slow"
+    for option, wanted in (("quick", "not slow"), ("slow", "slow")):
+        if config.getoption(option):
+            config.option.markexpr = f"({config.option.markexpr or wanted}) and {wanted}"
 
 
 def pytest_deselected(items: Sequence[pytest.Item]) -> None:
