@@ -191,12 +191,7 @@ class Runtime:
             case FrameKind.CONSENSUS:
                 await self._step(*self._statements_of(event), *self._queued_statements())
             case FrameKind.STATUS:
-                height, _, may_sign, round_, time_s, self._awaited[peer] = payloads.unpack_status(payload)
-                if time_s and peer in self._ledger.next_validators:
-                    self._clocks.observe(peer, time_s, now_ms=self._now_ms())
-                changes = self._work_changes() if self._awaited[peer] else []
-                await self._step(consensus.PeerStatus(peer, height, may_sign, round_), *changes)
-                await self._sync(consensus.PeerStatus(peer, height))
+                await self._receive_status(peer, payload)
             case FrameKind.GET_BLOCKS:
                 self._serve_blocks(peer, *payloads.unpack_get_blocks(payload))
             case FrameKind.BLOCKS:
@@ -210,6 +205,15 @@ class Runtime:
                 self._serve_transactions(peer, payloads.unpack_hashes(payload))
             case _:
                 raise payloads.BadPayload(f"unexpected message of kind {event.kind.name}")
+
+    async def _receive_status(self, peer: bytes, payload: bytes) -> None:
+        height, _, may_sign, round_, time_s, awaited = payloads.unpack_status(payload)
+        if time_s and peer in self._ledger.next_validators:
+            self._clocks.observe(peer, time_s, now_ms=self._now_ms())
+        self._awaited[peer] = awaited
+        status = consensus.PeerStatus(peer, height, may_sign, round_, payloads.says_new(may_sign, awaited))
+        await self._step(status, *(self._work_changes() if awaited else ()))
+        await self._sync(status)
 
     def _statements_of(self, event: FrameReceived) -> Iterator[consensus.MessageReceived]:
         """Decode and authenticate a message. Yields nothing if the message is outdated. Raises PeerError."""
@@ -505,6 +509,8 @@ class Runtime:
         may_sign = guard is not None and guard.allows(head.number + 1)  # the engine may not know this head yet
         round_ = round_ if height == head.number + 1 else 0
         awaited = self.engine.awaited_height
+        if head.number == 0:
+            awaited = payloads.NEW if self.engine.is_new else payloads.NOT_NEW
         return payloads.pack_status(head.number, head.hash, may_sign, round_, self._wall_clock_s(), awaited)
 
     def _serve_blocks(self, peer: bytes, from_height: int, count: int) -> None:

@@ -17,6 +17,7 @@ validators:
   hosts: []             # additional host names that JSON-RPC accepts; unknown names get 403
   env: {}               # more settings, such as PSEPHOS_NODE_LOG__FORMAT: json
   resumeGuards: false   # only after several volumes were lost: see docs/KUBERNETES.md
+  resumeAbove: -1       # unless -1: resumed guards go on above this height without absent validators
   spread: DoNotSchedule # one validator per host; use ScheduleAnyway if you have fewer hosts than validators
   storage: {size: 10Gi, class: ""}
   resources: {requests: {cpu: 250m, memory: 256Mi}, limits: {memory: 1Gi}}

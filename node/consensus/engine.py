@@ -87,6 +87,13 @@ class Engine:
         return self._signer.guard is not None and self._signer.guard.allows(self.height)
 
     @property
+    def is_new(self) -> bool:
+        """Whether this node has no block, and knows of nothing that it has ever signed."""
+        guard = self._signer.guard
+        is_unused = guard is None or guard.height == guard.floor == 0
+        return self._head.header.number == 0 and is_unused and self._forgotten == (0, 0)
+
+    @property
     def awaited_height(self) -> int:
         """While the guard recovers: the first block that it may sign, which the chain should reach soon. Else 0."""
         guard = self._signer.guard
@@ -326,6 +333,7 @@ class Engine:
 
         A new network may begin without any guard. At head 0, this node signs if all other validators report that they
         are new, and none has echoed a statement of this node. In that case, there is no decision to contradict.
+        Head 0 alone does not make a peer new: it may have sealed a block 1 that was final only on our lost disk.
         Otherwise, the node waits for the other validators to produce block 1.
         """
         guard, head = self._signer.guard, self._head
@@ -338,8 +346,7 @@ class Engine:
             return
         others = [each for each in head.validators if each != guard.address]
         reports = self._peers.reports(others)
-        is_new = head.header.number == 0 and guard.height == 0 and self._forgotten == (0, 0)
-        if is_new and self._peers.all_started_at_genesis(others):
+        if self.is_new and self._peers.all_started_at_genesis(others):
             guard.note_floor(0, asked)
         elif any(each.height > head.header.number for each in reports):
             return

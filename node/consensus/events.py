@@ -107,12 +107,14 @@ class PeerStatus:
     """A peer says that its newest final block has this height.
 
     It also says whether its sign guard allows it to sign the next block, and which round of that block it is in.
+    `is_new` is its `Engine.is_new`.
     """
 
     peer: bytes
     height: int
     may_sign: bool = True
     round: int = 0
+    is_new: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,7 @@ class PeerTable:
         self._latest: dict[bytes, Message] = {}  # each validator's newest statement, without attachments
         self._last_block_sent: dict[bytes, tuple[int, int]] = {}  # per peer: the block's height, and when it was sent
         self._behind: dict[bytes, int] = {}  # the highest future height that each peer has mentioned
-        self._started_at_genesis: dict[bytes, None] = {}  # peers that reported head 0 before they sent any statement
+        self._started_at_genesis: dict[bytes, None] = {}  # peers that were new at first, and had sent no statement
         self.heard_ms: dict[bytes, int] = {}
         self.statuses: dict[bytes, PeerStatus] = {}  # each peer's latest report
 
@@ -74,7 +74,7 @@ class PeerTable:
 
     def note_status(self, status: PeerStatus) -> None:
         peer = status.peer
-        if peer not in self.statuses and status.height == 0 and peer not in self._latest:
+        if peer not in self.statuses and status.height == 0 and status.is_new and peer not in self._latest:
             self._started_at_genesis[peer] = None
         if peer in self.statuses or len(self.statuses) < TRACKED_MAX:
             self.statuses[peer] = status
@@ -88,7 +88,7 @@ class PeerTable:
         return [self.statuses[other] for other in others if other in self.statuses]
 
     def all_started_at_genesis(self, others: Sequence[bytes]) -> bool:
-        """Whether each of `others` reported head 0 before we saw any statement from it. False if `others` is empty."""
+        """Whether each of `others` said that it was new before we saw a statement from it. False if there are none."""
         return bool(others) and all(other in self._started_at_genesis for other in others)
 
     def note_new_height(self, peer: bytes, height: int) -> bool:

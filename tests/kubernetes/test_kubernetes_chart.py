@@ -181,8 +181,10 @@ def test_guards_are_resumed_only_on_request_and_on_the_validators_own_volume(net
     assert "initContainers" not in pod_of(render(network)["StatefulSet", "validator"])["spec"]
     pod = pod_of(render(network, "validators.resumeGuards=true")["StatefulSet", "validator"])["spec"]
     (resume,), (validator,) = pod["initContainers"], pod["containers"]
-    assert f"psephos guard resume {Path(validator['args'][-1]).parent} --yes" in resume["command"][-1]
+    assert f"psephos guard resume {Path(validator['args'][-1]).parent} --yes ||" in resume["command"][-1]
     assert validator["image"] == f"psephos:{VERSION}"
     for field in ("image", "securityContext", "volumeMounts"):
         assert resume[field] == validator[field]
     assert resume["env"] == validator["env"][:1], "the pod's name selects its key"
+    above = render(network, "validators.resumeGuards=true,validators.resumeAbove=12345678")["StatefulSet", "validator"]
+    assert "--yes --above 12345678 ||" in pod_of(above)["spec"]["initContainers"][0]["command"][-1]

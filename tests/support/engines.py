@@ -299,9 +299,9 @@ class Network:
             if other is not node and self.connected(node, other) and self.random.random() >= self.loss:
                 self.after(self.random.randint(0, self.delay_ms), partial(self._hear, node, other, height))
 
-    def _hear(self, node: Node, other: Node, height: int) -> None:
+    def _hear(self, node: Node, other: Node, height: int, is_new: bool = False) -> None:
         if other.engine is not None:
-            other.step(PeerStatus(node.key.address, height))
+            other.step(PeerStatus(node.key.address, height, is_new=is_new))
             if other.head.number < height:
                 self.after(30, lambda: self.fetch(other, node.key.address))
 
@@ -342,7 +342,7 @@ class Network:
         for here, there in ((a, b), (b, a)):
             if here.engine is not None and there.engine is not None:
                 here.step(PeerConnected(there.key.address))
-                self.after(self.delay_ms + 1, partial(self._hear, here, there, here.head.number))
+                self.after(self.delay_ms + 1, partial(self._hear, here, there, here.head.number, here.engine.is_new))
 
     def heal(self) -> None:
         """End all faults, start all nodes, and connect them again."""

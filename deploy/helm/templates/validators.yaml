@@ -41,7 +41,8 @@ spec:
       initContainers:
         - name: resume-guard
           # The command refuses a guard that is not lost. That validator must start, too.
-          command: [sh, -c, "psephos guard resume /network/validator --yes || true"]
+          {{- $above := dig "resumeAbove" -1 . | int64 }}
+          command: [sh, -c, "psephos guard resume /network/validator --yes{{ if ge $above 0 }} --above {{ $above }}{{ end }} || true"]
           {{- include "image" $ | nindent 10 }}
           resources: {{ .resources | toJson }}
           env: [{name: PSEPHOS_NODE_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]

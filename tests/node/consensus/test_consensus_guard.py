@@ -392,7 +392,7 @@ def test_lost_guard_at_genesis_signs_only_if_all_peers_are_new_and_echo_nothing(
             engine.step(PeerConnected(other), now_ms=1)
             if shown is not None:
                 engine.step(MessageReceived(*shown), now_ms=1)
-            engine.step(PeerStatus(other, height), now_ms=1)
+            engine.step(PeerStatus(other, height, is_new=True), now_ms=1)
         assert (engine.status().signs, engine.status().guard_lost) == (is_new, not is_new), shown
 
 
