@@ -83,8 +83,8 @@ class Prober:
             return Health(detail="no connection")
         told = _object(ready)
         detail = "" if ready.is_success else str(told.get("detail") or told.get("reason") or "not ready")
-        if ready.is_success and isinstance(concerns := told.get("concerns"), list):
-            detail = "; ".join(map(str, concerns))
+        if isinstance(concerns := told.get("concerns"), list):
+            detail = "; ".join(dict.fromkeys(str(each) for each in (detail, *concerns) if each))
         return Health(
             healthy=healthy.is_success,
             ready=ready.is_success,

@@ -15,7 +15,7 @@ from node.rpc.ports import NodePort, count_reachable
 from node.storage.leveldb import LevelDB
 from node.storage.store import KEY_CLASSES
 from serving.histogram import Calls, Histogram, Histograms
-from serving.metrics import COMMON, DISK_FREE, INFO, Metric, Page, disk_free_bytes
+from serving.metrics import COMMON, DISK_FREE, FORK_DETECTED, INFO, Metric, Page, disk_free_bytes
 from serving.tasks import in_thread
 
 ANCHORED = anchors.ABI.events["Anchored"].id
@@ -90,7 +90,7 @@ METRICS = (
     *COMMON, HEIGHT, HEAD_TIME, ROUND, ROUNDS, STEPS, FINALITY, TRANSACTIONS, BALLOTS, STORED_BALLOTS, STORED_ANCHORS,
     ANCHORS_FINAL, PROPOSALS, MISSING, SILENT, VALIDATORS, QUORUM, REACH, SIGNS, GUARD_LOST, EVIDENCE, BEHIND, PEERS,
     ROUND_TRIP, PEER_BYTES, DROPPED, MEMPOOL, MEMPOOL_BYTES, SYNCS, DATABASE, FILES, RPC, RPC_FAILED,
-    CLOCK_ERROR, TWINS, OVERDUE,
+    CLOCK_ERROR, TWINS, OVERDUE, FORK_DETECTED,
 )  # fmt: skip
 
 

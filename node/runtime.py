@@ -16,6 +16,7 @@ from chain.errors import PeerError
 from chain.execution import HEADER_BYTES_MAX, NeedsNewerRules
 from chain.finality import Certificate, Statement, pack_certificate, sealers
 from chain.finality import MessageKind as Step
+from chain.fork import Fork
 from chain.genesis import Genesis
 from chain.outcome import Executed
 from chain.rules import NEWEST, UnknownRules
@@ -33,6 +34,7 @@ from node.consensus.guard import GuardState
 from node.consensus.messages import Message, SignedStatement, authenticate
 from node.consensus.sync import Fetched, FetchFailed, Syncer, SyncEvent, SyncPolicy
 from node.gossip import Offers, TransactionFetches
+from node.histories import Histories
 from node.inbox import InboxEvent, Woken
 from node.intake import CheckBallots, Intake, RecoverSenders, check_no_ballots
 from node.mempool import Mempool, MempoolLimits
@@ -71,6 +73,7 @@ class Runtime:
         spawn: runs such a check in the background.
         on_final: called with every block once it is durable, in order.
         on_added: called with every batch that entered the mempool, and whether a client (not a peer) sent it.
+        on_fork: called with each fork that a peer has proven, once for each connection.
         on_progress: called with each height, round and step (`EngineStatus.step`) that consensus reaches.
     """
 
@@ -96,9 +99,10 @@ class Runtime:
         on_final: Callable[[Executed, Certificate], None],
         on_added: Callable[[list[Transaction], bool], None],
         on_evidence: Callable[[Evidence], None],
+        on_fork: Callable[[Fork], object] = lambda _fork: None,
         on_progress: Callable[[int, int, str], None] = lambda _height, _round, _step: None,
     ) -> None:
-        self._ledger = ledger
+        self._ledger, self.histories = ledger, Histories(ledger)
         self.mempool = _new_mempool(mempool_limits, ledger.genesis)
         recover = recover_submitted or recover_senders
         self.intake = Intake(ledger, self.mempool, recover, self._on_added, check_ballots)
@@ -132,7 +136,7 @@ class Runtime:
         )  # fmt: skip
         self._on_final = on_final
         self._notify_added = on_added
-        self._on_evidence = on_evidence
+        self._on_evidence, self._on_fork = on_evidence, on_fork
         self._on_progress = on_progress
         self._newest_rules = {key.address: NEWEST}  # the newest rules version of this node and of each connected peer
         self._position = (-1, -1, "")
@@ -164,12 +168,14 @@ class Runtime:
             case Woken():
                 await self._handle_wakeup()
             case Connected(peer=peer, info=info):
+                self.histories.forget(peer)
                 self._newest_rules[peer] = info.newest_rules
                 await self._step(consensus.PeerConnected(peer), *self._work_changes())
                 self._greeted[peer] = None  # send STATUS only after `_step` has sent the peer its own newest statement
                 self._peers.send(peer, FrameKind.STATUS, self._status())
                 self._announce_mempool(peer)
             case Disconnected(peer=peer):
+                self.histories.forget(peer)
                 self._greeted.pop(peer, None)
                 self._newest_rules.pop(peer, None)  # the peer may come back with other software
                 self._awaited.pop(peer, None)
@@ -193,10 +199,11 @@ class Runtime:
             case FrameKind.STATUS:
                 await self._receive_status(peer, payload)
             case FrameKind.GET_BLOCKS:
-                self._serve_blocks(peer, *payloads.unpack_get_blocks(payload))
+                from_height, count = payloads.unpack_get_blocks(payload)
+                if self.histories.may_serve(peer, from_height):
+                    self._serve_blocks(peer, from_height, count)
             case FrameKind.BLOCKS:
-                pairs = payloads.unpack_blocks(payload, self.intake.known.decode)
-                await self._sync(Fetched(peer, pairs))
+                await self._receive_blocks(peer, payload)
             case FrameKind.TRANSACTION_HASHES:
                 unknown = (digest for digest in payloads.unpack_hashes(payload) if self._is_unknown(digest))
                 if missing := self._requests.choose(unknown, now_ms=self._now_ms()):
@@ -207,16 +214,42 @@ class Runtime:
                 raise payloads.BadPayload(f"unexpected message of kind {event.kind.name}")
 
     async def _receive_status(self, peer: bytes, payload: bytes) -> None:
-        height, _, may_sign, round_, time_s, awaited = payloads.unpack_status(payload)
+        height, block_hash, may_sign, round_, time_s, awaited = payloads.unpack_status(payload)
         if time_s and peer in self._ledger.next_validators:
             self._clocks.observe(peer, time_s, now_ms=self._now_ms())
+        self.histories.note_head(peer, height, block_hash)
+        if self.histories.is_apart(peer):
+            await self._set_apart(peer)
+            return
         self._awaited[peer] = awaited
         status = consensus.PeerStatus(peer, height, may_sign, round_, payloads.says_new(may_sign, awaited))
         await self._step(status, *(self._work_changes() if awaited else ()))
         await self._sync(status)
 
+    async def _receive_blocks(self, peer: bytes, payload: bytes) -> None:
+        pairs = payloads.unpack_blocks(payload, self.intake.known.decode)
+        if (parting := self.histories.note_blocks(peer, pairs)) is not None:
+            self._serve_blocks(peer, parting.height, 1)  # so that the peer has the proof, too
+            if parting.fork is not None:
+                self._on_fork(parting.fork)
+            else:
+                log.warning(
+                    "ignoring peer 0x%s: it has another block %d, without a valid certificate. It lies, or follows an "
+                    "override that this node lacks", peer.hex(), parting.height,
+                )  # fmt: skip
+        await (self._set_apart(peer) if self.histories.is_apart(peer) else self._sync(Fetched(peer, pairs)))
+
+    async def _set_apart(self, peer: bytes) -> None:
+        """Go on comparing with a peer that has another chain. However long that is, this node is not behind it."""
+        if (height := self.histories.next_request(peer, now_ms=self._now_ms())) is not None:
+            self._peers.send(peer, FrameKind.GET_BLOCKS, payloads.pack_get_blocks(height, 1))
+        await self._step(consensus.PeerStatus(peer, self.histories.shared_height(peer), may_sign=False))
+        await self._sync(consensus.PeerGone(peer))
+
     def _statements_of(self, event: FrameReceived) -> Iterator[consensus.MessageReceived]:
-        """Decode and authenticate a message. Yields nothing if the message is outdated. Raises PeerError."""
+        """Decode and authenticate a message. Yields nothing if it is outdated or of another chain. Raises PeerError."""
+        if self.histories.is_apart(event.peer):
+            return
         message = decode_message(event.payload, self.intake.known.decode)
         if self.engine.can_skip_verification(message.statement, event.peer, now_ms=self._now_ms()):
             return
@@ -351,7 +384,8 @@ class Runtime:
 
     def _report(self, ready: consensus.Ready) -> None:
         for lagging in ready.lagging:
-            self._serve_blocks(lagging.peer, lagging.height, 1)
+            if self.histories.is_with_us(lagging.peer):
+                self._serve_blocks(lagging.peer, lagging.height, 1)
         for evidence in ready.evidence:
             self._on_evidence(evidence)
         for refused in ready.refused:

@@ -46,14 +46,15 @@ from node.storage.pruning import prune
 from node.storage.restoring import finish_restore
 from node.trustee.role import Trustee
 from node.upgrade import RulesLogger, describe_upgrade
-from node.warnings import Warnings, describe_failed_round, describe_guards, list_warnings
+from node.warnings import Warnings, describe_failed_round, describe_guards, describe_side, fork_advice, list_warnings
 from serving.connections import fit_connections
 from serving.endpoint import Endpoint, parse_bind
 from serving.fallbacks import check_libraries
+from serving.forks import Forks
 from serving.interpreter import collect_garbage_on_growth, tune_interpreter
 from serving.keyfiles import load_key, read_or_make_secret
 from serving.logs import Format, configure, fields
-from serving.metrics import MetricsServer, Page
+from serving.metrics import FORK_DETECTED, MetricsServer, Page
 from serving.settings import load_genesis, make_folders
 from serving.stopping import StopSignal
 from serving.tasks import BackgroundTasks, call_later, supervise
@@ -106,6 +107,7 @@ class Service:
         genesis = load_genesis(config.genesis)
         key = load_key(config.key, config.key_password_file)
         overrides = read_overrides(config.override) if config.override else ()
+        self._forks = Forks(config.data.parent, fork_advice(config.data.parent))
         database = _open_database(config.data)
         try:
             self.chain = Ledger(database, genesis, overrides)
@@ -159,6 +161,7 @@ class Service:
             on_final=self._on_final,
             on_added=self._on_added,
             on_evidence=self._on_evidence,
+            on_fork=self._forks.report,
             on_progress=self._on_progress,
         )
         self.mempool = self._runtime.mempool
@@ -204,6 +207,7 @@ class Service:
             self._config.p2p.bind,
         )  # fmt: skip
         self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
+        self._forks.remind()
         self.warnings()
         if server.operators_address is not None:  # its port may change at each start
             url = f"http://{Endpoint(*server.operators_address)}"
@@ -361,7 +365,13 @@ class Service:
         if self._runtime.engine.blocking():
             sentences["guards"] = self._describe_guards()
         self._warnings.update(sentences)
-        return list(sentences.values())
+        return [*self._describe_forks(), *sentences.values()]
+
+    def _describe_forks(self) -> list[str]:
+        sentences, validators = list(map(self._forks.describe, self._forks.open)), self.chain.next_validators
+        if sentences and (apart_count := sum(map(self._runtime.histories.is_apart, validators))):
+            sentences.append(describe_side(apart_count, len(validators)))
+        return sentences
 
     def _describe_guards(self) -> str:
         return describe_guards(self.consensus(), self.address, self._config.guard.parent)
@@ -381,6 +391,7 @@ class Service:
 
     async def _fill_metrics(self, page: Page) -> None:
         self.warnings()
+        page.put(FORK_DETECTED, bool(self._forks.open))
         await self._metrics.fill(page, self, self._database)
 
     def _on_evidence(self, evidence: Evidence) -> None:

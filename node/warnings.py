@@ -72,6 +72,21 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
     return f"{problem}. {advice} (docs/OPERATIONS.md, Restoring a whole network)"
 
 
+def fork_advice(folder: Path) -> str:
+    """What to do about a fork that the node in `folder` has seen."""
+    return (
+        f"This node keeps its chain. Stop it, and acknowledge the fork with `psephos rewind {folder} --yes`. If a "
+        f"quorum has the other block, first save this chain with `psephos export --data-dir {folder} --out "
+        "lost.jsonl`, and then move chain/ and the guard away"
+    )
+
+
+def describe_side(apart_count: int, count: int) -> str:
+    """Say where a node stands in a fork, if `apart_count` of the `count` validators tell of another chain."""
+    side = ", so this node is on the losing side" if count - apart_count < quorum(count) else ""
+    return f"{apart_count} of {count} validators are connected with another chain{side}"
+
+
 def describe_failed_round(step: str, round_: int, proposer: bytes) -> str:
     """Explain why round `round_` produced no block. `step` is the last step that the round reached."""
     who = f"0x{proposer.hex()[:8]}…"

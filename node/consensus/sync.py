@@ -157,16 +157,18 @@ class Syncer:
         """Return (sending peer, block, certificate) for the block after `head`, or None if it has not arrived.
 
         The certificate is verified against the validators of that height. If the block is bad, the peer is dropped,
-        all blocks from that peer are discarded, and the result is None.
+        all blocks from that peer are discarded, and the result is None. A block with another parent may be evidence of
+        a fork, so its peer stays connected: see `node.histories`.
         """
         height = head.header.number + 1
         held = self._held.get(height)
         if held is None:
             return None
         peer, block, certificate = held
+        if block.header.parent_hash != head.header.hash:
+            self._discard(peer)
+            return None
         try:
-            if block.header.parent_hash != head.header.hash:
-                raise InvalidCertificate(f"block {height} is not a child of the head 0x{head.header.hash.hex()}")
             verify_certificate(certificate, block.header, head.validators, self._domain, self._recover)
         except InvalidCertificate as error:
             self._expel(peer, f"served a bad block: {error}")
@@ -227,11 +229,14 @@ class Syncer:
             self._faults[peer] = self._faults.get(peer, 0) + 1
 
     def _expel(self, peer: bytes, reason: str) -> None:
+        self._discard(peer)
+        self._drops.append(Drop(peer, reason))
+
+    def _discard(self, peer: bytes) -> None:
         self._peers.pop(peer, None)
         self._count_fault(peer)
         for height in [height for height, held in self._held.items() if held[0] == peer]:
             self._release(height)
-        self._drops.append(Drop(peer, reason))
 
     def _strike(self, peer: bytes, known: _Peer, reason: str) -> None:
         known.strikes += 1

@@ -9,6 +9,7 @@ from chain.contracts.addresses import VALIDATORS
 from chain.errors import InvalidTransaction
 from chain.finality import MessageKind as Step
 from chain.finality import verify_certificate
+from chain.fork import Fork
 from chain.genesis import Genesis
 from chain.override import Override
 from chain.rules import NEWEST
@@ -58,6 +59,7 @@ class Node:
         self.clock_error_s = 0
         self.inbox: deque[InboxEvent] = deque()
         self.signed: list[tuple[int, Step]] = []  # (height, step) of each signed statement
+        self.forks: list[Fork] = []
         self.newest_rules = NEWEST  # the newest version of the rules that this node knows
 
     def start(self) -> None:
@@ -80,6 +82,7 @@ class Node:
             on_final=lambda _executed, _certificate: None,
             on_added=lambda _transactions, _from_client: self.inbox.append(WOKEN),
             on_evidence=lambda evidence: self.network.evidence.append(evidence.validator),
+            on_fork=self.forks.append,
         )
         self.inbox.append(WOKEN)
         for other in self.network.running():
