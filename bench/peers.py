@@ -27,6 +27,7 @@ from cluster.bench import testbed, transactions
 from cluster.bench.run import SendingPace, measure
 from cluster.bench.testbed import Testbed
 from cluster.bench.wire import RpcFailed
+from cluster.ports import free_ports
 from node.rpc.dev_accounts import COUNT as ACCOUNTS
 from node.rpc.dev_accounts import MNEMONIC
 from psephos.helpers.output import add_json, result
@@ -98,7 +99,7 @@ def install() -> None:
 @contextlib.asynccontextmanager
 async def anvil() -> AsyncIterator[Testbed]:
     """Run a fresh anvil during the `with` block. Raises CommandError, OSError or TimeoutError if it does not start."""
-    port = testbed.free_ports(1)
+    port = free_ports(1)
     binary = MODULES / "@foundry-rs" / "anvil-linux-amd64" / "bin" / "anvil"
     options = ["--block-time", "1", "--gas-limit", "1000000000", "--accounts", str(ACCOUNTS), "--mnemonic", MNEMONIC]
     command = [str(binary), "--port", str(port), "--chain-id", str(testbed.CHAIN_ID), "--silent", *options]

@@ -20,10 +20,11 @@ from signal import SIGKILL, SIGSTOP, Signals
 from typing import Any
 
 from chain.errors import CommandError
-from cluster.control import STOP_GRACE_S, Control, State
+from cluster.control import STOP_GRACE_S, Control, State, read_if_any
 from cluster.network import CONFIG_FILES, FILE, LOCAL, Network, Process, parse
 
 ROOT = "/network"  # holds the folders of the processes, in every container
+SHARED = f"{ROOT}/run"
 USER_ID = 10001  # as in the Dockerfile
 FRESH_S = 0.5  # for how long one `docker inspect` answers all questions
 PAUSE_TRIES = 20  # a busy engine can fail to freeze all threads
@@ -194,10 +195,32 @@ class ComposeProject(Control):
     def write(self, process: Process, path: str, content: bytes) -> None:
         self._put(process, "", {path: content})
 
+    def _sharing(self) -> list[str]:
+        """The live services that have the shared volume. It is in memory, and is emptied when there are none."""
+        live = (name for name in self._names if self.state(name) != "stopped")
+        return [name for name in live if any(one["Destination"] == SHARED for one in self.inspect(name)["Mounts"])]
+
+    def read_shared(self, path: str) -> bytes | None:
+        for name in self._sharing()[:1]:
+            with self._copy(name, f"{ROOT}/{path}") as file:
+                return read_if_any(file)
+        return None
+
+    def write_shared(self, path: str, content: bytes) -> None:
+        script = 'cat > "$0.new" && mv "$0.new" "$0"', f"{ROOT}/{path}"
+        for name in self._sharing():
+            with contextlib.suppress(CommandError):  # it is paused, or was killed just now
+                docker("exec", "-i", self._container(name), "sh", "-c", *script, given=content)
+                return
+        self._run_beside("bootnode", "sh", "-c", *script, given=content)
+
+    def _run_beside(self, name: str, program: str, *arguments: str, given: bytes = b"") -> None:
+        """Run a program in a new container, with the image and the volumes of a service that need not run."""
+        options = "--rm", "-i", "--network", "none", "--volumes-from", self._container(name), "--entrypoint", program
+        docker("run", *options, self.inspect(name)["Image"], *arguments, given=given)
+
     def replace_folder(self, process: Process, path: str, files: Mapping[str, bytes]) -> None:
-        helper = "run", "--rm", "--network", "none", "--volumes-from", self._container(process.name)
-        image = self.inspect(process.name)["Image"]
-        docker(*helper, "--entrypoint", "find", image, _inside(process, path), "-type", "f", "-delete")
+        self._run_beside(process.name, "find", _inside(process, path), "-type", "f", "-delete")
         self._put(process, path, files)
 
     def _put(self, process: Process, folder: str, files: Mapping[str, bytes]) -> None:

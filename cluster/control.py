@@ -19,6 +19,14 @@ STOP_GRACE_S = 10.0
 State = Literal["running", "paused", "stopped"]
 
 
+def read_if_any(file: Path) -> bytes | None:
+    """The content of a file; None if there is none."""
+    try:
+        return file.read_bytes()
+    except FileNotFoundError:
+        return None
+
+
 class Control(ABC):
     """The processes of one network. A `path` is relative to the folder of its process, which need not run."""
 
@@ -66,6 +74,14 @@ class Control(ABC):
         """Make `files`, by name, all that a folder of a stopped process holds."""
 
     @abstractmethod
+    def read_shared(self, path: str) -> bytes | None:
+        """A file that all nodes see, or None if there is none. This `path` begins with `run/`."""
+
+    @abstractmethod
+    def write_shared(self, path: str, content: bytes) -> None:
+        """Make or replace a file that all nodes see, atomically. This `path` begins with `run/`."""
+
+    @abstractmethod
     def places(self, process: Process) -> dict[str, str | None]:
         """Where a user finds the process's `data_dir`, `config`, `log` and `metrics`; None for what is out of reach."""
 
@@ -76,10 +92,7 @@ class Control(ABC):
     def read(self, process: Process, path: str) -> bytes | None:
         """The content of a file; None if there is none."""
         with self.copy(process, path) as file:
-            try:
-                return file.read_bytes()
-            except FileNotFoundError:
-                return None
+            return read_if_any(file)
 
     def advice(self, network: Network, processes: Iterable[Process] | None = None) -> list[str]:
         """A sentence for each of `processes` (default: all) that does not run, with the command that helps."""

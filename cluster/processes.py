@@ -9,7 +9,6 @@ import json
 import os
 import shlex
 import signal
-import socket
 import subprocess  # nosec B404 # this module starts processes
 import sys
 import time
@@ -18,8 +17,9 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from chain.errors import CommandError
-from cluster.control import STOP_GRACE_S, Control, State
+from cluster.control import STOP_GRACE_S, Control, State, read_if_any
 from cluster.network import COMMANDS, CONFIG_FILES, Network, Process, ProcessKind
+from cluster.ports import port_is_free
 from serving.files import write_atomically
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -102,19 +102,6 @@ def environment(folder: Path) -> dict[str, str]:
     return found
 
 
-def port_is_free(bind: str, port: int) -> bool:
-    """Whether a server could listen on this address and port now."""
-    family = socket.AF_INET6 if ":" in bind else socket.AF_INET
-    with socket.socket(family, socket.SOCK_STREAM) as probe:
-        # Like a real server, accept a port that still has connections in TIME_WAIT.
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((bind, port))
-        except OSError:
-            return False
-    return True
-
-
 class ProcessTable(Control):
     """The processes of one data directory."""
 
@@ -149,6 +136,13 @@ class ProcessTable(Control):
 
     def write(self, process: Process, path: str, content: bytes) -> None:
         write_atomically(self.folder(process) / path, content, mode=0o600)
+
+    def read_shared(self, path: str) -> bytes | None:
+        return read_if_any(self.data_dir / path)
+
+    def write_shared(self, path: str, content: bytes) -> None:
+        (self.data_dir / path).parent.mkdir(exist_ok=True)
+        write_atomically(self.data_dir / path, content)
 
     def replace_folder(self, process: Process, path: str, files: Mapping[str, bytes]) -> None:
         for file in (self.folder(process) / path).iterdir():

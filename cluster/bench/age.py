@@ -22,9 +22,10 @@ from cluster.bench import machine, secretvotes, transactions, votes
 from cluster.bench.ageing import REGISTRAR, History, add_history, signed_call
 from cluster.bench.relay import Relay
 from cluster.bench.run import SendingPace, measure
-from cluster.bench.testbed import CHAIN_ID, Testbed, free_ports, is_ready
+from cluster.bench.testbed import CHAIN_ID, Testbed, is_ready
 from cluster.bench.wire import RpcFailed
 from cluster.network import LOCAL, Process
+from cluster.ports import free_ports
 from cluster.probe import wait_for_start
 
 BLOCKS, ELECTIONS = 125_000, 10_000

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import random
 import tempfile
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -17,15 +16,12 @@ from cluster.bench.machine import folder_bytes
 from cluster.bench.wire import RpcCaller
 from cluster.creation import create
 from cluster.network import Network, Ports, ProcessKind, local_network
+from cluster.ports import free_ports
 from cluster.probe import Health, wait_for_start
-from cluster.processes import ProcessTable, port_is_free, stop_all
+from cluster.processes import ProcessTable, stop_all
 
 CHAIN_ID = 7770
 READY_WITHIN_S = 60.0
-# The size of a network's port range. The gateway's port is at offset 0, and the bootnode's port is at offset 15.
-# The RPC ports start at offset 1, and the p2p ports start at offset 8.
-PORTS = 20
-PORTS_FROM, PORTS_TO = 10_000, 30_000  # below the ports that the system gives to outgoing connections
 
 
 @dataclass(slots=True)
@@ -98,15 +94,6 @@ class Testbed:
     def is_running(self, name: str) -> bool:
         """Whether a process should answer; False once a benchmark has killed it."""
         return self.table is None or self.table.state(name) == "running"
-
-
-def free_ports(count: int = PORTS) -> int:
-    """The first of `count` consecutive free ports."""
-    dice = random.Random(os.urandom(8))  # nosec B311 # port numbers need no secure randomness
-    while True:
-        first = dice.randrange(PORTS_FROM, PORTS_TO)
-        if all(port_is_free("127.0.0.1", port) for port in range(first, first + count)):
-            return first
 
 
 def is_ready(health: Health) -> bool:

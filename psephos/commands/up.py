@@ -1,12 +1,13 @@
 """`psephos up`: makes a network on first use, starts it, and watches it."""
 
 import argparse
-from dataclasses import replace
+from dataclasses import asdict, replace
 
 from chain.errors import CommandError, as_command_error
 from cluster.creation import check_formats, create, reconfigure
 from cluster.lan import close_gateway, open_gateway
-from cluster.network import COMMANDS, NODES, Network, load
+from cluster.network import COMMANDS, NODES, Network, Ports, load
+from cluster.ports import port_is_free, reserved_ports
 from cluster.processes import ProcessTable, stop_all
 from cluster.supervisor import Supervisor
 from cluster.terminal import own_foreground
@@ -29,7 +30,7 @@ EXAMPLES = ("psephos up", "psephos up --validators 4 --evm --detach")
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
         "Starts validators, a bootnode and a gateway on this machine, and watches them until Ctrl-C. The first run "
-        "creates a development network in --data-dir; later runs resume it."
+        "creates a development network in --data-dir; later runs resume it. 0 for a port takes a free one."
     )
     add_network_options(parser)
     add_local_options(parser)
@@ -42,9 +43,22 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Make the network on first use, start it, and watch it until Ctrl-C."""
+    table, network = ProcessTable(options.data_dir), load(options.data_dir)
+    ports = asdict(read_ports(options, network.ports if network else Ports()))
+    if all(ports.values()):
+        return _run(options, table, network)
+    with reserved_ports(avoid=ports.values()) as free:
+        chosen = asdict(network.ports if network and _can_keep_ports(network, table) else free)
+        vars(options).update({f"{name}_port": port or chosen[name] for name, port in ports.items()})
+        return _run(options, table, network)
+
+
+def _can_keep_ports(network: Network, table: ProcessTable) -> bool:
+    return all(table.alive(one.name) or port_is_free(one.bind, port) for one in network for port in one.ports)
+
+
+def _run(options: argparse.Namespace, table: ProcessTable, network: Network | None) -> int:
     console = make_console()
-    table = ProcessTable(options.data_dir)
-    network = load(options.data_dir)
     if network is None:
         evm = read_evm_settings(options)
         alloc = read_alloc(options, has_evm=evm is not None)

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from chain.errors import CommandError
+from cluster.ports import port_is_free
 from cluster.processes import (
     ProcessIdentity,
     ProcessTable,
@@ -22,7 +23,6 @@ from cluster.processes import (
     _stat,
     _stat_by_ps,
     identify,
-    port_is_free,
     send,
     state_of,
 )

@@ -2,26 +2,22 @@
 
 import json
 import os
-import random
-import socket
 import subprocess
 import sys
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import httpx
 
+from cluster.ports import free_ports as free_ports
+from psephos.testing import Network
+from psephos.testing import command as command
+
 ROOT = Path(__file__).resolve().parents[2]
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # lets commands from the documents find `psephos`
 ENVIRONMENT = {**os.environ, "PYTHONPATH": str(ROOT), "COLUMNS": "200", "PATH": PATH}
-
-
-def command(*arguments: str) -> list[str]:
-    """The command that runs this checkout's `psephos`."""
-    return [sys.executable, "-P", "-m", "psephos", *arguments]
 
 
 def until(condition: Callable[[], bool], within_s: float, what: str) -> None:
@@ -32,79 +28,15 @@ def until(condition: Callable[[], bool], within_s: float, what: str) -> None:
         time.sleep(0.05)
 
 
-def _is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True
+class Cluster(Network):
+    """The users' test network, with an HTTP client, and with ports that are known before it starts."""
 
-
-def free_ports(count: int) -> int:
-    """The first of `count` consecutive free ports, below the range from which the system assigns ports."""
-    dice = random.Random(os.urandom(8))  # with pytest's global seed, parallel runs would choose the same ports
-    while True:
-        first = dice.randrange(10_000, 30_000)
-        if all(_is_free(port) for port in range(first, first + count)):
-            return first
-
-
-@dataclass
-class Cluster:
-    """A network in a folder, controlled by the command `psephos`."""
-
-    data_dir: Path
-    validators: int = 3
-    first_port: int = field(default_factory=lambda: free_ports(20))
-    http: httpx.Client = field(default_factory=lambda: httpx.Client(timeout=30, trust_env=False))
-
-    @property
-    def up_arguments(self) -> list[str]:
-        """The arguments of `psephos up`, without --detach."""
-        first = self.first_port
-        ports = {"gateway": first, "rpc": first + 1, "p2p": first + 8, "bootnode": first + 15}
-        options = [text for name, port in ports.items() for text in (f"--{name}-port", str(port))]
-        return ["up", "--data-dir", str(self.data_dir), "--validators", str(self.validators), *options]
-
-    def psephos(
-        self, *arguments: str, check: bool = True, timeout_s: float = 120, typed: str = ""
-    ) -> subprocess.CompletedProcess[str]:
-        """Run `psephos` with these arguments, and wait for it to exit. `typed` is its standard input."""
-        done = subprocess.run(
-            command(*arguments),
-            env=ENVIRONMENT,
-            capture_output=True,
-            text=True,
-            timeout=timeout_s,
-            check=False,
-            input=typed,
-        )
-        assert not check or done.returncode == 0, f"{arguments}: {done.stdout}{done.stderr}{self.logs()}"
-        return done
-
-    def verb(self, verb: str, *arguments: str) -> str:
-        """Run a subcommand of `psephos` on this network; return its standard output."""
-        return self.psephos(verb, *arguments, "--data-dir", str(self.data_dir)).stdout
-
-    def up(self, *options: str) -> None:
-        """Start or resume the network in the background."""
-        self.psephos(*self.up_arguments, "--detach", *options)
-
-    def logs(self) -> str:
-        """The end of every process's log, for a failed assertion's message."""
-        return "".join(
-            f"\n--- {path.name}\n" + "\n".join(path.read_text(errors="replace").splitlines()[-15:])
-            for path in sorted((self.data_dir / "logs").glob("*.log"))
-        )
-
-    def status(self) -> dict[str, dict[str, Any]]:
-        """The rows of `psephos status --json`, by process name."""
-        done = self.psephos("status", "--json", "--data-dir", str(self.data_dir), check=False)  # 1 without a quorum
-        assert done.stdout, done.stderr
-        rows = json.loads(done.stdout)["processes"]
-        return {row["name"]: row for row in rows}
+    def __init__(self, data_dir: Path, validators: int = 3, first_port: int = 0) -> None:
+        super().__init__(data_dir, validators)
+        self.environment = ENVIRONMENT
+        self.first_port = first = first_port or free_ports()
+        self.ports = {"gateway": first, "rpc": first + 1, "p2p": first + 8, "bootnode": first + 15}
+        self.http = self._closing.enter_context(httpx.Client(timeout=30, trust_env=False))
 
     @property
     def gateway_url(self) -> str:
@@ -137,12 +69,6 @@ class Cluster:
     def pids(self) -> list[int]:
         """The process ids that this network has recorded."""
         return [json.loads(path.read_text())["pid"] for path in (self.data_dir / "run").glob("*.json")]
-
-    def destroy(self) -> None:
-        """Stop all processes, even after a failed test."""
-        self.http.close()
-        if (self.data_dir / "cluster.json").exists():
-            self.psephos("down", "--data-dir", str(self.data_dir), check=False)
 
 
 def with_cluster_ports(cluster: Cluster, text: str) -> str:

@@ -4,7 +4,7 @@ import asyncio
 import time
 
 from cluster.bench.relay import Relay
-from cluster.bench.testbed import free_ports
+from cluster.ports import free_ports
 
 
 async def test_bytes_arrive_in_order_and_no_sooner_than_the_delay() -> None:

@@ -1,0 +1,52 @@
+"""Finds free ports for a network on this machine."""
+
+import contextlib
+import random
+import socket
+from collections.abc import Collection, Iterator
+
+from chain.errors import CommandError
+from cluster.network import LOCAL, Ports
+
+BLOCK = 20  # ports: enough for the largest network
+# Below the ports that the system gives to outgoing connections, which could take that of a killed process.
+FIRST_PORTS = range(10_000, 30_000, BLOCK)
+
+
+def port_is_free(bind: str, port: int) -> bool:
+    """Whether a server could listen on this address and port now."""
+    family = socket.AF_INET6 if ":" in bind else socket.AF_INET
+    with socket.socket(family, socket.SOCK_STREAM) as probe:
+        # Like a real server, accept a port that still has connections in TIME_WAIT.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((bind, port))
+        except OSError:
+            return False
+    return True
+
+
+@contextlib.contextmanager
+def reserved_ports(count: int = BLOCK, avoid: Collection[int] = ()) -> Iterator[Ports]:
+    """Ports for a network, in a free run of `count` that begins with the gateway's and is far from `avoid`.
+
+    Processes need seconds until they listen. So the first number is held as a UDP port during the `with` block, and
+    networks that start at the same time get different ports. Raises CommandError.
+    """
+    for first in random.SystemRandom().sample(FIRST_PORTS, len(FIRST_PORTS)):
+        with socket.socket(type=socket.SOCK_DGRAM) as claim:
+            try:
+                claim.bind((LOCAL, first))
+            except OSError:
+                continue
+            is_apart = all(abs(port - first) >= count for port in avoid)
+            if is_apart and all(port_is_free(LOCAL, port) for port in range(first, first + count)):
+                yield Ports(gateway=first, rpc=first + 1, p2p=first + 11, bootnode=first + 10)
+                return
+    raise CommandError(f"no {count} ports in a row are free from {FIRST_PORTS.start} to {FIRST_PORTS.stop}")
+
+
+def free_ports(count: int = BLOCK) -> int:
+    """The first of `count` consecutive free ports."""
+    with reserved_ports(count) as ports:
+        return ports.gateway

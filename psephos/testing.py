@@ -1,0 +1,181 @@
+"""A development network of real processes, for the tests of a backend.
+
+    with Network(validators=4) as network:
+        network.kill("validator-2")
+        ...  # call network.gateway_url
+
+This module imports only the standard library, and runs `psephos` as a process. So it works in a project that has a
+package called `gateway`, `node` or `chain`.
+"""
+
+import contextlib
+import json
+import os
+import subprocess  # nosec B404 # this module runs psephos
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Self
+
+READY_TIMEOUT_S = 100
+
+
+class NetworkError(RuntimeError):
+    """A command failed, or the network did not start. The message has what was printed and logged."""
+
+
+def command(*arguments: str) -> list[str]:
+    """The command line that runs this installation's `psephos`."""
+    return [sys.executable, "-P", "-m", "psephos", *arguments]
+
+
+class Network:
+    """A network on free ports, which runs during a `with` block. Methods block, and may raise NetworkError.
+
+    Its processes are called `validator-1`, `validator-2` …, `gateway` and `bootnode`.
+
+    Args:
+        data_dir: the network's folder, which is kept. By default, a temporary one.
+        validators: from 1 to 7. Three go on without one of them.
+        options: more options of `psephos up`, such as `["--evm"]`.
+        environment: more variables for all processes, such as `{"PSEPHOS_GATEWAY_LIMITS__WAIT_S": "5"}`.
+    """
+
+    def __init__(
+        self,
+        data_dir: str | os.PathLike[str] | None = None,
+        validators: int = 3,
+        *,
+        options: Sequence[str] = (),
+        environment: Mapping[str, str] | None = None,
+    ) -> None:
+        self._closing = contextlib.ExitStack()
+        if data_dir is None:
+            data_dir = self._closing.enter_context(tempfile.TemporaryDirectory(prefix="psephos-"))
+        self.data_dir = Path(data_dir).absolute()
+        self.validators = validators
+        self._options = options
+        # The project's own PYTHONPATH could hide our packages.
+        self.environment = {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1]), **(environment or {})}
+        self.ports = {"gateway": 0, "rpc": 0, "p2p": 0, "bootnode": 0}
+
+    def __enter__(self) -> Self:
+        try:
+            self.up("--ready-timeout-s", str(READY_TIMEOUT_S))
+            if ended := [name for name, row in self.status().items() if row["state"] != "running"]:
+                raise NetworkError(f"{', '.join(ended)} did not start{self.logs()}")
+        except BaseException:
+            self.destroy()
+            raise
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        try:
+            if isinstance(error, Exception) and not isinstance(error, NetworkError):
+                error.add_note(self.logs())
+        finally:
+            self.destroy()
+
+    @property
+    def gateway_url(self) -> str:
+        """The gateway's URL, like `http://127.0.0.1:12340`. A restart does not change it."""
+        return self._urls("gateway")[0]
+
+    @property
+    def rpc_urls(self) -> list[str]:
+        """The JSON-RPC URLs of `validator-1`, `validator-2` …."""
+        return self._urls("validator")
+
+    def _urls(self, kind: str) -> list[str]:
+        try:
+            processes = json.loads((self.data_dir / "cluster.json").read_text())["processes"]
+        except FileNotFoundError:
+            raise NetworkError("the network has no URLs before it starts: use it in a `with` block") from None
+        return [f"http://{one['host']}:{one['port']}" for one in processes if one["kind"] == kind]
+
+    def kill(self, name: str) -> None:
+        """End a process with SIGKILL, as a crash would."""
+        self.verb("kill", name)
+
+    def start(self, name: str) -> None:
+        """Start a process that was killed, and wait until it answers."""
+        self.verb("start", name)
+
+    def pause(self, name: str) -> None:
+        """Suspend a process: it keeps its connections, and answers nothing."""
+        self.verb("pause", name)
+
+    def resume(self, name: str) -> None:
+        """Wake a paused process."""
+        self.verb("resume", name)
+
+    def partition(self, *names: str) -> None:
+        """Cut the links between these validators and the others. The gateway still reaches all of them."""
+        self.verb("partition", *names)
+
+    def heal(self) -> None:
+        """End all partitions."""
+        self.verb("heal")
+
+    def status(self) -> dict[str, dict[str, Any]]:
+        """The rows of `psephos status --json`, by the name of the process."""
+        done = self.psephos("status", "--json", "--data-dir", str(self.data_dir), check=False)  # 1 without a quorum
+        if not done.stdout:
+            raise NetworkError(done.stderr)
+        return {row["name"]: row for row in json.loads(done.stdout)["processes"]}
+
+    def logs(self, lines: int = 15) -> str:
+        """The last lines of each process's log."""
+        return "".join(
+            f"\n--- {path}\n" + "\n".join(path.read_text(errors="replace").splitlines()[-lines:])
+            for path in sorted((self.data_dir / "logs").glob("*.log"))
+        )
+
+    def verb(self, verb: str, *arguments: str) -> str:
+        """Run a command of `psephos` on this network, and return its standard output."""
+        return self.psephos(verb, *arguments, "--data-dir", str(self.data_dir)).stdout
+
+    def psephos(
+        self, *arguments: str, check: bool = True, timeout_s: float = 120, typed: str = ""
+    ) -> subprocess.CompletedProcess[str]:
+        """Run `psephos` with the standard input `typed`. Raises subprocess.TimeoutExpired after `timeout_s`."""
+        done = subprocess.run(  # nosec B603 # our own program, no shell
+            command(*arguments),
+            env=self.environment,
+            capture_output=True,
+            text=True,
+            timeout=timeout_s,
+            check=False,
+            input=typed,
+        )
+        if check and done.returncode:
+            raise NetworkError(f"`psephos {' '.join(arguments)}` failed: {done.stdout}{done.stderr}{self.logs()}")
+        return done
+
+    @property
+    def up_arguments(self) -> list[str]:
+        """The arguments of `psephos up`, without --detach."""
+        ports = [text for name, port in self.ports.items() for text in (f"--{name}-port", str(port))]
+        return ["up", "--data-dir", str(self.data_dir), "--validators", str(self.validators), *ports, *self._options]
+
+    def up(self, *options: str) -> None:
+        """Start or resume the network. Outside a `with` block, call `destroy` at the end."""
+        # If this process is killed, the pipe closes, and the shell that reads it stops the network.
+        guard = subprocess.Popen(  # nosec B603 # a fixed script
+            ["/bin/sh", "-c", 'read -r _; exec "$@"', "sh", *command("down", "--data-dir", str(self.data_dir))],
+            env=self.environment,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+        self._closing.enter_context(guard)
+        self._closing.callback(guard.kill)
+        self.psephos(*self.up_arguments, "--detach", *options)
+
+    def destroy(self) -> None:
+        """Stop all processes, also paused ones, and delete a temporary folder."""
+        if (self.data_dir / "cluster.json").exists():
+            self.psephos("down", "--data-dir", str(self.data_dir), check=False)
+        self._closing.close()

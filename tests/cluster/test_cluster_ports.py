@@ -1,0 +1,27 @@
+"""Free ports for networks that start at the same time."""
+
+import socket
+
+import pytest
+
+from chain.errors import CommandError
+from cluster import ports
+from cluster.network import GATEWAYS_MAX, LOCAL, VALIDATORS_MAX, local_network
+
+
+def test_reserved_used_and_avoided_ports_are_not_given_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    with ports.reserved_ports() as mine:
+        monkeypatch.setattr(ports, "FIRST_PORTS", range(mine.gateway, mine.gateway + 1))
+        with pytest.raises(CommandError, match="no 20 ports in a row"):
+            ports.free_ports()
+    with socket.create_server((LOCAL, mine.bootnode)), pytest.raises(CommandError):
+        ports.free_ports()
+    with pytest.raises(CommandError), ports.reserved_ports(avoid=[mine.gateway - 2]):
+        pass
+    assert ports.free_ports() == mine.gateway
+
+
+def test_largest_network_fits_into_its_ports() -> None:
+    with ports.reserved_ports() as mine:
+        network = local_network(VALIDATORS_MAX, mine, chain_id=1, dev=True, block_interval_ms=1, gateways=GATEWAYS_MAX)
+    assert {port - mine.gateway for process in network for port in process.ports} <= set(range(ports.BLOCK))

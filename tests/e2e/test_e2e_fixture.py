@@ -1,0 +1,67 @@
+"""The fixture `psephos_network` and `psephos.testing.Network`, as the author of a backend uses them."""
+
+import os
+import re
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.support.processes import ENVIRONMENT, ROOT, until
+
+pytestmark = pytest.mark.e2e
+
+FAILING = """
+import sys, gateway
+
+def test_fails(psephos_network):
+    assert gateway.IS_MINE and not {"chain", "cluster", "serving", "node"} & sys.modules.keys()
+    assert len(set(psephos_network.rpc_urls)) == 3
+    failover(psephos_network)
+    psephos_network.pause("gateway")
+    psephos_network.resume("gateway")
+    psephos_network.pause("validator-1")
+    raise KeyError("all went " + "well")
+"""
+KILLED = """
+import os, sys
+from psephos.testing import Network
+
+with Network(sys.argv[1], validators=1) as network:
+    url = network.gateway_url
+    network.up()
+    assert network.gateway_url == url
+    os._exit(7)
+"""
+
+
+def processes_in(folder: Path) -> list[psutil.Process]:
+    return [one for one in psutil.process_iter(["cmdline"]) if str(folder) in " ".join(one.info["cmdline"] or ())]
+
+
+def test_documented_test_runs_in_a_project_with_its_own_gateway_and_a_failure_shows_the_logs(tmp_path: Path) -> None:
+    (tmp_path / "gateway").mkdir()
+    (tmp_path / "gateway" / "__init__.py").write_text("IS_MINE = True\n")
+    (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/TESTING.md").read_text(), re.DOTALL)[:1]
+    (tmp_path / "test_mine.py").write_text(example.replace("def test_failover", "def failover") + FAILING)
+    plugin = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]["pytest11"]["psephos"]
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-p", plugin, "-W", "error", "--basetemp", tmp_path / "temp"],
+        cwd=tmp_path,
+        env=ENVIRONMENT | {"PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert "KeyError: 'all went well'" in done.stdout, done.stdout + done.stderr
+    assert " 1 failed in " in done.stdout
+    assert "validator-3.log" in done.stdout.partition("logs of psephos_network")[2]
+    assert processes_in(tmp_path) == []
+
+
+def test_network_stops_even_if_its_test_is_killed(tmp_path: Path) -> None:
+    assert subprocess.run([sys.executable, "-c", KILLED, tmp_path], env=ENVIRONMENT, check=False).returncode == 7
+    until(lambda: not processes_in(tmp_path), 60, "all processes have ended")
