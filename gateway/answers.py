@@ -493,6 +493,9 @@ class Results(Answer):
         bool, Field(description="true if no validator answered and a cached tally is shown", examples=[False])
     ]
     verified: Annotated[bool, Field(description="whether this gateway has checked the proofs", examples=[True])]
+    waiting_for: Annotated[
+        list[str], Field(description="the addresses of the trustees whose part has been due for 30 s", examples=[[]])
+    ]
     counted: NotRequired[
         Annotated[bool | None, Field(description="whether a secret election's result is decrypted", examples=[True])]
     ]

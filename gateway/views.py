@@ -331,6 +331,7 @@ def results_view(counted: Counted, waiting: int, now_s: float) -> answers.Result
         "source": "poa" if found.fresh else "journal",
         "stale": not found.fresh,
         "verified": found.verified,
+        "waiting_for": ["0x" + address.hex() for address in found.waiting_for],
     }
     has_blank = definition.questions[0].blank or not definition.questions[0].is_summed
     if definition.is_secret or has_blank:

@@ -62,6 +62,11 @@ CLOCK_ERROR = Metric(
     "This node's clock minus the clock of most validators; 0 if they differ by at most clock_drift_max_s.",
 )
 TWINS = Metric("psephos_keys_used_twice", "gauge", "Keys of this node or its peers that are in use by two processes.")
+SHARE_MISSING = Metric(
+    "psephos_trustee_share_missing",
+    "gauge",
+    "1 while this node is a trustee, and lacks its share of a key that is needed.",
+)
 EVIDENCE = Metric("psephos_equivocations_total", "counter", "Pairs of contradictory statements by one validator.")
 BEHIND = Metric("psephos_behind_blocks", "gauge", "Known final blocks that this node lacks.")
 PEERS = Metric("psephos_peers", "gauge", "Open sessions with peers.", ("direction",))
@@ -90,7 +95,7 @@ METRICS = (
     *COMMON, HEIGHT, HEAD_TIME, ROUND, ROUNDS, STEPS, FINALITY, TRANSACTIONS, BALLOTS, STORED_BALLOTS, STORED_ANCHORS,
     ANCHORS_FINAL, PROPOSALS, MISSING, SILENT, VALIDATORS, QUORUM, REACH, SIGNS, GUARD_LOST, EVIDENCE, BEHIND, PEERS,
     ROUND_TRIP, PEER_BYTES, DROPPED, MEMPOOL, MEMPOOL_BYTES, SYNCS, DATABASE, FILES, RPC, RPC_FAILED,
-    CLOCK_ERROR, TWINS, OVERDUE, FORK_DETECTED,
+    CLOCK_ERROR, TWINS, OVERDUE, FORK_DETECTED, SHARE_MISSING,
 )  # fmt: skip
 
 

@@ -29,7 +29,7 @@ from node.gossip import Gossip
 from node.inbox import GossipInbox, Inbox, InboxFull
 from node.intake import Recovery
 from node.membership import AdmittedPeers
-from node.metrics import METRICS, NodeMetrics
+from node.metrics import METRICS, SHARE_MISSING, NodeMetrics
 from node.p2p.connection import monotonic_ms
 from node.p2p.events import FrameReceived, PeerEvent, PeerInfo
 from node.p2p.kinds import FrameKind
@@ -44,7 +44,8 @@ from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB, watch_database
 from node.storage.pruning import prune
 from node.storage.restoring import finish_restore
-from node.trustee.role import Trustee
+from node.trustee.concerns import LACKS
+from node.trustee.role import AbsentTrustee, Trustee
 from node.upgrade import RulesLogger, describe_upgrade
 from node.warnings import Warnings, describe_failed_round, describe_guards, describe_side, fork_advice, list_warnings
 from serving.connections import fit_connections
@@ -174,10 +175,10 @@ class Service:
         self._warnings = Warnings()
         self._rules_logger = RulesLogger(self.chain.rules)
 
-    def _make_trustee(self, key: SigningKey) -> Trustee | None:
+    def _make_trustee(self, key: SigningKey) -> Trustee | AbsentTrustee:
         path = self._config.trustee.secrets
         if path is None:
-            return None
+            return AbsentTrustee(key.address, self.chain)
         return Trustee(path, key, self.chain, self.mempool, self.submit, lambda: self.syncing() is not None)
 
     # -- the process ---------------------------------------------------------------------------------------------
@@ -239,7 +240,7 @@ class Service:
         tasks.spawn(self._rebuild_filters())
         tasks.spawn(watch_database(self._database), forever=True)
         tasks.spawn(collect_garbage_on_growth(), forever=True)
-        if self._trustee is not None:
+        if isinstance(self._trustee, Trustee):
             tasks.spawn(self._trustee.run(), forever=True)
         try:
             await stop.wait()
@@ -308,8 +309,7 @@ class Service:
         self._rules_logger.log_changes(self.chain.rules, self.chain.upgrade)
         self._advanced.set()
         self._advanced = asyncio.Event()
-        if self._trustee is not None:
-            self._trustee.head_advanced(executed.receipts)
+        self._trustee.head_advanced(executed.receipts)
         for watcher in self.watchers:
             watcher.head_advanced()
 
@@ -365,7 +365,7 @@ class Service:
         if self._runtime.engine.blocking():
             sentences["guards"] = self._describe_guards()
         self._warnings.update(sentences)
-        return [*self._describe_forks(), *sentences.values()]
+        return [*self._describe_forks(), *sentences.values(), *self._trustee.concerns]
 
     def _describe_forks(self) -> list[str]:
         sentences, validators = list(map(self._forks.describe, self._forks.open)), self.chain.next_validators
@@ -392,6 +392,7 @@ class Service:
     async def _fill_metrics(self, page: Page) -> None:
         self.warnings()
         page.put(FORK_DETECTED, bool(self._forks.open))
+        page.put(SHARE_MISSING, any(concern.startswith(LACKS) for concern in self._trustee.concerns))
         await self._metrics.fill(page, self, self._database)
 
     def _on_evidence(self, evidence: Evidence) -> None:

@@ -36,10 +36,11 @@ class SecretError(OperatorError):
     """A key or secret file is missing, not private, or malformed. The message never shows its content."""
 
 
-def read_private(path: Path, what: str, hint: str = "; `psephos init` makes it") -> bytes:
+def read_private(path: Path, what: str, hint: str = "; `psephos init` makes it", *, whole: bool = False) -> bytes:
     """Read a private file. Raises SecretError if the file is missing, or if other users have access to it.
 
     `what` describes the file in error messages. `hint` is appended to the message if the file is missing.
+    Unless `whole`, little more than the largest keystore is read.
     """
     if looks_like_secret(path.name):
         raise SecretError(f"{what}: expected a file name, but found what looks like a secret")
@@ -54,7 +55,7 @@ def read_private(path: Path, what: str, hint: str = "; `psephos init` makes it")
                 log.warning(
                     "%s %s has mode %04o, not 0600; accepted, since no other user is in its group", what, path, mode
                 )
-            return file.read(KEYSTORE_BYTES_MAX + 1)
+            return file.read(-1 if whole else KEYSTORE_BYTES_MAX + 1)
     except FileNotFoundError:
         raise SecretError(f"{what} {path} does not exist{hint}") from None
     except OSError as error:

@@ -60,6 +60,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not sign: its guard counts as lost"
+      - alert: PsephosTrusteeShareMissing
+        expr: psephos_trustee_share_missing == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is a trustee without its share: it cannot help to count secret elections"
       - alert: PsephosMempoolFills
         expr: sum by (instance) (psephos_mempool_transactions) > 25000 or psephos_mempool_bytes > 67108864
         for: 1m

@@ -18,6 +18,7 @@ from gateway.elections.boards import Boards
 from gateway.elections.contents import PackedChecks, PlainContents
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.nullifier import ElectionKey
+from gateway.elections.overdue import OverdueTrustees
 from gateway.outbox.outbox import Outbox
 from gateway.problems import Conflict, Invalid, election_exists, key_mismatch, unknown_election
 from gateway.requests import ElectionBody
@@ -51,6 +52,7 @@ class TallyResult(NamedTuple):
 
     `verified` is False if a secret election has been counted, but this gateway has not checked the trustees' proofs.
     A shuffled election has no marks or rows, and is not `verified`, until that check. `fault` says why it has failed.
+    `waiting_for` has the addresses of the trustees whose part is overdue.
     """
 
     election: ProvenElection
@@ -58,6 +60,7 @@ class TallyResult(NamedTuple):
     fresh: bool
     verified: bool
     fault: str | None = None
+    waiting_for: tuple[bytes, ...] = ()
 
 
 class Elections:
@@ -77,6 +80,7 @@ class Elections:
         """`ballots_min` is the default for the minimum number of ballots that a secret election needs to be counted."""
         self._chain, self._follower, self._state, self._outbox = chain, follower, state, outbox
         self.keys, self._boards = keys, boards
+        self._overdue = OverdueTrustees(chain)
         self.packed_checks = PackedChecks()
         self._ballots_min = ballots_min
         self.auto_create, self._auto_options = config.auto_create, config.auto_create_options
@@ -381,12 +385,14 @@ class Elections:
         return await self._tally_result(election, tally, fresh=True)
 
     async def _tally_result(self, election: ProvenElection, tally: ProvenTally, *, fresh: bool) -> TallyResult:
+        late = await self._overdue.find(election, tally, self._follower.now_s())
         if election.stored.is_shuffled:
             is_final = election.is_counted and tally.state is ElectionState.CLOSED
             sums, fault = (is_final and await self._boards.verdict(election, tally)) or (None, None)
-            return TallyResult(election, replace(tally, sums=sums or tally.sums), fresh, sums is not None, fault)
+            return TallyResult(election, replace(tally, sums=sums or tally.sums), fresh, sums is not None, fault, late)
         is_counted, fault = election.stored.is_secret and tally.sums.marks is not None, self._faults.get(election.id)
-        return TallyResult(election, tally, fresh, not is_counted or (election.id in self._faults and not fault), fault)
+        is_verified = not is_counted or (election.id in self._faults and not fault)
+        return TallyResult(election, tally, fresh, is_verified, fault, late)
 
     async def _verify(self, election: ProvenElection, counts: tuple[int, ...]) -> None:
         """Verify the trustees' proofs of a secret election's result. Remember the verdict."""

@@ -9,6 +9,7 @@ between an early sum and the final sum would reveal the sum of the later ballots
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from hashlib import sha256
 
 from chain.contracts import trustees
 from chain.contracts.addresses import ELECTIONS, TRUSTEES
@@ -22,17 +23,28 @@ from chain.secret.trustees import counts_of, decrypt, pack_decryption, prove_fac
 from chain.state import State
 
 
+class SecondDecryption(Exception):
+    """The trustee has decrypted other ciphertexts for this election, on a chain that was rolled back or has forked."""
+
+
 @dataclass(frozen=True, slots=True)
 class TrusteeSecrets:
     """A trustee's secrets, by ceremony number. They are saved to disk before anything derived from them is sent.
 
     `secrets` holds the secrets of unfinished ceremonies. `shares` holds the key shares that elections still need.
-    `lists` holds, for each share, the hash of the one list that it may decrypt in a shuffled election, by its id.
+    `lists` holds, for each share, the hash of the only sums or shuffled list that it may decrypt, by election id.
     """
 
     secrets: Mapping[int, Secrets] = field(default_factory=dict)
     shares: Mapping[int, int] = field(default_factory=dict)
     lists: Mapping[int, Mapping[int, bytes]] = field(default_factory=dict)
+
+    def decrypting(self, election: Election, hash_: bytes) -> "TrusteeSecrets":
+        """What must be on disk before a decryption of ciphertexts with this hash leaves. Raises SecondDecryption."""
+        saved = self.lists.get(election.ceremony, {})
+        if saved.get(election.id, hash_) != hash_:
+            raise SecondDecryption
+        return replace(self, lists={**self.lists, election.ceremony: {**saved, election.id: hash_}})
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,10 +141,19 @@ def _forget(newest: Ceremony | None, is_needed: Callable[[int], bool], kept: Tru
 # --- counting ----------------------------------------------------------------------------------------------------
 
 
+def lacks_share(state: State, number: int, address: bytes, share: int | None) -> bool:
+    """Whether `address` is a trustee of the confirmed ceremony `number`, and `share` is not its share of that key."""
+    key = trustees.read_ceremony(state, number)
+    if key is None or address not in key.members:
+        return False
+    return share is None or multiply_base(share) != trustees.share_keys(state, key)[key.members.index(address)]
+
+
 def sums_duty(state: State, election: Election, address: bytes, kept: TrusteeSecrets, draw: Draw) -> Duty | None:
     """Decrypt this trustee's part of an election's sums. Once there are enough parts, publish the counts.
 
     The caller must have checked `counting.may_decrypt`, and that `kept` has a share of the election's key.
+    Raises SecondDecryption.
     """
     key, form = trustees.read_ceremony(state, election.ceremony), storage.read_paper(state, election).form
     if key is None or form is None or address not in key.members:
@@ -142,6 +163,7 @@ def sums_duty(state: State, election: Election, address: bytes, kept: TrusteeSec
         if key.members.index(address) + 1 in said:
             return None
         share, sums = kept.shares[election.ceremony], storage.read_encrypted(state, election)
+        kept = kept.decrypting(election, sha256(b"".join(point for one in sums for point in one)).digest())
         public = multiply_base(share)
         part = decrypt(form, share, public, sums, draw)
         packed = pack_decryption(part, prove_factors(form, share, public, sums, part.factors, draw))

@@ -20,8 +20,10 @@ from chain.receipt import TransactionReceipt
 from chain.secret.group import Draw
 from chain.state import State
 from merkle.keccak import keccak256
-from node.trustee.duties import Duty, TrusteeSecrets, key_duty, sums_duty
+from node.trustee.concerns import describe_missing, describe_refusal
+from node.trustee.duties import Duty, SecondDecryption, TrusteeSecrets, key_duty, lacks_share, sums_duty
 from node.trustee.shuffler import Next, Shuffler, Work
+from node.warnings import Warnings
 
 log = logging.getLogger(__name__)
 
@@ -76,6 +78,11 @@ class Planner:
         self._busy: set[int] = set()  # the elections whose job has not ended
         self._unfinished: dict[int, int] = {}  # see `_is_needed`
         self._key_sent: tuple[str, float] | None = None  # the last duty for a key, and when it may be repeated
+        self._lacks: dict[int, bool] = {}  # `lacks_share`, by ceremony: a confirmed key's share never changes
+        self._unshared: dict[int, int] = {}  # for each due election whose share is missing, its ceremony
+        self._refused: set[int] = set()  # the due elections for which the trustee has decrypted something else
+        self._warnings = Warnings()
+        self.concerns: tuple[str, ...] = ()  # as of the last plan. Each is logged when it begins and when it ends
 
     @property
     def deadline_s(self) -> float | None:
@@ -111,23 +118,40 @@ class Planner:
         plan, gas = Plan(kept), 0
         if (duty := self._key_duty(state, timestamp, kept, now_s)) is not None:
             plan.kept, plan.duties = duty.kept, [duty]
-            if duty.to:
-                return plan
+            gas = BLOCK_GAS if duty.to else 0  # a step of a ceremony may use the whole block
         # Each trustee has an order of its own, so that in a crowd few elections get more decryptions than they need.
         for id_ in sorted(self._waiting, key=lambda id_: keccak256(self._address + id_.to_bytes(32, "big"))):
             if gas >= BLOCK_GAS:
                 break
             self._waiting.remove(id_)
             gas += self._add(plan, state, timestamp, id_, now_s)
+        self._update_concerns(state, plan.kept)
         return plan
+
+    def _update_concerns(self, state: State, kept: TrusteeSecrets) -> None:
+        keys = {trustees.key_in_force(state), *self._unshared.values()}
+        missing = [key for key in sorted(keys) if self._lacks_share(state, key, kept)]
+        sentences = {f"the share of key {key}": describe_missing(key) for key in missing}
+        sentences |= {f"election {id_}": describe_refusal(id_) for id_ in sorted(self._refused)}
+        self._warnings.update(sentences)
+        self.concerns = tuple(sentences.values())
+
+    def _lacks_share(self, state: State, ceremony: int, kept: TrusteeSecrets) -> bool:
+        if ceremony not in self._lacks:
+            self._lacks[ceremony] = lacks_share(state, ceremony, self._address, kept.shares.get(ceremony))
+        return self._lacks[ceremony]
 
     def _add(self, plan: Plan, state: State, timestamp: int, id_: int, now_s: float) -> int:
         """Add what an election needs to the plan. Returns the gas of its duties."""
         try:
-            election = self._ready(state, timestamp, id_)
+            election = self._ready(state, timestamp, id_, plan.kept)
             if election is None or election.ceremony not in plan.kept.shares or id_ in self._busy:
                 return 0
             duties, work, at_s = self._look(state, election, plan.kept, now_s)
+        except SecondDecryption:
+            self._refused.add(id_)
+            self._shufflers.pop(id_, None)
+            return 0
         except Exception:  # one election must not hold up the others
             log.exception("the trustee failed at election %d, and will try again in %.0f s", id_, RETRY_AFTER_S)
             heapq.heappush(self._timers, (now_s + RETRY_AFTER_S, id_))
@@ -142,12 +166,19 @@ class Planner:
             heapq.heappush(self._timers, (at_s, id_))
         return sum(duty.gas or 0 for duty in duties)
 
-    def _ready(self, state: State, timestamp: int, id_: int) -> Election | None:
-        """The election, if it is to be counted now. If that comes later, its end is noted."""
+    def _ready(self, state: State, timestamp: int, id_: int, kept: TrusteeSecrets) -> Election | None:
+        """The election, if this trustee can count it now. If that comes later, its end is noted."""
         if not storage.is_due(state, id_):
             self._shufflers.pop(id_, None)
+            self._unshared.pop(id_, None)
+            self._refused.discard(id_)
+            return None
+        if id_ in self._refused:
             return None
         election = storage.require_election(state, id_)
+        if self._lacks_share(state, election.ceremony, kept):
+            self._unshared[id_] = election.ceremony
+            return None
         if counting.may_decrypt(state, election, timestamp):
             return election
         if (end := (election.closes_at + election.delivery_grace_s, id_)) not in self._known_ends:

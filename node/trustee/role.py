@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from chain.contracts.addresses import TRUSTEES
+from chain.contracts.trustees import key_in_force
 from chain.errors import InvalidTransaction
 from chain.receipt import TransactionReceipt
 from chain.signing import SigningKey
@@ -18,7 +20,8 @@ from chain.state import Reader, State
 from chain.transaction import intrinsic_gas_of, sign_transaction, usable_gas
 from node.mempool import Mempool
 from node.storage.ledger import Ledger
-from node.trustee.duties import Duty
+from node.trustee.concerns import describe_missing
+from node.trustee.duties import Duty, lacks_share
 from node.trustee.planner import RETRY_AFTER_S, Job, Planner, elections_in, has_only_records
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from serving.keyfiles import random_scalar
@@ -66,6 +69,11 @@ class Trustee:
         self._ended: set[int] = set()
         self._woken = asyncio.Event()
         self._timestamp = ledger.head.timestamp
+
+    @property
+    def concerns(self) -> tuple[str, ...]:
+        """What keeps this trustee from counting, one sentence each. The planner has logged them."""
+        return self._planner.concerns
 
     def head_advanced(self, receipts: Sequence[TransactionReceipt]) -> None:
         """Plan again, since a block with these receipts is final. Must be called for every block."""
@@ -146,6 +154,25 @@ class Trustee:
     def _job_ended(self, id_: int) -> None:
         self._ended.add(id_)
         self._woken.set()
+
+
+class AbsentTrustee:
+    """Stands in on a node whose configuration names no secrets. It only says so if the key in force needs the node."""
+
+    def __init__(self, address: bytes, ledger: Ledger) -> None:
+        self._address, self._ledger = address, ledger
+        self._look()
+
+    def head_advanced(self, receipts: Sequence[TransactionReceipt]) -> None:
+        """Look again if the block with these receipts may have confirmed a key."""
+        if any(receipt.event_logs and receipt.event_logs[0].address == TRUSTEES for receipt in receipts):
+            self._look()
+
+    def _look(self) -> None:
+        key = key_in_force(state := self._ledger.state())
+        self.concerns = (describe_missing(key),) if lacks_share(state, key, self._address, None) else ()
+        for concern in self.concerns:
+            log.warning("%s", concern)
 
 
 class _ClosingReader:

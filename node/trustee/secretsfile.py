@@ -15,7 +15,7 @@ def read_trustee_secrets(path: Path) -> TrusteeSecrets:
     """Read the secrets. A missing file means no secrets. Raises SecretError, whose message never contains a secret."""
     if not path.exists():
         return TrusteeSecrets()
-    content = read_private(path, "the trustee's secrets")
+    content = read_private(path, "the trustee's secrets", whole=True)
     try:
         document = json.loads(content)
         secrets = {int(number): _read_secrets(each) for number, each in document["ceremonies"].items()}

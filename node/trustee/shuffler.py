@@ -10,7 +10,6 @@ been still for a while. So a trustee that is dead, or stalls, only delays the co
 
 import logging
 from collections.abc import Callable
-from dataclasses import replace
 from typing import NamedTuple
 
 from chain.contracts import flatlog, trustees
@@ -61,7 +60,7 @@ class Shuffler:
         self._still: tuple[int, float] = -1, 0.0  # the number of complete uploads, and since when it is known
 
     def look(self, state: State, kept: TrusteeSecrets, now_s: float) -> Next:
-        """Decide what to do next. `now_s` is monotonic."""
+        """Decide what to do next. `now_s` is monotonic. Raises SecondDecryption."""
         uploads, count = board.completed(state, self._election), self._count
         if len(uploads) != self._still[0]:
             self._still = len(uploads), now_s
@@ -110,15 +109,7 @@ class Shuffler:
             )  # fmt: skip
             return Next()
         if count.is_shuffled:
-            saved, hash_ = kept.lists.get(election.ceremony, {}), count.list_hash()
-            if saved.get(election.id, hash_) != hash_:
-                log.error(
-                    "the trustee refuses to decrypt election %d: it has decrypted another list for it, so this chain "
-                    "is not the one that it followed then. Compare the validators' blocks",
-                    election.id,
-                )
-                return Next()
-            kept = replace(kept, lists={**kept.lists, election.ceremony: {**saved, election.id: hash_}})
+            kept = kept.decrypting(election, count.list_hash())
         chunks, what = board.chunks_of(data), "decryption" if count.is_shuffled else f"shuffle {step}"
         duties = (
             Duty(

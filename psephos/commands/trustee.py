@@ -15,6 +15,7 @@ from cluster.configs import render
 from cluster.creation import KEY_FILES, join, new_keys
 from cluster.network import CONFIG_FILES, LOCAL, Network, Ports, Process
 from node.config import NodeConfig, load_config
+from node.trustee.concerns import LACKS, REFUSES, describe_missing
 from node.trustee.duties import TrusteeSecrets
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from psephos.commands.trustees import ROUNDS, CeremonyStatus, ceremonies_document, newest_ceremonies, read_ceremony
@@ -104,14 +105,20 @@ def _status(options: argparse.Namespace, document: Document) -> int:
         if behind := node.ask("eth_syncing"):
             print(f"  The node is catching up: {height} of {int(behind['highestBlock'], 16)} blocks.")
         in_force, newest = newest_ceremonies(node)
+        concerns = {concern for concern in node.concerns() if concern.startswith((LACKS, REFUSES))}
+    if in_force is not None and address in in_force.members and in_force.number not in kept.shares and not behind:
+        concerns.add(describe_missing(in_force.number))  # the node may still have it in memory, until it stops
     document |= {"answers": True, "height": height, "syncing": bool(behind), **ceremonies_document(in_force, newest)}
     if newest is None or address not in newest.members:
         print(f"  Height {height}. The validators have not voted for this trustee, or have replaced it.")
         print("  This trustee gets no new blocks: the validators refuse its connections until they vote for it.")
     elif newest.phase is not Phase.CONFIRMED:
         _print_ceremony(newest, address)
-    _print_shares(kept, in_force, options.folder)
-    return 0
+    _print_shares([key for key in kept.shares if describe_missing(key) not in concerns], in_force, options.folder)
+    document["concerns"] = sorted(concerns)
+    for concern in sorted(concerns):
+        print(f"✗ {concern}")
+    return 1 if any(concern.startswith(LACKS) for concern in concerns) else 0
 
 
 def _print_ceremony(newest: CeremonyStatus, address: str) -> None:
@@ -122,11 +129,11 @@ def _print_ceremony(newest: CeremonyStatus, address: str) -> None:
         print(f"This trustee has done its part, and waits for {', '.join(newest.awaited)}.")
 
 
-def _print_shares(kept: TrusteeSecrets, in_force: CeremonyStatus | None, folder: Path) -> None:
-    for number in kept.shares:
+def _print_shares(keys: list[int], in_force: CeremonyStatus | None, folder: Path) -> None:
+    for number in keys:
         use = "new elections" if in_force is not None and number == in_force.number else "elections not yet counted"
         print(f"✓ This trustee has its share of key {number}, for {use}.")
-    if kept.shares:
+    if keys:
         print(f"  Back up after each new key: psephos trustee backup --folder {folder} --out /media/stick/trustee")
         print("  Destroy backups that hold only shares of older keys.")
         print("  A thief who collects enough of those shares can decrypt the ballots of past elections.")

@@ -5,6 +5,7 @@ from collections.abc import Collection
 from contextlib import closing
 
 from chain.finality import crash_tolerance, quorum, tolerance
+from psephos.commands.trustees import newest_ceremonies
 from psephos.helpers.governance import add_member_options, members_after, read_change, show_votes, vote, voting_keys
 from psephos.helpers.nodeclient import NodeClient, find_node
 from psephos.helpers.output import Document, result
@@ -47,8 +48,19 @@ def _propose(options: argparse.Namespace, node: NodeClient) -> None:
     after = members_after(change, now)
     print(f"now:   {describe_fault_tolerance(len(now))}")
     print(f"after: {describe_fault_tolerance(len(after))}")
+    _warn_of_trustees(node, set(now) - after)
     _check_active_quorum(options, node, after, now)
     vote(node, keys, change)
+
+
+def _warn_of_trustees(node: NodeClient, leaving: set[str]) -> None:
+    members = {member for ceremony in newest_ceremonies(node) if ceremony for member in ceremony.members}
+    for address in sorted(leaving & members):
+        print(
+            f"warning: {node.name(address)} is also a trustee, and its share works only with this key. Without it, "
+            "secret elections may never be counted. Keep its node.key and trustee.json until those that exist are "
+            "counted, and vote for new trustees: psephos trustees propose ADDRESS …"
+        )
 
 
 def _check_active_quorum(options: argparse.Namespace, node: NodeClient, after: set[str], now: Collection[str]) -> None:

@@ -61,6 +61,14 @@ class NodeClient:
             raise CommandError(f"{self.url} refused {method}: {answer['error'].get('message')}")
         return answer["result"]
 
+    def concerns(self) -> list[str]:
+        """The problems that the node names in `GET /ready`, one sentence each."""
+        try:
+            _, content = fetch(self._http, "GET", f"{self.url}/ready", ANSWER_BYTES_MAX)
+            return list(map(str, parse_json(content, ANSWER_VALUES_MAX)["concerns"]))
+        except (httpx.HTTPError, ValueError, KeyError, TypeError) as error:
+            raise CommandError(f"{self.url}/ready lists no concerns ({describe(error)}): read the node's log") from None
+
     def view(self, name: str, *arguments: object) -> Any:
         """Call a view function of the Validators contract at the head, and return its only result."""
         (value,) = self.read(validators.CONTRACT, name, *arguments)

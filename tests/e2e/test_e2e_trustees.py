@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import httpx
 import pytest
 
 from tests.support.organiser import COUNTED_S, Organiser
@@ -51,6 +52,9 @@ def test_two_external_trustees_take_over_from_the_validators(
         addresses += re.findall(r"^  (0x[0-9a-f]{40})$", said, re.M)
         computers.append(start(folder))
     until(lambda: "Key 1 is in force" in cluster.verb("trustees", "list"), COUNTED_S, "the validators have a key")
+    own = ("--key", str(cluster.data_dir / "validator-1" / "node.key"))  # one vote decides nothing
+    old = json.loads(genesis.read_text())["trustees"]["members"][0]
+    assert "is also a trustee" in cluster.verb("validators", "propose", "replace", old, addresses[0], *own, "--yes")
     assert "ceremony 2 has begun" in cluster.verb("trustees", "propose", *addresses)
     until(lambda: "Key 2 is in force" in cluster.verb("trustees", "list"), 2 * COUNTED_S, "the trustees have a key")
     for folder in folders:
@@ -70,5 +74,17 @@ def test_two_external_trustees_take_over_from_the_validators(
     assert election.vote(voter_id="ada", choice="elm").status_code == 200
     computers[0].kill()  # this computer and its disk are permanently lost
     computers[0].wait(30)
+    (copy / "trustee.json").rename(tmp_path / "forgotten")
+    without, ready = start(copy), f"http://127.0.0.1:{cluster.first_port + 16}/ready"
+    until(lambda: "lacks its share of key 2" in (tmp_path / "stick.log").read_text(), COUNTED_S, "the log says so")
+    status = cluster.psephos("trustee", "status", "--folder", str(copy), check=False)
+    assert (status.returncode, status.stdout.count("lacks its share of key 2")) == (1, 1)
+    assert "lacks its share of key 2" in httpx.get(ready, trust_env=False).json()["concerns"][0]
+    assert (
+        "psephos_trustee_share_missing 1" in httpx.get((copy / "metrics.url").read_text().strip(), trust_env=False).text
+    )
+    without.kill()
+    without.wait(30)
+    (tmp_path / "forgotten").rename(copy / "trustee.json")
     start(copy)
     assert election.count() == [0, 0, 1]

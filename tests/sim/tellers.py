@@ -192,7 +192,8 @@ class SecretElection:
         now_s = trustee.clock_rate * self._world.scheduler.now_us / 1e6
         plan = plan_now(trustee.planner, state, timestamp, trustee.kept, now_s=now_s, changed=changed)
         trustee.kept, secret = plan.kept, storage.read_election(state, ID)
-        self._opened.update(hashes[ID] for hashes in plan.kept.lists.values())
+        if secret is not None and secret.is_shuffled:
+            self._opened.update(hashes[ID] for hashes in plan.kept.lists.values())
         calls = [(duty.to, duty.data) for duty in plan.duties if duty.to]
         if secret is not None and any(data[:4] == DECRYPT for _, data in calls):
             self._opened.add(_digest(state, secret))

@@ -157,6 +157,8 @@ def _sheet(election: Answer, result: Answer) -> Iterator[str]:
         yield "The election was cancelled, so it has no result."
     elif result.get("counted") is False:
         yield result.get("reason") or "The trustees have not counted the ballots yet."
+        for address in result.get("waiting_for", ()):  # a gateway of 1.0.0 does not say
+            yield f"Waiting for  trustee {address}: run `psephos trustee status` on its computer"
     else:
         if result["preliminary"]:
             yield "PRELIMINARY: more ballots may come."

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from copy import deepcopy
 from pathlib import Path
 from typing import cast
 
@@ -14,9 +15,10 @@ from chain.errors import InvalidTransaction
 from chain.receipt import TransactionReceipt
 from chain.state import State
 from node.storage.ledger import Ledger
+from node.trustee.concerns import describe_missing, describe_refusal
 from node.trustee.duties import TrusteeSecrets
 from node.trustee.planner import RETRY_AFTER_S, Planner, elections_in, has_only_records
-from node.trustee.role import Trustee
+from node.trustee.role import AbsentTrustee, Trustee
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from serving.keyfiles import SecretError
 from tests.support.chain import (
@@ -154,6 +156,61 @@ def test_sum_is_decrypted_only_after_a_block_shows_that_the_election_ended(netwo
     assert duties_after(1) == [ABI.functions["decrypt"].id]
 
 
+def concerns(network: Trustees, planner: Planner, kept: TrusteeSecrets) -> tuple[str, ...]:
+    plan = planner.plan(network.chain.state(), network.chain.now, kept, now_s=0, changed=[7])
+    assert not any(duty.to for duty in plan.duties)
+    return planner.concerns
+
+
+def test_after_a_rollback_the_same_sum_is_decrypted_again_and_no_other(
+    network: Trustees, caplog: pytest.LogCaptureFixture
+) -> None:
+    network.work()
+    before = deepcopy(network.chain)
+    network.vote(7, [0, 1, 1])
+    for chain in (deepcopy(network.chain), network.chain):
+        network.chain = chain
+        network.work(*VALIDATORS[:2])
+        assert network.counts(7) == (1, 2)
+    network.chain = before
+    network.vote(7, [0, 1])
+    network.vote(8, [0, 1])
+    network.work()
+    assert (network.counts(7), network.counts(8)) == (None, (1, 1))
+    caplog.clear()
+    planner = Planner(VALIDATORS[0], network.draw)
+    for _ in range(2):
+        assert concerns(network, planner, network.kept(VALIDATORS[0])) == (describe_refusal(7),)
+    assert caplog.messages == [describe_refusal(7)]
+
+
+@pytest.mark.parametrize("shares", [{}, {1: 12345}], ids=["none", "a wrong one"])
+def test_a_missing_share_is_a_concern_for_as_long_as_it_is_needed(network: Trustees, shares: dict[int, int]) -> None:
+    network.work()
+    address, planner = VALIDATORS[0], Planner(VALIDATORS[0], network.draw)
+    assert concerns(network, Planner(address, network.draw), network.kept(address)) == ()
+    assert concerns(network, Planner(GATEWAY.address, network.draw), TrusteeSecrets()) == ()
+    write_trustee_secrets(network.path(address), TrusteeSecrets(shares=shares))
+    assert concerns(network, planner, network.kept(address)) == (describe_missing(1),)
+    network.cast(7, [0, 1])
+    for key in KEYS[:2]:
+        network.chain.send(key, TRUSTEES, "propose", list(VALIDATORS), 2)
+    network.work()
+    network.chain.now += 16
+    network.chain.take()
+    assert concerns(network, planner, network.kept(address)) == (describe_missing(1),)
+    network.work()
+    assert concerns(network, planner, network.kept(address)) == ()
+
+
+def test_a_trustee_whose_configuration_names_no_secrets_says_so_too(network: Trustees) -> None:
+    absent = [AbsentTrustee(address, cast(Ledger, network.chain)) for address in (VALIDATORS[0], GATEWAY.address)]
+    network.work()
+    for one in absent:
+        one.head_advanced(network.chain.receipts[-1])
+    assert [one.concerns for one in absent] == [(describe_missing(1),), ()]
+
+
 class CountingReader:
     """A database that counts how often it is read."""
 
@@ -243,6 +300,12 @@ async def test_trustee_stops_even_if_a_block_arrives_at_the_same_time(network: T
     work.cancel()
     await asyncio.wait([work], timeout=5)
     assert work.cancelled()
+
+
+def test_the_file_holds_the_hashes_of_many_elections(tmp_path: Path) -> None:
+    kept = TrusteeSecrets(shares={1: 12345}, lists={1: dict.fromkeys(range(5_000), bytes(32))})
+    write_trustee_secrets(tmp_path / "trustee.json", kept)
+    assert read_trustee_secrets(tmp_path / "trustee.json") == kept
 
 
 def test_a_damaged_file_is_named_and_not_quoted(tmp_path: Path) -> None:

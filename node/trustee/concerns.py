@@ -1,0 +1,21 @@
+"""What keeps a trustee from counting, in the words of its log, of `concerns` in /ready, and of `trustee status`."""
+
+LACKS = "the trustee lacks its share of key"
+REFUSES = "the trustee refuses to decrypt election"
+
+
+def describe_missing(key: int) -> str:
+    """Explain that the trustee has no share, or a wrong one, of the key of the ceremony with this number."""
+    return (
+        f"{LACKS} {key}, so it cannot help to count that key's secret elections. Stop the node, restore its newest "
+        "trustee.json (`secrets` under [trustee] in node.toml), and start it. Without a backup, "
+        "`psephos trustees renew` makes a key for later elections"
+    )
+
+
+def describe_refusal(election: int) -> str:
+    """Explain that the trustee has decrypted something else for the election with this id."""
+    return (
+        f"{REFUSES} {election}: it has decrypted another sum or list for it, in blocks that this chain does not have, "
+        "and the difference could reveal a ballot. The election is never counted, and must be held again under a new id"
+    )
