@@ -6,12 +6,13 @@
 import contextlib
 import fcntl
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from signal import Signals
 from typing import Literal
 
 from chain.errors import CommandError
+from cluster.links import LinkFault, read_faults, write_faults
 from cluster.network import Network, Process
 
 STOP_GRACE_S = 10.0
@@ -93,6 +94,14 @@ class Control(ABC):
         """The content of a file; None if there is none."""
         with self.copy(process, path) as file:
             return read_if_any(file)
+
+    def link_faults(self) -> list[LinkFault]:
+        """The partitions and delays that are in force. Raises CommandError."""
+        return read_faults(self.data_dir)
+
+    def set_link_faults(self, network: Network, faults: Sequence[LinkFault]) -> None:
+        """Replace all partitions and delays with these, and return once they are in force. Raises CommandError."""
+        write_faults(self.data_dir, network, faults)
 
     def advice(self, network: Network, processes: Iterable[Process] | None = None) -> list[str]:
         """A sentence for each of `processes` (default: all) that does not run, with the command that helps."""

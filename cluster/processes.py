@@ -322,9 +322,10 @@ class ProcessTable(Control):
 
 
 def stop_all(table: ProcessTable, network: Network, hurry: Callable[[], bool] = lambda: False) -> list[str]:
-    """Stop all processes in the order of STOP_ORDER, and return the names of those that were running."""
+    """Stop all processes in the order of STOP_ORDER, and heal all links. Returns the names of those that ran."""
     stopped: list[str] = []
     for kind in STOP_ORDER:
         names = [process.name for process in network.of_kind(kind)]
         stopped += table.stop(names, hurry=hurry)
+    table.set_link_faults(network, [])
     return stopped

@@ -136,6 +136,8 @@ class Supervisor:
             else:
                 state = "paused" if self.table.state(process.name) == "paused" else "already running"
                 self.console.print(f"{process.name} is {state} (pid {identity.pid}); the supervisor adopted it")
+        if len(missing) == len(self.network.processes):  # as after a reboot, which no experiment should outlast
+            self.table.set_link_faults(self.network, [])
         for process in missing:  # check all ports first, so that a busy port cannot leave the network half started
             self.table.check_ports(process)
         for process in missing:

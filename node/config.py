@@ -18,6 +18,7 @@ from node.rpc.limits import Limits
 from node.storage.guardfile import check_guard_format
 from node.storage.leveldb import check_database_format
 from node.storage.pruning import KEEP_MIN
+from serving import links
 from serving.endpoint import is_wildcard, parse_bind
 from serving.settings import (
     BLOCK_TIME_S_MAX,
@@ -202,6 +203,11 @@ class NodeConfig(Settings):
     trustee: TrusteeConfig = Field(default_factory=TrusteeConfig)
     log: LogConfig = Field(default_factory=LogConfig)
     metrics: MetricsConfig = Field(default_factory=MetricsConfig)
+
+    @property
+    def faults_file(self) -> Path | None:
+        """The file that cuts and delays links, in the folder above the node's. Only a development node has one."""
+        return self.p2p.peers_file.parent.parent / links.FILE if self.rpc.dev_accounts else None
 
 
 def load_config(path: Path) -> NodeConfig:

@@ -8,7 +8,7 @@ A process uses it in this order:
   reading a request, and `hosts` the names that a browser may use. `fast_requests` is the base of the fast lanes.
   `fairness` keeps one caller from taking everything.
 - **Working.** `tasks` and `workers` run things in the background, and `files` and `frames` write durably.
-  `histogram` and `metrics` measure. `forks` names and remembers forks.
+  `histogram` and `metrics` measure. `forks` names and remembers forks. `links` describes cuts for experiments.
 - **Asking others.** `fetching` bounds the size of another server's answer, and `documents` the work of parsing JSON.
 - **Stopping.** `stopping` turns a signal into an orderly end.
 

@@ -20,12 +20,11 @@ from chain.contracts.elections.storage import ABI
 from chain.errors import CommandError
 from cluster.bench import machine, secretvotes, transactions, votes
 from cluster.bench.ageing import REGISTRAR, History, add_history, signed_call
-from cluster.bench.relay import Relay
 from cluster.bench.run import SendingPace, measure
 from cluster.bench.testbed import CHAIN_ID, Testbed, is_ready
 from cluster.bench.wire import RpcFailed
-from cluster.network import LOCAL, Process
-from cluster.ports import free_ports
+from cluster.links import LinkFault, write_faults
+from cluster.network import Process
 from cluster.probe import wait_for_start
 
 BLOCKS, ELECTIONS = 125_000, 10_000
@@ -38,11 +37,10 @@ IDLE_S = 10.0
 LANES = 8
 SECRET_BALLOTS_MIN, SECRET_BALLOTS_MAX = 100, 1_000  # between these, one for each election that is added
 SECRET_CLIENTS = 200
-DELAY_S = 0.1  # in each direction
+DELAY_MS = 100  # in each direction
 STEP_WITHIN_S = 1_800.0
 POLL_S = 0.05
 KEEP_STATES = "PSEPHOS_NODE_CHAIN__KEEP_STATES"
-P2P_BIND = "PSEPHOS_NODE_P2P__BIND"
 
 Figures = dict[str, float]
 
@@ -85,7 +83,7 @@ ROWS = (
     Row("pruned_receipt_ms", "a receipt, all validators pruned, ms"),
     Row("secret_ballots", "ballots of a secret election"),
     Row("near_a_second", "  a second"),
-    Row("far_a_second", f"  a second, with {DELAY_S * 1e3:g} ms between validators"),
+    Row("far_a_second", f"  a second, with {DELAY_MS} ms between validators"),
     Row("far_ratio", "  ÷ the rate without the delay", "≥ 0.5", lambda _new, old: old >= 0.5),
     _at_most("record_ms_a_ballot", "election verify, without its start, CPU ms a ballot", 2.2),
     _at_most("record_mib", "  peak memory, MiB", 300),
@@ -244,30 +242,22 @@ class _Trial:
         return {"closed": len(ids), "counted_s": time.perf_counter() - began_s}
 
     async def _distance(self) -> Figures:
-        """Hold a secret election with a delay between the validators, and one without. Then stop the network.
-
-        A relay takes over each validator's p2p port, so that even remembered addresses lead through it.
-        """
+        """Hold a secret election with a delay between the validators, and one without. Then stop the network."""
         await self._stop(self._network.processes)
-        relay, first = Relay(DELAY_S), free_ports(len(self._validators))
-        ports = {process.p2p_port: first + at for at, process in enumerate(self._validators)}
         id_ = 0xA6F00 + 2 * len(self._votes_in)
-        for process in self._validators:  # before the relay, since `start` wants their usual ports free
-            self._table.environment[P2P_BIND] = f"{LOCAL}:{ports[process.p2p_port]}"
-            self._table.start(process)
-        del self._table.environment[P2P_BIND]
-        async with relay.serving(ports):
-            try:
-                await self._start(self._network.of_kind("bootnode", "gateway"))
-                self._say("secret ballots over a distance")
-                far = await self._secret_rate(id_)
-                relay.delay_s = 0
-                self._say("secret ballots, and their record")
-                near = await self._secret_rate(id_ + 1)
-                figures = {"near_a_second": near, "far_a_second": far, "far_ratio": far / near}
-                return figures | await self._verify_record(id_ + 1)
-            finally:
-                await self._stop(self._network.processes)
+        delay = LinkFault("delay", tuple(process.name for process in self._validators), DELAY_MS)
+        write_faults(self._table.data_dir, self._network, [delay])
+        try:
+            await self._start(self._network.of_kind("bootnode", "validator", "gateway"))
+            self._say("secret ballots over a distance")
+            far = await self._secret_rate(id_)
+            write_faults(self._table.data_dir, self._network, [])
+            self._say("secret ballots, and their record")
+            near = await self._secret_rate(id_ + 1)
+            figures = {"near_a_second": near, "far_a_second": far, "far_ratio": far / near}
+            return figures | await self._verify_record(id_ + 1)
+        finally:
+            await self._stop(self._network.processes)
 
     async def _secret_rate(self, id_: int) -> float:
         """Hold and count a secret election whose ballots come as pages send them. Returns its ballots a second."""

@@ -11,5 +11,7 @@ A connection comes about in this order:
 4. A `connection` runs a `session`: first the hellos, then frames (`framing`, `kinds`). Its send queue is bounded, and
    sends urgent frames first.
 
+On a development network, the `switch` cuts and delays links as a file says (`serving.links`).
+
 Begin with `session`, which does no I/O, then read `network`.
 """

@@ -23,6 +23,7 @@ from node.p2p.kinds import BLOCK_BYTES_MAX_DEFAULT, FrameKind, payload_bytes_max
 from node.p2p.listener import PeerListener
 from node.p2p.policy import NetworkPolicy
 from node.p2p.session import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, message_frame
+from node.p2p.switch import Switch, SwitchedConnection
 from node.p2p.tls import Credentials, make_credentials
 from serving.endpoint import Endpoint, is_wildcard
 from serving.tasks import call_later, cancel_and_wait, spawn, wait_at_most
@@ -50,6 +51,7 @@ class PeerNetwork:
         head_height: returns the height to report in our hello message.
         bootnodes: http(s) URLs.
         peers_file: stores the known peers across restarts.
+        faults_file: lists the partitions and delays to play (`serving.links`). None outside of development.
     """
 
     def __init__(
@@ -66,6 +68,7 @@ class PeerNetwork:
         block_bytes_max: int = BLOCK_BYTES_MAX_DEFAULT,
         bootnodes: Sequence[str] = (),
         peers_file: Path | None = None,
+        faults_file: Path | None = None,
         rpc_url: str = "",
         policy: NetworkPolicy | None = None,
     ) -> None:
@@ -92,14 +95,13 @@ class PeerNetwork:
         self._pending_disconnects: list[Disconnected] = []
         self._tasks: list[asyncio.Task[None]] = []
         self._running = False
-        self._listener = PeerListener(
-            bind, self.policy, self._current_credentials, lambda: PeerConnection(self, dialled=None)
-        )
+        self._switch = None if faults_file is None else Switch(faults_file, key.address)
+        self._listener = PeerListener(bind, self.policy, self._current_credentials, self._new_connection)
         self._dialer = Dialer(
             domain,
             self.policy,
             credentials=self._current_credentials,
-            connect=lambda peer: PeerConnection(self, dialled=peer),
+            connect=self._new_connection,
             is_wanted=lambda peer: peer != key.address and is_member(peer),
             peers_file=peers_file,
         )
@@ -262,6 +264,11 @@ class PeerNetwork:
             self._emit(event)
 
     # Internal methods
+
+    def _new_connection(self, dialled: bytes | None = None) -> PeerConnection:
+        if self._switch is None:
+            return PeerConnection(self, dialled=dialled)
+        return SwitchedConnection(self, self._switch, dialled=dialled)
 
     async def _tick_forever(self) -> None:
         while True:

@@ -5,6 +5,7 @@ import json
 import time
 from collections.abc import Mapping
 from contextlib import closing
+from dataclasses import asdict
 
 from rich.console import Console, Group
 from rich.live import Live
@@ -15,11 +16,13 @@ from chain.errors import CommandError
 from chain.finality import quorum
 from cluster import view
 from cluster.control import Control
+from cluster.links import LinkFault
 from cluster.network import NODES, Network, Process
 from cluster.probe import Health, Prober
 from cluster.processes import SUPERVISOR
 from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
+from serving.links import delay_ms
 
 Row = dict[str, object]
 _NUMBERS = ("height", "behind", "blocks/s", "round", "peers", "mempool", "ballots", "ballots/s", "anchors", "pid")
@@ -47,9 +50,11 @@ def run(options: argparse.Namespace) -> int:
         if not (options.once or options.json) and console.is_terminal:
             return _watch(network, table, prober, console, options.interval_s)
         health = _ask(network, table, prober)
-    rows, has_quorum, advice = _rows(network, table, health), _has_quorum(network, health), table.advice(network)
+    rows, faults = _rows(network, table, health), table.link_faults()
+    has_quorum, advice = _has_quorum(network, health, faults), _advice(network, table, faults)
     if options.json:
-        print(json.dumps(_document(network, table, rows) | {"has_quorum": has_quorum, "advice": advice}, indent=2))
+        more = {"has_quorum": has_quorum, "link_faults": [asdict(fault) for fault in faults], "advice": advice}
+        print(json.dumps(_document(network, table, rows) | more, indent=2))
         return 0 if has_quorum else 1
     console.print(f"{_heading(network, table)}\n", soft_wrap=True)
     console.print(view.status_table(rows, table.data_dir))
@@ -58,19 +63,25 @@ def run(options: argparse.Namespace) -> int:
     return 0 if has_quorum else 1
 
 
-def _has_quorum(network: Network, health: Mapping[str, Health]) -> bool:
+def _advice(network: Network, table: Control, faults: list[LinkFault]) -> list[str]:
+    return [*table.advice(network), *(f"{fault}: {table.command_line('heal')} ends it" for fault in faults)]
+
+
+def _has_quorum(network: Network, health: Mapping[str, Health], faults: list[LinkFault]) -> bool:
     """Whether a quorum of the validators is ready. Votes may have changed them, so a ready node names them.
 
-    A ready node has reached a quorum, but needs seconds to notice a paused peer. So it speaks only for the validators
-    that are not in this data directory.
+    A ready node has reached a quorum, but needs seconds to notice a pause or a cut. So it speaks only for the
+    validators that are not in this data directory.
     """
     nodes = network.of_kind(*NODES)
     ready = [node for node in nodes if health.get(node.name, Health()).ready]
     absent = {node.address for node in nodes if node not in ready}
     with closing(Prober()) as prober:
         for node in ready:
-            if validators := prober.validators(node):
-                return len(validators - absent) >= quorum(len(validators))
+            cut_off = {other.address for other in nodes if delay_ms(faults, node.name, other.name) is None}
+            validators = prober.validators(node)
+            if validators and len(validators - absent - cut_off) >= quorum(len(validators)):
+                return True
     return False
 
 
@@ -93,11 +104,11 @@ def _watch(network: Network, table: Control, prober: Prober, console: Console, i
                 line = view.status_line(network, health, states)
                 hint = Text("Ctrl-C to leave; --once shows folders and log files", style="dim")
                 heading = Text(_heading(network, table))
-                advice = map(Text, table.advice(network))
+                advice = map(Text, _advice(network, table, table.link_faults()))
                 live.update(Group(heading, line, "", live_table(rows, pace), "", *advice, hint), refresh=True)
                 time.sleep(max(0.0, began_s + interval_s - time.monotonic()))
     except KeyboardInterrupt:
-        return 0 if _has_quorum(network, health) else 1
+        return 0 if _has_quorum(network, health, table.link_faults()) else 1
 
 
 class GrowthRate:

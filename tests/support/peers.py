@@ -81,6 +81,7 @@ class PeerGroup:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.faults_file: Path | None = None
         self.members: set[bytes] = {key_of(number).address for number in range(1, 8)}
         self.nodes: list[Node] = []
 
@@ -122,6 +123,7 @@ class PeerGroup:
             head_height=lambda: number * 100,
             bootnodes=tuple(bootnodes),
             peers_file=peers_file,
+            faults_file=self.faults_file,
             policy=policy,
         )
         await network.start()

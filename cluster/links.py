@@ -1,0 +1,61 @@
+"""Cuts and delays the links between the nodes of a development network, without root (`serving.links`)."""
+
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from chain.errors import CommandError
+from cluster.network import NODES, Network
+from serving.files import write_atomically
+from serving.links import FILE, READ_EVERY_MS, LinkFault, decode_faults, encode_faults
+
+__all__ = ["FILE", "LinkFault", "check_faults", "dump_faults", "parse_faults", "read_faults", "write_faults"]
+
+
+def check_faults(network: Network, faults: Sequence[LinkFault]) -> None:
+    """Raise CommandError unless this network can play these faults."""
+    if faults and not network.dev:
+        raise CommandError(
+            "this is not a development network, so its links cannot be cut or delayed: "
+            "`psephos up` with a new --data-dir makes one"
+        )
+    names = [node.name for node in network.of_kind(*NODES)]
+    for fault in faults:
+        for name in fault.nodes:
+            if name not in names:
+                raise CommandError(f"{fault.kind}: {name!r} is not a node: expected one of {', '.join(names)}")
+        if fault.kind == "partition" and set(fault.nodes) == set(names):
+            raise CommandError(f"partition: {', '.join(names)} are all nodes: name only those on one side of the cut")
+
+
+def dump_faults(network: Network, faults: Sequence[LinkFault]) -> str:
+    """The text of FILE. Raises like `check_faults`."""
+    check_faults(network, faults)
+    return encode_faults(faults, {process.name: process.address for process in network})
+
+
+def parse_faults(text: str | bytes) -> list[LinkFault]:
+    """The faults in the text of FILE. Raises CommandError."""
+    try:
+        return decode_faults(text)
+    except ValueError as error:
+        raise CommandError(f"{FILE} is damaged ({error}): `psephos heal` replaces it") from None
+
+
+def read_faults(data_dir: Path) -> list[LinkFault]:
+    """The faults that are in force. Raises like `parse_faults`."""
+    try:
+        return parse_faults((data_dir / FILE).read_bytes())
+    except FileNotFoundError:
+        return []
+
+
+def write_faults(data_dir: Path, network: Network, faults: Sequence[LinkFault]) -> None:
+    """Replace all faults with these, and return once they are in force. Raises like `check_faults`."""
+    path, text = data_dir / FILE, dump_faults(network, faults)
+    if faults:
+        path.parent.mkdir(exist_ok=True)
+        write_atomically(path, text)
+    else:
+        path.unlink(missing_ok=True)
+    time.sleep(READ_EVERY_MS / 1000)

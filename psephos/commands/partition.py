@@ -1,0 +1,34 @@
+"""`psephos partition`: cuts some nodes of a development network off from the others."""
+
+import argparse
+
+from chain.errors import CommandError
+from cluster.links import LinkFault, check_faults
+from cluster.network import require
+from cluster.processes import ProcessTable
+from psephos.helpers.options import add_data_dir
+
+EXAMPLES = ("psephos partition validator-3", "psephos partition validator-1 validator-2")
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Cuts all links between these nodes and the other nodes of a development network. Both sides hear only "
+        "silence; gateways and JSON-RPC callers still reach every node. Earlier cuts stay. A cut survives the restart "
+        "of a process, and ends with `psephos heal` or `psephos down`."
+    )
+    parser.add_argument("names", nargs="+", metavar="NAME", help="the validators and observers on one side of the cut")
+    add_data_dir(parser)
+
+
+def run(options: argparse.Namespace) -> int:
+    """Add a partition to the faults that are in force."""
+    network, table = require(options.data_dir), ProcessTable(options.data_dir)
+    cut = LinkFault("partition", tuple(sorted(set(options.names))))
+    check_faults(network, [cut])
+    if all(table.state(process.name) == "stopped" for process in network):
+        raise CommandError("; ".join(table.advice(network)))
+    faults = list(dict.fromkeys([*table.link_faults(), cut]))
+    table.set_link_faults(network, faults)
+    print(*faults, f"{table.command_line('heal')} mends all links", sep="\n")
+    return 0

@@ -1,0 +1,69 @@
+"""Partitions and delays for experiments: the file that lists them, and what they mean for one link.
+
+All nodes of a development network read the same file, so a fault begins everywhere at once, and outlasts a restart.
+Only somebody who may write that file can cut a link: no port is involved. It holds a JSON list of faults:
+
+    [{"kind": "delay", "nodes": {"validator-1": "0x…"}, "ms": 50}]
+"""
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Literal
+
+FILE = "run/links.json"  # in the network's folder, which holds the nodes' folders
+READ_EVERY_MS = 20  # a change of the file is in force after this time
+DELAY_MS_MAX = 3_600_000
+
+
+@dataclass(frozen=True, slots=True)
+class LinkFault:
+    """A partition has `nodes` on one side. A delay adds `ms` in each direction to all links of `nodes`."""
+
+    kind: Literal["partition", "delay"]
+    nodes: tuple[str, ...]
+    ms: int = 0
+
+    def __post_init__(self) -> None:
+        if self.kind not in ("partition", "delay"):
+            raise ValueError(f"kind {self.kind!r}: expected partition or delay")
+        if not 0 <= self.ms <= DELAY_MS_MAX:
+            raise ValueError(f"ms {self.ms}: expected 0 to {DELAY_MS_MAX}")
+
+    def __str__(self) -> str:
+        names = ", ".join(self.nodes)
+        if self.kind == "delay":
+            return f"a delay of {self.ms} ms is on all links of {names}"
+        return f"a partition cuts {names} off from the other nodes"
+
+
+def delay_ms(faults: Iterable[LinkFault], one: str, other: str) -> int | None:
+    """The one-way delay between two nodes, which is the sum of all their delays. None if any partition parts them."""
+    total_ms = 0
+    for fault in faults:
+        ends = (one in fault.nodes) + (other in fault.nodes)
+        if fault.kind == "partition" and ends == 1:
+            return None
+        if fault.kind == "delay" and ends:
+            total_ms += fault.ms
+    return total_ms
+
+
+def encode_faults(faults: Iterable[LinkFault], addresses: Mapping[str, str]) -> str:
+    """The text of the file. `addresses` has each node's address (0x-hex) by its name."""
+    listed = [
+        {"kind": fault.kind, "nodes": {name: addresses[name].lower() for name in fault.nodes}, "ms": fault.ms}
+        for fault in faults
+    ]
+    return json.dumps(listed, indent=2) + "\n"
+
+
+def decode_faults(text: str | bytes, *, by_address: bool = False) -> list[LinkFault]:
+    """The faults in the file, with the names of their nodes, or with their addresses. Raises ValueError."""
+    try:
+        return [
+            LinkFault(one["kind"], tuple(map(str, one["nodes"].values() if by_address else one["nodes"])), one["ms"])
+            for one in json.loads(text)
+        ]
+    except (KeyError, TypeError, AttributeError):
+        raise ValueError("expected a list of objects with kind, nodes and ms") from None
