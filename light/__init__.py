@@ -13,6 +13,7 @@ document, and does not execute blocks.
 - **Checking offline.** `receipt` parses a receipt, and `receipt_check` checks it with only the hash of block 0.
   `product` and `publication` do the same for a product's proof and for a block's hash in a public chain.
   `record_check` checks an election's record, which `record_format` describes.
+- **Watching.** `traces` merges what validators say that they saw of consensus. This alone cannot be proven.
 
 A tool that only wants to read a network uses `source.Source`, which puts these parts together.
 

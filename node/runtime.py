@@ -43,6 +43,7 @@ from node.p2p.kinds import FrameKind
 from node.ports import DurableDisk, Peers
 from node.signer_cache import SignerCache
 from node.storage.ledger import Ledger, Run
+from node.trace import Trace
 from node.upgrade import is_quorum_ready
 
 log = logging.getLogger(__name__)
@@ -75,6 +76,7 @@ class Runtime:
         on_added: called with every batch that entered the mempool, and whether a client (not a peer) sent it.
         on_fork: called with each fork that a peer has proven, once for each connection.
         on_progress: called with each height, round and step (`EngineStatus.step`) that consensus reaches.
+        trace: records the messages, timeouts and final blocks. By default, a new one that tells time by `now_ms`.
     """
 
     def __init__(
@@ -101,6 +103,7 @@ class Runtime:
         on_evidence: Callable[[Evidence], None],
         on_fork: Callable[[Fork], object] = lambda _fork: None,
         on_progress: Callable[[int, int, str], None] = lambda _height, _round, _step: None,
+        trace: Trace | None = None,
     ) -> None:
         self._ledger, self.histories = ledger, Histories(ledger)
         self.mempool = _new_mempool(mempool_limits, ledger.genesis)
@@ -121,10 +124,9 @@ class Runtime:
             now_ms=now_ms(),
         )
         self._key = key
-        self._disk = disk
-        self._peers = peers
-        self._now_ms = now_ms
-        self._wall_clock_s = wall_clock_s
+        self._disk, self._peers = disk, peers
+        self._now_ms, self._wall_clock_s = now_ms, wall_clock_s
+        self.trace = trace or Trace(key.address, now_ms)
         self._build_ms_max = int(policy.round_timeout_ms * BUILD_SHARE)
         self._code_throttle = CodeThrottle(now_ms)
         self._clock_drift_max_s = clock_drift_max_s
@@ -136,8 +138,7 @@ class Runtime:
         )  # fmt: skip
         self._on_final = on_final
         self._notify_added = on_added
-        self._on_evidence, self._on_fork = on_evidence, on_fork
-        self._on_progress = on_progress
+        self._on_evidence, self._on_fork, self._on_progress = on_evidence, on_fork, on_progress
         self._newest_rules = {key.address: NEWEST}  # the newest rules version of this node and of each connected peer
         self._position = (-1, -1, "")
         self.has_work = False  # whether the engine knows that a block is needed; if so, transactions need not wake it
@@ -252,10 +253,12 @@ class Runtime:
             return
         message = decode_message(event.payload, self.intake.known.decode)
         if self.engine.can_skip_verification(message.statement, event.peer, now_ms=self._now_ms()):
+            self.trace.received(message.signed, event.peer)
             return
         sender = authenticate(self._ledger.domain, message, self._signers)
         if sender not in (event.peer, self._key.address):  # no relaying: a relay could alter the unsigned attachments
             raise payloads.BadPayload(f"a statement signed by 0x{sender.hex()}, not by this peer")
+        self.trace.received(message.signed, sender)
         yield consensus.MessageReceived(message, sender)
 
     def _queued_statements(self) -> Iterator[consensus.MessageReceived]:
@@ -330,7 +333,7 @@ class Runtime:
         it is synced and sent at once, since all validators are waiting for it.
         """
         pending: deque[consensus.Event] = deque(events)
-        unsent: list[bytes] = []
+        unsent: list[Message] = []
         while pending:
             pending += self._checks.take_verdicts()
             ready = self.engine.step(*pending, now_ms=self._now_ms())
@@ -339,19 +342,22 @@ class Runtime:
             if position != self._position:
                 self._position = position
                 self._on_progress(*position)
+            for round_ in ready.timed_out:
+                self.trace.timed_out(self.engine.height, round_)
             for unsigned in ready.sign:
                 digest = unsigned.digest(self._ledger.domain)
                 message = unsigned.signed(self._key.sign(digest))
                 self._signers.note(digest, message.signed.signature, self._key.address)
-                unsent.append(encode_message(message))
+                unsent.append(message)
                 pending.append(consensus.MessageReceived(message, self._key.address))
             if unsent and not pending:
                 pending.extend(self._queued_statements())
             if not (pending and ready.can_defer_sync):
                 if self.engine.guard is not None and (record := self.engine.guard.flush()):
                     await self._disk.append_guard(record)
-                for payload in unsent:
-                    self._peers.broadcast(FrameKind.CONSENSUS, payload)
+                for message in unsent:
+                    self.trace.sent(message.signed)
+                    self._peers.broadcast(FrameKind.CONSENSUS, encode_message(message))
                 unsent = []
             for send in ready.send:
                 self._send(send)
@@ -456,6 +462,7 @@ class Runtime:
             self._ledger.advance(executed)
             # Use the executed block's transactions: a peer may have sent the right header with a wrong body.
             self.mempool.remove_finalised(executed.block.transactions, self.intake.state().nonce)
+            self.trace.final(certificate)
             self._follow_state()
             self._on_final(executed, certificate)
             pending.extend(self._unknown_seals(certificate))
@@ -572,7 +579,8 @@ class Runtime:
         self._notify_added(transactions, from_client)
 
     def _follow_state(self) -> None:
-        """Update the mempool's validators and gateways if they have changed on the chain."""
+        """Begin the next height's trace. Update the mempool's validators and gateways if they have changed."""
+        self.trace.begin(self._ledger.head.number + 1, self._ledger.next_validators)
         state = self.intake.state()
         changes = members.changes(state)
         if changes != self._followed:

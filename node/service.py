@@ -44,6 +44,7 @@ from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB, watch_database
 from node.storage.pruning import prune
 from node.storage.restoring import finish_restore
+from node.trace import Trace
 from node.trustee.concerns import LACKS
 from node.trustee.role import AbsentTrustee, Trustee
 from node.upgrade import RulesLogger, describe_upgrade
@@ -128,20 +129,8 @@ class Service:
         self._inbox = Inbox()
         self._metrics = NodeMetrics()
         self._disk = FileDisk(database, guard, self._metrics.syncs)
-        self._network = PeerNetwork(
-            key=key,
-            domain=self.chain.domain,
-            bind=parse_bind(config.p2p.bind),
-            advertise=config.p2p.advertise or "",
-            name=config.name,
-            is_member=self._may_connect,
-            on_event=self._on_peer_event,
-            head_height=lambda: self.chain.head.number,
-            block_bytes_max=genesis.block_bytes_max,
-            bootnodes=config.p2p.bootnodes,
-            peers_file=config.p2p.peers_file,
-            rpc_url=f"http://{config.rpc.bind}",
-        )
+        self._network = self._make_network(key)
+        self.trace = Trace(key.address, lambda: time.time_ns() // 1_000_000)
         recovery = Recovery(lambda: self.mempool.has_member_transactions, self._is_pending_from_member)
         self._runtime = Runtime(
             ledger=self.chain,
@@ -164,6 +153,7 @@ class Service:
             on_evidence=self._on_evidence,
             on_fork=self._forks.report,
             on_progress=self._on_progress,
+            trace=self.trace,
         )
         self.mempool = self._runtime.mempool
         self._advanced = asyncio.Event()
@@ -174,6 +164,24 @@ class Service:
         self.watchers: set[Watcher] = set()
         self._warnings = Warnings()
         self._rules_logger = RulesLogger(self.chain.rules)
+
+    def _make_network(self, key: SigningKey) -> PeerNetwork:
+        config = self._config
+        return PeerNetwork(
+            key=key,
+            domain=self.chain.domain,
+            bind=parse_bind(config.p2p.bind),
+            advertise=config.p2p.advertise or "",
+            name=config.name,
+            is_member=self._may_connect,
+            on_event=self._on_peer_event,
+            head_height=lambda: self.chain.head.number,
+            block_bytes_max=self.chain.genesis.block_bytes_max,
+            bootnodes=config.p2p.bootnodes,
+            peers_file=config.p2p.peers_file,
+            faults_file=config.faults_file,
+            rpc_url=f"http://{config.rpc.bind}",
+        )
 
     def _make_trustee(self, key: SigningKey) -> Trustee | AbsentTrustee:
         path = self._config.trustee.secrets
@@ -255,7 +263,11 @@ class Service:
             deadline_ms = self._runtime.deadline_ms()
             timeout_s = None if deadline_ms is None else max(0, deadline_ms - monotonic_ms()) / 1000
             event = await self._inbox.get(timeout_s)
+            traced = self.trace.count
             await self._runtime.handle(event)
+            if self.trace.count != traced:
+                for watcher in self.watchers:
+                    watcher.trace_grew()
             before, blocking = blocking, self._runtime.engine.blocking()
             if blocking != before or (isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS):
                 self.warnings()  # a chain that stands has no other occasion to log why

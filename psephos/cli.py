@@ -31,6 +31,9 @@ SECTIONS = {
         "kill": "end a process at once (SIGKILL)",
         "pause": "suspend a process (SIGSTOP)",
         "resume": "wake a suspended process (SIGCONT)",
+        "partition": "cut some nodes off from the others",
+        "heal": "end all partitions and delays",
+        "trace": "show the messages by which the validators agreed on a block, or who waits for whom",
     },
     "Elections and products": {
         "election": "create and run an election, make voters' codes, show the result, check the record",

@@ -297,6 +297,7 @@ class Agreement:
             if self.round == 0 and not self._peers.is_unresponsive(proposer):
                 self._peers.note_proposal(now_ms - self._now.timer_ms)
             self._peers.note_missed_turn(proposer)
+        out.timed_out += (self.round,)
         self._change_round(self.round + 1, now_ms, out)
         return True
 

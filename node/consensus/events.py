@@ -207,6 +207,7 @@ class Ready:
     lagging: list[Lagging] = field(default_factory=list)
     evidence: list[Evidence] = field(default_factory=list)
     refused: list[MessageRefused] = field(default_factory=list)
+    timed_out: tuple[int, ...] = ()  # the rounds of the current height that the timer has ended, for the trace
 
     def note_behind(self, peer: bytes, height: int) -> None:
         """Record that `peer` is working on a later height. Only the peer that is furthest ahead is kept."""

@@ -100,6 +100,7 @@ def openrpc_document(methods: Mapping[str, Method], version: str) -> dict[str, A
             {
                 "name": method.name,
                 "summary": method.summary,
+                "description": method.description or method.summary,
                 "tags": [{"name": group_of(method.name)}],
                 "paramStructure": "either",
                 "params": [_content(param) for param in method.params],

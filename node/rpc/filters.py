@@ -57,6 +57,9 @@ class Arrivals:
     def head_advanced(self) -> None:
         """Do nothing, because this class tracks only the mempool."""
 
+    def trace_grew(self) -> None:
+        """Do nothing, likewise."""
+
     def transactions_added(self, transactions: Sequence[Transaction]) -> None:
         """Keep the hashes of transactions that have entered the mempool."""
         self._hashes.extend([transaction.hash for transaction in transactions])

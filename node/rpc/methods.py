@@ -56,6 +56,7 @@ class Method:
     result: JsonType
     handler: Handler
     bulk: bool
+    description: str = ""
 
     def arguments(self, params: Params) -> list[Any]:
         """The parsed arguments. Raises RpcError -32602, which names the parameter and what was expected."""
@@ -88,12 +89,13 @@ class Method:
 def rpc(name: str, *params: Param, result: JsonType, bulk: bool = False) -> Callable[[F], F]:
     """Decorator that exposes a Python method as the JSON-RPC method `name`.
 
-    The first line of the method's docstring becomes its summary. For `bulk`, see `Method`.
+    The first line of the method's docstring becomes its summary, and the rest its description.
+    For `bulk`, see `Method`.
     """
 
     def mark(function: F) -> F:
-        summary = (inspect.getdoc(function) or "").partition("\n")[0]
-        setattr(function, _ATTRIBUTE, Method(name, summary, params, result, function, bulk))
+        summary, _, rest = (inspect.getdoc(function) or "").partition("\n")
+        setattr(function, _ATTRIBUTE, Method(name, summary, params, result, function, bulk, rest.strip()))
         return function
 
     return mark

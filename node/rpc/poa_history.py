@@ -8,6 +8,7 @@ from chain.evm.budget import failure_of
 from chain.finality import ROUND_MAX, sealers
 from chain.hexes import data, quantity
 from chain.processing import revert_data_of
+from light.traces import KINDS
 from node.consensus.evidence import Evidence
 from node.consensus.messages import SignedStatement
 from node.p2p.connection import monotonic_ms
@@ -58,6 +59,15 @@ _CONSENSUS = record(
     guardFloor=QUANTITY,
     deadlineMs=nullable(_INTEGER),
 )
+_EVENT = record(
+    "event of consensus",
+    timeMs=QUANTITY,
+    kind=JsonType({"type": "string", "enum": list(KINDS)}),
+    round=QUANTITY,
+    validator=ADDRESS,
+    blockHash=nullable(HASH),
+)
+_TRACE = record("trace", height=QUANTITY, events=list_of(_EVENT))
 
 
 class HistoryMethods(MethodGroup):
@@ -80,7 +90,12 @@ class HistoryMethods(MethodGroup):
 
     @rpc("poa_getStatistics", _FIRST, _LAST, result=_STATISTICS)
     async def statistics(self, first_ref: BlockRef, last_ref: BlockRef) -> View:
-        """Each validator's blocks, seals and turns as round-0 proposer, and how many blocks each round decided."""
+        """Each validator's blocks, seals and turns as round-0 proposer, and how many blocks each round decided.
+
+        `seals` and `rounds` are counted in this node's own certificates. A node keeps the first quorum of seals that it
+        gets, so `seals` differs from node to node, and does not measure a validator's work. `rounds` differs only if a
+        block was sealed in two rounds. All nodes agree on the other figures.
+        """
         span = self._blocks.span(first_ref, last_ref, self._limits.statistics_blocks_max)
         proposals: Counter[bytes] = Counter()
         seals: Counter[bytes] = Counter()
@@ -148,6 +163,26 @@ class HistoryMethods(MethodGroup):
 
     def _evidence(self, first: int, last: int) -> list[View]:
         return [_evidence_view(evidence, self._chain.domain) for evidence in self._chain.evidence(first, last)]
+
+    @rpc(
+        "poa_getTrace",
+        Param("block", BLOCK_NUMBER, "A height, `latest`, or `pending` for the height in progress."),
+        result=nullable(_TRACE),
+    )
+    def trace(self, ref: BlockRef) -> View | None:
+        """What this node saw of consensus at a height. It is the node's own word, and adds no check of a signature.
+
+        `kind` is `proposal`, `prepare`, `commit`, `roundChange`, `timeout` or `final`. `validator` sent the message, or
+        is this node. `timeMs` is Unix time by this node's clock: when it first sent the message, took it from its
+        inbox, or had the block on disk. A `timeout` has the round that ended, a `roundChange` the round that it asks
+        for, and the hash of its sender's prepared block, if any.
+
+        The result is null unless the height is in progress, or among the last 256 since the node's start. Of each
+        validator, the first 16 and the newest 32 events of a height are kept.
+        """
+        pending = self._chain.head.number + 1
+        height = pending if ref.tag == "pending" or ref.height == pending else self._blocks.height_of(ref)
+        return None if height is None else self._node.trace.view(height)
 
     @rpc("poa_consensus", result=_CONSENSUS)
     def consensus(self) -> View:

@@ -10,6 +10,7 @@ from node.consensus.events import EngineStatus
 from node.mempool import Mempool
 from node.p2p.events import PeerInfo
 from node.storage.ledger import Ledger
+from node.trace import Trace
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +31,9 @@ class Watcher(Protocol):
     def transactions_added(self, transactions: Sequence[Transaction]) -> None:
         """Transactions have entered the mempool."""
 
+    def trace_grew(self) -> None:
+        """The trace of consensus has new events."""
+
 
 class NodePort(Protocol):
     """The part of the running node that the JSON-RPC methods may use."""
@@ -39,6 +43,7 @@ class NodePort(Protocol):
     client_version: str
     chain: Ledger
     mempool: Mempool
+    trace: Trace
     watchers: set[Watcher]  # the node notifies each watcher for as long as it is in this set
 
     async def submit(self, transactions: Sequence[bytes]) -> list[bytes | InvalidTransaction]:

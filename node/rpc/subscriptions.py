@@ -21,6 +21,7 @@ from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, short_rep
 from node.rpc.params import BOOLEAN, LATEST, LOG_FILTER, QUANTITY, BlockRef, LogQuery
 from node.rpc.ports import NodePort
 from node.rpc.views import header_view, syncing_view, transaction_view
+from node.trace import RECENT_MAX, Trace
 
 SendResult = Callable[[object], Awaitable[None]]
 Notify = Callable[[str, object], Awaitable[int]]  # takes a subscription's id and one result; returns the bytes sent
@@ -28,7 +29,7 @@ Notify = Callable[[str, object], Awaitable[int]]  # takes a subscription's id an
 NOTIFICATION_COST_S = 0.000_05  # estimated seconds to send one notification
 BYTE_COST_S = 3e-9  # estimated extra seconds per byte, which adds up to milliseconds for a large transaction
 NOTIFICATIONS_PER_TURN = 20
-KINDS = ("newHeads", "logs", "newPendingTransactions", "syncing")
+KINDS = ("newHeads", "logs", "newPendingTransactions", "syncing", "consensus")
 EVERY_LOG = LogQuery(LATEST, LATEST, frozenset(), ())
 
 
@@ -135,6 +136,25 @@ class SyncingChanges(Subscription):
         return False
 
 
+class ConsensusEvents(Subscription):
+    """The events of the trace. It needs no queue: it remembers the number of the next event to send."""
+
+    def __init__(self, trace: Trace) -> None:
+        self._trace = trace
+        self._next = trace.count
+
+    async def pump(self, send: SendResult) -> bool:
+        """Send the next event, if there is one."""
+        if self._next == self._trace.count:
+            return False
+        event = self._trace.notification(self._next)
+        if event is None:
+            raise TooSlow(f"too slow: more than {RECENT_MAX} events of consensus behind")
+        self._next += 1
+        await send(event)
+        return True
+
+
 def _parse_kind(value: object) -> str:
     if value not in KINDS:
         raise BadValue(f"no {short_repr(value)} subscription; expected one of {', '.join(KINDS)}")
@@ -163,6 +183,7 @@ class Subscriptions(MethodGroup):
         self._running: dict[str, Subscription] = {}
         self._unstarted: dict[str, tuple[Subscription, object]] = {}  # maps an id to (subscription, creating task)
         self._wakeup = asyncio.Event()
+        self._follows_trace = False  # other connections are not woken for each message of consensus
         self._credit_s = 0.0  # seconds of sending left before this connection must let other connections send
 
     @rpc(
@@ -172,9 +193,10 @@ class Subscriptions(MethodGroup):
         result=QUANTITY,
     )
     def subscribe(self, kind: str, option: LogQuery | bool | None) -> str:
-        """Subscribe over WebSocket to new heads, event logs, waiting transactions or sync status. Returns an id.
+        """Subscribe over WebSocket to heads, event logs, waiting transactions, sync status or consensus. Returns an id.
 
         If the filter of `logs` has a `fromBlock`, the event logs since that block are sent first.
+        `consensus` sends the events of `poa_getTrace` as they happen, each with its `height`.
         """
         if len(self._running) + len(self._unstarted) >= self._limits.subscriptions_max:
             at_most = self._limits.subscriptions_max
@@ -211,6 +233,9 @@ class Subscriptions(MethodGroup):
             return NewTransactions(self._limits, whole=bool(option))
         if option is not None:
             raise invalid_params(f"invalid argument 1 (option): {kind} takes no option")
+        if kind == "consensus":
+            self._follows_trace = True
+            return ConsensusEvents(self._node.trace)
         return NewHeads(self._blocks, self._limits, next_height) if kind == "newHeads" else SyncingChanges(self._node)
 
     def start(self) -> None:
@@ -223,6 +248,11 @@ class Subscriptions(MethodGroup):
     def head_advanced(self) -> None:
         """A block has become final."""
         self._wakeup.set()
+
+    def trace_grew(self) -> None:
+        """The trace of consensus has new events."""
+        if self._follows_trace:
+            self._wakeup.set()
 
     def transactions_added(self, transactions: Sequence[Transaction]) -> None:
         """Pass the transactions that have just entered the mempool to each subscription."""

@@ -28,6 +28,7 @@ from node.p2p.events import PeerInfo
 from node.rpc.dev_accounts import MNEMONIC, derive
 from node.rpc.ports import Syncing, Watcher
 from node.storage.ledger import Ledger
+from node.trace import Trace
 from tests.support.elections import document
 
 CHAIN_ID = 7770
@@ -100,6 +101,8 @@ class LoneNode:
         self._intake = Intake(self.chain, self.mempool, self._recover, self._added)
         self._nonces: dict[bytes, int] = {}
         self.watchers: set[Watcher] = set()
+        self.trace = Trace(self.address, lambda: 1000 * self.chain.head.timestamp)
+        self.trace.begin(1, self.chain.next_validators)
 
     async def _recover(self, transactions: Sequence[Transaction]) -> None:
         for transaction in transactions:
@@ -192,8 +195,11 @@ class LoneNode:
         executed = self.chain.build(transactions, miner=miner, timestamp=timestamp).executed
         digest = seal_digest(self.chain.domain, height, 0, executed.block.hash)
         seals = tuple(key.sign(digest) for key in VALIDATOR_KEYS[: quorum(len(VALIDATOR_KEYS))])
-        self.database.write(self.chain.prepare_writes(executed, Certificate(height, 0, executed.block.hash, seals)))
+        certificate = Certificate(height, 0, executed.block.hash, seals)
+        self.database.write(self.chain.prepare_writes(executed, certificate))
         self.chain.advance(executed)
+        self.trace.final(certificate)
+        self.trace.begin(height + 1, self.chain.next_validators)
         state = self.chain.state()
         self.mempool.remove_finalised(executed.block.transactions, state.nonce)
         self._advanced.set()

@@ -94,8 +94,8 @@ Both listeners are protected against:
 - Quantities are hex without leading zeros. Byte strings have two hex digits per byte. Both begin with `0x`. Parameters
   may be given by position or by name; optional ones may be left out or null.
 - Every block is final, so `latest`, `safe` and `finalized` are the same block. `pending` means the head's state, with
-  two exceptions: `eth_getTransactionCount` includes transactions in the mempool, and `eth_getBlockByNumber` returns the
-  empty block that this node would build now.
+  three exceptions: `eth_getTransactionCount` includes transactions in the mempool, `eth_getBlockByNumber` returns the
+  empty block that this node would build now, and `poa_getTrace` shows the height in progress.
 - A block parameter is a height, a tag, a hash or an EIP-1898 object. The node keeps the state at every height, unless
   `keep_states` is set in the table `[chain]`. In that case, a request for a deleted state gets the error
   `-32000 historical state of block … is not available`.
@@ -187,6 +187,8 @@ def shortened(value: Any) -> Any:
 def section(method: Method, params: list[Any], result: Any) -> str:
     """The document's section for one method."""
     lines = [f"### {method.name}", "", method.summary, ""]
+    if method.description:
+        lines += [method.description, ""]
     if method.params:
         lines += ["| parameter | | |", "|---|---|---|"]
         for param in method.params:

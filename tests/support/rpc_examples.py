@@ -78,6 +78,7 @@ def examples(node: LoneNode) -> list[tuple[str, list[Any]]]:
         ("eth_sendTransaction", [{"from": dev, "to": dev, "value": "0x1"}]),
         ("poa_getProposer", [1, "0x2"]),
         ("poa_getStatistics", ["0x0", "latest"]),
+        ("poa_getTrace", ["latest"]),
         ("poa_getFilledHeights", [10]),
         ("poa_getFailure", [transaction]),
         ("poa_getEvidence", ["0x0", "latest"]),
