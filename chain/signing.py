@@ -1,49 +1,68 @@
 """secp256k1 signatures (recoverable, low-s, deterministic by RFC 6979), and the addresses of their signers.
 
-This is the only file that uses private names of coincurve. If they do not work, it uses the public ones, and
-`DIRECT_CALLS_FAULT` says why.
+Only this file calls libsecp256k1, which releases the GIL. It calls the C functions directly (ADR 11), so it must check
+the length of each argument itself.
 """
 
-from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache
 
-from coincurve import PrivateKey, PublicKey
+from btclib_secp256k1 import ffi, lib
 
-from chain.errors import InvalidSignature
+from chain.errors import InvalidSignature, UnfitLibrary
 from merkle.keccak import keccak256
 
 ORDER = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
 HALF_ORDER = ORDER // 2
 _HALF_ORDER_BYTES = HALF_ORDER.to_bytes(32, "big")
 SIGNATURE_BYTES = 65  # r (32) ‖ s (32) ‖ y parity (1 byte, 0 or 1)
-_NO_KEY = "no public key matches this signature"
+
+_CONTEXT_NONE, _COMPRESSED, _UNCOMPRESSED = 1, 258, 2  # flags of secp256k1.h
+_CONTEXT = lib.secp256k1_context_create(_CONTEXT_NONE)  # for work without secrets; threads may share a context
+_SIGNATURE_TYPE = ffi.typeof("secp256k1_ecdsa_recoverable_signature *")
+_KEY_TYPE = ffi.typeof("secp256k1_pubkey *")
+_BYTES_TYPE = ffi.typeof("unsigned char[65]")
 
 
 class SigningKey:
     """A secp256k1 private key and its Ethereum address. Its `repr` never shows the secret."""
 
-    __slots__ = ("_key", "address")
+    __slots__ = ("_context", "_public", "_secret", "address")
 
     def __init__(self, secret: bytes) -> None:
         """Raises ValueError if `secret` is not a valid 32-byte private key."""
         if len(secret) != 32:
             raise ValueError(f"a private key must have 32 bytes, not {len(secret)}")
-        self._key = PrivateKey(secret)
-        self.address = _address(self._key.public_key)
+        self._secret = secret
+        self._context = ffi.gc(lib.secp256k1_context_create(_CONTEXT_NONE), lib.secp256k1_context_destroy)
+        # Blinding against side channels needs a seed that nobody else knows. Pure code has no other than the key.
+        lib.secp256k1_context_randomize(self._context, keccak256(b"psephos blinding" + secret))
+        public = ffi.new(_KEY_TYPE)
+        if not lib.secp256k1_ec_pubkey_create(self._context, public, secret):
+            raise ValueError("a private key must be greater than 0 and less than the order of secp256k1")
+        self._public = bytes(ffi.buffer(public))
+        self.address = _address(self._public)
 
     def sign(self, digest: bytes) -> bytes:
         """Sign a 32-byte digest deterministically. Returns 65 bytes: r ‖ s ‖ y parity, with a low s."""
-        return self._key.sign_recoverable(digest, hasher=None)
+        if len(digest) != 32:
+            raise ValueError(f"a digest must have 32 bytes, not {len(digest)}")
+        made, encoded, parity = ffi.new(_SIGNATURE_TYPE), ffi.new(_BYTES_TYPE), ffi.new("int *")
+        # This fails only for an invalid key, which the constructor refuses.
+        lib.secp256k1_ecdsa_sign_recoverable(self._context, made, digest, self._secret, ffi.NULL, ffi.NULL)
+        lib.secp256k1_ecdsa_recoverable_signature_serialize_compact(_CONTEXT, encoded, parity, made)
+        encoded[64] = parity[0]
+        return bytes(ffi.buffer(encoded))
 
     @property
     def public_key(self) -> bytes:
         """The public key, compressed: 33 bytes."""
-        return self._key.public_key.format()
+        return _encode(self._public, _COMPRESSED)
 
     @property
     def secret(self) -> bytes:
         """The private key, 32 bytes. Use it only to write a key file."""
-        return self._key.secret
+        return self._secret
 
     def __repr__(self) -> str:
         return f"SigningKey(address=0x{self.address.hex()})"
@@ -63,55 +82,38 @@ def recover(digest: bytes, signature: bytes) -> bytes:
         raise InvalidSignature(f"y parity must be 0 or 1, not {signature[64]}")
     if signature[32:64] > _HALF_ORDER_BYTES:
         raise InvalidSignature("s is in the upper half of its range, which EIP-2 forbids")
-    return _signer(digest, signature)
+    parsed, key = ffi.new(_SIGNATURE_TYPE), ffi.new(_KEY_TYPE)
+    if not (
+        lib.secp256k1_ecdsa_recoverable_signature_parse_compact(_CONTEXT, parsed, signature, signature[64])
+        and lib.secp256k1_ecdsa_recover(_CONTEXT, key, parsed, digest)
+    ):
+        raise InvalidSignature("no public key matches this signature")
+    return _address(ffi.buffer(key)[:])
 
 
-def _signer_by_classes(digest: bytes, signature: bytes) -> bytes:
-    try:
-        return _address(PublicKey.from_signature_and_message(signature, digest, hasher=None))
-    except ValueError:
-        raise InvalidSignature(_NO_KEY) from None
+@lru_cache(maxsize=1024)  # most signers sign often
+def _address(key: bytes) -> bytes:
+    """The address of a public key, given in libsecp256k1's internal format."""
+    return keccak256(_encode(key, _UNCOMPRESSED)[1:])[12:]
 
 
-def _direct_signer() -> Callable[[bytes, bytes], bytes]:
-    """Return a function like `_signer_by_classes` that calls libsecp256k1 directly, which saves 10 % of the time."""
-    from coincurve import GLOBAL_CONTEXT
-    from coincurve._libsecp256k1 import ffi, lib  # type: ignore[import-not-found]
+def _encode(key: bytes, form: int) -> bytes:
+    """The encoding (SEC 1) of a public key, given in libsecp256k1's internal format."""
+    encoded, length = ffi.new(_BYTES_TYPE), ffi.new("size_t *", 65)
+    lib.secp256k1_ec_pubkey_serialize(_CONTEXT, encoded, length, ffi.new(_KEY_TYPE, [key]), form)
+    return bytes(ffi.buffer(encoded)[: length[0]])
 
-    context = GLOBAL_CONTEXT.ctx
-    signature_type, key_type = ffi.typeof("secp256k1_ecdsa_recoverable_signature *"), ffi.typeof("secp256k1_pubkey *")
 
-    @lru_cache(maxsize=1024)  # most signers sign often
-    def address(key: bytes) -> bytes:
-        """The address of a public key, given in libsecp256k1's internal format."""
-        return _address(PublicKey(ffi.new(key_type, [key])))
-
-    def signer(digest: bytes, signature: bytes) -> bytes:
-        parsed, key = ffi.new(signature_type), ffi.new(key_type)
-        if not (
-            lib.secp256k1_ecdsa_recoverable_signature_parse_compact(context, parsed, signature, signature[64])
-            and lib.secp256k1_ecdsa_recover(context, key, parsed, digest)
+def _check_library() -> None:
+    """Raise UnfitLibrary unless a signature of the private key 1 leads to that key's well-known address."""
+    digest = bytes([2] * 32)
+    with suppress(InvalidSignature):
+        if (
+            recover(digest, SigningKey((1).to_bytes(32)).sign(digest)).hex()
+            == "7e5f4552091a69125d5dfcb7b8c2659029395bdf"
         ):
-            raise InvalidSignature(_NO_KEY)
-        return address(ffi.buffer(key)[:])
-
-    return signer
+            return
+    raise UnfitLibrary("btclib-secp256k1", "0.8.0.13", "does not recover a known signer")
 
 
-def _choose_signer() -> tuple[Callable[[bytes, bytes], bytes], str | None]:
-    """Return the direct calls if they recover a known signer. Otherwise, return the public way, and the reason."""
-    key, digest = SigningKey(bytes([1] * 32)), bytes([2] * 32)
-    try:
-        signer = _direct_signer()
-        if signer(digest, key.sign(digest)) == key.address:
-            return signer, None
-    except Exception as error:
-        return _signer_by_classes, f"{type(error).__name__}: {error}"
-    return _signer_by_classes, "they recover a wrong signer"
-
-
-def _address(key: PublicKey) -> bytes:
-    return keccak256(key.format(compressed=False)[1:])[12:]
-
-
-_signer, DIRECT_CALLS_FAULT = _choose_signer()
+_check_library()

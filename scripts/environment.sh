@@ -49,13 +49,13 @@ fi
 
 # For Python 3.11, LevelDB's binding has a wheel only on Linux x86-64.
 system=$(uname -sm)
-oldest=12 needed='3.12 or 3.13'
+oldest=12 needed='3.12 to 3.14'
 if [ "$system" = 'Linux x86_64' ] || [ "${PSEPHOS_ALLOW_BUILD:-}" = 1 ]; then
-    oldest=11 needed='3.11, 3.12 or 3.13'
+    oldest=11 needed='3.11 to 3.14'
 fi
-supported="import sys; sys.exit(not ((3, $oldest) <= sys.version_info[:2] <= (3, 13)))"
+supported="import sys; sys.exit(not ((3, $oldest) <= sys.version_info[:2] <= (3, 14)))"
 python='' without_venv='' seen=''
-for candidate in ${PYTHON:-python3.11 python3.12 python3.13 python3 python}; do
+for candidate in ${PYTHON:-python3.11 python3.12 python3.13 python3.14 python3 python}; do
     found=$("$candidate" -c "$version" 2>/dev/null) || continue
     if ! "$candidate" -c "$supported" 2>/dev/null; then
         seen="${seen:+$seen, }$candidate is $found"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs Psephos as a new user would, starts a network and casts a vote, once for each Python:
-#   install-check.sh 3.11 3.13
+#   install-check.sh 3.11 3.13 3.14
 #
 # It runs `make up` in a copy of the checkout. A Python that is not on the PATH comes from conda-forge, by micromamba.
 set -euo pipefail

@@ -50,8 +50,8 @@ with the licence that the package itself names. All of these licences allow use 
 Grafana (AGPL-3.0-only) as separate programs.
 
 Some wheels contain compiled libraries: LevelDB and Snappy (both BSD-3-Clause) in plyvel and plyvel-next,
-libsecp256k1 (MIT) in coincurve, OpenSSL (Apache-2.0) in cryptography, libuv (MIT) in uvloop, and llhttp (MIT) in
-aiohttp.
+libsecp256k1 (MIT) in btclib-secp256k1, OpenSSL (Apache-2.0) in cryptography, libuv (MIT) in uvloop, and llhttp (MIT)
+in aiohttp.
 
 | package | version | licence | needed by |
 |---|---|---|---|

@@ -3,7 +3,6 @@
 import logging
 from functools import cache
 
-from chain import signing
 from chain.secret import edwards
 
 log = logging.getLogger(__name__)
@@ -12,12 +11,7 @@ ADVICE = "Install the version in requirements.lock"
 
 
 def report_fallbacks() -> None:
-    """Warn of each fallback that has happened, or happens later in this process. Each is logged only once."""
-    if signing.DIRECT_CALLS_FAULT is not None:
-        _warn(
-            f"coincurve's private names cannot be used ({signing.DIRECT_CALLS_FAULT}), so signatures are checked "
-            f"in a slower way. {ADVICE}"
-        )
+    """Warn of each fallback that happens from now on in this process. Each is logged only once."""
     edwards.fallback_watchers.add(_warn_of_wasmtime)
 
 

@@ -197,9 +197,9 @@ def test_other_packages_never_import_the_nodes_shell(room: str) -> None:
     assert not reached, f"{room} reaches {chains}"
 
 
-def test_only_signing_imports_coincurve_and_only_keccak_imports_sha3() -> None:
+def test_only_signing_imports_secp256k1_and_only_keccak_imports_sha3() -> None:
     """Code that used the libraries directly could forget the low-s rule, or miss the fast backend."""
-    assert graph().find_modules_that_directly_import("coincurve") == {"chain.signing"}
+    assert graph().find_modules_that_directly_import("btclib_secp256k1") == {"chain.signing"}
     assert graph().find_modules_that_directly_import("sha3") == {"merkle.keccak"}
 
 
@@ -223,10 +223,10 @@ def private_names(tree: ast.Module) -> set[str]:
 def test_private_names_of_a_dependency_are_in_one_file_and_its_version_is_bounded() -> None:
     """Each of these files checks the names at start-up, and falls back to the library's public ones."""
     found = {shown(path): names for path in MODULES if (names := private_names(parsed(path)))}
-    assert found == {"serving/fast_requests.py": set(PRIVATE_NAMES), "chain/signing.py": {"_libsecp256k1"}}
+    assert found == {"serving/fast_requests.py": set(PRIVATE_NAMES)}
     assert graph().find_modules_that_directly_import("wasmtime") == {"chain.secret.edwards"}
     declared = " ".join(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
-    for name in ("aiohttp", "coincurve", "wasmtime"):
+    for name in ("aiohttp", "wasmtime"):
         assert re.search(rf"{name}>=[\d.]+,<\d", declared), name
 
 

@@ -40,7 +40,7 @@ def fake(folder: Path, script: str) -> str:
 def test_missing_python_is_reported_in_one_line(checkout: Path) -> None:
     done = run(checkout, "/nowhere/python3.11")
     assert done.returncode == 1
-    assert done.stderr.startswith("psephos: Python 3.11, 3.12 or 3.13 is needed and was not found: install it")
+    assert done.stderr.startswith("psephos: Python 3.11 to 3.14 is needed and was not found: install it")
     assert "uv python install 3.13" in done.stderr
     assert done.stderr.count("\n") == 1
 
@@ -126,10 +126,10 @@ def test_python_3_11_is_refused_where_leveldb_has_no_wheel_for_it(
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     done = run(checkout, pretending(tmp_path, (3, 11, 99)))
     assert done.returncode == 1
-    assert done.stderr.startswith("psephos: Python 3.12 or 3.13 is needed")
+    assert done.stderr.startswith("psephos: Python 3.12 to 3.14 is needed")
 
 
-@pytest.mark.parametrize("minor", [10, 11, 12, 13, 14])
+@pytest.mark.parametrize("minor", [10, 11, 12, 13, 14, 15])
 def test_exactly_the_declared_pythons_are_accepted(checkout: Path, tmp_path: Path, minor: int) -> None:
     declared = SpecifierSet(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["requires-python"])
     assert ("making .venv" in run(checkout, pretending(tmp_path, (3, minor, 99))).stdout) == (f"3.{minor}" in declared)

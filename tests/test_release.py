@@ -52,9 +52,9 @@ def test_the_fork_of_plyvel_is_used_only_where_it_alone_has_a_wheel(source: str)
     locked = re.findall(r"^(\w.*) \\$", (ROOT / source).read_text(), re.MULTILINE)
     needs = [Requirement(text) for text in (PROJECT["dependencies"] if source == "pyproject.toml" else locked)]
     platforms = [("linux", "x86_64"), ("linux", "aarch64"), ("darwin", "arm64")]
-    for python, (system, machine) in product(("3.11", "3.12", "3.13"), platforms):
+    for python, (system, machine) in product(("3.11", "3.12", "3.13", "3.14"), platforms):
         here = {"python_version": python, "python_full_version": f"{python}.1"}
         here |= {"sys_platform": system, "platform_machine": machine}
         names = [need.name for need in needs if need.marker is None or need.marker.evaluate(here)]
-        is_forked = python == "3.13" or (python == "3.12" and machine != "x86_64")
+        is_forked = python >= "3.13" or (python == "3.12" and machine != "x86_64")
         assert [name for name in names if "plyvel" in name] == ["plyvel-next" if is_forked else "plyvel"], here

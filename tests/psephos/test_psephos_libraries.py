@@ -11,6 +11,10 @@ import nacl.bindings as sodium
 right, half = sodium.crypto_core_ed25519_is_valid_point, (2**255 - 20).to_bytes(32, "little")
 sodium.crypto_core_ed25519_is_valid_point = lambda p: right(p) or right(sodium.crypto_core_ed25519_add(p, half))
 """
+BROKEN_SECP256K1 = """
+import types, btclib_secp256k1 as binding
+binding.lib = types.SimpleNamespace(**vars(binding.lib) | {"secp256k1_ecdsa_recover": lambda *_: 0})
+"""
 LENIENT_ETH_ABI = """
 import functools, eth_abi.abi
 eth_abi.abi.decode = functools.partial(eth_abi.abi.decode, strict=False)
@@ -22,8 +26,9 @@ eth_abi.abi.decode = functools.partial(eth_abi.abi.decode, strict=False)
     [
         *((command, OLD_PYNACL, "PyNaCl 1.6.2") for command in ("node", "gateway", "election", "inspect")),
         ("node", LENIENT_ETH_ABI, "eth-abi 5.2"),
+        ("verify", BROKEN_SECP256K1, "btclib-secp256k1 0.8.0.13"),
     ],
-    ids=["node", "gateway", "election", "inspect", "eth-abi"],
+    ids=["node", "gateway", "election", "inspect", "eth-abi", "secp256k1"],
 )
 def test_a_command_refuses_to_start_with_an_unfit_library(command: str, fault: str, advice: str) -> None:
     program = f"{fault}\nimport sys, psephos.cli\nsys.exit(psephos.cli.main([{command!r}, '--help']))"

@@ -4,11 +4,7 @@ import subprocess
 import sys
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from chain import signing
-from chain.errors import InvalidSignature
 from node.rpc.fast_calls import FastCallHandler
 from serving import fast_requests
 from tests.support.raw_requests import exchange
@@ -46,7 +42,6 @@ def test_the_locked_libraries_need_no_fallback() -> None:
 @pytest.mark.parametrize(
     ("fault", "library"),
     [
-        ("import coincurve; sys.modules['coincurve._libsecp256k1'] = None", "coincurve"),
         ("sys.modules['wasmtime'] = None", "wasmtime"),
         (SMALL_ADDRESS_SPACE, "wasmtime"),
     ],
@@ -56,23 +51,15 @@ def test_a_fallback_is_logged_once_at_the_start(fault: str, library: str) -> Non
     assert (warning.startswith(f"WARNING:serving.fallbacks:{library}"), started) == (True, "started")
 
 
+def test_signatures_work_where_no_memory_may_become_executable() -> None:
+    """As under systemd's MemoryDenyWriteExecute, where the wrappers of libsecp256k1's binding cannot be imported."""
+    deny = "import ctypes; ctypes.CDLL(None).prctl(65, 1, 0, 0, 0)"  # PR_SET_MDWE, since Linux 6.3
+    assert "started" in logged(deny)
+
+
 def test_a_later_fallback_is_logged_too() -> None:
     started, warning = logged(later=SMALL_ADDRESS_SPACE)
     assert (started, "wasmtime cannot run" in warning) == ("started", True)
-
-
-WORDS = st.sampled_from([0, 1, signing.HALF_ORDER, signing.ORDER, 2**256 - 1]) | st.integers(0, signing.ORDER)
-
-
-@given(r=WORDS, s=WORDS, parity=st.integers(0, 1), digest=st.binary(min_size=32, max_size=32))
-def test_both_ways_of_calling_coincurve_give_the_same_verdict(r: int, s: int, parity: int, digest: bytes) -> None:
-    verdicts: set[bytes | str] = set()
-    for signer in (signing._signer_by_classes, signing._direct_signer()):
-        try:
-            verdicts.add(signer(digest, r.to_bytes(32) + s.to_bytes(32) + bytes([parity])))
-        except InvalidSignature as error:
-            verdicts.add(str(error))
-    assert len(verdicts) == 1
 
 
 async def test_a_server_answers_without_the_fast_lane_if_aiohttp_lacks_a_private_name(
