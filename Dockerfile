@@ -35,7 +35,7 @@ LABEL org.opencontainers.image.title="psephos" \
 RUN python -m pip uninstall --yes --quiet --root-user-action=ignore pip setuptools wheel \
     && groupadd --system --gid 10001 psephos \
     && useradd --system --uid 10001 --gid psephos --home-dir /network --no-create-home --shell /usr/sbin/nologin psephos \
-    && for name in bootnode validator-1 validator-2 validator-3 observer gateway gateway-secrets mirror publisher; do \
+    && for name in bootnode validator-1 validator-2 validator-3 observer gateway gateway-secrets mirror publisher run; do \
            install -d -m 700 -o psephos -g psephos "/network/$name"; \
        done \
     && chown psephos:psephos /network

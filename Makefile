@@ -101,7 +101,7 @@ sbom: environment-dev
 		--output-reproducible --output-file dist/psephos.cdx.json
 
 compose:
-	docker compose up --build
+	docker compose up
 
 clean:
 	rm -rf .venv build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

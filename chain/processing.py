@@ -19,7 +19,10 @@ from chain.state import Account, State
 from chain.transaction import Transaction
 
 CREATION_REFUSED = "contract creation is not supported"
-NO_EVM = "this network has no EVM; to run Solidity contracts, create a network with `psephos up --evm`"
+NO_EVM = (
+    "this network has no EVM; to run Solidity contracts, create a network with `psephos up --evm` "
+    "(under Docker Compose, with PSEPHOS_EVM=1; on several hosts, with `psephos genesis --evm`)"
+)
 NONCE_MAX = (1 << 64) - 2  # EIP-2681
 REVERT_BYTES_KEPT = 512
 _REVERT = keyspace.RECORD + b"revert"  # ‖ transaction hash → the beginning of its revert data

@@ -29,7 +29,8 @@ USER_ID = 10001  # as in the Dockerfile
 FRESH_S = 0.5  # for how long one `docker inspect` answers all questions
 PAUSE_TRIES = 20  # a busy engine can fail to freeze all threads
 TIMEOUT_S = 600.0
-VERBS = {"up": "up --wait", "down": "down", "start": "start", "resume": "unpause", "logs": "logs"}
+# Our commands that compose has, too.
+VERBS = {"up": "up --wait", "resume": "unpause"} | {same: same for same in ("down", "start", "kill", "pause", "logs")}
 
 
 def docker(*words: str, given: bytes = b"", check: bool = True) -> bytes:

@@ -27,6 +27,10 @@ CONFIG_FILES = {kind: f"{command}.toml" for kind, command in COMMANDS.items()}
 NODES: tuple[ProcessKind, ...] = ("validator", "observer")
 
 
+class NoNetwork(CommandError):
+    """The folder that --data-dir names holds no network. The command line adds where else it may be."""
+
+
 @dataclass(frozen=True, slots=True)
 class Ports:
     """The first port of each range. With different ranges, several clusters can run on one machine."""
@@ -237,8 +241,8 @@ def load(data_dir: Path) -> Network | None:
 
 
 def require(data_dir: Path) -> Network:
-    """Like `load`, but raises CommandError if there is no network."""
+    """Like `load`, but raises NoNetwork if there is none."""
     network = load(data_dir)
     if network is None:
-        raise CommandError(f"{data_dir} holds no network yet: `psephos up --data-dir {data_dir}` makes one")
+        raise NoNetwork(f"{data_dir} holds no network yet")
     return network

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from chain.errors import CommandError
 from cluster.control import STOP_GRACE_S, Control, State, read_if_any
-from cluster.network import COMMANDS, CONFIG_FILES, Network, Process, ProcessKind
+from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, Network, Process, ProcessKind
 from cluster.ports import port_is_free
 from serving.files import write_atomically
 
@@ -172,6 +172,15 @@ class ProcessTable(Control):
         is_default = self.data_dir == Path("data").resolve()
         return f"`psephos {words}{'' if is_default else ' --data-dir ' + shlex.quote(str(self.data_dir))}`"
 
+    def advice(self, network: Network, processes: Iterable[Process] | None = None) -> list[str]:
+        if not any(self.alive(process.name) for process in network):
+            if hosts := dict.fromkeys(one.host for one in processes or network if one.host != one.bind):
+                return [f"this network's processes are not run from here: see to them on {', '.join(hosts)}"]
+            if used := [one.port for one in network if one.bind == LOCAL and not port_is_free(LOCAL, one.port)]:
+                other = f"but port {used[0]} is in use: if compose runs a network, see `psephos status --compose`"
+                return [*super().advice(network), other]
+        return super().advice(network, processes)
+
     def pid(self, name: str) -> int | None:
         return identity.pid if (identity := self.alive(name)) else None
 
@@ -197,7 +206,7 @@ class ProcessTable(Control):
                 raise CommandError(
                     f"port {port}, which {process.name} needs, is used by another program: stop that program, or "
                     f"choose another port with `psephos up {option} …`. If the program is another Psephos network, "
-                    "`psephos down --data-dir …` stops it"
+                    "`psephos down --data-dir …` or `docker compose down` stops it"
                 )
 
     def command(self, process: Process, config: Path) -> list[str]:
@@ -215,6 +224,7 @@ class ProcessTable(Control):
         if log.exists() and log.stat().st_size > LOG_BYTES_MAX:
             log.replace(log.with_suffix(".log.1"))
         path = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))
+        ours = {"PYTHONPATH": path, "PSEPHOS_GATEWAY_STARTED_BY": "up"}
         with log.open("ab") as output:
             output.write(f"--- psephos starts {process.name} at {time.strftime('%Y-%m-%dT%H:%M:%S%z')}\n".encode())
             output.flush()
@@ -224,7 +234,7 @@ class ProcessTable(Control):
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 cwd=self.folder(process),
-                env={**os.environ, "PYTHONPATH": path, **environment(self.folder(process)), **self.environment},
+                env={**os.environ, **ours, **environment(self.folder(process)), **self.environment},
                 start_new_session=True,
             )
         self._children[child.pid] = child

@@ -20,14 +20,10 @@ from cluster.network import CONFIG_FILES, Network, Process
 from cluster.probe import Health, Prober
 from cluster.processes import SUPERVISOR, ProcessTable, identify, stop_all
 from gateway.config import load_config
+from gateway.elections.demos import DEMO_ELECTION, SECRET_ELECTION, demo_elections
 from node.warnings import TOO_FEW_SIGN
 from serving.settings import load_genesis
 
-DEMO_ELECTION = 1
-# A vote with an unknown election id creates an open election with that id, and users tend to try small ids.
-# The secret demo election has a large id, so that it does not clash with such an election.
-SECRET_ELECTION = 1_000
-SECRET_OPEN_S = 365 * 86_400
 TICK_S = 1.0
 BLOCKED_S = 10.0  # stop waiting for readiness once lost sign guards have blocked the chain for this long
 PLAIN_STATUS_S = 30.0
@@ -200,17 +196,14 @@ class Supervisor:
         gateway = self.network.gateway
         if not self.network.dev or gateway is None or self._states.get(gateway.name) != "running" or interrupts.stop:
             return
-        secret = {"kinds": "secret", "closes_at": int(time.time()) + SECRET_OPEN_S}
         headers = {"Authorization": f"Bearer {self.admin_key}"} if self.admin_key else {}
         with httpx.Client(timeout=15, trust_env=False, headers=headers) as client:
-            self._create(client, gateway, DEMO_ELECTION, "Demo", "takes open and sealed ballots", {"kinds": "both"})
-            self._create(client, gateway, SECRET_ELECTION, "Secret demo", "encrypts its ballots", secret)
+            self._create(client, gateway, DEMO_ELECTION, "takes open and sealed ballots")
+            self._create(client, gateway, SECRET_ELECTION, "encrypts its ballots")
 
-    def _create(
-        self, client: httpx.Client, gateway: Process, id_: int, title: str, does: str, more: dict[str, object]
-    ) -> None:
+    def _create(self, client: httpx.Client, gateway: Process, id_: int, does: str) -> None:
         url, fault = f"{gateway.url}/api/elections", ""
-        election = {"election_id": id_, "title": title, "options": ["yes", "no", "abstain"], **more}
+        election = demo_elections(time.time())[id_]
         try:
             if client.get(f"{url}/{id_}").is_success:
                 return
@@ -222,7 +215,7 @@ class Supervisor:
         if fault:
             self.console.print(f"[yellow]![/yellow] election {id_} was not created: {fault}", soft_wrap=True)
         else:
-            self.console.print(f'[green]✓[/green] election {id_}, "{title}", {does}')
+            self.console.print(f'[green]✓[/green] election {id_}, "{election["title"]}", {does}')
 
     def _print_welcome(self, detach: bool) -> None:
         pids = {p.name: identity.pid for p in self.network if (identity := self.table.alive(p.name))}

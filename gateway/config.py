@@ -34,6 +34,9 @@ class ValidatorConfig(Table):
     p2p_url: str = Field(default="", description="the validator's p2p host:port; used only for display")
 
 
+StartedBy = Literal["up", "compose", "kubernetes", "operator"]
+
+
 class ElectionsConfig(Table):
     """The automatic creation of elections, for development."""
 
@@ -41,6 +44,9 @@ class ElectionsConfig(Table):
         default=False, description="create an unknown election on its first ballot: for development only"
     )
     auto_create_options: int = Field(default=10, ge=2, le=64, description="how many options `auto_create` makes")
+    demos: bool = Field(
+        default=False, description="with `auto_create`: create the two demonstration elections at the start"
+    )
 
 
 class BatchConfig(Table):
@@ -284,6 +290,10 @@ class GatewayConfig(Settings):
         ge=0,
         le=300,
         description="seconds to keep serving after SIGTERM, while /ready sends 503 to load balancers",
+    )
+    started_by: StartedBy = Field(
+        default="operator",
+        description="what runs the network, so that the pages' advice fits; `compose` also means a single host",
     )
     elections: ElectionsConfig = ElectionsConfig()
     batch: BatchConfig = BatchConfig()

@@ -28,6 +28,7 @@ from gateway.api import (
     verification,
     votes,
 )
+from gateway.api import genesis as genesis_route
 from gateway.api.common import CALLS, GATEWAY, GUARD, LOGS
 from gateway.api.common import OPERATIONS as BY_HANDLER
 from gateway.api.csrf import CORS, HOSTS
@@ -65,7 +66,7 @@ FILES_SPARE = 256  # file descriptors for everything but callers' connections
 
 OPERATIONS = operations_of(
     votes, elections, anchors, publications, verification,
-    records, ballots, merkle, logs, admin, health, documentation,
+    records, ballots, merkle, logs, admin, health, genesis_route, documentation,
 )  # fmt: skip
 
 

@@ -4,8 +4,11 @@ import asyncio
 import contextlib
 import logging
 import time
+from functools import cached_property
 
-from chain.genesis import Genesis, domain_of
+import orjson
+
+from chain.genesis import Genesis, domain_of, genesis_document
 from chain.signing import SigningKey
 from gateway.access import Gatekeeper
 from gateway.anchors.callbacks import Callbacks
@@ -42,6 +45,7 @@ from serving.tasks import BackgroundTasks, cancel_and_wait, wait_at_most
 
 log = logging.getLogger(__name__)
 
+NEW_NETWORK_S = 45.0
 FIRST_PROBE_S = 1.0
 CHECK_S = 0.1  # how long a request waits for the chain lookup in `check_gateway`
 CHECK_AGAIN_S = 30.0
@@ -74,6 +78,7 @@ class Gateway:
         election keys, callbacks or publications, and does no periodic work.
         """
         self.config, self.journal = config, journal
+        self._genesis = genesis
         self.domain, self.address = domain_of(genesis), key.address
         self.levels = LEVELS if journal else LEVELS | {3: NO_QUORUM_IN_MEMORY}  # a description of each level
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
@@ -134,6 +139,11 @@ class Gateway:
         self._gateway_until_s = 0.0
         self._membership_check: asyncio.Task[bool | None] | None = None
 
+    @cached_property
+    def genesis_json(self) -> bytes:
+        """The network's genesis.json."""
+        return orjson.dumps(genesis_document(self._genesis), option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE)
+
     def _load_state(self, genesis: Genesis) -> VerifiedState:
         overrides = load_overrides(self.config.overrides, self.domain.genesis_hash)
         state = load_state(self.config.state, self.domain, genesis, overrides)
@@ -167,6 +177,10 @@ class Gateway:
         self._tasks.spawn(self._watch_level(), forever=True)
         if self.journal is not None:
             await self._warm_up()
+        if self.config.elections.demos:
+            # A new network is healthy only with its elections. Later, the gateway never waits for validators.
+            left_s = min(NEW_NETWORK_S, self._genesis.timestamp + NEW_NETWORK_S - time.time())
+            await asyncio.wait([self._tasks.spawn(self.elections.make_demos())], timeout=max(0, left_s))
 
     async def _warm_up(self) -> None:
         """Create the codecs and the connection that would otherwise delay the first anchor."""

@@ -83,6 +83,10 @@ class RpcConfig(Table):
         default=False,
         description="Let callers trace without a token and, on loopback, sign with the development accounts.",
     )
+    dev_accounts_anywhere: bool = Field(
+        default=False,
+        description="With `dev_accounts`: sign on any address. For a container that is published on loopback.",
+    )
     hosts: list[Host] = Field(
         default_factory=list,
         description='Host names that callers may use, besides IP addresses and localhost. "*" allows any name.',

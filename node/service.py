@@ -234,6 +234,7 @@ class Service:
             hosts=rpc.hosts,
             cors_origins=rpc.cors_origins,
             dev_accounts=rpc.dev_accounts,
+            dev_accounts_anywhere=rpc.dev_accounts_anywhere,
             calls=self._metrics.calls,
             stop=self._stop,
             operators=Operators(parse_bind(operators.bind), read_or_make_secret(operators.jwt_secret, JWT_FILE_LABEL))

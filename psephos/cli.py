@@ -5,6 +5,7 @@ command lines for the help, at least one for each action. Only the selected comm
 does not load the libraries for drawing tables.
 """
 
+import argparse
 import gc
 import os
 import shutil
@@ -14,7 +15,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from importlib import import_module
 
-from chain.errors import OperatorError, describe
+from chain.errors import CommandError, OperatorError, describe
 from psephos.parser import Parser
 from serving.version import VERSION
 
@@ -124,6 +125,19 @@ def _loading() -> Iterator[None]:
         gc.enable()
 
 
+def _run(options: argparse.Namespace) -> int:
+    try:
+        return int(options.run(options))
+    except CommandError as error:
+        from cluster.network import NoNetwork
+
+        if not isinstance(error, NoNetwork):
+            raise
+        from psephos.helpers.elsewhere import advice_without_network
+
+        raise CommandError(advice_without_network(options)) from None
+
+
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code."""
     words = sys.argv[1:] if arguments is None else arguments
@@ -131,7 +145,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         # Importing a command runs the self-tests of the libraries that it uses.
         with _loading() if arguments is None else nullcontext():  # a caller's process is not ours to tune
             options = build_parser([word for word in words if not word.startswith("-")][:1]).parse_args(words)
-        code: int = options.run(options)
+        code = _run(options)
         sys.stdout.flush()
     except BrokenPipeError:  # the reader, such as `head`, has seen enough
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python flushes once more when it exits

@@ -1,7 +1,8 @@
 """Health check for containers: `python -m psephos.healthcheck [CONFIG]` sends GET /health to a process.
 
-CONFIG is that process's configuration file; the default is the one in the current folder. This module imports only the
-standard library, because it runs every few seconds beside each process.
+CONFIG is that process's configuration file; the default is the one in the current folder. The mirror and the publisher
+serve only metrics: for them, give that port instead. This module imports only the standard library,
+because it runs every few seconds beside each process.
 """
 
 import contextlib
@@ -63,25 +64,27 @@ def _reachable(host: str) -> str:
     return host
 
 
-def check(host: str, port: int) -> None:
-    """Send the request GET /health. Raises Unhealthy if the process does not report that it is healthy."""
+def check(host: str, port: int, path: str = "/health") -> None:
+    """Send the request GET `path`. Raises Unhealthy if the process does not report that it is healthy."""
     connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
     try:
-        connection.request("GET", "/health")
+        connection.request("GET", path)
         status = connection.getresponse().status
     except (OSError, http.client.HTTPException) as error:
         raise Unhealthy(f"{host}:{port} does not answer: {error}") from None
     finally:
         connection.close()
     if status != 200:
-        raise Unhealthy(f"{host}:{port} answers /health with {status}")
+        raise Unhealthy(f"{host}:{port} answers {path} with {status}")
 
 
 def main(arguments: Sequence[str]) -> int:
     """Return 0 if the process is healthy; else print the reason and return 1."""
     try:
-        config = Path(arguments[0]) if arguments else find_config(Path.cwd())
-        check(*endpoint(config, os.environ))
+        if arguments and arguments[0].isdecimal():
+            check("127.0.0.1", int(arguments[0]), "/metrics")
+        else:
+            check(*endpoint(Path(arguments[0]) if arguments else find_config(Path.cwd()), os.environ))
     except Unhealthy as error:
         print(f"unhealthy: {error}", file=sys.stderr)
         return 1

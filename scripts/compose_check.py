@@ -1,28 +1,37 @@
-"""Tests the Compose network on a Docker engine: `compose_check.py COMPOSE…`, where COMPOSE is the compose command.
+"""Tests the Compose network on a Docker engine, in a project of its own on free ports. The image must be built.
 
-The network must be up and healthy. All requests use the published ports, as a backend on the host would.
+All requests use the published ports, as a backend on the host would. tests/test_compose.py checks what the file shows.
 """
 
 import json
-import subprocess  # nosec B404 # it drives docker
-import sys
+import os
+import subprocess  # nosec B404 # it runs psephos
 import tempfile
 import time
+import uuid
 from collections.abc import Callable
 from pathlib import Path
+from signal import SIGSTOP
 from typing import Any
 
 import httpx
 
+from cluster.compose import ComposeProject, docker
+from cluster.ports import free_ports
+from psephos.testing import command
+
 ROOT = Path(__file__).resolve().parent.parent
 VALIDATORS = ("validator-1", "validator-2", "validator-3")
 SERVICES = ("bootnode", *VALIDATORS, "gateway")
-USER = "10001:10001"
+EXTRAS = ("observer", "mirror", "publisher")
+PORTS = ("GATEWAY_PORT", "RPC_PORT_1", "RPC_PORT_2", "RPC_PORT_3", "OBSERVER_PORT", "BOOTNODE_PORT")
+UP = ("up", "--wait", "--no-build")
 WITHIN_S = 90.0
-ELECTION = 5151
+ELECTION = 1  # the demonstration
 SECRET_ELECTION = 5152
 SECRET_BALLOTS = 3_000  # their archive is larger than a container's /tmp
 VOTES_AT_ONCE = 100
+HTTP = httpx.Client(timeout=WITHIN_S, trust_env=False, headers={"prefer": "wait=30", "connection": "close"})
 
 
 def say(text: str) -> None:
@@ -45,219 +54,150 @@ def until(condition: Callable[[], bool], what: str) -> None:
         time.sleep(0.25)
 
 
-class ComposeProject:
-    """The running Compose project."""
+def compose(*words: str, given: bytes = b"") -> str:
+    """Run `docker compose`, and return its standard output."""
+    return docker("compose", *words, given=given).decode().strip()
 
-    def __init__(self, compose: list[str]) -> None:
-        self.compose = compose
-        self.http = httpx.Client(timeout=20, trust_env=False)
-        self._voters = 0
-        self.acknowledged = 0
 
-    def run(self, *words: str, check: bool = True) -> str:
-        """Run a compose command, and return its standard output."""
-        return self.execute([*self.compose, *words], check=check)
+def psephos(*words: str, code: int = 0) -> str:
+    """Run `psephos`, which must exit with `code`. Returns its standard output, or else its errors."""
+    done = subprocess.run(command(*words), capture_output=True, text=True, timeout=600, check=False)  # nosec B603
+    assert done.returncode == code, f"psephos {' '.join(words)}: {done.stdout}{done.stderr}"
+    return done.stdout or done.stderr
 
-    def docker(self, *words: str, check: bool = True) -> str:
-        """Run a docker command, and return its standard output."""
-        return self.execute(["docker", *words], check=check)
 
-    @staticmethod
-    def execute(words: list[str], *, check: bool) -> str:
-        """Run a command, and return its standard output."""
-        done = subprocess.run(  # nosec B603 # no shell
-            words, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False
-        )
-        assert not check or done.returncode == 0, f"{' '.join(words)}: {done.stdout}{done.stderr}"
-        return done.stdout.strip()
+class Project(ComposeProject):
+    """The running project, with a backend that counts its votes."""
 
-    def container(self, service: str) -> str:
-        """The id of a service's container, running or not."""
-        return self.run("ps", "--all", "--quiet", service)
+    def __init__(self) -> None:
+        super().__init__()
+        self.urls = {process.name: process.url for process in self.network()}
+        self.votes = 0
 
-    def inspect(self, service: str) -> dict[str, Any]:
-        """The output of `docker inspect` for the service's container."""
-        found: list[dict[str, Any]] = json.loads(self.docker("inspect", self.container(service)))
-        return found[0]
+    def shell(self, service: str, script: str) -> str:
+        """The output of a script in a service's container."""
+        return docker("exec", self._container(service), "sh", "-c", script, check=False).decode().strip()
 
-    def pause(self, service: str) -> None:
-        """Suspend a service. This may take several attempts: a busy Docker engine can fail to freeze all threads."""
-        container = self.container(service)
-
-        def is_paused() -> bool:
-            self.docker("pause", container, check=False)
-            return bool(self.inspect(service)["State"]["Paused"])
-
-        until(is_paused, f"{service} is paused")
-
-    def url(self, service: str, port: int) -> str:
-        """The URL at which a port of the service is published."""
-        return f"http://{self.run('port', service, str(port))}"
-
-    def rpc_url(self, service: str) -> str:
-        """The URL of a node's JSON-RPC."""
-        return self.url(service, 8004 if service == "observer" else 8000 + int(service[-1]))
-
-    def call(self, service: str, method: str, *parameters: object) -> Any:
+    def call(self, node: str, method: str, *parameters: object) -> Any:
         """The result of one JSON-RPC call."""
         body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": list(parameters)}
-        return self.http.post(self.rpc_url(service), json=body).json()["result"]
+        return HTTP.post(self.urls[node], json=body).json()["result"]
 
-    def height(self, service: str) -> int:
-        """The height of a node's newest final block."""
-        return int(self.call(service, "eth_blockNumber"), 16)
+    def get(self, path: str) -> Any:
+        """An answer of the gateway."""
+        return HTTP.get(self.urls["gateway"] + path).raise_for_status().json()
 
-    def vote(self, *, wait_s: int = 10) -> httpx.Response:
-        """Cast a new voter's vote, and count it in `acknowledged` if the gateway acknowledges it."""
-        self._voters += 1
-        ballot = {"voter_id": f"voter-{self._voters}", "election_id": ELECTION, "choice": self._voters % 3}
-        url = f"{self.url('gateway', 8003)}/api/votes/submit"
-        answer = self.http.post(url, json=ballot, headers={"prefer": f"wait={wait_s}"})
-        self.acknowledged += answer.status_code in (200, 202)
-        return answer
-
-    def check_votes_confirm(self, while_: str) -> None:
-        """Check that three votes are confirmed."""
-        for _ in range(3):
-            answer = self.vote()
-            assert answer.status_code == 200, f"{while_}: {answer.status_code} {answer.text}"
-            assert answer.json()["status"] == "confirmed", f"{while_}: {answer.text}"
-        say(f"{while_}: votes are confirmed")
-
-    def wait_until_healthy(self) -> None:
-        """Wait until the gateway reaches all validators, their chains match, and no vote is missing."""
-        until(
-            lambda: self.http.get(f"{self.url('gateway', 8003)}/ready", params={"max_level": 1}).is_success, "level 1"
-        )
-        until(self._hold_one_chain, "all validators hold the newest block")
-        until(lambda: self._total() == self.acknowledged, f"a total of {self.acknowledged} votes")
-
-    def _hold_one_chain(self) -> bool:
-        newest = hex(max(self.height(name) for name in VALIDATORS))
-        return len({self.call(name, "eth_getBlockByNumber", newest, False)["hash"] for name in VALIDATORS}) == 1
-
-    def _total(self) -> int:
-        url = f"{self.url('gateway', 8003)}/api/votes/results"
-        results = self.http.get(url, params={"election_id": ELECTION}).json()
-        return int(results["total"]) if results["verified"] and not results["stale"] else -1
+    def vote(self, nodes: tuple[str, ...] = VALIDATORS) -> None:
+        """Check that a new vote is confirmed, that all votes so far are counted, and that `nodes` get its block."""
+        ballot = {"voter_id": str(uuid.uuid4()), "election_id": ELECTION, "choice": 0}
+        answer = HTTP.post(f"{self.urls['gateway']}/api/votes/submit", json=ballot).json()
+        assert answer["status"] == "confirmed", answer
+        self.votes += 1
+        results = self.get(f"/api/votes/results?election_id={ELECTION}")
+        assert (results["total"], results["verified"]) == (self.votes, True), results
+        block = "eth_getBlockByHash", answer["block_hash"], False
+        until(lambda: all(self.call(node, *block) for node in nodes), f"{nodes} have the vote's block")
 
 
-def check_hardening(project: ComposeProject, services: tuple[str, ...]) -> None:
-    """Check that the containers are hardened: read-only files, no privileges, and bounded resources."""
-    owners: dict[str, str] = {}
-    for service in services:
-        found = project.inspect(service)
-        host = found["HostConfig"]
-        assert host["ReadonlyRootfs"], f"{service}: its root file system is writable"
-        assert host["CapDrop"] == ["ALL"], f"{service}: capabilities {host['CapDrop']}"
-        assert not host["CapAdd"], f"{service}: capabilities {host['CapAdd']}"
-        assert not host["Privileged"], f"{service}: privileged"
-        assert any("no-new-privileges" in each for each in host["SecurityOpt"] or []), f"{service}: can gain privileges"
-        assert host["Memory"] > 0, f"{service}: no bound on memory"
-        assert 0 < host["PidsLimit"] <= 256, f"{service}: {host['PidsLimit']} processes"
-        assert host["LogConfig"]["Config"].get("max-size"), f"{service}: its log is not rotated"
-        assert host["RestartPolicy"]["Name"] == "unless-stopped", f"{service}: {host['RestartPolicy']}"
-        assert found["Config"]["User"] == USER, f"{service}: runs as {found['Config']['User']!r}"
-        for port, published in (host["PortBindings"] or {}).items():
-            assert {each["HostIp"] for each in published} == {"127.0.0.1"}, f"{service}: {port} is not localhost-only"
-        for mount in found["Mounts"]:
-            if mount["Type"] != "tmpfs":
-                assert mount["Type"] == "volume", f"{service}: {mount}"
-                assert owners.setdefault(mount["Name"], service) == service, f"{mount['Name']} is in two containers"
-                assert mount["RW"] != mount["Destination"].endswith("-secrets"), f"{service}: {mount}"
-        status = project.docker("exec", found["Id"], "cat", "/proc/self/status")
-        fields = dict(line.split(":", 1) for line in status.splitlines())
-        assert {fields[name].strip() for name in ("CapEff", "CapPrm", "CapBnd")} == {"0" * 16}, f"{service}: {status}"
-        assert fields["NoNewPrivs"].strip() == "1", f"{service}: {status}"
-        write = project.docker("exec", found["Id"], "sh", "-c", "touch /app/x /etc/x 2>&1; pip 2>&1", check=False)
-        assert write.count("Read-only file system") == 2, f"{service}: {write}"
-        assert "not found" in write, f"{service}: pip is installed"
-    say(f"{len(services)} containers pass the hardening checks")
+def check_like_make_up(project: Project) -> None:
+    """It has the elections, accounts, contracts and warning of `psephos up --evm`, and serves other containers."""
+    assert [one["title"] for one in project.get("/api/elections")["elections"]] == ["Demo", "Secret demo"]
+    account = project.call("validator-2", "eth_accounts")[0]
+    sent = project.call("validator-2", "eth_sendTransaction", {"from": account, "data": "0x60016000f3"})
+    until(lambda: bool(project.call("validator-2", "eth_getTransactionReceipt", sent)["contractAddress"]), "a contract")
+    assert project.get("/api/trustees")["on_this_computer"]
+    assert project.get("/api/network")["started_by"] == "compose"
+    client = (ROOT / "scripts/compose_client.py").read_bytes()
+    compose("exec", "-T", "bootnode", "python", "-", "http://blockchain-service:8003", "4242", "3", given=client)
 
 
-def check_secrets(project: ComposeProject) -> None:
-    """Check that the gateway's key and secret are on a separate volume, and that no log shows a secret."""
-    listing = project.run("exec", "-T", "gateway", "find", "/network", "-name", "*.key", "-o", "-name", "*.secret")
-    assert {Path(line).parent.name for line in listing.split()} == {"gateway-secrets"}, listing
-    logs = project.run("logs", "--no-color")
-    for service, path in (*((name, f"/network/{name}/node.key") for name in VALIDATORS),
-                          *(("gateway", line) for line in listing.split())):  # fmt: skip
-        secret = project.run("exec", "-T", service, "cat", path).strip().removeprefix("0x")
-        assert len(secret) == 64, f"{service}: {path}"
-        assert secret not in logs, f"the logs show {path} of {service}"
-        assert project.run("exec", "-T", service, "stat", "-c", "%a", path) == "600", path
+def check_hardening(project: Project) -> None:
+    """The containers have read-only files, no privileges, and bounded resources."""
+    for service in (*SERVICES, *EXTRAS):
+        host = project.inspect(service)["HostConfig"]
+        assert min(host["Memory"], host["PidsLimit"]) > 0, f"{service}: the engine ignores its limits"
+        told = project.shell(service, "cat /proc/self/status; touch /app/x /etc/x 2>&1; pip 2>&1")
+        fields = {name: value.strip() for name, _, value in (line.partition(":") for line in told.splitlines())}
+        assert {fields[name] for name in ("CapEff", "CapPrm", "CapBnd")} == {"0" * 16}, f"{service}: {told}"
+        assert {*fields["Uid"].split(), *fields["Gid"].split()} == {"10001"}, f"{service}: {told}"
+        assert fields["NoNewPrivs"] == "1", f"{service}: {told}"
+        assert told.count("Read-only file system") == 2, f"{service}: {told}"
+        assert "pip: not found" in told, f"{service}: pip is installed"
 
 
-def check_kill(project: ComposeProject) -> None:
-    """Check that Docker restarts a crashed process, and that `docker compose up` restarts a killed container."""
-    before = project.inspect("validator-2")["RestartCount"]
-    # Kill the validator, which is the child of the container's init process. The container then exits.
-    project.run("exec", "-T", "validator-2", "sh", "-c", "kill -9 $(cat /proc/1/task/1/children)")
-    project.check_votes_confirm("a validator's process killed")
-    until(lambda: project.inspect("validator-2")["RestartCount"] > before, "validator-2 is restarted")
-    project.wait_until_healthy()
-    project.docker("kill", project.container("gateway"))
-    project.docker("kill", project.container("validator-3"))
-    project.run("up", "--detach", "--wait")
-    project.wait_until_healthy()
-    project.check_votes_confirm("after killing and restarting the gateway and a validator")
+def check_secrets(project: Project) -> None:
+    """The gateway's key and secret are on a separate volume, and no log shows a secret."""
+    listing = project.shell("gateway", "find /network -name '*.key' -o -name '*.secret'").split()
+    assert {Path(path).parent.name for path in listing} == {"gateway-secrets"}, listing
+    logs = compose("logs", "--no-color")
+    for path, service in (
+        dict.fromkeys(listing, "gateway") | {f"{name}/node.key": name for name in VALIDATORS}
+    ).items():
+        mode, secret = project.shell(service, f"stat -c %a {path}; cat {path}").split()
+        assert (mode, len(secret)) == ("600", 66), f"{service}: {path}"
+        assert secret[2:] not in logs, f"the logs show {path} of {service}"
 
 
-def check_pause(project: ComposeProject) -> None:
-    """Check that voting continues with one validator paused.
-
-    With two validators paused, no acknowledged vote may be lost, even if the gateway is killed.
-    """
-    project.pause("validator-3")
-    project.check_votes_confirm("a validator paused")
-    project.pause("validator-2")
-    answers = [project.vote(wait_s=1) for _ in range(3)]
-    assert {answer.status_code for answer in answers} == {202}, [answer.text for answer in answers]
-    project.docker("kill", project.container("gateway"))
-    project.docker("start", project.container("gateway"))
-    project.run("unpause", "validator-2", "validator-3")
-    project.wait_until_healthy()
-    say("no pending vote was lost while two validators were paused and the gateway was killed")
+def check_profiles(project: Project) -> None:
+    """The observer follows without signing, and the mirror and the publisher are healthy."""
+    project.vote(("observer",))
+    assert (
+        project.call("observer", "poa_status")["address"] not in project.call("observer", "poa_getValidators")["next"]
+    )
+    assert {"guard", "chain"} & set(project.shell("observer", "ls observer").split()) == {"chain"}
+    assert [project.inspect(name)["State"]["Health"]["Status"] for name in EXTRAS] == ["healthy"] * len(EXTRAS)
+    compose("rm", "--stop", "--force", *EXTRAS)
+    compose("--profile", "observability", "config", "--quiet")  # not started: its images are not available everywhere
 
 
-def check_partition(project: ComposeProject) -> None:
-    """Check that voting continues while one validator has no network, and that it catches up afterwards."""
-    network = next(iter(project.inspect("validator-1")["NetworkSettings"]["Networks"]))
-    project.docker("network", "disconnect", network, project.container("validator-1"))
-    project.check_votes_confirm("a validator cut off")
-    project.docker("network", "connect", "--alias", "validator-1", network, project.container("validator-1"))
-    project.wait_until_healthy()
-    say("the validator that was cut off has caught up")
+def check_crash(project: Project) -> None:
+    """Docker restarts a validator that has crashed, and `psephos chaos` would notice."""
+    assert not project.crash("validator-2")
+    project.shell("validator-2", "kill -9 $(cat /proc/1/task/1/children)")  # the child of the container's init
+    project.vote()
+    until(lambda: "Docker started it again" in project.crash("validator-2"), "the crash is noticed")
 
 
-def check_observer(project: ComposeProject) -> None:
-    """Check that the observer follows the chain, is not a validator, and has no sign guard."""
-    profile = ComposeProject([*project.compose, "--profile", "observer"])
-    profile.run("up", "--detach", "--wait", "observer")
-    check_hardening(profile, ("observer",))
-    project.check_votes_confirm("with an observer")
-    height = project.height("validator-1")
-    until(lambda: profile.height("observer") >= height, "the observer follows")
-    blocks = [each.call(name, "eth_getBlockByNumber", hex(height), False)["hash"]
-              for each, name in ((project, "validator-1"), (profile, "observer"))]  # fmt: skip
-    assert blocks[0] == blocks[1], blocks
-    status = profile.call("observer", "poa_status")
-    assert status["address"] not in profile.call("observer", "poa_getValidators")["next"], status
-    files = profile.run("exec", "-T", "observer", "ls", "/network/observer").split()
-    assert "guard" not in files, files
-    assert "chain" in files, files
-    say("the observer follows the chain and does not sign blocks")
-    profile.run("rm", "--stop", "--force", "observer")
+def check_plan(_: Project) -> None:
+    """Ballots are confirmed during a partition and a pause, and none is lost without a quorum: all disks agree."""
+    with tempfile.TemporaryDirectory() as out:
+        psephos("chaos", "--compose", "--revote", "--plan", str(ROOT / "scripts/compose-plan.toml"), "--out", out)
+        history = [json.loads(line) for line in Path(out, "history.jsonl").read_text().splitlines()]
+    at_s = {(line["nodes"][0], line["event"]): line["at_s"] for line in history if "fault" in line}
+    for outcome, from_s, to_s in (
+        ("ok", at_s["validator-1", "begin"], at_s["validator-1", "end"]),
+        ("ok", at_s["validator-3", "begin"], at_s["validator-2", "begin"]),
+        ("pending", at_s["validator-2", "begin"], at_s["gateway", "end"]),
+    ):
+        sent = (line for line in history if line.get("kind") == "submit" and line["outcome"] == outcome)
+        assert any(from_s < line["started_s"] and line["ended_s"] < to_s for line in sent), (outcome, from_s, to_s)
 
 
-def check_down_and_up(project: ComposeProject) -> None:
-    """Check that the chain survives `docker compose down`."""
-    height = project.height("validator-1")
-    project.run("down", "--timeout", "20")
-    project.run("up", "--detach", "--wait")
-    project.wait_until_healthy()
-    assert project.height("validator-1") >= height, f"the chain is below its earlier height {height}"
-    project.check_votes_confirm("after down and up")
+def check_by_hand(project: Project) -> None:
+    """A cut holds; `start` revives no other service, and `up` all; the advice is compose's."""
+    psephos("partition", "validator-1", "--compose")
+    project.vote(VALIDATORS[1:])
+    behind, head = (int(project.call(name, "eth_blockNumber"), 16) for name in VALIDATORS[:2])
+    assert behind < head, "validator-1 is not cut off"
+    project.kill_all(["gateway", "bootnode", "validator-1", "validator-3"])
+    project.signal("validator-2", SIGSTOP)
+    compose("start", "gateway", "validator-1")
+    status = json.loads(psephos("status", "--compose", "--json", code=1))
+    advised = [told.split("`")[1].removeprefix("docker compose ") for told in status["advice"] if "docker" in told]
+    assert advised == ["start bootnode", "unpause validator-2", "start validator-3"], status
+    assert status["link_faults"], "the cut has not survived a restart"
+    assert "`docker compose start bootnode`" in psephos("start", "bootnode", code=1)
+    assert f"--gateway {project.urls['gateway']}" in psephos("election", "list", code=1)
+    compose("unpause", "validator-2")
+    compose("up", "--detach", "--no-build")
+    until(lambda: project.get("/ready?max_level=2")["ready"], "the gateway has a quorum")
+
+
+def check_down_and_up(project: Project) -> None:
+    """The chain survives `docker compose down`, and a cut does not."""
+    compose("down")
+    compose(*UP)
+    project.vote()
 
 
 def hold_secret_election(url: str, ballots: int) -> list[int]:
@@ -293,47 +233,59 @@ def verify_record(url: str, genesis: str, counts: list[int]) -> None:
         (record_file := Path(folder, "record")).write_bytes(record)
         (genesis_file := Path(folder, "genesis.json")).write_text(genesis)
         words = ["election", "verify", str(record_file), "--genesis", str(genesis_file), "--json"]
-        verdict = json.loads(ComposeProject.execute([sys.executable, "-m", "psephos", *words], check=True))
+        verdict = json.loads(psephos(*words))
     found = [option["count"] for option in verdict["questions"][0]["results"]]
     assert (verdict["valid"], verdict["ballots"], found) == (True, sum(counts), counts), verdict
     say(f"the record of {sum(counts)} secret ballots is valid; its archive has {len(archive) / 2**20:.1f} MiB")
 
 
-def check_large_record(project: ComposeProject) -> None:
-    """Check that a large election is held and its record served, and that no container hits a limit and restarts."""
+def check_large_record(project: Project) -> None:
+    """A large election is held and its record served, and no container hits a limit and restarts."""
+    until(lambda: project.get("/ready?max_level=1")["ready"], "the network is back")
     before = {service: project.inspect(service)["RestartCount"] for service in SERVICES}
-    url = project.url("gateway", 8003)
-    genesis = project.run("exec", "-T", "gateway", "cat", "/network/gateway/genesis.json")
+    url = project.urls["gateway"]
+    genesis = HTTP.get(f"{url}/genesis.json").text
+    assert genesis.strip() == project.shell("validator-1", "cat validator-1/genesis.json")
     verify_record(url, genesis, hold_secret_election(url, SECRET_BALLOTS))
     after = {service: project.inspect(service)["RestartCount"] for service in SERVICES}
     assert after == before, f"restarts: {before} before, {after} now"
 
 
-def check_profiles(project: ComposeProject) -> None:
-    """Check that the profiles parse. They are not started, since their images are not available everywhere."""
-    text = project.run("--profile", "observability", "--profile", "observer", "config", "--format", "json")
-    services: dict[str, dict[str, Any]] = json.loads(text)["services"]
-    for name, service in services.items():
-        assert service["read_only"], name
-        assert service["cap_drop"] == ["ALL"], name
-        for volume in service.get("volumes", []):
-            if volume["type"] == "bind":
-                assert Path(volume["source"]).exists(), f"{name} mounts {volume['source']}, which is not there"
-    say(f"the configuration of all {len(services)} services is valid")
+def prepare(folder: Path) -> None:
+    """Give the project a name, ports, a working directory and a publish.toml that disturb nothing of the user's."""
+    os.chdir(folder)
+    settings = folder / "publish.toml"
+    settings.write_text('endpoints = ["http://validator-1:8001"]\nchain_id = 7770\n')
+    settings.chmod(0o644)
+    mounted = {"services": {"publisher": {"volumes": [f"{settings}:/network/publisher/publish.toml:ro"]}}}
+    (folder / "more.yml").write_text(json.dumps(mounted))
+    files = f"{ROOT / 'docker-compose.yml'}:{folder / 'more.yml'}"
+    os.environ.update(COMPOSE_PROJECT_NAME="psephos-check", COMPOSE_FILE=files, PSEPHOS_EVM="1", PSEPHOS_MIRROR_URL="")
+    os.environ.update({f"PSEPHOS_{name}": str(port) for port, name in enumerate(PORTS, free_ports())})
 
 
-def main(compose: list[str]) -> None:
-    """Run all checks. A failed check raises AssertionError."""
-    project = ComposeProject(compose)
-    check_profiles(project)
-    project.check_votes_confirm("after the start")
-    project.wait_until_healthy()
-    check_hardening(project, SERVICES)
-    check_secrets(project)
-    for trial in (check_kill, check_pause, check_partition, check_observer, check_down_and_up, check_large_record):
-        trial(project)
-    say(f"passed: {project.acknowledged} acknowledged votes, each counted once")
+def main() -> None:
+    """Run all checks, and remove the project. A failed check raises."""
+    checks: list[Callable[[Project], None]] = [check_like_make_up, check_hardening, check_secrets, check_profiles]
+    checks += [check_crash, check_by_hand, check_down_and_up, check_plan, check_large_record]
+    profiles = "--profile", "observer", "--profile", "mirror", "--profile", "publish"
+    remove, began_s = (*profiles, "down", "--volumes", "--timeout", "0"), time.monotonic()
+    with tempfile.TemporaryDirectory() as folder:
+        prepare(Path(folder))
+        compose(*remove)  # what a killed run has left
+        try:
+            compose(*profiles, *UP)
+            project = Project()
+            for check in checks:
+                check(project)
+                say(f"{time.monotonic() - began_s:4.0f} s ✓ {check.__doc__}")
+        except Exception:
+            say(compose(*profiles, "logs", "--no-color", "--tail", "30"))
+            raise
+        finally:
+            compose(*remove)
+    say("passed")
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    main()

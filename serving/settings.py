@@ -132,7 +132,9 @@ def load_genesis(path: Path) -> Genesis:
             raise ValueError("expected a JSON object")
         return parse_genesis(document)
     except FileNotFoundError:
-        raise ConfigError(f"there is no genesis file {path}; 'psephos init' writes one") from None
+        raise ConfigError(
+            f"there is no genesis file {path}; each process's folder has one, and a gateway serves /genesis.json"
+        ) from None
     except OSError as error:
         raise ConfigError(f"cannot read the genesis file {path}: {error.strerror}") from None
     except ValueError as error:  # includes GenesisError

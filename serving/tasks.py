@@ -158,11 +158,12 @@ class BackgroundTasks:
     def __len__(self) -> int:
         return len(self._running)
 
-    def spawn(self, work: Coroutine[Any, Any, None], *, forever: bool = False) -> None:
+    def spawn(self, work: Coroutine[Any, Any, None], *, forever: bool = False) -> asyncio.Task[None]:
         """Start a background task, as the function `spawn` does."""
         task = spawn(work, forever=forever)
         self._running.add(task)
         task.add_done_callback(self._running.discard)
+        return task
 
     async def stop(self) -> None:
         await cancel_and_wait(*self._running)

@@ -9,6 +9,7 @@ import yaml  # type: ignore[import-untyped]
 
 from cluster.network import COMMANDS, CONFIG_FILES, load
 from psephos.cli import main
+from serving.settings import load_genesis
 from serving.version import VERSION
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -50,19 +51,42 @@ def test_every_service_is_locked_down(name: str) -> None:
     assert 0 < service["pids_limit"] <= 256
     assert service["logging"]["options"]["max-size"]
     assert service["restart"] == ("no" if name == "init" else "unless-stopped")
-    assert "privileged" not in service
+    assert not {"privileged", "cap_add"} & service.keys()
     for port in service.get("ports", ()):
         assert port.startswith("127.0.0.1:"), f"{port} is open to other machines"
+
+
+@pytest.mark.parametrize("name", sorted(SERVICES))
+def test_service_starts_only_what_it_needs_can_be_waited_for_and_pulls_no_psephos(name: str) -> None:
+    service = SERVICES[name]
+    assert set(service.get("depends_on", ())) == ({"init"} - {name} if name in OURS else set())
+    assert service.get("healthcheck", {}).get("disable", False) == (name == "init")
+    assert name not in OURS or service["pull_policy"] == ("build" if name == "init" else "never")
+
+
+@pytest.mark.parametrize(("value", "has_evm"), [("1", True), ("0", False)])
+def test_variable_turns_on_contracts_only_for_a_new_network(
+    value: str, has_evm: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for given, code in (("maybe", 1), (value, 0), ("1", 0)):
+        monkeypatch.setenv("PSEPHOS_EVM", given)
+        assert main([*SERVICES["init"]["command"], "--data-dir", str(tmp_path)]) == code
+    assert (load_genesis(tmp_path / "genesis.json").evm is not None) == has_evm
+    assert ("without the EVM" in capsys.readouterr().out) != has_evm
 
 
 def test_each_volume_belongs_to_one_service() -> None:
     used: dict[str, list[str]] = {}
     for name, service in SERVICES.items():
         for volume in service.get("volumes", ()):
-            if volume != "network:/network:ro":  # public data: the list of processes, and genesis
+            # Public data: the list of processes, genesis, and the cuts. Only the user's publish.toml has the long form.
+            if isinstance(volume, str) and volume not in ("network:/network:ro", "run:/network/run"):
                 used.setdefault(volume.split(":")[0], []).append(name)
     named = {volume: names for volume, names in used.items() if not volume.startswith(".")}
-    assert set(named) == set(COMPOSE["volumes"])
+    assert set(named) == set(COMPOSE["volumes"]) - {"run"}
+    for path in used.keys() - named.keys():
+        assert (ROOT / path).exists()
+        assert OURS.keys().isdisjoint(used[path])
     for volume, names in named.items():
         assert len(set(names) - {"init"}) <= 1, f"{volume} is seen by {names}"
     assert SERVICES["gateway"]["volumes"][1].endswith("gateway-secrets:ro")

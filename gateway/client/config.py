@@ -64,4 +64,7 @@ def _find_config() -> Path:
     for place in places:
         if place.is_file():
             return place
-    raise ConfigError(f"no client.toml in this folder or above: run `make up`, or set {CONFIG_VARIABLE}")
+    raise ConfigError(
+        f"no client.toml in this folder or above: set {CONFIG_VARIABLE} to that of your network, or run `make up` "
+        "if you have none. Under Docker Compose, call the gateway by HTTP"
+    )

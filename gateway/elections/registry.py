@@ -16,11 +16,12 @@ from gateway.answers import ElectionStateName, VoterKey
 from gateway.config import ElectionsConfig
 from gateway.elections.boards import Boards
 from gateway.elections.contents import PackedChecks, PlainContents
+from gateway.elections.demos import demo_elections
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.nullifier import ElectionKey
 from gateway.elections.overdue import OverdueTrustees
 from gateway.outbox.outbox import Outbox
-from gateway.problems import Conflict, Invalid, election_exists, key_mismatch, unknown_election
+from gateway.problems import Conflict, Invalid, Problem, election_exists, key_mismatch, unknown_election
 from gateway.requests import ElectionBody
 from light.definitions import ProvenElection, ProvenTally
 from light.follower import Follower
@@ -84,6 +85,7 @@ class Elections:
         self.packed_checks = PackedChecks()
         self._ballots_min = ballots_min
         self.auto_create, self._auto_options = config.auto_create, config.auto_create_options
+        self._demos = demo_elections(time.time()) if config.auto_create and config.demos else {}
         self._asked_at: dict[int, float] = {}  # the monotonic time at which each random key was last requested
         self._faults: dict[int, str | None] = {}  # in the proofs of each secret election's sums that were checked
         self._read_at: dict[int, float] = {}  # the loop time at which each election was last found up to date
@@ -348,11 +350,21 @@ class Elections:
             making.add_done_callback(lambda _: self._making.pop(id_, None))
         return await asyncio.shield(making)
 
+    async def make_demos(self) -> None:
+        """Create the demonstration elections that are missing, once validators answer. Never raises."""
+        for id_ in self._demos:
+            while self.known(id_) is None:
+                with contextlib.suppress(NoValidator, Problem):
+                    await self.ensure(id_)
+                    break  # its call is in the journal, even if it is not final yet
+                await asyncio.sleep(READ_S)
+
     async def _make(self, id_: int) -> bool:
         if await self.get(id_, fresh=True) is not None:
             return True
         options = [f"Option {number}" for number in range(self._auto_options)]
-        body = ElectionBody.read({"election_id": str(id_), "title": f"Election {id_}", "options": options})
+        plain = {"election_id": str(id_), "title": f"Election {id_}", "options": options}
+        body = ElectionBody.read(self._demos.get(id_) or plain)
         await self._outbox.add(create_call(id_, self.definition_of(body))).final(
             CREATE_WAIT_S + 2 * self._chain.block_time_s
         )

@@ -42,6 +42,7 @@ class RpcServer:
         cors_origins: the origins whose web pages may call the public listener. Other clients are not restricted.
         dev_accounts: whether callers may have the node sign with the development accounts. This is ignored unless all
             listeners are on loopback. On any address, it lets callers trace without a token.
+        dev_accounts_anywhere: with `dev_accounts`, sign even if a listener is not on loopback.
         operators: the listener that also answers `admin`, `debug`, `txpool` and GET /snapshot, if there is one.
         calls: records how long each call took.
         stop: after this signal, each connection is closed after its next response.
@@ -56,6 +57,7 @@ class RpcServer:
         hosts: Collection[str] = (),
         cors_origins: Collection[str] = (),
         dev_accounts: bool = False,
+        dev_accounts_anywhere: bool = False,
         operators: Operators | None = None,
         calls: Calls | None = None,
         stop: StopSignal | None = None,
@@ -63,7 +65,7 @@ class RpcServer:
         self._node = node
         self._bind = bind
         limits = limits or Limits()
-        accounts = _accounts(node, bind, operators) if dev_accounts else {}
+        accounts = _accounts(node, bind, operators, dev_accounts_anywhere) if dev_accounts else {}
         self._api = api = Api(node, limits, accounts, public_traces=dev_accounts)
         listener = partial(RpcListener, node, api, limits, hosts=hosts, calls=calls or Calls())
         strangers = Strangers(node.mempool, limits.strangers_share)
@@ -111,11 +113,11 @@ def _json_response(status: int, document: dict[str, object]) -> web.Response:
     return web.Response(status=status, body=orjson.dumps(document), content_type=JSON)
 
 
-def _accounts(node: NodePort, bind: tuple[str, int], operators: Operators | None) -> DevAccounts:
-    """The development accounts. Empty if any listener can be reached from another machine."""
+def _accounts(node: NodePort, bind: tuple[str, int], operators: Operators | None, anywhere: bool) -> DevAccounts:
+    """The development accounts. Unless `anywhere`, none if a listener can be reached from another machine."""
     hosts = [bind[0], *([operators.bind[0]] if operators else ())]
     non_loopback = [host for host in hosts if not is_loopback(host)]
-    if not non_loopback:
+    if anywhere or not non_loopback:
         return dev_accounts(node.chain.genesis)
     logger.warning(
         "eth_accounts stays empty: JSON-RPC is bound to %s, but signing for callers requires a loopback address",

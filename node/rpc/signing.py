@@ -76,7 +76,7 @@ class SigningMethods:
 
     @rpc("eth_accounts", result=list_of(ADDRESS))
     def accounts(self) -> list[str]:
-        """The accounts that this node signs for. Only a development node that listens on loopback has any."""
+        """The accounts that this node signs for. Only a development node on loopback or under compose has any."""
         return [data(address) for address in self._accounts]
 
     @rpc("eth_sendTransaction", _REQUEST, result=HASH)

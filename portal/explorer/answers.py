@@ -5,6 +5,7 @@ from typing import Annotated, Literal, NotRequired
 from pydantic import Field
 
 from gateway.answers import ADDRESS, Answer, BlockHash, Hash, Height, Level
+from gateway.config import StartedBy
 
 Address = Annotated[str, Field(pattern="^0x[0-9a-f]{40}$", examples=[ADDRESS])]
 Wei = Annotated[str, Field(pattern="^[0-9]+$", description="in wei, as decimal digits", examples=["0"])]
@@ -44,6 +45,9 @@ class NetworkAnswer(Answer):
     waiting: Annotated[int, Field(description="number of records in this gateway that are not final yet", examples=[0])]
     quorum: Annotated[int, Field(description="number of validators that must agree on a block", examples=[2])]
     deciding: Annotated[int, Field(description="number of validators that may vote on the next block", examples=[3])]
+    started_by: Annotated[
+        StartedBy, Field(description="what runs the processes, by the gateway's setting", examples=["up"])
+    ]
     pages_url: NotRequired[
         Annotated[
             str | None, Field(description="public address of the web pages, if one is configured", examples=[None])

@@ -21,13 +21,13 @@ from light.definitions import ProvenElection
 from light.identifiers import ELECTION_ID_PATTERN
 from light.records import Ballot
 from portal.explorer.lookups import EXPLORER
+from serving.hosts import is_loopback
 
 ENTRIES_AT_ONCE = 5_000
 _POINT = "6666666666666666666666666666666666666666666666666666666666666658"
 _FIRST = number("from", (0, 9_999_999), 0, "the position of the first entry, from 0")
 _CREDENTIAL = in_path("credential", "^[0-9a-f]{64}$", _POINT, "the public credential of a code, in Belenios' format")
 _ELECTION = in_query("election_id", ELECTION_ID_PATTERN, "1", "the election")
-_LOOPBACK = ("127.0.0.1", "::1", "localhost")
 
 
 class TrusteesAnswer(Answer):
@@ -162,9 +162,15 @@ async def _election(request: web.Request) -> ProvenElection:
     return await request.app[GATEWAY].elections.require(election_id_of(request.match_info["election_id"]))
 
 
+def _is_here(gateway: Gateway, url: str) -> bool:
+    """Whether a node runs on the gateway's computer. Under compose, a name without a dot is a container there."""
+    host = urlsplit(url).hostname or ""
+    return is_loopback(host) or (gateway.config.started_by == "compose" and not set(host) & set(".:"))
+
+
 def _trustees_view(gateway: Gateway, found: trustees.Ceremony) -> TrusteesAnswer:
     named = {one.address: one.node.node_id for one in gateway.pool.validators}
-    local = [one for one in gateway.pool.validators if urlsplit(one.node.rpc_url).hostname in _LOOPBACK]
+    local = [one for one in gateway.pool.validators if _is_here(gateway, one.node.rpc_url)]
     here = sum(one.address in found.members or not one.address for one in local)  # no address: it has not answered yet
     names = [named.get(one, "0x" + one.hex()) for one in found.members]
     return {"names": names, "needed": found.threshold, "on_this_computer": here >= found.threshold}

@@ -75,6 +75,7 @@ def network_view(gateway: Gateway) -> answers.NetworkAnswer:
         "waiting": gateway.outbox.pending_count,
         "quorum": quorum(len(head.validators)),
         "deciding": len(head.validators),
+        "started_by": gateway.config.started_by,
         "validators": nodes,
     }
 

@@ -89,14 +89,16 @@ def run(options: argparse.Namespace) -> int:
 def _site(gateway: GatewayClient) -> str:
     """The address of the pages that labels link to. Warns if customers cannot open it. Raises CommandError."""
     try:
-        site = str(gateway.get("/api/network").get("pages_url") or gateway.url)
+        network = gateway.get("/api/network")
     except GatewayFault as fault:
         if fault.status != HTTPStatus.NOT_FOUND:
             raise
         print(f"warning: {gateway.url} serves no pages, so the labels' links will not open", file=sys.stderr)
         return gateway.url
+    site = str(network.get("pages_url") or gateway.url)
     if urlsplit(site).hostname in ("127.0.0.1", "::1", "localhost"):
-        advice = "For phones, the gateway needs `psephos up --lan` or the setting [pages] url"
+        lan = "`psephos up --lan`, or " if network.get("started_by") == "up" else ""
+        advice = f"The gateway needs {lan}an address that phones reach, named in its setting [pages] url"
         print(f"warning: the labels link to {site}, which only this computer can open. {advice}", file=sys.stderr)
     return site
 

@@ -6,6 +6,7 @@ import os
 from chain.errors import CommandError
 from cluster.creation import create
 from cluster.network import Network, load
+from node.rpc.dev_accounts import MNEMONIC
 from psephos.helpers.newnetwork import (
     add_closed_options,
     add_local_options,
@@ -15,6 +16,7 @@ from psephos.helpers.newnetwork import (
     read_evm_settings,
     read_new_network,
 )
+from serving.settings import load_genesis
 
 EXAMPLES = ("psephos init --data-dir network --validators 4",)
 
@@ -39,6 +41,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Write a network's folders and start nothing."""
+    options.evm = options.evm or (options.containers and _is_evm_wanted())
     existing = load(options.data_dir)
     if existing is None:
         network = read_new_network(options, dev=options.dev, containers=options.containers, observer=options.observer)
@@ -46,11 +49,22 @@ def run(options: argparse.Namespace) -> int:
             print(f"  {process.name:<12} {process.url}  {process.address}".rstrip())
     elif options.if_missing:
         print(f"{options.data_dir} holds chain {existing.chain_id} already")
+        if options.evm and load_genesis(options.data_dir / "genesis.json").evm is None:
+            print("warning: it was made without the EVM, and that cannot change. For contracts, make a new network;")
+            print("under compose, `docker compose down -v` deletes this one with all its records")
     else:
         raise CommandError(f"{options.data_dir} already holds a network: choose another --data-dir")
     if options.containers:
         _show_addresses()
     return 0
+
+
+def _is_evm_wanted() -> bool:
+    """Whether PSEPHOS_EVM asks for --evm, since a compose file cannot leave out an option. Raises CommandError."""
+    value = os.environ.get("PSEPHOS_EVM", "")
+    if value.lower() not in ("", "0", "false", "1", "true"):
+        raise CommandError(f"PSEPHOS_EVM={value}: expected 1 or 0")
+    return value.lower() in ("1", "true")
 
 
 def write_network(options: argparse.Namespace, network: Network, *, keys: bool) -> Network:
@@ -69,4 +83,7 @@ def _show_addresses() -> None:
         print("\nOnce `docker compose ps` says healthy:")
         print(f"  votes and anchors   http://127.0.0.1:{gateway}  (page: /docs)")
         print(f"  JSON-RPC            {'  '.join(f'http://127.0.0.1:{port}' for port in rpc)}")
+        print(f"  genesis             http://127.0.0.1:{gateway}/genesis.json")
+        print(f'  funded accounts     from the public mnemonic "{MNEMONIC}"')
+        print("  state               psephos status --compose")
         print("  logs                docker compose logs --follow gateway validator-1\n")

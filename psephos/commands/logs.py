@@ -35,7 +35,8 @@ def run(options: argparse.Namespace) -> int:
     names = [network.named(options.name).name] if options.name else [process.name for process in network]
     if not options.follow and not any(table.log_file(name).exists() for name in names):
         who = options.name or "the network"
-        raise CommandError(f"{who} has no log yet, since it was never started here: `psephos up` starts it")
+        advice = "; ".join(table.advice(network, [network.named(name) for name in names]))
+        raise CommandError(f"{who} has no log yet, since it was never started here: {advice}")
     width = max(map(len, names))
     logs = [LogFile(table.log_file(name), "" if options.name else f"{name:<{width}} | ") for name in names]
     for log in logs:

@@ -10,7 +10,7 @@ from chain.domain import Domain
 from chain.errors import CommandError, LedgerError, PeerError, as_command_error
 from chain.genesis import Genesis, domain_of
 from chain.override import Override, OverrideError
-from cluster.network import NODES, load
+from cluster.network import NODES, load, require
 from light.overrides import read_overrides
 from node.config import NodeConfig, load_config
 from node.storage.leveldb import DatabaseError, LevelDB
@@ -39,7 +39,7 @@ def node_config(data_dir: Path, name: str | None) -> NodeConfig:
     """
     folder = data_dir
     if not (data_dir / "node.toml").is_file():
-        network = load(data_dir)
+        network = load(data_dir) if data_dir.exists() else require(data_dir)
         if network is None:
             raise CommandError(f"{data_dir} is neither a network's folder nor a node's folder: it has no node.toml")
         nodes = network.of_kind(*NODES)

@@ -27,7 +27,7 @@ spec:
           resources: {{ .resources | toJson }}
           env:
             - {name: PSEPHOS_GATEWAY_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            {{- include "env" (list .env (dict "PSEPHOS_GATEWAY_METRICS__BIND" "0.0.0.0:9700")) | trim | nindent 12 }}
+            {{- include "env" (list .env (dict "PSEPHOS_GATEWAY_METRICS__BIND" "0.0.0.0:9700" "PSEPHOS_GATEWAY_STARTED_BY" "kubernetes")) | trim | nindent 12 }}
           ports: [{name: http, containerPort: 8000}, {name: metrics, containerPort: 9700}]
           volumeMounts:
             - {name: data, mountPath: /network/gateway}

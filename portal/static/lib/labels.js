@@ -1,5 +1,6 @@
 // Shows a batch's labels in #labels, and in #made the buttons that print them and save their links.
 
+import { forPhones } from './advice.js'
 import { ask } from './api.js'
 import { fragmentOf } from './batch.js'
 import { writeCsv } from './csv.js'
@@ -14,7 +15,8 @@ const LOCAL = /^https?:\/\/(localhost|127\.[\d.]+|\[::1\])(:|$)/
 /** Show the first labels. Throws Refusal.
  * @param {string} batch its id @param {import('./batch.js').Tree} tree @param {string} name printed on each label */
 export async function showLabels(batch, tree, name) {
-  const site = (await ask('/api/network')).pages_url ?? location.origin,
+  const network = await ask('/api/network')
+  const site = network.pages_url ?? location.origin,
     { products } = tree
   const linkOf = (/** @type {number} */ index) => `${site}/p/${batch}#${fragmentOf(tree, index)}`
   /** @param {Event} event */
@@ -56,11 +58,7 @@ export async function showLabels(batch, tree, name) {
         h(
           'p',
           { class: 'warn' },
-          `These links lead to ${site}, so only this computer can open them. For phones, the gateway needs `,
-          h('code', {}, 'psephos up --lan'),
-          ' or the setting ',
-          h('code', {}, '[pages] url'),
-          '.',
+          `These links lead to ${site}, so only this computer can open them. The gateway needs ${forPhones(network)}.`,
         ),
       h(
         'div',

@@ -6,6 +6,7 @@ import { newCode } from './codes.js'
 import { writeCsv } from './csv.js'
 import { button, byId, count, counted, fullDate, h, save, show, tell } from './dom.js'
 import { pathOf, whoCanRead } from './paper.js'
+import { forPhones } from './advice.js'
 import { qr } from './qr.js'
 import { entriesOf, tableCsv, weightsOf } from './roll.js'
 import { reader } from './texts.js'
@@ -216,8 +217,8 @@ export async function handOut(heading, paper, slips, table) {
     tell(
       'warn',
       'Phones cannot open these links: they lead to this computer alone.',
-      'To try it here, use the saved links. For real voters, start the network by “psephos up --lan”, ' +
-        'or set url under [pages] in gateway.toml to an address that they reach, and create the election there.',
+      `To try it here, use the saved links. For real voters, the gateway needs ${forPhones(network)}. ` +
+        'Then create the election at that address.',
     )
   }
   byId('done').querySelector('h2')?.focus()

@@ -1,6 +1,7 @@
 // The network's state in words: the problem, whether anything is lost, and the commands that help.
 
-import { byId, copyable, counted, h, moment, show } from './dom.js'
+import { revival } from './advice.js'
+import { byId, counted, h, moment, show } from './dom.js'
 
 /** @typedef {import('./api.js').Validator} Validator */
 /** @typedef {{ tone: 'good' | 'warn' | 'bad', title: string, text: string, away: Validator[] }} State */
@@ -87,9 +88,9 @@ export function showState(network, commands = false) {
             {},
             `${one.name} `,
             one.silent_since ? ['has not answered since ', moment(one.silent_since)] : 'does not answer',
-            '. On its host: ',
+            '. ',
           ),
-      !one.why && [copyable(`psephos start ${one.name}`), 'If it was paused: ', copyable(`psephos resume ${one.name}`)],
+      !one.why && revival(network, one.name),
     ),
   )
   const notice = h(

@@ -158,15 +158,21 @@ async def test_busy_operator_port_also_closes_the_public_listener(node: LoneNode
         await asyncio.open_connection(*server.address)
 
 
-@pytest.mark.parametrize("private", ["127.0.0.1", "0.0.0.0"])
+@pytest.mark.parametrize(("private", "anywhere"), [("127.0.0.1", False), ("0.0.0.0", False), ("0.0.0.0", True)])
 async def test_a_node_signs_for_callers_only_where_both_listeners_are_on_loopback(
-    rpc: Caller, node: LoneNode, private: str
+    rpc: Caller, node: LoneNode, private: str, anywhere: bool
 ) -> None:
-    server = RpcServer(node, ("127.0.0.1", 0), dev_accounts=True, operators=Operators((private, 0), SECRET))
+    server = RpcServer(
+        node,
+        ("127.0.0.1", 0),
+        dev_accounts=True,
+        dev_accounts_anywhere=anywhere,
+        operators=Operators((private, 0), SECRET),
+    )
     host, port = await server.start()
     accounts = await Caller(rpc.http, f"http://{host}:{port}")("eth_accounts")
     await server.stop()
-    assert bool(accounts) == (private == "127.0.0.1")
+    assert bool(accounts) == (anywhere or private == "127.0.0.1")
 
 
 # -- host names --------------------------------------------------------------------------------------------------

@@ -1,0 +1,46 @@
+"""Advice for a command that finds no network in its --data-dir: it may run under compose, or on other hosts."""
+
+import argparse
+import os
+from pathlib import Path
+
+from chain.errors import CommandError
+from cluster.compose import ROOT, VERBS, ComposeProject
+from cluster.network import Network
+
+
+def advice_without_network(options: argparse.Namespace) -> str:
+    """What to do instead, in a way that this command knows. It never advises a second network beside compose's."""
+    missing = f"{options.data_dir} holds no network"
+    ways = " and ".join(f"--{name} URL" for name in ("gateway", "rpc") if name in options)
+    if Path.cwd() == Path(ROOT):  # the image's working directory
+        outside = (
+            "use `kubectl`" if "KUBERNETES_SERVICE_HOST" in os.environ else "run it in the folder of the compose file"
+        )
+        return (
+            f"{missing}, and this container has only one process: {f'give {ways}' if ways else f'outside, {outside}'}"
+        )
+    if options.data_dir == Path("data"):
+        try:
+            project = ComposeProject()
+            return f"{missing}, but Docker Compose has one here: {_under_compose(options, project, project.network())}"
+        except CommandError:
+            pass  # no Docker, or no project
+    remote = f". For a network that runs elsewhere, give {ways}" if ways else ""
+    return f"{missing} yet: `psephos up --data-dir {options.data_dir}` makes one{remote}"
+
+
+def _under_compose(options: argparse.Namespace, project: ComposeProject, network: Network) -> str:
+    if "compose" in options:
+        return "add --compose"
+    if options.command in VERBS:
+        return "use " + project.command_line(f"{options.command} {getattr(options, 'name', None) or ''}")
+    gateway, node = network.of_kind("gateway")[0], network.of_kind("validator")[0]
+    values = {"gateway": gateway.url, "rpc": node.url, "genesis": f"FILE (save {gateway.url}/genesis.json)"}
+    if given := [f"--{name} {value}" for name, value in values.items() if name in options]:
+        return "add " + " ".join(given)
+    name = getattr(options, "name", None) or node.name
+    return (
+        f"after `docker compose stop {name}`, use "
+        f"`docker compose run --rm {name} {options.command} --data-dir {ROOT}/{name} …`"
+    )
