@@ -81,7 +81,7 @@ def test_missing_or_empty_folder_holds_no_network(tmp_path: Path) -> None:
     assert load(tmp_path) is None
     (tmp_path / "validator-1").mkdir()  # a volume's empty mount point does not count as a network
     assert load(tmp_path) is None
-    with pytest.raises(CommandError, match="psephos up"):
+    with pytest.raises(CommandError, match="holds no network"):
         require(tmp_path)
 
 
