@@ -13,6 +13,7 @@ A network is a data directory with a folder for each process. Validators, gatewa
 Begin with `network.py`, which says which processes a network has, and on which ports. `creation.py` and `configs.py`
 write their keys, genesis and configuration files. `processes.py` starts, finds and signals them, `probe.py` asks how
 they are, and `supervisor.py` watches them for `psephos up`. `links.py` cuts and delays the links between nodes.
+`compose.py` acts on containers instead of processes, behind the same interface: `control.py`.
 
 `bench/` measures such a network, and `chaos/` disturbs it.
 """

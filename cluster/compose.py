@@ -20,11 +20,12 @@ from signal import SIGKILL, SIGSTOP, Signals
 from typing import Any
 
 from chain.errors import CommandError
-from cluster.control import STOP_GRACE_S, Control, State, read_if_any
+from cluster import links
+from cluster.control import STOP_GRACE_S, Control, State
 from cluster.network import CONFIG_FILES, FILE, LOCAL, Network, Process, parse
 
 ROOT = "/network"  # holds the folders of the processes, in every container
-SHARED = f"{ROOT}/run"
+LINKS = f"{ROOT}/{links.FILE}"
 USER_ID = 10001  # as in the Dockerfile
 FRESH_S = 0.5  # for how long one `docker inspect` answers all questions
 PAUSE_TRIES = 20  # a busy engine can fail to freeze all threads
@@ -37,13 +38,12 @@ def docker(*words: str, given: bytes = b"", check: bool = True) -> bytes:
     """Run `docker WORDS` with the input `given`, and return its output. Raises CommandError."""
     try:
         done = subprocess.run(  # nosec B603 B607 # the user's own docker, no shell
-            # In its own session: Ctrl-C must not cut an action in half.
             ["docker", *words],
             input=given,
             capture_output=True,
             timeout=TIMEOUT_S,
             check=False,
-            start_new_session=True,
+            start_new_session=True,  # Ctrl-C in the terminal must not fail the calls of other threads
         )
     except FileNotFoundError:
         raise CommandError("--compose needs the command `docker`, which is not on the PATH") from None
@@ -193,38 +193,36 @@ class ComposeProject(Control):
                     raise
             yield target
 
-    def write(self, process: Process, path: str, content: bytes) -> None:
-        self._put(process, "", {path: content})
-
     def _sharing(self) -> list[str]:
-        """The live services that have the shared volume. It is in memory, and is emptied when there are none."""
-        live = (name for name in self._names if self.state(name) != "stopped")
-        return [name for name in live if any(one["Destination"] == SHARED for one in self.inspect(name)["Mounts"])]
+        """The services that have the volume with the links' file. It is in memory, and is emptied when all stop."""
+        mounts = {name: self.inspect(name).get("Mounts", ()) for name in self._names}
+        return [name for name in mounts if any(one["Destination"] == posixpath.dirname(LINKS) for one in mounts[name])]
 
-    def read_shared(self, path: str) -> bytes | None:
-        for name in self._sharing()[:1]:
-            with self._copy(name, f"{ROOT}/{path}") as file:
-                return read_if_any(file)
-        return None
+    def _read_links(self) -> bytes | None:
+        return self._at_links('test ! -e "$0" || cat "$0"') or None
 
-    def write_shared(self, path: str, content: bytes) -> None:
-        script = 'cat > "$0.new" && mv "$0.new" "$0"', f"{ROOT}/{path}"
-        for name in self._sharing():
+    def _write_links(self, content: bytes) -> None:
+        if content and not self._sharing():
+            raise CommandError(
+                "these containers are too old for cuts and delays: `docker compose up --wait` renews them"
+            )
+        self._at_links('cat > "$0.new" && mv "$0.new" "$0"' if content else 'rm -f "$0"', content)
+
+    def _at_links(self, script: str, given: bytes = b"") -> bytes:
+        """The output of a script whose $0 is the links' file."""
+        live = [name for name in self._sharing() if self.state(name) != "stopped"]
+        for name in live:
             with contextlib.suppress(CommandError):  # it is paused, or was killed just now
-                docker("exec", "-i", self._container(name), "sh", "-c", *script, given=content)
-                return
-        self._run_beside("bootnode", "sh", "-c", *script, given=content)
+                return docker("exec", "-i", self._container(name), "sh", "-c", script, LINKS, given=given)
+        return self._run_beside(live[0], "sh", "-c", script, LINKS, given=given) if live else b""
 
-    def _run_beside(self, name: str, program: str, *arguments: str, given: bytes = b"") -> None:
+    def _run_beside(self, name: str, program: str, *arguments: str, given: bytes = b"") -> bytes:
         """Run a program in a new container, with the image and the volumes of a service that need not run."""
         options = "--rm", "-i", "--network", "none", "--volumes-from", self._container(name), "--entrypoint", program
-        docker("run", *options, self.inspect(name)["Image"], *arguments, given=given)
+        return docker("run", *options, self.inspect(name)["Image"], *arguments, given=given)
 
     def replace_folder(self, process: Process, path: str, files: Mapping[str, bytes]) -> None:
         self._run_beside(process.name, "find", _inside(process, path), "-type", "f", "-delete")
-        self._put(process, path, files)
-
-    def _put(self, process: Process, folder: str, files: Mapping[str, bytes]) -> None:
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w") as archive:
             for name, content in files.items():
@@ -232,7 +230,7 @@ class ComposeProject(Control):
                 entry.size, entry.mode, entry.mtime = len(content), 0o600, time.time()
                 entry.uid = entry.gid = USER_ID
                 archive.addfile(entry, io.BytesIO(content))
-        docker("cp", "-", f"{self._container(process.name)}:{_inside(process, folder)}", given=packed.getvalue())
+        docker("cp", "-", f"{self._container(process.name)}:{_inside(process, path)}", given=packed.getvalue())
 
     def places(self, process: Process) -> dict[str, str | None]:
         return {

@@ -5,6 +5,7 @@
 
 import contextlib
 import fcntl
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -12,8 +13,9 @@ from signal import Signals
 from typing import Literal
 
 from chain.errors import CommandError
-from cluster.links import LinkFault, read_faults, write_faults
+from cluster.links import LinkFault, dump_faults, parse_faults
 from cluster.network import Network, Process
+from serving.links import READ_EVERY_MS
 
 STOP_GRACE_S = 10.0
 
@@ -67,20 +69,16 @@ class Control(ABC):
         """A file or folder on this machine, to read during the `with` block. It is missing if the original is."""
 
     @abstractmethod
-    def write(self, process: Process, path: str, content: bytes) -> None:
-        """Make or replace a file that only the process's user can read. In a container, this is not atomic."""
-
-    @abstractmethod
     def replace_folder(self, process: Process, path: str, files: Mapping[str, bytes]) -> None:
         """Make `files`, by name, all that a folder of a stopped process holds."""
 
     @abstractmethod
-    def read_shared(self, path: str) -> bytes | None:
-        """A file that all nodes see, or None if there is none. This `path` begins with `run/`."""
+    def _read_links(self) -> bytes | None:
+        """The file of link faults, which all nodes see; None if there is none."""
 
     @abstractmethod
-    def write_shared(self, path: str, content: bytes) -> None:
-        """Make or replace a file that all nodes see, atomically. This `path` begins with `run/`."""
+    def _write_links(self, content: bytes) -> None:
+        """Replace that file atomically. Without content, delete it."""
 
     @abstractmethod
     def places(self, process: Process) -> dict[str, str | None]:
@@ -90,18 +88,14 @@ class Control(ABC):
     def command_line(self, words: str) -> str:
         """The command that does `psephos WORDS` to this network, in backquotes, to show to the user."""
 
-    def read(self, process: Process, path: str) -> bytes | None:
-        """The content of a file; None if there is none."""
-        with self.copy(process, path) as file:
-            return read_if_any(file)
-
     def link_faults(self) -> list[LinkFault]:
         """The partitions and delays that are in force. Raises CommandError."""
-        return read_faults(self.data_dir)
+        return [] if (text := self._read_links()) is None else parse_faults(text)
 
     def set_link_faults(self, network: Network, faults: Sequence[LinkFault]) -> None:
         """Replace all partitions and delays with these, and return once they are in force. Raises CommandError."""
-        write_faults(self.data_dir, network, faults)
+        self._write_links(dump_faults(network, faults).encode() if faults else b"")
+        time.sleep(READ_EVERY_MS / 1000)
 
     def advice(self, network: Network, processes: Iterable[Process] | None = None) -> list[str]:
         """A sentence for each of `processes` (default: all) that does not run, with the command that helps."""

@@ -1,15 +1,12 @@
 """Cuts and delays the links between the nodes of a development network, without root (`serving.links`)."""
 
-import time
 from collections.abc import Sequence
-from pathlib import Path
 
 from chain.errors import CommandError
 from cluster.network import NODES, Network
-from serving.files import write_atomically
-from serving.links import FILE, READ_EVERY_MS, LinkFault, decode_faults, encode_faults
+from serving.links import FILE, LinkFault, decode_faults, encode_faults
 
-__all__ = ["FILE", "LinkFault", "check_faults", "dump_faults", "parse_faults", "read_faults", "write_faults"]
+__all__ = ["FILE", "LinkFault", "check_faults", "dump_faults", "parse_faults"]
 
 
 def check_faults(network: Network, faults: Sequence[LinkFault]) -> None:
@@ -40,22 +37,3 @@ def parse_faults(text: str | bytes) -> list[LinkFault]:
         return decode_faults(text)
     except ValueError as error:
         raise CommandError(f"{FILE} is damaged ({error}): `psephos heal` replaces it") from None
-
-
-def read_faults(data_dir: Path) -> list[LinkFault]:
-    """The faults that are in force. Raises like `parse_faults`."""
-    try:
-        return parse_faults((data_dir / FILE).read_bytes())
-    except FileNotFoundError:
-        return []
-
-
-def write_faults(data_dir: Path, network: Network, faults: Sequence[LinkFault]) -> None:
-    """Replace all faults with these, and return once they are in force. Raises like `check_faults`."""
-    path, text = data_dir / FILE, dump_faults(network, faults)
-    if faults:
-        path.parent.mkdir(exist_ok=True)
-        write_atomically(path, text)
-    else:
-        path.unlink(missing_ok=True)
-    time.sleep(READ_EVERY_MS / 1000)

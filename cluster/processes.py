@@ -18,6 +18,7 @@ from pathlib import Path
 
 from chain.errors import CommandError
 from cluster.control import STOP_GRACE_S, Control, State, read_if_any
+from cluster.links import FILE as LINKS
 from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, Network, Process, ProcessKind
 from cluster.ports import port_is_free
 from serving.files import write_atomically
@@ -123,7 +124,7 @@ class ProcessTable(Control):
         return self.data_dir / "run" / f"{name}.json"
 
     def places(self, process: Process) -> dict[str, str | None]:
-        metrics = self.read(process, "metrics.url") if self.alive(process.name) else None
+        metrics = read_if_any(self.folder(process) / "metrics.url") if self.alive(process.name) else None
         return {
             "data_dir": str(self.folder(process)),
             "config": str(self.folder(process) / CONFIG_FILES[process.kind]),
@@ -134,21 +135,22 @@ class ProcessTable(Control):
     def copy(self, process: Process, path: str) -> contextlib.AbstractContextManager[Path]:
         return contextlib.nullcontext(self.folder(process) / path)
 
-    def write(self, process: Process, path: str, content: bytes) -> None:
-        write_atomically(self.folder(process) / path, content, mode=0o600)
+    def _read_links(self) -> bytes | None:
+        return read_if_any(self.data_dir / LINKS)
 
-    def read_shared(self, path: str) -> bytes | None:
-        return read_if_any(self.data_dir / path)
-
-    def write_shared(self, path: str, content: bytes) -> None:
-        (self.data_dir / path).parent.mkdir(exist_ok=True)
-        write_atomically(self.data_dir / path, content)
+    def _write_links(self, content: bytes) -> None:
+        path = self.data_dir / LINKS
+        if content:
+            path.parent.mkdir(exist_ok=True)
+            write_atomically(path, content)
+        else:
+            path.unlink(missing_ok=True)
 
     def replace_folder(self, process: Process, path: str, files: Mapping[str, bytes]) -> None:
         for file in (self.folder(process) / path).iterdir():
             file.unlink()
         for name, content in files.items():
-            self.write(process, f"{path}/{name}", content)
+            write_atomically(self.folder(process) / path / name, content, mode=0o600)
 
     def recorded(self, name: str) -> ProcessIdentity | None:
         """The process last started under this name, even if it has ended."""

@@ -23,7 +23,7 @@ from cluster.bench.ageing import REGISTRAR, History, add_history, signed_call
 from cluster.bench.run import SendingPace, measure
 from cluster.bench.testbed import CHAIN_ID, Testbed, is_ready
 from cluster.bench.wire import RpcFailed
-from cluster.links import LinkFault, write_faults
+from cluster.links import LinkFault
 from cluster.network import Process
 from cluster.probe import wait_for_start
 
@@ -246,12 +246,12 @@ class _Trial:
         await self._stop(self._network.processes)
         id_ = 0xA6F00 + 2 * len(self._votes_in)
         delay = LinkFault("delay", tuple(process.name for process in self._validators), DELAY_MS)
-        write_faults(self._table.data_dir, self._network, [delay])
+        self._table.set_link_faults(self._network, [delay])
         try:
             await self._start(self._network.of_kind("bootnode", "validator", "gateway"))
             self._say("secret ballots over a distance")
             far = await self._secret_rate(id_)
-            write_faults(self._table.data_dir, self._network, [])
+            self._table.set_link_faults(self._network, [])
             self._say("secret ballots, and their record")
             near = await self._secret_rate(id_ + 1)
             figures = {"near_a_second": near, "far_a_second": far, "far_ratio": far / near}

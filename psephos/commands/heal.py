@@ -2,20 +2,19 @@
 
 import argparse
 
-from cluster.links import write_faults
-from cluster.network import require
-from psephos.helpers.options import add_data_dir
+from psephos.helpers.target import add_target, open_target
 
 EXAMPLES = ("psephos heal",)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = "Ends all partitions and delays that `psephos partition` or `psephos chaos` has made."
-    add_data_dir(parser)
+    add_target(parser)
 
 
 def run(options: argparse.Namespace) -> int:
     """Heal all links."""
-    write_faults(options.data_dir, require(options.data_dir), [])
+    network, table = open_target(options)
+    table.set_link_faults(network, [])
     print("no link is cut or delayed now; nodes that have lost each other reconnect within seconds")
     return 0

@@ -4,9 +4,7 @@ import argparse
 
 from chain.errors import CommandError
 from cluster.links import LinkFault, check_faults
-from cluster.network import require
-from cluster.processes import ProcessTable
-from psephos.helpers.options import add_data_dir
+from psephos.helpers.target import add_target, open_target
 
 EXAMPLES = ("psephos partition validator-3", "psephos partition validator-1 validator-2")
 
@@ -18,12 +16,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "of a process, and ends with `psephos heal` or `psephos down`."
     )
     parser.add_argument("names", nargs="+", metavar="NAME", help="the validators and observers on one side of the cut")
-    add_data_dir(parser)
+    add_target(parser)
 
 
 def run(options: argparse.Namespace) -> int:
     """Add a partition to the faults that are in force."""
-    network, table = require(options.data_dir), ProcessTable(options.data_dir)
+    network, table = open_target(options)
     cut = LinkFault("partition", tuple(sorted(set(options.names))))
     check_faults(network, [cut])
     if all(table.state(process.name) == "stopped" for process in network):
