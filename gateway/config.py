@@ -200,6 +200,7 @@ PUBLIC = (
     "/api/live",
     "/api/blocks",
     "/api/blocks/{block}",
+    "/api/traces/{height}",
     "/api/transactions/{hash}",
     "/api/addresses/{address}",
     "/api/search",

@@ -218,7 +218,8 @@ def _shifts_ms(trace: MergedTrace) -> dict[str, int]:
     """What to add to each lane's times, to bring it to the median clock. So a few liars cannot move the others.
 
     Two clocks count as equal unless a message has arrived before it was sent. Then the quickest messages in both
-    directions are taken to be equally quick, as NTP does (RFC 5905, section 8).
+    directions are taken to be equally quick, as NTP does (RFC 5905, section 8). But one of them may have been held
+    up by a cut, so a clock is moved by at most twice of what is certain.
     """
     quickest_ms: dict[tuple[str, str], int] = {}
     for receiver, event, sent_ms, _ in trace.arrivals:
@@ -230,10 +231,11 @@ def _shifts_ms(trace: MergedTrace) -> dict[str, int]:
         yield 0
         for other in trace.lanes:
             there, back = quickest_ms.get((one, other)), quickest_ms.get((other, one))
+            certain = min(there or 0, 0) - min(back or 0, 0)
             if there is not None and back is not None:
-                yield (there - back) / 2 if min(there, back) < 0 else 0
+                yield min((there - back) / 2, 2 * certain, key=abs)
             elif there is not None or back is not None:
-                yield min(there or 0, 0) - min(back or 0, 0)
+                yield certain
 
     return {address: round(median(lags_ms(address))) for address in trace.lanes}
 
@@ -263,7 +265,7 @@ def explain(trace: MergedTrace) -> list[str]:
     if len({event.block_hash for event in trace.finals.values()}) > 1:
         lines.append("The traces name different final blocks: if they are true, the chain has forked.")
     if silent := trace.names.keys() - trace.lanes.keys():
-        lines.append(f"There is no trace from {trace.listed(silent)}: not reached, behind, or restarted since.")
+        lines.append(f"There is no trace from {trace.listed(silent)}: not reached, behind, restarted, or of 1.0.0.")
     if shifts := [f"{trace.names[address]} by {ms:+,} ms" for address, ms in trace.shifts_ms.items() if ms]:
         lines.append(f"Messages seemed to arrive before they were sent, so clocks were moved: {', '.join(shifts)}.")
     return lines

@@ -86,7 +86,8 @@ class _Axis:
     """Gives each time its x. All time has one scale, except for `folds`: waits that would leave no room for the rest.
 
     Time is cut at the first act of each step, and around the longest silences. A piece is folded if it is longer than
-    all shorter pieces together, and than three usual messages take; and so is each longer piece.
+    all shorter pieces together and than three usual ones, or than the way from the last PROPOSAL to the block; and so
+    is each longer piece. A piece is never folded if three usual messages would take as long.
     """
 
     def __init__(self, trace: MergedTrace, steps: list[Event], left: float, right: float) -> None:
@@ -100,9 +101,14 @@ class _Axis:
         cuts = {times[0], times[-1], *(max(step.time_ms, times[0]) for step in steps)}
         self.cuts = sorted(cuts.union(*(pair for pair in silences if pair[1] - pair[0] > long_ms)))
         pieces = [end - begin for begin, end in pairwise(self.cuts)]
+        ways_ms = [
+            final.time_ms - proposal.time_ms
+            for final in trace.finals.values()
+            if (proposal := trace.proposals.get(final.round))
+        ]
         scaled_ms = longest_ms = 0
         for ms in sorted(pieces):
-            if ms > max(long_ms, scaled_ms):
+            if ms > max(long_ms, min([max(scaled_ms, 3 * median_low(pieces)), *ways_ms])):
                 break
             scaled_ms, longest_ms = scaled_ms + ms, ms
         self.folds = [pair for pair in pairwise(self.cuts) if pair[1] - pair[0] > longest_ms]
@@ -131,7 +137,8 @@ class _Diagram:
         self.right = LEFT + PLOT + 70 * min(max(len(trace.rounds) - 4, 0), 12)
         firsts: dict[tuple[str, int], Event] = {}
         for event in trace.acts:
-            firsts.setdefault((event.kind, event.round), event)
+            if event.kind != "prepare" or event.validator != trace.proposer(event.round):  # that goes with its PROPOSAL
+                firsts.setdefault((event.kind, event.round), event)
         self._steps = list(firsts.values())
         # The wait for round 0's PROPOSAL began before the first event, and a wait may go on after the last one.
         before, after = 24 if 0 in trace.proposals else 160, 16 if trace.is_final else 190
@@ -143,14 +150,15 @@ class _Diagram:
     def rounds(self) -> Iterator[Shape]:
         """A band for each round, from when the first validator entered it, and a gap where its PROPOSAL is missing."""
         trace, begins = self._trace, {0: float(LEFT)}
+        deciding = {final.round for final in trace.finals.values()}
         for step in self._steps:
             if step.round > max(begins):
                 begins[step.round] = self._axis.x(step.time_ms)
         for round_, (left, right) in zip(begins, pairwise([*begins.values(), self.right]), strict=True):
             proposer, width = trace.proposer(round_), max(right - left - 2, 1)
-            name, is_over = trace.names[proposer], round_ < trace.last_round
-            colour = COLOURS["timeout" if is_over else "commit" if trace.is_final else "roundChange"]
-            state = "fails" if is_over else "decides" if trace.is_final else "waits"
+            name, is_over = trace.names[proposer], round_ < min(deciding, default=trace.last_round)
+            state = "fails" if is_over else "decides" if round_ in deciding else "is needless" if deciding else "waits"
+            colour = COLOURS[{"fails": "timeout", "decides": "commit"}.get(state, "roundChange")]
             tip = f"round {round_} {state}; its proposer is {name}"
             yield _shape("rect", tip, x=left, y=0, width=width, height=40, rx=5, fill=colour, opacity=0.16)
             heading = _fitting(width - 14, f"round {round_} {state}", f"round {round_}", str(round_))
@@ -172,7 +180,7 @@ class _Diagram:
             width, took = x(end) - x(begin), _duration(end - begin)
             yield _shape("rect", f"{took}, shortened", x=x(begin), y=TOP, width=width, height=y - TOP, opacity=0.07)
             yield _stroke(f"M{x(begin) + width / 2 - 5:.0f} {y + 5}l5 -10m0 10l5 -10")
-            label = _fitting(width + 4, f"+{took}", f"+{(end - begin) / 1000:.2g} s")
+            label = _fitting(width - 4, f"+{took}", f"+{(end - begin) / 1000:.1f} s")
             yield _text(x(begin) + width / 2, y + 34, label, text_anchor="middle", font_style="italic", opacity=0.75)
         taken: list[tuple[float, float]] = []
         for time_ms in [*(step.time_ms for step in self._steps), *self._axis.cuts] if self._steps else ():
@@ -215,7 +223,7 @@ class _Diagram:
             return [f"{'final' if commits >= trace.quorum else 'fetched it'} at {self._since(final.time_ms)}"]
         wait = trace.wait(address)
         if wait is None:
-            return ["no trace", "down, or restarted since"]
+            return ["no trace", "away, behind, or restarted"]
         who = _fitting(RIGHT - 10, trace.listed(wait.missing), trace.listed(wait.missing, 2)) or "the others"
         if wait.kind == "proposal":
             return ["is to propose"] if address in wait.missing else ["waits for the PROPOSAL", f"of {who}"]
@@ -232,7 +240,7 @@ class _Diagram:
             paths[is_bold, event.kind, sent_ms is None].append(
                 _arrow(begin, y1, end, y2 + (4 if y1 > y2 else -4), head)
             )
-        faint = min(0.55, 2.4 / len(self._ys))
+        faint = min(0.7, 2.8 / len(self._ys))
         for (is_bold, kind, is_guess), arrows in sorted(paths.items()):
             yield _stroke(
                 "".join(arrows),
@@ -264,7 +272,7 @@ class _Diagram:
         """What each validator did. Acts of the same moment stand side by side, in their order."""
         free: dict[str, float] = {}
         for event in self._trace.acts:
-            x = self._axis.x(event.time_ms) - (10 if event.kind == "timeout" else 0)
+            x = self._axis.x(event.time_ms)
             x = min(max(x, free.get(event.validator, 0)), x + 22)
             free[event.validator] = x + 11
             what = f"sends {MESSAGES[event.kind]}" if event.kind in MESSAGES else event.kind
@@ -298,7 +306,7 @@ class _Diagram:
         lines = (
             f"Arrows are messages. Bold: a PROPOSAL, or the one that completes a quorum ({trace.quorum} of "
             f"{len(trace.names)}, with one’s own). Dotted: it has not arrived.",
-            "Grey: a long wait, shortened. Each lane is that validator’s own word, by its own clock.",
+            "Dashed: sent at an unknown time. Grey: a long wait, shortened. Each lane is that validator’s own word.",
         )
         for at, line in enumerate(lines):
             yield _text(LEFT, y + 22 + 17 * at, line, opacity=0.75)

@@ -19,6 +19,8 @@ import httpx
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from cluster.network import load
+from cluster.processes import ProcessTable
+from serving.links import LinkFault
 
 FOLDER = Path(__file__).resolve().parent.parent / "docs" / "pictures"
 BYTES_MAX = 60_000
@@ -201,7 +203,8 @@ def main() -> None:
     network = load(data_dir)
     if network is None or network.gateway is None:
         raise SystemExit(f"{data_dir} has no network with a gateway: start one with `make up`")
-    url = network.gateway.url
+    url, table = network.gateway.url, ProcessTable(data_dir)
+    distance = LinkFault("delay", tuple(one.name for one in network.of_kind("validator")), 50)
 
     def psephos(verb: str) -> None:
         command = [sys.executable, "-m", "psephos", verb, "validator-2", "--data-dir", data_dir]
@@ -224,12 +227,19 @@ def main() -> None:
         with open_page(browser, f"{url}/network", WIDE) as page:
             expect(page.get_by_role("status")).to_contain_text("take part")
             try:
+                table.set_link_faults(network, [distance])
                 psephos("kill")
                 expect(page.get_by_text("psephos start validator-2")).to_be_visible()
                 cast(client, 12)
                 expect(page.locator(".took").first).to_be_visible()
                 save_screenshot(page, "network")
+                page.get_by_role("link", name="See the round change").click()
+                diagram = page.get_by_role("img", name="Space-time diagram")
+                page.set_viewport_size({"width": 1060, "height": int(diagram.get_attribute("height") or 0) + 60})
+                page.locator("#consensus").evaluate("section => section.scrollIntoView()")
+                save_screenshot(page, "round-change")
             finally:
+                table.set_link_faults(network, [])
                 psephos("start")
 
 

@@ -59,15 +59,14 @@ _CONSENSUS = record(
     guardFloor=QUANTITY,
     deadlineMs=nullable(_INTEGER),
 )
-_EVENT = record(
-    "event of consensus",
-    timeMs=QUANTITY,
-    kind=JsonType({"type": "string", "enum": list(KINDS)}),
-    round=QUANTITY,
-    validator=ADDRESS,
-    blockHash=nullable(HASH),
-)
-_TRACE = record("trace", height=QUANTITY, events=list_of(_EVENT))
+EVENT_FIELDS = {
+    "timeMs": QUANTITY,
+    "kind": JsonType({"type": "string", "enum": list(KINDS)}),
+    "round": QUANTITY,
+    "validator": ADDRESS,
+    "blockHash": nullable(HASH),
+}
+_TRACE = record("trace", height=QUANTITY, events=list_of(record("event of consensus", **EVENT_FIELDS)))
 
 
 class HistoryMethods(MethodGroup):

@@ -238,3 +238,22 @@ class LiveMessage(Answer):
 
     network: NotRequired[NetworkAnswer | None]
     blocks: NotRequired[list[BlockSeals] | None]
+
+
+class SvgElement(Answer):
+    """An element of a diagram."""
+
+    tag: Annotated[str, Field(examples=["text"])]
+    attributes: Annotated[dict[str, str], Field(examples=[{"x": "110", "y": "16"}])]
+    text: Annotated[str, Field(description="the content of a `text`, else a tooltip", examples=["round 0 decides"])]
+
+
+class ShownTrace(Answer):
+    """One height of consensus, according to the validators."""
+
+    height: Height
+    says: Annotated[list[str], Field(examples=[["Round 0: validator-2 proposed a block at 0 ms."]])]
+    note: Annotated[str, Field(examples=["A trace is each validator's own word, by its own clock."])]
+    diagram: Annotated[
+        list[SvgElement], Field(description="the `svg` element, then its children; empty if nobody has a trace")
+    ]

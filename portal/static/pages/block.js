@@ -3,6 +3,7 @@
 import { ask } from '../lib/api.js'
 import { byId, counted, h, link, moment, pairs, say, short, show, tell } from '../lib/dom.js'
 import { validatorNames } from '../lib/names.js'
+import { showTrace } from '../lib/trace.js'
 
 const id = location.pathname.split('/')[2]
 
@@ -48,6 +49,8 @@ async function load() {
   ])
   show('facts', facts, h('p', { class: 'row' }, link(`/blocks/${block.height + 1}`, 'Next block')))
   show('raw', h('summary', {}, 'Raw data, to check it yourself'), h('pre', {}, JSON.stringify(block, null, 2)))
+  byId('consensus').hidden = false
+  await showTrace(block.height)
 }
 
 load().catch((error) => {

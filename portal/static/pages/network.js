@@ -1,12 +1,16 @@
 // The operators' page: problems, commands that solve them, and what each validator did in the last blocks.
 
-import { byId, copyable, count, fact, h, moment, s, show } from '../lib/dom.js'
+import { byId, copyable, count, fact, h, link, moment, s, show } from '../lib/dom.js'
 import { follow } from '../lib/live.js'
 import { addressLink } from '../lib/names.js'
 import { showUnreachable, showState } from '../lib/state.js'
+import { showTrace } from '../lib/trace.js'
 
 const CELL = 14 // the width of one block in a validator's row of recent blocks, in pixels
 const BLOCKS_MAX = 120
+const STANDS_AFTER_MS = 2000 // if records have waited for so long without a block, the chain stands
+const LOOK_EVERY_MS = 1000
+let movedAt = 0 // when the last block came, or records began to wait
 /** @type {import('../lib/live.js').LiveBlock[]} */
 let blocks = []
 /** @type {import('../lib/api.js').Network | null} */
@@ -96,16 +100,32 @@ function onNetwork(news) {
       h('dd', {}, copyable(news.genesis_hash)),
     )
   }
+  if (!network?.waiting || network.height !== news.height) movedAt = performance.now()
   network = news
   showState(news, true)
   draw()
 }
 
+function stands() {
+  if (!network) return false
+  return network.level === 3 || (network.waiting > 0 && performance.now() - movedAt > STANDS_AFTER_MS)
+}
+
+/** Show the height in progress for as long as the chain stands. */
+async function watchStanding() {
+  if (stands() && !document.hidden) await showTrace('pending')
+  byId('standing').hidden = !stands()
+  setTimeout(watchStanding, LOOK_EVERY_MS)
+}
+
+watchStanding()
 follow({
   network: onNetwork,
   away: showUnreachable,
   blocks(news) {
     blocks = [...blocks, ...news].slice(-BLOCKS_MAX)
+    const changed = news.filter((one) => one.round).at(-1)?.height
+    if (changed) show('changed', link(`/blocks/${changed}`, `See the round change of block ${changed}`))
     draw()
   },
 })

@@ -13,7 +13,8 @@ from node.rpc.dev_accounts import dev_accounts
 from node.rpc.limits import Limits
 from node.rpc.methods import JsonType, Method, registry
 from node.rpc.node_methods import NodeMethods
-from node.rpc.params import BOOLEAN, HASH
+from node.rpc.params import BOOLEAN, HASH, QUANTITY
+from node.rpc.poa_history import EVENT_FIELDS
 from node.rpc.ports import Syncing
 from node.rpc.results import EVENT_LOG, HEADER_FIELDS, PROGRESS, TRANSACTION, record
 from node.rpc.subscriptions import KINDS
@@ -32,6 +33,7 @@ DUE = {
 NOTIFICATIONS = {
     "newHeads": record("header", **HEADER_FIELDS),
     "logs": EVENT_LOG,
+    "consensus": record("event", height=QUANTITY, **EVENT_FIELDS),
     "newPendingTransactions": JsonType({"oneOf": [HASH.schema, TRANSACTION.schema]}),
     "syncing": JsonType({"oneOf": [{"const": False}, record("change", syncing=BOOLEAN, status=PROGRESS).schema]}),
 }
@@ -105,6 +107,7 @@ async def test_every_notification_fits_its_schema(server_url: str, node: LoneNod
         ["newPendingTransactions"],
         ["newPendingTransactions", True],
         ["syncing"],
+        ["consensus"],
     ]
     assert {params[0] for params in wanted} == NOTIFICATIONS.keys() == set(KINDS)
     async with aiohttp.ClientSession() as session, session.ws_connect(server_url) as socket_:

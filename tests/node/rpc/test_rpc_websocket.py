@@ -12,6 +12,7 @@ import pytest
 from node.rpc.limits import Limits
 from node.rpc.ports import Syncing
 from node.rpc.server import RpcServer
+from node.trace import RECENT_MAX
 from tests.support.lone_node import ADDRESSES, ALICE, BOB, GATEWAY_KEY, LoneNode
 
 WITHIN_S = 30
@@ -235,3 +236,19 @@ async def test_shutdown_closes_websockets_with_going_away(node: LoneNode, sessio
         assert message.data == aiohttp.WSCloseCode.GOING_AWAY
         await stopping
     assert not node.watchers
+
+
+async def test_consensus_subscribers_get_the_trace_until_they_fall_behind(client: Client, node: LoneNode) -> None:
+    node.mine()
+    subscription = await client.subscribe("consensus")
+    node.trace.timed_out(2, 0)
+    for watcher in node.watchers:
+        watcher.trace_grew()
+    asked = ("pending", "0x2", "latest", "0x3", "earliest")
+    pending, same, latest, *none = [(await client.call("poa_getTrace", block))["result"] for block in asked]
+    assert (same, latest["height"], none) == (pending, "0x1", [None, None])
+    assert await client.told(subscription) == {"height": "0x2", **pending["events"][0]}
+    for round_ in range(1, RECENT_MAX + 2):
+        node.trace.timed_out(2, round_)
+    node.mine()
+    assert "too slow" in str((await client.socket.receive(WITHIN_S)).extra)

@@ -1,0 +1,109 @@
+"""The route that draws a height of consensus from the validators' traces. This gateway cannot check a trace."""
+
+import asyncio
+import re
+import time
+from contextlib import suppress
+
+import orjson
+from aiohttp import web
+
+from chain.hexes import data
+from gateway.access import Rate
+from gateway.api.common import GATEWAY, Json
+from gateway.api.operations import in_path, operation
+from gateway.problems import Problem, not_valid
+from gateway.service import Gateway
+from light.pool import Validator
+from light.rpc_client import RpcFailure, ValidatorRefusal
+from light.traces import HEIGHTS_KEPT, OWN_WORD, explain, merge
+from portal.diagram import drawing
+from portal.explorer import answers
+from portal.explorer.lookups import EXPLORER, TRANSACTION_PRICE
+
+FRESH_S = 1.0  # for so long, all callers get the same drawing of a height
+ANSWER_WITHIN_S = 3.0
+DRAWING_PRICE = 50  # for the caller who causes a new drawing
+# For all callers together, since each drawing asks every validator. One of n > 10 validators counts (n / 10)² times.
+DRAWINGS_PER_S, DRAWINGS_BURST = 4.0, 80
+
+_PATTERN = "^([0-9]{1,9}|pending)$"
+_HEIGHT = in_path("height", _PATTERN, "pending", "a block's height, or `pending` for the height in progress")
+
+
+class Drawings:
+    """Makes one drawing at a time, at a limited rate, and shares it among callers."""
+
+    def __init__(self) -> None:
+        self._made: dict[int, tuple[float, bytes]] = {}  # by height: when (monotonic), and the answer
+        self._lock = asyncio.Lock()
+        self._rate = Rate(DRAWINGS_PER_S, DRAWINGS_BURST)
+
+    async def get(self, request: web.Request, height: int) -> bytes:
+        """The JSON of `answers.ShownTrace`. Raises Problem 429."""
+        gateway = request.app[GATEWAY]
+        async with self._lock:
+            self._made = {key: made for key, made in self._made.items() if made[0] > time.monotonic() - FRESH_S}
+            if height not in self._made:
+                request.app[EXPLORER].charge(request, DRAWING_PRICE)
+                price = min(max(1, (gateway.pool.set_size / 10) ** 2), DRAWINGS_BURST)
+                self._rate.charge("", "This gateway has drawn too many diagrams in a short time.", price)
+                body = await _collect(gateway, height)
+                self._made[height] = time.monotonic(), body
+            return self._made[height][1]
+
+
+DRAWINGS: web.AppKey[Drawings] = web.AppKey("drawings", Drawings)
+
+
+@operation("GET /api/traces/{height}", "read", "network", answers.ShownTrace, _HEIGHT, problems=(404,))
+async def trace(request: web.Request) -> Json[answers.ShownTrace]:
+    """How the validators agreed on a block, or who waits for whom: in words, and as a space-time diagram.
+
+    It is made from `poa_getTrace` of each validator that answers. That is their own word, which nobody can check.
+    """
+    text, pending = request.match_info["height"], request.app[GATEWAY].follower.head.header.number + 1
+    if not re.fullmatch(_PATTERN, text):
+        raise not_valid("height", text, _HEIGHT.text)
+    height = pending if text == "pending" else int(text)
+    if not 1 <= height <= pending:
+        raise Problem(404, "unknown-block", f"There is no height {height}: expected 1 to {pending}, or pending.")
+    request.app[EXPLORER].charge(request, TRANSACTION_PRICE)
+    if height < pending - HEIGHTS_KEPT:
+        body = _encode(height, {}, {})
+    else:
+        body = await request.app[DRAWINGS].get(request, height)
+    return Json(body=body, content_type="application/json")
+
+
+async def _collect(gateway: Gateway, height: int) -> bytes:
+    async def ask(validator: Validator) -> object:
+        # Not the call's own timeout, which would mark the validator as unreachable for ballots, too.
+        with suppress(RpcFailure, ValidatorRefusal, TimeoutError):
+            async with asyncio.timeout(ANSWER_WITHIN_S):
+                return await gateway.pool.call(validator, "poa_getTrace", (hex(height),), 10 * ANSWER_WITHIN_S)
+        return None
+
+    known = {data(one.address): one for one in reversed(gateway.pool.ordered())}
+    addresses = map(data, gateway.follower.validators_at(height))
+    names = {address: known[address].node.node_id if address in known else "" for address in addresses}
+    asked = [address for address in names if address in known and known[address].reachable]
+    traces = await asyncio.gather(*(ask(known[address]) for address in asked))
+    return await asyncio.to_thread(_encode, height, names, dict(zip(asked, traces, strict=True)))
+
+
+def _encode(height: int, names: dict[str, str], traces: dict[str, object]) -> bytes:
+    merged = merge(height, names, traces)
+    shapes = drawing(merged) if merged.lanes else []
+    shown: answers.ShownTrace = {
+        "height": height,
+        "says": explain(merged),
+        "note": OWN_WORD,
+        "diagram": [{"tag": tag, "attributes": attributes, "text": text} for tag, attributes, text in shapes],
+    }
+    return orjson.dumps(shown)
+
+
+def setup(app: web.Application) -> None:
+    """Add the drawings that callers share."""
+    app[DRAWINGS] = Drawings()

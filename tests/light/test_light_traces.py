@@ -1,0 +1,41 @@
+"""Merged traces say who waits for whom, whatever the clocks, and whatever one validator answers."""
+
+import pytest
+
+from light.traces import EVENTS_MAX, explain, merge
+from tests.support.traces import answers, dead_proposer, merged, names, split, started
+
+
+async def test_a_split_names_who_waits_for_whom() -> None:
+    wait = "wait in round 1 for ROUND-CHANGEs: 2 of the 3 needed, and none from"
+    assert explain(merged(await split(), 2))[2:] == [
+        f"validator-1 and validator-2 {wait} validator-3 and validator-4.",
+        f"validator-3 and validator-4 {wait} validator-1 and validator-2.",
+    ]
+
+
+@pytest.mark.parametrize("error_ms", [0, -300, 3_600_000])
+async def test_a_wrong_clock_is_set_by_the_others(error_ms: int) -> None:
+    net = await dead_proposer()
+    given, first = answers(net, 2), next(iter(names(net)))
+    for event in given[first]["events"]:
+        event["timeMs"] = hex(int(event["timeMs"], 16) + error_ms)
+    trace = merge(2, names(net), given)
+    assert trace.lanes == merged(net, 2).lanes
+    assert (f"validator-1 by {-error_ms:+,} ms" in explain(trace)[-1]) == bool(error_ms)
+
+
+async def test_a_liar_spoils_only_its_own_lane() -> None:
+    net, _ = await started()
+    given, (liar, other, *_) = answers(net, 1), names(net)
+    event = given[liar]["events"][0]
+    lies: list[object] = [None, 5, "x", [], {}, {"height": "0x2", "events": [event]}]
+    wrong: list[object] = [[], {}, 1.5, "<b>", "-0x1", "0x" + "f" * 99]
+    lists = [[event | {name: value}] for name in event for value in wrong]
+    lists += [[event] * 1000, [None], [event | {"kind": "final", "validator": other}]]
+    for lie in lies + [{"height": "0x1", "events": events} for events in lists]:
+        trace = merge(1, names(net), given | {liar: lie})
+        assert not trace.lanes.get(liar), lie
+        assert trace.lanes[other] == merged(net, 1).lanes[other]
+    given[liar]["events"] = [event | {"round": hex(number)} for number in range(300)]
+    assert len(merge(1, names(net), given).lanes[liar]) == EVENTS_MAX
