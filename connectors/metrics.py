@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
-from serving.metrics import INFO, LOOP_LAG, Metric, MetricsServer, Page
+from serving.forks import Forks
+from serving.metrics import FORK_DETECTED, INFO, LOOP_LAG, Metric, MetricsServer, Page
 from serving.version import VERSION
 
 AFFORDABLE = Metric(
@@ -17,7 +18,7 @@ MIRRORED = Metric(
 
 
 def serve_metric(
-    bind: str | None, kind: str, metric: Metric, read: Callable[[], int | None]
+    bind: str | None, kind: str, metric: Metric, read: Callable[[], int | None], forks: Forks
 ) -> AbstractAsyncContextManager[None]:
     """Answer GET /metrics at `bind` (host:port) while the body of `async with` runs. If `bind` is None, do nothing.
 
@@ -26,7 +27,8 @@ def serve_metric(
 
     async def fill(page: Page) -> None:
         page.put(INFO, 1, VERSION, kind, kind, "")
+        page.put(FORK_DETECTED, bool(forks.open))
         if (value := read()) is not None:
             page.put(metric, value)
 
-    return MetricsServer((INFO, LOOP_LAG, metric), fill).running(bind)
+    return MetricsServer((INFO, LOOP_LAG, FORK_DETECTED, metric), fill).running(bind)

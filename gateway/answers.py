@@ -758,6 +758,13 @@ ConsistencyProof = TypedDict(
 )
 
 
+class LogBlock(Answer):
+    """A block of the chain that holds a log."""
+
+    block_number: Height
+    block_hash: BlockHash
+
+
 class LogLeaf(Answer):
     """One entry of a log."""
 
@@ -837,7 +844,7 @@ class ReadyAnswer(Answer):
     """Whether the gateway accepts records, and its level of degradation."""
 
     ready: Annotated[bool, Field(examples=[True])]
-    status: Annotated[Literal["ready", "not_ready"], Field(examples=["ready"])]
+    status: Annotated[Literal["ready", "not_ready", "forked", "ahead"], Field(examples=["ready"])]
     level: Level
     meaning: Annotated[str, Field(examples=["all validators"])]
     validators: Annotated[

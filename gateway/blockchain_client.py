@@ -135,7 +135,7 @@ def _in_its_thread(
     async def run(self: "BlockchainClient", /, *given: Arguments.args, **more: Arguments.kwargs) -> T:
         thread = self._ensure_runtime().thread
         try:
-            return await thread.run(method(self, *given, **more))
+            return await thread.run(self._unless_forked(partial(method, self, *given, **more)))
         except LoopEnded:
             if thread.failure is not None:
                 raise ClientError(f"the client has failed ({thread.failure}). {AFTER_FAILURE}") from None
@@ -149,7 +149,8 @@ class BlockchainClient:
 
     Use it with `async with`, or call `start` and `close`. It also starts automatically on first use. Several event
     loops and threads may share one client, even concurrently. If one of its background tasks fails, the failure is
-    logged, and every call raises ClientError until `close` is called.
+    logged, and every call raises ClientError until `close` is called. The same holds once the validators have another
+    history than the one that the client has verified (a fork).
 
     Args:
         validators: the validators to ask; by default, those of the configuration.
@@ -197,6 +198,15 @@ class BlockchainClient:
                 # parent's connections.
                 self._parent_runtime, self._runtime = self._runtime, _ClientRuntime()
             return self._runtime
+
+    async def _unless_forked(self, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Make a call. Raises ClientError instead if the client is on the losing side of a fork, before or after it."""
+        pool = (await self._ensure_gateway()).pool
+        if not pool.is_forked:
+            result = await call()
+            if not pool.is_forked:
+                return result
+        raise ClientError(pool.doubt)
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -305,7 +315,7 @@ class BlockchainClient:
         await entry.final(self._wait_s(gateway))
         log.debug("vote of %s… in election %d: %s", entry.key.hex()[:8], vote.election_id, _state_of(entry))
         shown = await answer_for(gateway, cast)
-        shown.setdefault("warning", MEMORY_ONLY if entry.location is None else None)
+        shown.setdefault("warning", MEMORY_ONLY if entry.waits else None)
         return shown
 
     @_in_its_thread

@@ -219,6 +219,7 @@ PUBLIC = (
     "/v1/anchor/{batch_id}",
     "/v1/anchor/{batch_id}/receipt",
     "/log/{log}/head",
+    "/log/{log}/block",
     "/log/{log}/leaves",
 )
 

@@ -6,7 +6,7 @@ from gateway.service import Gateway
 from light.pool import ValidatorStatus
 from serving.connections import ConnectionGuard
 from serving.histogram import Calls
-from serving.metrics import COMMON, DISK_FREE, INFO, Metric, Page, disk_free_bytes
+from serving.metrics import COMMON, DISK_FREE, FORK_DETECTED, INFO, Metric, Page, disk_free_bytes
 from serving.version import VERSION
 
 LEVEL = Metric(
@@ -50,6 +50,7 @@ HTTP_FAILED = Metric("psephos_gateway_http_failed_total", "counter", "Requests a
 METRICS = (
     *COMMON, LEVEL, HEIGHT, HEAD_TIME, UP, TAKING_PART, LATENCY, VALIDATOR_HEIGHT, DEPTH, BYTES, AGE, DURABLE, RECORDS,
     FINALITY, FAILED_ANCHORS, IN_FLIGHT, IN_FLIGHT_AGE, CALLBACKS, PUBLISHED, CONNECTIONS, HTTP, HTTP_FAILED,
+    FORK_DETECTED,
 )  # fmt: skip
 
 
@@ -59,6 +60,7 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     head, now_s = gateway.follower.head.header, time.time()
     page.put(INFO, 1, VERSION, "gateway", gateway.config.name, "0x" + gateway.address.hex())
     page.put(LEVEL, gateway.level())
+    page.put(FORK_DETECTED, bool(gateway.history.forks.open))
     page.put(HEIGHT, head.number)
     page.put(HEAD_TIME, head.timestamp)
     for validator in gateway.pool.validators:

@@ -23,6 +23,7 @@ from gateway.elections.calls import CallKind
 from gateway.elections.counts import Counts
 from gateway.elections.endings import Endings, mark_account
 from gateway.elections.keys import ElectionKeys
+from gateway.elections.prerequisites import Prerequisites
 from gateway.elections.registry import Elections
 from gateway.outbox.disk import FileLock
 from gateway.outbox.journal import Journal, Storage
@@ -30,6 +31,7 @@ from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Sender
 from gateway.problems import refused
 from light.follower import Follower
+from light.history import History
 from light.overrides import load_overrides
 from light.pool import NoValidator, Pool, ValidatorNode
 from light.proofs import FinalBlock
@@ -39,6 +41,7 @@ from light.recount import Auditor
 from light.rpc_client import RpcClient
 from light.state import VerifiedState, genesis_state, load_state
 from serving.fairness import Budget
+from serving.forks import Forks
 from serving.logs import fields
 from serving.stopping import StopSignal
 from serving.tasks import BackgroundTasks, cancel_and_wait, wait_at_most
@@ -64,6 +67,12 @@ LEVELS = {
     5: "neither the journal nor the spool can be written: new records are refused",
 }
 NO_QUORUM_IN_MEMORY = "no quorum of validators: pending records are only in this process's memory"
+STOPPED = {
+    "forked": "the validators have another history: records wait until `psephos rewind` has accepted it",
+    "ahead": "the validators lack blocks that were final: records wait until they have them, or for `psephos rewind`",
+}
+AT_A_FORK = "To accept the history of a quorum of validators, stop this gateway and run `psephos rewind FOLDER`"
+AT_A_FORK_IN_MEMORY = "If the other history stands, close this client and send its votes again, the confirmed ones too"
 
 
 class Gateway:
@@ -80,7 +89,7 @@ class Gateway:
         self.config, self.journal = config, journal
         self._genesis = genesis
         self.domain, self.address = domain_of(genesis), key.address
-        self.levels = LEVELS if journal else LEVELS | {3: NO_QUORUM_IN_MEMORY}  # a description of each level
+        self._levels = LEVELS if journal else LEVELS | {3: NO_QUORUM_IN_MEMORY}  # a description of each level
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests
         self._state = state = self._load_state(genesis) if journal else genesis_state(None, self.domain, genesis)
         self._rpc = RpcClient(connections_max=CONNECTIONS_MAX, hosts=len(config.validators))
@@ -102,6 +111,8 @@ class Gateway:
             on_jump=lambda: self.sender.on_jump(),
             wants_blocks=lambda: self.sender.wants_blocks,
         )
+        forks = Forks(config.state.parent, AT_A_FORK) if journal else Forks(None, AT_A_FORK_IN_MEMORY)
+        self.history = History(self.pool, self.follower, forks)
         self.chain = ChainReader(self.pool, self.follower)
         self.auditor = Auditor(self.pool, self.follower, self.domain, state.checked)
         self.sender: Sender = Sender(
@@ -156,14 +167,18 @@ class Gateway:
 
     async def start(self) -> None:
         """Recover the journal's records, and start, even if no validator answers. Raises JournalCorrupt."""
-        self.outbox.recover()
+        if self.journal is not None:
+            self.publications.load()
+            self.history.forks.remind()
+            self.history.remember(*self.journal.trails(), *self.publications.trails())
+            self.journal.delete_only_if(lambda: self.history.is_backed and self.outbox.delivery.newer is None)
+        self.outbox.recover(Prerequisites(self.chain, self.elections, self.outbox, self.address).wait)
         # Probe first: otherwise the first callers would be told that there is no quorum.
-        await wait_at_most(FIRST_PROBE_S, self.pool.probe_all())
+        await wait_at_most(FIRST_PROBE_S, self.history.meet())
         await self.pool.start()
         self.follower.watchers.append(self._note_head)
         await self.follower.start()
         if self.journal is not None:
-            self.publications.load()
             await self.callbacks.start()  # before the delivery starts, so that no anchor's outcome is missed
             await self.anchors.start()
             self._tasks.spawn(self._maintain_periodically(), forever=True)
@@ -214,12 +229,16 @@ class Gateway:
             return 4 if self.journal.storage is Storage.SPOOL else 5
         # A stalled sender also means level 3. Validators that cannot reach each other still answer this gateway's
         # probes, although they cannot finalise blocks.
-        return 3 if self.sender.stalled else self.pool.level()
+        return 3 if self.sender.stalled or self.pool.doubt else self.pool.level()
+
+    def meaning(self, level: int) -> str:
+        """The present level in words."""
+        return STOPPED[self.history.status] if level == 3 and self.history.status else self._levels[level]
 
     def level_fields(self) -> Degradation:
         """The `level` of degradation for an answer. At level 3 and above, there is also a `warning`."""
         level = self.level()
-        return {"level": level} if level < 3 else {"level": level, "warning": self.levels[level]}
+        return {"level": level} if level < 3 else {"level": level, "warning": self.meaning(level)}
 
     def default_wait_s(self) -> float:
         """How long a request without `Prefer: wait` waits for its record to become final.
@@ -264,14 +283,15 @@ class Gateway:
     async def _watch_level(self) -> None:
         """Log each change of the degradation level (see LEVELS)."""
         before: int | None = None
+        said = ""
         while True:
             level = self.level()
-            if level != before:
+            if (meaning := self.meaning(level)) != said:
                 changed = f" (before: {before})" if before else ""
                 importance = logging.INFO if level <= 2 else logging.WARNING
                 extra = fields(event="level", gateway_level=level, before=before)
-                log.log(importance, "level %d: %s%s", level, self.levels[level], changed, extra=extra)
-                before = level
+                log.log(importance, "level %d: %s%s", level, meaning, changed, extra=extra)
+                before, said = level, meaning
             await wait_at_most(1.0, self.pool.changed())
 
     async def _maintain_periodically(self) -> None:
@@ -279,7 +299,8 @@ class Gateway:
             await asyncio.sleep(SAVE_INTERVAL_S)
             await self._refresh_tallies()
             try:
-                await self.elections.erase_old_keys()
+                if not self.pool.doubt:  # else an election that has ended may be open again
+                    await self.elections.erase_old_keys()
             except OSError as error:
                 log.warning("an election's key cannot be erased: %s", error)
             try:

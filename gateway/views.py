@@ -56,7 +56,7 @@ def location_view(location: Location) -> answers.BlockPlace:
 
 def _record_view(known: Entry[Ballot] | ChainRecord) -> answers.BallotPlace:
     """Format a ballot's record id and its location on the chain. The ballot's content is left out."""
-    record, location = known.record, known.location
+    record, location = known.record, known.proven if isinstance(known, Entry) else known.location
     record_id = "0x" + record.record_id.hex() if isinstance(record, Ballot) else None
     if location is None:
         return {"record_id": record_id, **_NO_LOCATION}
@@ -97,17 +97,19 @@ async def is_superseded(gateway: Gateway, known: Entry[Ballot] | ChainRecord, *,
 
 def standing_view(known: Entry[Ballot] | ChainRecord) -> answers.StandingBallot:
     """The ballot that counts for a voter who has voted more than once."""
-    return {"status": "pending" if known.location is None else "confirmed", **_record_view(known)}
+    place = _record_view(known)
+    return {"status": "pending" if place["block_number"] is None else "confirmed", **place}
 
 
 def vote_view(gateway: Gateway, entry: Entry[Ballot], transaction_id: str) -> answers.CastBallot:
     """A pending or confirmed ballot."""
+    place = _record_view(entry)
     return {
-        "status": "pending" if entry.location is None else "confirmed",
+        "status": "pending" if place["block_number"] is None else "confirmed",
         "transaction_id": transaction_id,
         "election_id": show_election_id(entry.record.election),
         "tracker": _tracker(gateway, entry.record),
-        **_record_view(entry),
+        **place,
         "validator": entry.taken_by,
     }
 
@@ -154,8 +156,8 @@ async def _with_standing(
 def _entry_status(gateway: Gateway, entry: Entry[Ballot], named: answers.VoteName) -> answers.VoteStatus:
     """The outcome of a ballot that went through this gateway."""
     place = _record_view(entry)
-    if entry.location is not None:
-        return _confirmed(gateway, named, place, entry.location.block_number)
+    if (location := entry.proven) is not None:
+        return _confirmed(gateway, named, place, location.block_number)
     if entry.refusal is not None:
         reason = str(entry.refusal)
         return {"status": "rejected", **named, **place, "reason": reason, "source": "poa", "confirmations": 0}

@@ -9,7 +9,7 @@ from typing import Any
 from chain.block import Header, decode_header
 from chain.domain import Domain
 from chain.errors import PeerError
-from chain.finality import Certificate
+from chain.finality import Certificate, verify_certificate
 from chain.genesis import validators_hash
 from light.pool import Pool, Validator
 from light.proofs import FinalBlock, NotProven, VerifiedHead, check_final, check_next
@@ -132,6 +132,24 @@ class Follower:
         """
         return [_block(item) for item in await self._get_items(validator, height, count, 0)]
 
+    async def reported_hash(self, validator: Validator, height: int) -> bytes:
+        """The hash of one validator's block above 0, unchecked; empty if it has none. Raises like `Pool.call`."""
+        answer = await self._pool.call(validator, "poa_getCertificate", (hex(height),))
+        return hex_bytes(answer.get("blockHash")) if isinstance(answer, dict) else b""
+
+    async def certified(self, validator: Validator, height: int) -> tuple[FinalBlock, ValidatorSets]:
+        """One validator's block, without its contents, and the validator sets that lead to it. Raises like `blocks`.
+
+        It is verified from block 0, so it may belong to another history than the head.
+        """
+        items = await self._get_items(validator, height, 1, 0)
+        if not items or (block := _block(items[0], contents=False)).header.number != height:
+            raise NotProven(f"did not serve block {height}")
+        sets = ValidatorSets(self.sets.entries()[:1], self.sets.overrides)
+        await self._prove_changes(sets, validator, 1, height - 1)
+        verify_certificate(block.certificate, block.header, sets.resolve_sealers(block.header), self.domain)
+        return block, sets
+
     async def next_validators(self, validator: Validator, height: int) -> tuple[bytes, ...]:
         """The validator set after block `height`, as one validator names it, unchecked. Raises like `blocks`."""
         answer = await self._pool.call(validator, "poa_getValidators", (hex(height),))
@@ -152,7 +170,9 @@ class Follower:
 
     async def _run(self) -> None:
         while True:
-            validator = self._choose()
+            if (validator := self._choose()) is None:
+                await self._pool.changed()
+                continue
             try:
                 advanced = await self._step(validator)
             except (RpcFailure, ValidatorRefusal) as error:
@@ -176,7 +196,7 @@ class Follower:
                 self._avoided = validator  # another validator claims a newer block, so poll a different one
             await asyncio.sleep(PAUSE_S)
 
-    def _choose(self) -> Validator:
+    def _choose(self) -> Validator | None:
         """Choose the validator to poll. Prefer active validators, then the fewest faults, then the greatest height."""
         mine, avoided = self.head.header.number, self._avoided
 
@@ -184,13 +204,14 @@ class Follower:
             ahead = max(one.height - mine, 0) // BLOCKS_MAX
             return not one.reachable, one.inactive_reason is not None, one.faults, one is avoided, -ahead
 
-        return min(self._pool.ordered(), key=rank)  # among equals, the first in the pool's order
+        return min(self._pool.ordered(), key=rank, default=None)  # among equals, the first in the pool's order
 
     async def _step(self, validator: Validator) -> bool:
         """Ask one validator for the blocks after the head. Returns whether to ask again at once."""
         height = self.head.header.number
         if validator.height - height > self._jump_heights:
-            return await self._jump(validator)
+            await self._pool.probe(validator)  # no parent's hash will show that its chain still has our head
+            return validator.reachable and not validator.lacks and await self._jump(validator)
         claimed = validator.height
         is_waiting = validator.reachable and 0 <= self._pool.best_height() <= height  # the next block is not made yet
         items = await self._poll_blocks(validator, height + 1)
@@ -201,6 +222,10 @@ class Follower:
         for item in items:
             wanted = self._wants_blocks()
             block = _block(item, contents=wanted)
+            if block.header.parent_hash != self.head.header.hash:
+                await self._pool.probe(validator)  # a fork is not wrong data
+                if validator.is_forked or not validator.reachable:
+                    return False
             check_next(self.head, block, self.domain, contents=wanted)
             await self._advance(block, validator)
             self._note_time(block.header, is_new=is_waiting)
@@ -266,7 +291,7 @@ class Follower:
         if header.number <= self.head.header.number:
             return False
         sets = self.sets.copy()
-        await self._prove_changes(sets, validator, header.number - 1)
+        await self._prove_changes(sets, validator, self.head.header.number + 1, header.number - 1)
         check_final(blocks[0], sets.resolve_sealers(header), self.domain)
         before, self.sets = self.sets, sets
         try:
@@ -278,12 +303,11 @@ class Follower:
         self._on_jump()
         return True
 
-    async def _prove_changes(self, sets: ValidatorSets, validator: Validator, last: int) -> None:
-        """Verify the validator set changes up to block `last`, and add them to `sets`.
+    async def _prove_changes(self, sets: ValidatorSets, validator: Validator, height: int, last: int) -> None:
+        """Verify the validator set changes in the blocks from `height` to `last`, and add them to `sets`.
 
         The block with each change must be sealed by the previous validator set.
         """
-        height = self.head.header.number + 1
         taken = 0
         while height <= last and (changes := await self.changes(validator, height, last)):
             if (taken := taken + len(changes)) > CHANGES_MAX:

@@ -2,13 +2,14 @@
 
 import asyncio
 import logging
+import math
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from statistics import median_low
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from chain.domain import Domain
 from chain.errors import describe
@@ -26,6 +27,7 @@ LAG_S_MAX = 2.0  # a validator counts as behind if it lacks a block that was ver
 SLOW_MS = 1_000.0
 REVERTED = 3  # the JSON-RPC error code for a reverted contract call
 _PRUNED = "historical state"  # how the error for a deleted state begins, as in geth
+FORKED = "has another history"
 ADDRESS_BYTES = 20
 ROUND_TRIP_S_MAX = 1.0
 PROBE_S_MAX = 1.0
@@ -83,6 +85,23 @@ class Validator:
     busy: int = 0  # calls under way
     recent: deque[bool] = field(default_factory=lambda: deque(maxlen=PROBE_RESULTS_KEPT))  # True: a probe was answered
     faults: int = 0  # how often this validator served an invalid block, or withheld a block
+    lacks: bool = False  # it does not have all the blocks that this process remembers: see `light.history`
+    is_forked: bool = False  # it even has another certified block in the place of one, so it is only probed
+
+
+class Witness(Protocol):
+    """Compares the validators' chains with the one that this process remembers, up to the height `newest`."""
+
+    newest: int
+
+    async def compare(self, validator: Validator, head: tuple[int, bytes], due: int, newest: int) -> None:
+        """Called with the height and hash that a probe has found, before it counts. Raises like `Pool.call`.
+
+        The validator must have reached `due`, or `newest` if it was out of reach. Both date from before the probe.
+        """
+
+    def judge(self) -> None:
+        """Called after each probe and each failed call."""
 
 
 class Pool:
@@ -109,6 +128,19 @@ class Pool:
         self._heads: deque[tuple[float, int]] = deque()  # (time, height) of recently verified heads, oldest first
         self._taking_part = 0
         self._all_take_part = False
+        self.witness: Witness | None = None  # it sets the next three
+        self.held_height: float = math.inf
+        self.doubt = ""  # why some verified blocks may be lost; empty if nothing points to that
+        self.is_forked = False  # this process is on the losing side of a fork, so it reads and sends nothing
+
+    def holds(self, height: int) -> bool:
+        """Whether the verified block at this height may still be called final. In an outage, memory is believed."""
+        return height <= self.held_height
+
+    def require(self, height: float = math.inf) -> None:
+        """Raise NoValidator unless the pool `holds` a verified block; by default, all of them."""
+        if height > self.held_height:
+            raise NoValidator(self.doubt)
 
     async def start(self) -> None:
         self._tasks = [spawn(self._watch(validator), forever=True) for validator in self.validators]
@@ -183,21 +215,30 @@ class Pool:
 
     def best_height(self) -> int:
         """The greatest reported height. Only the reachable validators with the fewest faults are considered."""
-        reachable = [validator for validator in self.validators if validator.reachable]
+        reachable = [validator for validator in self.validators if validator.reachable and not validator.is_forked]
         least = min((validator.faults for validator in reachable), default=0)
         return max((validator.height for validator in reachable if validator.faults == least), default=-1)
 
     def ordered(self) -> list[Validator]:
-        """The validators in the order in which to ask them: by status, then by fewest faults, then the least busy."""
+        """The validators in the order in which to ask them: by status, then by fewest faults, then the least busy.
+
+        Those with another history are left out, so the list may be empty.
+        """
         rank = {ValidatorStatus.HEALTHY: 0, ValidatorStatus.DEGRADED: 1, ValidatorStatus.UNREACHABLE: 2}
         return sorted(
-            self.validators,
+            [] if self.is_forked else [one for one in self.validators if not one.is_forked],
             key=lambda one: (rank[one.status], one.faults, one.busy, -one.height // 4, one.latency_ms or 0.0),
         )
 
     def _worth_asking(self) -> Iterator[Validator]:
         """Like `ordered`, but skips a validator that is known to be unreachable, unless all of them are."""
-        return (one for one in self.ordered() if one.reachable or not one.probed or not self.reachable_count())
+        return (one for one in self.askable() if one.reachable or not one.probed or not self.reachable_count())
+
+    def askable(self) -> list[Validator]:
+        """Like `ordered`, but raises NoValidator instead of returning none."""
+        if not (ordered := self.ordered()):
+            raise NoValidator(self.doubt or "every validator has another history")
+        return ordered
 
     async def changed(self) -> None:
         """Return at the next change of any validator's status or height."""
@@ -275,8 +316,9 @@ class Pool:
 
         Reachable validators are asked first. If fewer than a quorum answer, the unreachable validators are tried too.
         """
-        rest = [one for one in self.validators if one.probed and not one.reachable]
-        answers = await gather_answers(self.call(one, method, parameters) for one in self.validators if one not in rest)
+        asked = sorted(self.askable(), key=self.validators.index)
+        rest = [one for one in asked if one.probed and not one.reachable]
+        answers = await gather_answers(self.call(one, method, parameters) for one in asked if one not in rest)
         if sum(not isinstance(answer, RpcFailure) for answer in answers) < quorum(self.set_size):
             answers += await gather_answers(self.call(one, method, parameters) for one in rest)
         given = [answer for answer in answers if not isinstance(answer, RpcFailure)]
@@ -300,7 +342,7 @@ class Pool:
 
     async def probe(self, validator: Validator) -> None:
         """Ask one validator for its status, and update what the pool knows of it."""
-        begin = time.monotonic()
+        begin, due, newest = time.monotonic(), self._required_height(), self.witness.newest if self.witness else 0
         try:
             status = await self._rpc.call(validator.node.rpc_url, "poa_status", (), min(self._timeout_s, PROBE_S_MAX))
             if not isinstance(status, dict) or "height" not in status:
@@ -316,6 +358,9 @@ class Pool:
             others = [peer for peer in status["peers"] if hex_bytes(peer["address"]) in self._members]
             trips_ms = [hex_int(told) for peer in others if (told := peer.get("roundTripMs")) is not None]
             validator.round_trip_s = min(median_low(trips_ms or [0]), ROUND_TRIP_S_MAX * 1000) / 1000
+            took_s = time.monotonic() - begin
+            if self.witness is not None:
+                await self.witness.compare(validator, (height, hex_bytes(status.get("blockHash"))), due, newest)
             validator.height, validator.address = height, address
         except ValidatorRefusal as error:
             self._failed(validator, RpcFailure(f"refuses poa_status: {error}"))
@@ -326,11 +371,11 @@ class Pool:
         except Exception:  # a validator may send anything, and must not be able to end this process
             self._failed(validator, RpcFailure("answered poa_status without its peers"))
             return
-        validator.latency_ms = (time.monotonic() - begin) * 1000
+        validator.latency_ms = took_s * 1000
         validator.last_seen_at = time.time()
         validator.recent.append(True)
         validator.reachable = True
-        validator.inactive_reason = self._explain_inactivity(height, connected)
+        validator.inactive_reason = FORKED if validator.is_forked else self._explain_inactivity(height, connected)
         partly = validator.recent.count(False) * 4 >= PROBE_RESULTS_KEPT
         slow = validator.latency_ms > SLOW_MS
         degraded = validator.inactive_reason is not None or partly or slow
@@ -359,6 +404,8 @@ class Pool:
         before, validator.status = validator.status, status
         first, validator.probed = not validator.probed, True
         self._count()
+        if self.witness is not None:
+            self.witness.judge()
         self._changed.set()
         self._changed = asyncio.Event()
         if before is status and not first:

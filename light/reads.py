@@ -131,6 +131,10 @@ class ChainReader:
         """The usual time of a round trip between two validators, as they report it. It is not proven."""
         return self._pool.round_trip_s
 
+    def holds(self, height: int) -> bool:
+        """Whether a block that was verified earlier may still be called final: see `Pool.holds`."""
+        return self._pool.holds(height)
+
     async def election(self, id_: int, known: ProvenElection | None = None) -> ProvenElection | None:
         """An election at the verified head; None if it is proven not to exist.
 
@@ -142,8 +146,11 @@ class ChainReader:
         while True:
             header = self._follower.head.header
             found = await read_election(id_, header, partial(self._slots, header), self._document, known)
-            if found is not None or (known is None and not await self._is_election_reported(id_)):
+            if found is not None:
                 return found
+            if known is None and not await self._is_election_reported(id_):
+                self._pool.require()  # it may have been created in a block that the validators lack
+                return None
             # Another gateway may have made the election in a block that has not arrived here yet.
             if not await self._follower.wait_for(header.number + 1, end_s - loop.time()):
                 raise NoValidator(f"election {id_} is reported by a validator, but its block has not arrived yet")
@@ -281,7 +288,7 @@ class ChainReader:
             ("eth_call", (_call(ELECTIONS, ELECTIONS_ABI.encode_call(_BY_RECORD, *one)), "latest"))
             for one in record_ids.items()
         ]
-        validator = self._pool.ordered()[0]
+        validator = self._pool.askable()[0]
         try:
             answers = await self._pool.batch(validator, requests)
             told = [
@@ -554,6 +561,8 @@ class ChainReader:
 
     async def block(self, height: int) -> FinalBlock:
         """A checked block at or below the verified head."""
+        if self._pool.is_forked or height in self._blocks:
+            self._pool.require(height)
         cached = self._blocks.get(height)
         if cached is not None:
             self._blocks.move_to_end(height)

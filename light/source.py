@@ -6,11 +6,14 @@ from collections.abc import AsyncIterator, Sequence
 from chain.block import Header
 from chain.genesis import Genesis, domain_of
 from chain.override import Override
+from light.agreed import AgreedChain, find_agreed
 from light.follower import Follower
+from light.history import History, Trail
 from light.pool import NoValidator, Pool, ValidatorNode
 from light.reads import ChainReader
 from light.rpc_client import RpcClient
 from light.state import genesis_state
+from serving.forks import Forks
 
 TIMEOUT_S = 10.0  # a call for many large blocks may take long on a busy machine
 PROBE_INTERVAL_S = 1.0
@@ -18,6 +21,7 @@ POLL_S = 2.0
 RECHECK_S = 0.2
 CATCH_UP_S = 60.0
 JUMP_HEIGHTS = 4  # if the client is behind by more blocks than this, it skips to the newest one
+NEXT_STEP = "Ask the network's operators which history stands"
 
 
 class Source:
@@ -42,13 +46,26 @@ class Source:
         )
 
     @contextlib.asynccontextmanager
-    async def running(self) -> AsyncIterator[None]:
-        """Follow the network inside the `with` block. If no validator can be reached, wait for one."""
-        await self.pool.probe_all()
+    async def agreed(self) -> AsyncIterator[AgreedChain]:
+        """Instead of following the network, yield the chain that a quorum has now. Raises NoValidator."""
+        try:
+            yield await find_agreed(self.pool, self.follower)
+        finally:
+            await self._rpc.close()
+
+    @contextlib.asynccontextmanager
+    async def running(self, forks: Forks | None = None, remembered: Sequence[Trail] = ()) -> AsyncIterator[History]:
+        """Follow the network inside the `with` block. If no validator can be reached, wait for one.
+
+        No validator is followed that has another block in the place of a `remembered` one. It is reported to `forks`.
+        """
+        history = History(self.pool, self.follower, forks or Forks(None, NEXT_STEP))
+        history.remember(*remembered)
+        await history.meet()
         await self.pool.start()
         await self.follower.start()
         try:
-            yield
+            yield history
         finally:
             await self.follower.stop()
             await self.pool.stop()

@@ -84,7 +84,8 @@ class ValidatorSets:
             if at_it or (head.number > override.height and self.at(override.height + 1) != override.validators):
                 raise OverrideError(
                     f"the override of height {override.height} contradicts the verified chain (up to block "
-                    f"{head.number}). The quorum was not lost, so do not use this override"
+                    f"{head.number}). The quorum was not lost, so this override is a fork. Do not use it; or, if the "
+                    "validators have gone on with it, accept the loss of blocks with `psephos rewind FOLDER`"
                 )
 
     def _set_from(self, height: int, validators: tuple[bytes, ...]) -> None:

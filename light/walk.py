@@ -28,7 +28,7 @@ class Rotation:
         Raises NotProven when the blocks of every validator fail a check.
         """
         while True:
-            trusted = [one for one in self._pool.ordered() if one.node.node_id not in self.distrusted]
+            trusted = [one for one in self._pool.askable() if one.node.node_id not in self.distrusted]
             if not trusted:
                 raise NotProven("; ".join(f"{name}: {fault}" for name, fault in self.distrusted.items()))
             asked = [one for one in trusted if one.reachable] or trusted

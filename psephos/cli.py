@@ -71,6 +71,7 @@ SECTIONS = {
         "restore": "check a backup, and make it the chain of a stopped node",
         "guard": "show a stopped validator's sign guard, or let a validator that lost its guard sign again",
         "override": "replace the validators after a quorum of them is permanently lost",
+        "rewind": "accept the validators' history after a fork, and deliver the records of lost blocks again",
     },
     "Test and measure": {
         "chaos": "inject faults into a running network under load, and check that its guarantees hold",

@@ -21,13 +21,14 @@ class Forks:
     """The forks in `folder`/forks.json. That file exists only once there was a fork; with None, no file is kept.
 
     `open` are those that raise the alarm, and `accepted` those that never do again; both have the oldest first.
+    `is_losing`: the process has stopped, because the validators are on the other side of an open fork.
     `next_step` tells the operator what to do. Raises OperatorError if the file cannot be read.
     """
 
     def __init__(self, folder: Path | None, next_step: str = "") -> None:
         self._path = None if folder is None else folder / FILE_NAME
         self._next_step = next_step
-        self.open, self.accepted = ((), ()) if self._path is None else _read(self._path)
+        self.open, self.accepted, self.is_losing = ((), (), False) if self._path is None else _read(self._path)
 
     def __contains__(self, fork: Fork) -> bool:
         return any(map(fork.is_same, self.open + self.accepted))
@@ -50,19 +51,35 @@ class Forks:
         if fork in self or len(self.open) >= OPEN_MAX:
             return False
         self.open += (fork,)
+        self._store()
+        self._log(fork)
+        return True
+
+    def set_losing(self, fork: Fork | None) -> None:
+        """Store that the process is on the losing side of a fork, or of none. That opens even an accepted fork."""
+        if self.is_losing != (fork is not None):
+            self.is_losing = fork is not None
+            if fork is not None and not self.open:
+                self.open = (fork,)
+                self._log(fork)
+            self._store()
+
+    def _store(self) -> None:
         try:
             self._write(self.open, self.accepted)
         except OSError as error:
             log.warning("cannot write %s, so a restart will forget the next error: %s", self._path, error)
-        self._log(fork)
-        return True
 
     def accept(self, *others: Fork) -> None:
-        """Durably accept all open forks, and `others` that the process had not seen. Raises OSError."""
-        if new := self.open + tuple(each for each in others if each not in self):
-            accepted = (self.accepted + new)[-ACCEPTED_MAX:]
+        """Durably accept all open forks, and `others`, which replace the same ones seen from the other side.
+
+        Raises OSError.
+        """
+        if self.open or others:
+            kept = tuple(each for each in self.accepted + self.open if not any(map(each.is_same, others)))
+            accepted = (kept + others)[-ACCEPTED_MAX:]
             self._write((), accepted)
-            self.open, self.accepted = (), accepted
+            self.open, self.accepted, self.is_losing = (), accepted, False
 
     def _log(self, fork: Fork) -> None:
         extra = fields(event="fork", height=fork.height, ours=hexes.data(fork.ours), theirs=hexes.data(fork.theirs))
@@ -71,16 +88,18 @@ class Forks:
     def _write(self, open_: tuple[Fork, ...], accepted: tuple[Fork, ...]) -> None:
         if self._path is not None:
             document = {"open": list(map(fork_document, open_)), "accepted": list(map(fork_document, accepted))}
-            write_atomically(self._path, json.dumps(document, indent=2) + "\n")
+            losing = {"losing": True} if self.is_losing and open_ else {}
+            write_atomically(self._path, json.dumps(document | losing, indent=2) + "\n")
 
 
-def _read(path: Path) -> tuple[tuple[Fork, ...], tuple[Fork, ...]]:
+def _read(path: Path) -> tuple[tuple[Fork, ...], tuple[Fork, ...], bool]:
     try:
         match json.loads(path.read_bytes()):
-            case {"open": [*open_], "accepted": [*accepted]}:
-                return tuple(map(parse_fork, open_)), tuple(map(parse_fork, accepted))
+            case {"open": [*open_], "accepted": [*accepted], **rest}:
+                is_losing = bool(open_ and rest.get("losing"))
+                return tuple(map(parse_fork, open_)), tuple(map(parse_fork, accepted)), is_losing
         raise ValueError("expected an object with the lists open and accepted")
     except FileNotFoundError:
-        return (), ()
+        return (), (), False
     except (OSError, ValueError) as error:
         raise OperatorError(f"cannot read {path}: {error}. It tells of a fork: mend it, or move it away") from None

@@ -8,12 +8,13 @@ import time
 from chain.block import decode_header
 from connectors.mirror.publications import PublicationReader
 from connectors.mirror.rows import Rows
-from connectors.mirror.store import MirrorStore, StoreNotFound, StoreUnavailable
+from connectors.mirror.store import MirrorError, MirrorStore, StoreNotFound, StoreUnavailable
 from light.pool import NoValidator
 from light.proofs import NotProven
 from light.publication import Published
 from light.source import Source
 from light.walk import Walk
+from serving.forks import Forks
 
 log = logging.getLogger(__name__)
 
@@ -24,6 +25,7 @@ WAIT_S = 5.0  # timeout when waiting for a new block, so that publications are r
 NEAR_BLOCKS = 16  # a mirror this close to the head has caught up
 PUBLICATIONS_EVERY_S = 60.0
 PROGRESS_EVERY_S = 2.0  # how often progress is logged during catch-up
+AT_A_FORK = "The mirror keeps to its history. If the other one stands, mirror it into a new database"
 
 
 class Mirror:
@@ -43,6 +45,7 @@ class Mirror:
         """
         self._source, self._store, self._until, self._publications = source, store, until, publications
         self._network = f"psephos-{source.domain.chain_id}"
+        self.forks = Forks(None, AT_A_FORK)  # the database's last block shows a fork again after a restart
         self._indexed = False
         self._pause_s = PAUSE_S  # before the next attempt at a database that fails
         self._unstored: list[Published] = []  # publications that have been read, but not written yet
@@ -58,10 +61,14 @@ class Mirror:
         Raises MirrorError, or StoreNotFound if the first attempt finds no database, since the URL may be wrong.
         """
         try:
-            async with self._source.running():
+            async with self._source.running(self.forks) as history:
                 for attempt in itertools.count():
                     try:
-                        await self._follow(await self._store.open(self._source.domain))
+                        if (last := await self._store.open(self._source.domain)) is not None:
+                            header = decode_header(last)
+                            history.remember([(header.number, header.hash)])
+                            await self._source.pool.probe_all()
+                        await self._follow(last)
                         return
                     except StoreUnavailable as error:
                         if (task := asyncio.current_task()) is not None and task.cancelling():
@@ -80,6 +87,7 @@ class Mirror:
 
     async def _follow(self, last: bytes | None) -> None:
         """Copy the blocks after the header `last`. The next rows are made while the previous ones are written."""
+        self._end_at_fork()
         if self._until == HEAD:
             self._until = (await self._source.head()).number
         walk = await self._walk_from(last)
@@ -87,6 +95,7 @@ class Mirror:
         log.info("mirroring from block %d on", walk.head.number + 1)
         try:
             while self._until is None or walk.head.number < self._until:
+                self._end_at_fork()
                 rows = await self._next_rows(walk)
                 await self._await_write()
                 if rows is not None:
@@ -97,6 +106,11 @@ class Mirror:
             await self._finish_loading(walk, is_last=True)
         finally:
             await self._await_write()
+
+    def _end_at_fork(self) -> None:
+        """A mirror that somebody waits for raises MirrorError. Any other stays, so that its alert fires."""
+        if self._until is not None and self._source.pool.is_forked:
+            raise MirrorError(self._source.pool.doubt)
 
     async def _write(self, rows: Rows, newest_s: int) -> None:
         await self._store.write(rows)
@@ -116,7 +130,9 @@ class Mirror:
         header = follower.first_header if last is None else decode_header(last)
         # The follower must reach this block before it knows the validators of the next block.
         while not await follower.wait_for(header.number, WAIT_S):
-            log.warning("⚠ waiting until the network has block %d, the last one in the database", header.number)
+            self._end_at_fork()
+            if not self._source.pool.is_forked:
+                log.warning("⚠ waiting until the network has block %d, the last one in the database", header.number)
         return Walk(self._source.pool, follower, header)
 
     async def _next_rows(self, walk: Walk) -> Rows | None:

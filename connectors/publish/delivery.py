@@ -20,6 +20,11 @@ TIMEOUT_S = 10.0
 RETRY_AFTER_S = 60.0
 ANSWER_BYTES_MAX = 64 << 10  # the answers list no publications
 ANSWER_VALUES_MAX = 256
+FOR_GOOD = (400, 409, 413, 422)  # statuses that concern the publication itself, not the gateway or the API key
+
+
+class Refused(ValueError):
+    """A gateway will never take this request."""
 
 
 class Deliveries:
@@ -56,7 +61,10 @@ class Deliveries:
             latest = parse_json(content, ANSWER_VALUES_MAX)["latest_height"] or 0
         for path in documents:
             if (height := int(path.stem)) > latest:
-                await self._ask("POST", url, json.loads(path.read_bytes()))
+                try:
+                    await self._ask("POST", url, json.loads(path.read_bytes()))
+                except Refused as error:
+                    log.warning("⚠ gateway %s refuses %s, which is skipped: %s", host_of(gateway), path.name, error)
                 latest = height
         self._latest[gateway] = latest
 
@@ -65,5 +73,6 @@ class Deliveries:
         async with asyncio.timeout(TIMEOUT_S):  # the timeouts of httpx apply only to single operations
             status, content = await fetch_async(self._http, method, url, ANSWER_BYTES_MAX, body)
         if not 200 <= status < 300:
-            raise ValueError(f"status {status}: {content[:200].decode(errors='replace')}")
+            fault = Refused if status in FOR_GOOD else ValueError
+            raise fault(f"status {status}: {content[:200].decode(errors='replace')}")
         return content

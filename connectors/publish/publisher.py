@@ -25,6 +25,7 @@ from connectors.publish.fees import GWEI, Market, Offer, choose_offer
 from connectors.publish.state import FinalTransaction, SignedPublication, load_state
 from light.pool import NoValidator
 from light.publication import BlockName, Publication, publication_document
+from light.publication_files import LOST
 from light.rpc_client import ValidatorRefusal, hex_bytes, hex_int
 from merkle.keccak import keccak256
 from serving.files import make_folder, write_atomically
@@ -94,7 +95,7 @@ class Publisher:
             if paid_s is not None and now_s - paid_s < self._config.interval_s:
                 return "waiting for the next interval" if last is None else f"block {last.height} is published"
             found = await self._fetch_head()
-            if last is not None and found.fingerprint == last.fingerprint:
+            if last is not None and last.hash not in self.state.lost and found.fingerprint == last.fingerprint:
                 return f"no new records or other changes since block {last.height}, which is published"
             nonce = await self._endpoints.number("eth_getTransactionCount", self.account, "latest")
             if self.state.nonce > nonce:
@@ -189,6 +190,8 @@ class Publisher:
             return await self._confirm_if_final(now_s, block, final)
         if await self._endpoints.number("eth_getTransactionCount", self.account, "latest") > state.nonce:
             return await self._search(now_s, final)
+        if newest.hash in state.lost:  # its nonce is still free for a block that stands
+            return await self._send(now_s, state.nonce, await self._fetch_head())
         reception, reason = await self._broadcast(now_s)  # a reorganisation or a full mempool may have dropped it
         if await self._needs_higher_fee(now_s, reception):
             return await self._send(now_s, state.nonce, await self._fetch_head())
@@ -291,8 +294,9 @@ class Publisher:
                     self._warned.add(settled.hash)
                     log.warning("⚠ no evidence of the publication of block %d yet: %s", settled.height, error)
                 continue
-            make_folder(self._config.folder)
-            path = self._config.folder / f"{settled.height:012}.json"
+            folder = self._config.folder / LOST if settled.hash in self.state.lost else self._config.folder
+            make_folder(folder)
+            path = folder / f"{settled.height:012}.json"
             write_atomically(path, json.dumps(publication_document(publication)))
             self.state.unproven.remove(settled)
             self.state.save(self._config.state)

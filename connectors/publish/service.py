@@ -3,6 +3,8 @@
 import asyncio
 import logging
 import time
+from collections.abc import Sequence
+from itertools import islice
 
 from chain.signing import SigningKey
 from connectors.metrics import AFFORDABLE, serve_metric
@@ -12,27 +14,47 @@ from connectors.publish.endpoints import Endpoints
 from connectors.publish.publisher import Candidate, Publisher
 from light.pool import NoValidator
 from light.publication import BlockName
+from light.publication_files import published_blocks
 from light.source import CATCH_UP_S, Source
+from serving.forks import Forks
 
 log = logging.getLogger(__name__)
 
 STEP_S = 10.0
+AT_A_FORK = "To accept the history of a quorum of validators, stop this publisher and run `psephos rewind FOLDER`"
+_STOPPED = {
+    "": "waiting until the validators show the blocks that were final",
+    "ahead": "ahead: the validators lack blocks that were final. If these are lost, run `psephos rewind FOLDER`",
+    "forked": "paying for nothing more until `psephos rewind` has accepted the validators' history",
+}
 
 
-async def publish(config: PublishConfig, key: SigningKey, source: Source, api_key: str | None) -> None:
-    """Publish until cancelled. Raises ConfigError, or OSError if a signed transaction cannot be stored."""
+async def publish(
+    config: PublishConfig, key: SigningKey, source: Source, api_key: str | None, source_options: Sequence[str] = ()
+) -> None:
+    """Publish until cancelled. Raises OperatorError, or OSError if a signed transaction cannot be stored.
+
+    `source_options` are the words of a command line that open `source`.
+    """
+    forks = Forks(config.state.parent, AT_A_FORK)
     endpoints = Endpoints(config.endpoints)
     deliveries = Deliveries(config.gateways, config.chain_id, api_key)
     publisher = Publisher(config, key, endpoints, lambda: last_block(source))
     log.info("publishing in %s (chain %d) from account %s", config.network, config.chain_id, publisher.account)
     said, documents = "", []
     try:
+        forks.remind()
+        publisher.state.source = list(source_options)
+        publisher.state.save(config.state)
+        remembered = [[one.block] for one in publisher.state.standing()]
+        remembered += [[block] for _, block in islice(published_blocks(config.folder, source.domain), 1)]
         async with (
-            serve_metric(config.metrics, "publisher", AFFORDABLE, lambda: publisher.affordable),
-            source.running(),
+            serve_metric(config.metrics, "publisher", AFFORDABLE, lambda: publisher.affordable, forks),
+            source.running(forks, remembered) as history,
         ):
             while True:
-                before, said = said, await publisher.step(time.time())
+                before = said
+                said = _STOPPED[history.status] if source.pool.doubt else await publisher.step(time.time())
                 if said != before:
                     log.info("%s", said)
                     documents = sorted(config.folder.glob("*.json"))  # each new publication is news, too
@@ -49,5 +71,6 @@ async def last_block(source: Source) -> Candidate:
         header = await asyncio.wait_for(source.head(), CATCH_UP_S)
     except TimeoutError:
         raise NoValidator("no validator has served the newest block yet") from None
+    source.pool.require()
     named = BlockName(source.domain.chain_id, source.domain.genesis_hash, header.number, header.hash)
     return Candidate(named, header.state_root.hex())

@@ -5,6 +5,9 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
+from chain.transaction import decode_transaction
+from light.history import BlockId
+from light.publication import decode_block_name
 from serving.files import write_atomically
 from serving.settings import ConfigError
 
@@ -28,6 +31,11 @@ class SignedPublication:
     gas: int
     public_head: int
 
+    @property
+    def block(self) -> BlockId:
+        """The block that it publishes."""
+        return self.height, decode_block_name(decode_transaction(bytes.fromhex(self.raw[2:])).data).block_hash
+
 
 @dataclass(frozen=True, slots=True)
 class FinalTransaction:
@@ -46,6 +54,9 @@ class PublisherState:
     `sent` lists the pending transactions, oldest first. All of them use `nonce`. `accepted_s` is when an endpoint
     first had the newest of them. None of them is in a public block up to number `searched`. `last` is the newest final
     transaction, and `paid_s` is when the account last paid. Times are Unix times.
+
+    `lost` has the hashes of those transactions whose blocks `psephos rewind` has given up. `source` has the options
+    with which the publisher last read our network, for that command.
     """
 
     account: str
@@ -57,6 +68,12 @@ class PublisherState:
     last: SignedPublication | None = None
     paid_s: float | None = None
     unproven: list[FinalTransaction] = field(default_factory=list)
+    lost: list[str] = field(default_factory=list)
+    source: list[str] = field(default_factory=list)
+
+    def standing(self) -> list[SignedPublication]:
+        """The last final transaction and the pending ones, unless their blocks were given up."""
+        return [one for one in (self.last, *self.sent) if one is not None and one.hash not in self.lost]
 
     def save(self, path: Path) -> None:
         """Replace the state file atomically, and sync it to disk. Raises OSError."""
@@ -80,6 +97,8 @@ def load_state(path: Path, account: str, network: int) -> PublisherState:
             found["last"] and SignedPublication(**found["last"]),
             found["paid_s"],
             [FinalTransaction(**one) for one in found["unproven"]],
+            found.get("lost", []),
+            found.get("source", []),
         )
     except FileNotFoundError:
         return PublisherState(account, network)

@@ -12,6 +12,7 @@ from typing import Any
 
 from chain.domain import Domain
 from gateway.problems import Conflict, Invalid
+from light.history import Trail
 from light.publication import Publication, Published, check_publication, parse_publication, publication_document
 from light.reads import ChainReader
 from light.receipt import InvalidReceipt
@@ -42,6 +43,10 @@ class Publications:
     def covering(self, height: int) -> Published | None:
         """Return the publication of the lowest published block at or above `height`, or None."""
         return next(self._from(None, height), None)
+
+    def trails(self) -> list[Trail]:
+        """The newest published block of each public chain."""
+        return [[(one.named.height, one.named.block_hash)] for one in self._newest()]
 
     def page(self, network: int | None, after: int, limit: int) -> list[dict[str, Any]]:
         """List publications of blocks above height `after`, oldest first. `network`, if set, selects a public chain."""

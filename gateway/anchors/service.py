@@ -66,7 +66,7 @@ _UNPUBLISHED: _PublicFields = {
 def status_of(entry: Entry[Anchor]) -> AnchorStatus:
     """The anchor's status: one of STATUSES."""
     if entry.location is not None:
-        return "completed"
+        return "pending" if entry.waits else "completed"
     if entry.refusal is not None or entry.failed is not None:
         return "failed"
     return "processing" if entry.queued or entry.attempts else "pending"
@@ -90,7 +90,7 @@ class AnchorService:
         publications: Publications,
     ) -> None:
         self._outbox, self._chain, self._chain_id = outbox, chain, domain.chain_id
-        self._publications = publications
+        self._publications, self._pool = publications, pool
         self._config = config
         self._callbacks = callbacks
         self._batches: OrderedDict[str, bytes] = OrderedDict()  # anchor id → batch id
@@ -164,7 +164,7 @@ class AnchorService:
         entry, is_new = self.add(anchor)
         await entry.durable()  # a conflict is reported only with an anchor that a crash cannot lose
         if not is_new and anchor_difference(entry.record, anchor) is not None:
-            raise anchor_exists(entry.record, anchor, entry.location)
+            raise anchor_exists(entry.record, anchor, entry.proven)
         return entry, is_new
 
     async def _store_with_callback(self, anchor: Anchor, callback_url: str | None) -> tuple[Entry[Anchor], bool]:
@@ -333,6 +333,8 @@ class AnchorService:
             self._completed = await self._chain.anchor_count()
         except NoValidator:
             stale = True
+            if self._pool.doubt:
+                self._completed = None
         times = sorted(self._times_s)
         since = time.monotonic() - WINDOW_S
         recent = sum(when >= since for when in self._completions)

@@ -106,7 +106,7 @@ async def show(request: web.Request) -> Json[answers.AnchorAnswer]:
     gateway = request.app[GATEWAY]
     batch_id = gateway.anchors.batch_id(batch_in(request, "batch_id"))
     entry = gateway.anchors.entry(batch_id)
-    if entry is not None and entry.is_durable and entry.location is None:
+    if entry is not None and entry.is_durable and entry.proven is None:
         return answer(gateway.anchors.view(entry.record, entry, None))
     on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
     if on_chain is None or not isinstance(on_chain.record, Anchor):

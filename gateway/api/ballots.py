@@ -67,6 +67,7 @@ async def ballots(request: web.Request) -> web.StreamResponse:
         raise not_valid("question", wanted, f"one that ranks or scores, from 0: {' or '.join(map(str, numbers))}")
     place = 0 if wanted is None else numbers.index(wanted)
     counted = await gateway.counts.result(found)
+    gateway.pool.require(counted.found.tally.block_number)
     question, rows, tally = questions[numbers[place]], _rows(counted)[place], counted.found.tally
     name = f"election-{id_}-question-{numbers[place]}.{format_}"
     weighted = tally.sums.weight != tally.sums.voters

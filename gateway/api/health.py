@@ -29,6 +29,8 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
 
     By default, the gateway is ready even without a quorum, because it can still accept records. After a stop signal,
     the answer is 503, although the gateway keeps serving requests for `drain_s` seconds.
+
+    `status` is `forked` if the validators have another history than the gateway, and `ahead` if they lack its blocks.
     """
     gateway = request.app[GATEWAY]
     level = gateway.level()
@@ -38,13 +40,13 @@ async def ready(request: web.Request) -> Json[answers.ReadyAnswer]:
     head = gateway.follower.head.header
     shown: answers.ReadyAnswer = {
         "ready": is_ready,
-        "status": "ready" if is_ready else "not_ready",
+        "status": gateway.history.status or ("ready" if is_ready else "not_ready"),
         "level": level,
-        "meaning": "stopping" if stopping else LEVELS[level],
+        "meaning": "stopping" if stopping else gateway.meaning(level),
         "validators": gateway.pool.taking_part(),
         "height": head.number,
         "block_hash": "0x" + head.hash.hex(),
         "journal_depth": gateway.outbox.pending_count,
-        "concerns": gateway.concerns.sentences(),
+        "concerns": [*gateway.history.concerns(), *gateway.concerns.sentences()],
     }
     return answer(shown, 200 if is_ready else 503)

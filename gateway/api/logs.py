@@ -1,6 +1,7 @@
 """HTTP routes for the logs. Monitors get heads, proofs and leaves, and a record's owner gets its receipt."""
 
 import contextlib
+import time
 from functools import wraps
 from typing import Any
 
@@ -31,6 +32,7 @@ PUBLISHED = b"published"
 _LOG = in_path("log", f"^(anchors|{ELECTION_ID_FORM})$", "anchors", "`anchors`, or an election's id")
 _BOUNDS = (0, 10**16 - 1)
 _INDEX = number("index", _BOUNDS, 0, "the entry's position in the log, from 0", required=True)
+_HEIGHT = number("height", (1, _BOUNDS[1]), 1, "the block's height", required=True)
 _SIZE = number("size", _BOUNDS, 0, "the log's size")
 _OLD_SIZE = number("from", _BOUNDS, 0, "the old size", required=True)
 _NEW_SIZE = number("to", _BOUNDS, 0, "the new size")
@@ -101,6 +103,19 @@ async def head(request: web.Request) -> Json[_Document]:
     """The log's size and root, with their proof. `psephos verify` checks this document."""
     found = await request.app[LOGS].head(_election(request))
     return answer(head_document(found))
+
+
+@operation("GET /log/{log}/block", "read", "logs", answers.LogBlock, _LOG, _HEIGHT, problems=(404, 503))
+async def block(request: web.Request) -> Json[answers.LogBlock]:
+    """The hash of the block at a height. A monitor checks with it that the block of an earlier head still stands."""
+    gateway, height, _ = request.app[GATEWAY], number_of(request, _HEIGHT, 1), _election(request)
+    if height > gateway.follower.head.header.number:
+        raise Problem(404, "unknown-block", f"There is no final block {height}.")
+    async with gateway.long_work:  # anybody may ask, and the block may be large
+        began_s = time.monotonic()
+        found = (await gateway.chain.block(height)).header.hash
+        gateway.long_work.spend(time.monotonic() - began_s)
+    return answer({"block_number": height, "block_hash": hex_of(found)})
 
 
 @operation(
@@ -198,7 +213,7 @@ async def anchor_receipt(request: web.Request) -> Json[_Document | answers.Recor
     batch_id = batch_in(request, "batch_id")
     checkpoint = _checkpoint(request)
     entry = gateway.anchors.entry(batch_id)
-    if entry is not None and entry.is_durable and entry.pending:
+    if entry is not None and entry.is_durable and entry.waits:
         return _pending({"status": "pending", "batch_id": show_batch_id(batch_id)})
     on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
     if on_chain is None:
@@ -213,7 +228,7 @@ async def _by_transaction_id(
     record_id = gateway.elections.key(election).record_id(transaction_id)
     entry = gateway.ballots.by_alias(record_id)
     if entry is not None and entry.is_durable and entry.record.election == election:
-        if entry.pending:
+        if entry.waits:
             return _pending(
                 {"status": "pending", "transaction_id": transaction_id, "election_id": show_election_id(election)}
             )

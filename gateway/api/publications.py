@@ -84,11 +84,12 @@ async def submit(request: web.Request) -> Json[PublicationKept]:
     return answer({"status": "kept" if is_new else "known"}, 201 if is_new else 200)
 
 
-@operation("GET /api/publications", "read", "publications", PublicationPage, _NETWORK, _AFTER)
+@operation("GET /api/publications", "read", "publications", PublicationPage, _NETWORK, _AFTER, problems=(503,))
 async def listing(request: web.Request) -> Json[PublicationPage]:
     """List up to 100 publications, oldest first. Use `after` to get the next page."""
     network = number_of(request, _NETWORK, 0) or None
     after = number_of(request, _AFTER, 0)
+    request.app[GATEWAY].pool.require()  # else a publisher would go on after a lost block's height
     publications = request.app[GATEWAY].publications
     page = publications.page(network, after, PAGE_MAX)
     return answer({"publications": page, "latest_height": publications.latest_height(network)})

@@ -102,7 +102,7 @@ async def _election_named(request: web.Request) -> int:
     return in_url
 
 
-@operation("GET /api/votes/verify-blockchain/{job_id}", "read", "votes", _PROGRESS, _JOB, problems=(404,))
+@operation("GET /api/votes/verify-blockchain/{job_id}", "read", "votes", _PROGRESS, _JOB, problems=(404, 503))
 async def verify_chain_progress(request: web.Request) -> Json[answers.ChainCheck]:
     """Get the progress of a chain verification, or its result if it has finished."""
     audit = request.app[GATEWAY].auditor.get(request.match_info["job_id"])
@@ -116,6 +116,7 @@ def _progress_url(audit: Audit) -> str:
 
 
 def _audit(request: web.Request, audit: Audit) -> answers.ChainCheck:
+    request.app[GATEWAY].pool.require()
     return {**audit_view(audit, request.app[GATEWAY].auditor.whole_chain), "progress_url": _progress_url(audit)}
 
 
@@ -130,7 +131,7 @@ async def verify_anchor(request: web.Request) -> Json[answers.BatchVerification]
     entry = gateway.anchors.entry(batch_id)
     recorded = None if entry is None else entry.record
     wanted = hash_in(request, "merkle_root")
-    waits = entry is not None and entry.is_durable and entry.pending
+    waits = entry is not None and entry.is_durable and entry.waits
     # Ask the chain even if the anchor was refused. In that case, the chain may have a different anchor for the batch,
     # and the two roots can be compared.
     on_chain = None if waits else await gateway.chain.anchor(batch_id, by_quorum=True)

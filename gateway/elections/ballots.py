@@ -149,7 +149,8 @@ class BallotKind(Kind[Ballot]):
     def encode(self, record: Ballot) -> bytes:
         return record.election.to_bytes(32, "big") + record.packed()
 
-    def decode(self, data: bytes) -> Ballot:
+    @staticmethod
+    def decode(data: bytes) -> Ballot:
         (ballot,) = unpack_ballots(int.from_bytes(data[:32], "big"), data[32:])
         return ballot
 
@@ -178,7 +179,7 @@ class BallotKind(Kind[Ballot]):
                 self._lookups.add(first.election)
                 self.delivery.tasks.spawn(self._look_up_election(first.election))
             return first.election in self._missing
-        if first.kind in self._sendable(election):
+        if first.kind in self._sendable(election, queue[0]):
             return True
         for entry in self.queues.pop(queue.group):
             if (refusal := self._complete(election, entry)) is not None:
@@ -187,17 +188,21 @@ class BallotKind(Kind[Ballot]):
                 self.delivery.enqueue([entry])
         return False
 
-    def _sendable(self, election: ProvenElection | None) -> tuple[int, ...]:
-        """The kinds of ballots that may go to the chain.
+    def _sendable(self, election: ProvenElection | None, first: Entry[Ballot]) -> tuple[int, ...]:
+        """The kinds of ballots that may go to the chain, in a batch that begins with `first`.
 
         None may if the key does not fit: another key gives voters other nullifiers, so they could vote twice. And an
         open ballot must never be sent to a secret election, since that would make the vote public.
+
+        The key of a rewound ballot did fit, but a random key is erased when its election ends.
         """
-        return kinds_taken(election.definition) if election is not None and self._elections.key_fits(election) else ()
+        if election is None or not (first.is_rewound or self._elections.key_fits(election)):
+            return ()
+        return kinds_taken(election.definition)
 
     def _complete(self, election: ProvenElection, entry: Entry[Ballot]) -> Refusal | None:
         """Fit a ballot to its election, which may have been unknown when it was accepted; or say why it does not."""
-        kinds, kind = self._sendable(election), entry.record.kind
+        kinds, kind = self._sendable(election, entry), entry.record.kind
         if not kinds:
             return Refusal("KeyMismatch", "this gateway lacks the key that the election was created with")
         if (KIND_OPEN if kind == KIND_CHOICE else kind) not in kinds:
@@ -221,7 +226,7 @@ class BallotKind(Kind[Ballot]):
         """Take one batch, within the limits of ballots, bytes and gas."""
         first = queue[0].record
         election, entries, size = self._elections.known(first.election), list[Entry[Ballot]](), 0
-        kinds, ballots_max = self._sendable(election), self._ballots_max
+        kinds, ballots_max = self._sendable(election, queue[0]), self._ballots_max
         if first.kind == KIND_SECRET:
             ballots_max = min(ballots_max, self._secret_pace.ballots_max)
         if election is not None:
@@ -248,7 +253,7 @@ class BallotKind(Kind[Ballot]):
         """
         id_, ballots = entries[0].record.election, [entry.record for entry in entries]
         election = self._elections.known(id_)
-        if election is None or not {ballot.kind for ballot in ballots}.issubset(self._sendable(election)):
+        if election is None or not {ballot.kind for ballot in ballots}.issubset(self._sendable(election, entries[0])):
             calldata = election_call("delivered", id_, 0).data
             return PendingTransaction(ELECTIONS, calldata, call_gas(calldata), entries)
         calldata = cast_batch(id_, [ballot.packed() for ballot in ballots])

@@ -7,11 +7,11 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from chain.contracts.elections.records import Outcome
-from chain.election.content import KIND_SECRET, KIND_SIGNED
+from chain.election.content import KIND_OPEN, KIND_SECRET, KIND_SIGNED
 from chain.election.state import ElectionState
 from gateway.answers import Repetition, VoteAnswer
 from gateway.elections.ballots import REPEATS
-from gateway.elections.contents import Admit, Content, signed_content
+from gateway.elections.contents import KIND_CHOICE, Admit, Content, signed_content
 from gateway.elections.registry import READ_S, state_name, state_now
 from gateway.outbox.entry import Entry, wait_until_final
 from gateway.problems import Conflict, Invalid, Problem, Unavailable, key_mismatch, refused, unknown_election
@@ -99,6 +99,8 @@ async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElect
     elections = gateway.elections
     try:
         election = await elections.get(id_)
+        if election is None and gateway.outbox.delivery.newer is not None and elections.pending_ballots(id_):
+            raise Unavailable("rewinding", "The election is being created again after a loss of blocks: try again.")
         if election is None and elections.auto_create:
             async with asyncio.timeout(CREATE_S):
                 await elections.ensure(id_)
@@ -173,6 +175,8 @@ class _BallotBox:
             raise ElectionOver(election, state_name(election, cast_at / 1000), ballot, transaction_id)
         other = ballots.by_record_id.get(ballot.record_id)
         if other is not None and other.refusal is None:
+            if election is None and other.record.kind in (KIND_SECRET, KIND_SIGNED):  # its voter has another name there
+                raise Unavailable("no-validator", "No validator can provide the election now: try again.")
             raise EarlierBallot(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
         gateway.touched.add(self._id)
         return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False)
@@ -204,7 +208,10 @@ def _earlier_attempt(gateway: Gateway, ballot: Ballot, revote: bool) -> Entry[Ba
             return named
     if last is None or last.refusal is not None:
         return None
-    if same_ballot(ballots.as_sent(last.record), ballots.as_sent(ballot), revote=revote):
+    first, second = ballots.as_sent(last.record), ballots.as_sent(ballot)
+    if (first.kind, second.kind) == (KIND_OPEN, KIND_CHOICE) and gateway.elections.known(ballot.election) is None:
+        return last if first.record_id == second.record_id else None  # they cannot be compared, so the chain decides
+    if same_ballot(first, second, revote=revote):
         ballots.alias(ballot.record_id, last)
         return last
     if revote:

@@ -52,7 +52,7 @@ async def create(gateway: Gateway, body: ElectionBody, wait_s: float) -> tuple[a
     definition = replace(definition, key_check=key.check)
     with contextlib.suppress(NoValidator):  # if no validator answers, the chain refuses a duplicate later
         if await elections.get(id_, fresh=True) is not None:
-            return await _existing(gateway, body, definition), False
+            return await _existing(gateway, body, definition), False  # in doubt, this raises NoValidator
         if body.closes_at and body.closes_at <= time.time():
             raise not_valid("closes_at", body.closes_at, "a time in the future")
     entry = await _send(gateway, create_call(id_, definition), wait_s)
@@ -91,10 +91,11 @@ def _comparable(definition: Definition) -> str:
 async def end(gateway: Gateway, id_: int, how: Literal["close", "cancel"], wait_s: float) -> answers.ElectionChanged:
     """Close or cancel an election. A repeat changes nothing. Raises Problem or NoValidator."""
     election = await _own(gateway, id_)
-    if election.state in _ENDED[how]:
+    is_sure = not gateway.pool.doubt  # else the block that has ended it may be lost, and the chain must decide
+    if is_sure and election.state in _ENDED[how]:
         return _confirmed(gateway, election, {})
     last = ElectionState.DELIVERING if election.stored.is_secret else ElectionState.OPEN
-    if election.state > last:
+    if is_sure and election.state > last:
         raise _refusal(gateway, election, Refusal.of_error("ElectionNotOpen", id_, election.state))
     entry = await _send(gateway, election_call(how, id_), wait_s)
     if entry.refusal is None:
@@ -195,12 +196,13 @@ def _refusal(gateway: Gateway, election: ProvenElection, refusal: Refusal, **ext
 
 async def _changed(gateway: Gateway, id_: int, entry: Entry[CallRecord]) -> answers.ElectionChanged:
     """The answer to a call that was not refused. It shows the election if the call is final."""
-    place: answers.BlockPlace = {} if entry.location is None else location_view(entry.location)
+    location = entry.proven
+    place: answers.BlockPlace = {} if location is None else location_view(location)
     with contextlib.suppress(NoValidator):  # the change is final all the same
-        if entry.location is not None and (election := await gateway.elections.get(id_, fresh=True)) is not None:
+        if location is not None and (election := await gateway.elections.get(id_, fresh=True)) is not None:
             return _confirmed(gateway, election, place)
     change: answers.ElectionChange = {
-        "status": "pending" if entry.location is None else "confirmed",
+        "status": "pending" if location is None else "confirmed",
         "election_id": show_election_id(id_),
         **place,
         **gateway.level_fields(),
@@ -209,5 +211,6 @@ async def _changed(gateway: Gateway, id_: int, entry: Entry[CallRecord]) -> answ
 
 
 def _confirmed(gateway: Gateway, election: ProvenElection, place: answers.BlockPlace) -> answers.ChangedElection:
-    """The answer to a change that is final. `place` is empty if an earlier call has made it."""
+    """The answer to a change that is final. `place` is empty if an earlier call has made it. Raises NoValidator."""
+    gateway.pool.require()
     return {"status": "confirmed", **place, **gateway.level_fields(), **election_view(gateway, election)}

@@ -100,7 +100,14 @@ class Counts:
 
         If the ballots cannot be read or counted in time, this is the last result that was counted, and not `fresh`.
         Without one, the questions that rank or score stay uncounted in an outage. Otherwise it raises Unavailable.
+        A result whose block may be lost is neither `fresh` nor `verified`.
         """
+        counted = await self._counted(found)
+        if self._chain.holds(counted.found.tally.block_number):
+            return counted
+        return counted._replace(found=counted.found._replace(fresh=False, verified=False))
+
+    async def _counted(self, found: TallyResult) -> Counted:
         definition, tally = found.election.definition, found.tally
         if definition.is_summed or (definition.is_secret and not tally.sums.rows):
             return Counted(found, tally.result(definition))

@@ -13,6 +13,7 @@ A record passes these modules in order:
   `segments` manages its files, `format` their bytes, and `disk` the system calls. `check` verifies a folder offline.
 - `delivery` queues durable records, gives each kind its turn, and records outcomes. `linger` lets a batch fill.
 - `sender` signs transactions, manages nonces, and resends each transaction until it is in a verified block.
+- `rewinding` makes a record pending again if the validators have lost that block.
 
 The outbox knows nothing of ballots, anchors or HTTP. A kind of record (`kind.Kind`) brings its own key, bytes, packing
 and settling. To add one, subclass `Kind` and register it in `gateway.service`; nothing here changes.

@@ -5,8 +5,10 @@ import logging
 import math
 import time
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from functools import partial
+from itertools import groupby
 from typing import Any, TypeVar
 
 from gateway.outbox.entry import Entry
@@ -26,9 +28,13 @@ log = logging.getLogger(__name__)
 
 ATTEMPTS_MAX = 5
 ASK_AGAIN_S = 0.3
+REPLAY_POLL_S = 0.005
 WOKEN_AT_ONCE = 32
 QUERIES_MAX = 16  # limit on concurrent queries to the validators
 WORDS_CHARS_MAX = 500  # the words of a refusal are truncated to this length for the journal
+
+# Waits until the chain is ready for rewound entries of one kind and group, or returns why it never will be.
+Prepare = Callable[[Sequence[Entry[Any]]], Awaitable[Refusal | None]]
 
 
 class Delivery:
@@ -50,6 +56,7 @@ class Delivery:
         self._query_slots = asyncio.Semaphore(QUERIES_MAX)
         self._ended: deque[Entry[Any]] = deque()  # entries with an outcome, whose callers are still to be notified
         self._has_ended = asyncio.Event()
+        self.newer: list[Entry[Any]] | None = None  # during `replay`: the entries that wait for its end
         self.wake = asyncio.Event()  # set this to have `Kind.due` asked again
         self.tasks = BackgroundTasks()
         self.ends: Counter[tuple[str, str]] = Counter()  # counts final and refused records by (kind, outcome)
@@ -69,8 +76,45 @@ class Delivery:
         await self.tasks.stop()
         await self._sender.stop()
 
-    def enqueue(self, entries: Iterable[Entry[Any]]) -> None:
+    def holds(self, height: int) -> bool:
+        """Whether what was settled in this block may still be called final."""
+        return self._chain.holds(height)
+
+    def replay(self, rewound: Sequence[Entry[Any]], prepare: Prepare | None) -> None:
+        """Deliver the records of lost blocks in this order, and before all others. Call this before `enqueue`."""
+        self.newer = []
+        self.tasks.spawn(self._replay(rewound, prepare))
+
+    async def _replay(self, rewound: Sequence[Entry[Any]], prepare: Prepare | None) -> None:
+        """Queue one kind and group at a time. Nonces then keep the order, unless a transaction is sent again."""
+        log.info("delivering %d records of lost blocks again, before all others", len(rewound))
+        sent: deque[Entry[Any]] = deque()
+        for (kind, _), run in groupby(rewound, lambda one: (one.kind, one if one.kind.is_barrier else one.group)):
+            entries = list(run)
+            if kind.is_barrier or (sent and sent[-1].kind.is_barrier):
+                await _drain(sent)
+            if prepare is not None and (refusal := await self.ask(partial(prepare, entries))) is not None:
+                for entry in entries:
+                    self.reject(entry, refusal)
+                continue
+            self.enqueue(entries)
+            kind.queues[entries[0].group].since_s = -math.inf  # no others will join them
+            sent += entries
+            while kind.queues:  # noqa: ASYNC110 - an event would cost every ordinary record something
+                await asyncio.sleep(REPLAY_POLL_S)
+        await _drain(sent)
+        refused = sum(entry.location is None for entry in rewound)
+        log.info(
+            "of the records of lost blocks, %d are final again and %d are refused", len(rewound) - refused, refused
+        )
+        newer, self.newer = self.newer or [], None
+        self.enqueue(newer)
+
+    def enqueue(self, entries: Sequence[Entry[Any]]) -> None:
         """Add durable entries to their queues, in order."""
+        if self.newer is not None:
+            self.newer += [entry for entry in entries if not entry.is_rewound]
+            entries = [entry for entry in entries if entry.is_rewound]
         for entry in entries:
             entry.queued = True
             queue = entry.kind.queues.get(entry.group)
@@ -247,3 +291,12 @@ class Delivery:
             )
         else:
             await pending.entries[0].kind.on_reverted(pending, Refusal.of_revert(data), header)
+
+
+async def _drain(entries: deque[Entry[Any]]) -> None:
+    """Remove each entry once it is final, is refused, or has failed."""
+    while entries:
+        if entries[0].pending and entries[0].failed is None:
+            await entries[0].final(ASK_AGAIN_S)
+        else:
+            entries.popleft()

@@ -45,6 +45,8 @@ class Entry(Generic[R]):
 
     `failed` holds the last error of a record that has used up its attempts. A failed record still counts as pending,
     in memory and in the journal. A retry clears `failed`.
+
+    `is_rewound`: the record was final in a block that is lost, and `psephos rewind` has made it pending again.
     """
 
     __slots__ = (
@@ -54,6 +56,7 @@ class Entry(Generic[R]):
         "failed",
         "group",
         "index",
+        "is_rewound",
         "key",
         "kind",
         "location",
@@ -82,6 +85,7 @@ class Entry(Generic[R]):
         self.location: Location | None = None
         self.outcome = ""
         self.index = 0
+        self.is_rewound = False
         self.refusal: Refusal | None = None
         self.failed: str | None = None
         self.attempts = 0  # how many times the record was refused and tried again, if its kind counts that
@@ -92,6 +96,17 @@ class Entry(Generic[R]):
     @property
     def pending(self) -> bool:
         return self.location is None and self.refusal is None
+
+    @property
+    def proven(self) -> Location | None:
+        """The `location` that callers are told: none while the validators may have lost its block."""
+        location = self.location
+        return location if location is not None and self.kind.delivery.holds(location.block_number) else None
+
+    @property
+    def waits(self) -> bool:
+        """Whether callers are told that the record is pending."""
+        return self.refusal is None and self.proven is None
 
     @property
     def is_durable(self) -> bool:

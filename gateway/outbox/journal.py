@@ -27,7 +27,8 @@ from gateway.outbox.format import (
     encode_settled,
 )
 from gateway.outbox.kind import Kind
-from gateway.outbox.segments import Replayed, Segments, segment_name
+from gateway.outbox.segments import Replay, Replayed, Segments, segment_name
+from light.history import Trail
 from serving.batcher import Batcher, BatchFailed
 from serving.tasks import call_later
 
@@ -85,15 +86,21 @@ class Journal:
         oldest = next(iter(self._unsettled), None)
         return None if oldest is None else oldest.received_at_ms
 
+    def trails(self) -> list[Trail]:
+        """The blocks in which the records of both folders were settled. Call this before `recover`."""
+        return self._main.replay.trails() + self._spool.replay.trails()
+
+    def delete_only_if(self, may_delete: Callable[[], bool]) -> None:
+        """Keep all settled records while this is false: their blocks may be lost. It runs in the journal's thread."""
+        self._main.may_delete = self._spool.may_delete = may_delete
+
     def recover(self, kinds: Mapping[str, Kind[Any]]) -> list[Entry[Any]]:
         """Return the entries found in both folders, in order. Call once, before `start`.
 
         `kinds` are keyed by name. Raises JournalCorrupt if none of them can read a record.
         """
         merged, spooled = self._main.replay.records, self._spool.replay.records
-        for key, copy in spooled.items():
-            if key not in merged or _rank(copy) >= _rank(merged[key]):
-                merged[key] = copy
+        merged |= newer_in_spool(self._main.replay, self._spool.replay)
         entries = [_entry_of(replayed, kinds) for replayed in merged.values()]
         self._unsettled = {entry: None for entry in entries if entry.pending}
         is_synced = all([self._main.sync_replayed(), self._spool.sync_replayed()])
@@ -101,6 +108,7 @@ class Journal:
             self.storage = Storage.NONE  # the first commit chooses a storage, and rewrites the pending records there
         merged.clear()  # the entries hold the records now
         spooled.clear()
+        self._main.replay.settlings.clear()
         return entries
 
     def start(self, on_durable: Callable[[Entries], None], on_lost: Callable[[Entries], None]) -> None:
@@ -218,7 +226,7 @@ class Journal:
         self._failure_logged = False
         log.warning("new records are now written to the %s (before: %s)", self.storage.value, before.value)
         if self.storage is Storage.JOURNAL:
-            await self._try(self._spool.clear)
+            await self._try(self._empty_spool)
 
     async def _try(self, function: Callable[..., None], *arguments: object) -> bool:
         """Run blocking file work in the journal's thread. Returns False on a disk error."""
@@ -238,6 +246,14 @@ class Journal:
             entry.sequence = sequence
         # Release the old segments last: until the rewrite is complete, they may hold the only copy of a record.
         segments.forget_unsettled(before=first)
+
+    def _empty_spool(self) -> None:
+        """Delete the spool, whose pending records are in the journal by now. Its settled ones may be needed again."""
+        self._spool.close()
+        waiting = {(entry.kind.name, entry.key) for entry in self._unsettled}
+        records = self._spool.read().records
+        self._main.write_settled([one for key, one in records.items() if one.location and key not in waiting])
+        self._spool.clear()
 
     def _write(self, accepted: Entries, changes: _Changes) -> None:
         segments = self._main if self.storage is Storage.JOURNAL else self._spool
@@ -276,6 +292,15 @@ def open_journal(folder: Path, spool: Path, domain: Domain, disk: Disk | None = 
     return journal
 
 
+def newer_in_spool(main: Replay, spool: Replay) -> dict[tuple[str, bytes], Replayed]:
+    """The spool's records that count instead of the journal's copy, or that the journal lacks."""
+    newer = {}
+    for key, copy in spool.records.items():
+        if (own := main.records.get(key)) is None or _rank(copy) >= _rank(own):
+            newer[key], copy.is_rewound = copy, own is not None and own.is_rewound
+    return newer
+
+
 def _rank(replayed: Replayed) -> tuple[bool, int, bool]:
     """If journal and spool disagree about a key, the higher rank wins.
 
@@ -299,7 +324,7 @@ def _entry_of(replayed: Replayed, kinds: Mapping[str, Kind[Any]]) -> Entry[Any]:
         ) from None
     entry.sequence, entry.note = accepted.sequence, accepted.note
     entry.location, entry.outcome, entry.index = replayed.location, replayed.outcome, replayed.index
-    entry.refusal = replayed.refusal
+    entry.refusal, entry.is_rewound = replayed.refusal, replayed.is_rewound
     return entry
 
 

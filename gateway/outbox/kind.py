@@ -39,6 +39,7 @@ class Kind(ABC, Generic[R]):
     name: str  # in the journal and in metrics: up to 255 bytes
     record_type: type[R]
     version = 1  # raise it (up to 255) if `encode` changes, so that an older journal is refused, not misread
+    is_barrier = False  # whether other records depend on these: after a rewind, none is in flight together with one
     delivery: "Delivery"  # set by `Outbox.register`
 
     def __init__(self) -> None:

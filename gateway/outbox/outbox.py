@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from gateway.access import CALLER
 from gateway.config import LimitsConfig
-from gateway.outbox.delivery import Delivery
+from gateway.outbox.delivery import Delivery, Prepare
 from gateway.outbox.entry import Entry
 from gateway.outbox.journal import Journal
 from gateway.outbox.kind import Kind
@@ -59,8 +59,11 @@ class Outbox:
         """The kind that holds the records of this type."""
         return self._kinds[record_type]
 
-    def recover(self) -> None:
-        """Read the journal's records. Call this once, before `add`. Raises JournalCorrupt."""
+    def recover(self, prepare: Prepare | None = None) -> None:
+        """Read the journal's records. Call this once, before `add`. Raises JournalCorrupt.
+
+        `prepare` is asked before records of lost blocks are sent again.
+        """
         if self._journal is None:
             return
         entries = self._journal.recover({kind.name: kind for kind in self._kinds.values()})
@@ -68,7 +71,9 @@ class Outbox:
             self._insert(entry)
         if waiting := [entry for entry in entries if entry.pending]:
             log.info("the journal holds %d records that are not final yet", len(waiting))
-            self.delivery.enqueue(waiting)
+            if rewound := [entry for entry in waiting if entry.is_rewound]:
+                self.delivery.replay(rewound, prepare)
+            self.delivery.enqueue([entry for entry in waiting if not entry.is_rewound])
         self._journal.start(self.delivery.enqueue, self._on_lost)
 
     def add(self, record: R) -> Entry[R]:

@@ -2,7 +2,8 @@
 
 import re
 import secrets
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,21 +21,31 @@ from gateway.outbox.format import (
     Start,
     check_segment_format,
     decode_body,
+    encode_accepted,
+    encode_rejected,
+    encode_settled,
     encode_start,
     frame,
     scan,
 )
+from light.follower import JUMP_HEIGHTS
+from light.history import BlockId, Trail
 from light.records import Location, Refusal
 
 SEGMENT_BYTES = 32 << 20
 SEGMENTS_KEPT = 2
+COPY_BYTES_MAX = 8 << 20
 
 _NAME = re.compile(r"^(\d{12})\.journal$")
 
 
 @dataclass(slots=True)
 class Replayed:
-    """One record found in the journal, with the number of its segment and its outcome, if any."""
+    """One record found in the journal, with the number of its segment and its outcome, if any.
+
+    `settling` is the position of its SETTLED event in `Replay.settlings`. `earlier` is the settled record with the same
+    key that it has replaced, such as the first of two equal calls. For `is_rewound`, see `gateway.outbox.rewinding`.
+    """
 
     accepted: Accepted
     segment: int
@@ -42,6 +53,26 @@ class Replayed:
     outcome: str = ""
     index: int = 0
     refusal: Refusal | None = None
+    settling: int = -1
+    earlier: "Replayed | None" = None
+    is_rewound: bool = False
+
+    def follow(self, before: "Replayed") -> None:
+        """Take the place of the last record with this key. That was another record only if it was received earlier."""
+        received_at_ms = self.accepted.received_at_ms
+        self.earlier = before
+        while (one := self.earlier) and (one.location is None or one.accepted.received_at_ms >= received_at_ms):
+            if one.accepted.received_at_ms == received_at_ms:
+                self.is_rewound = one.is_rewound or one.location is not None
+            self.earlier = one.earlier
+
+    def settled(self) -> Iterator[tuple["Replayed", BlockId]]:
+        """This record if it is settled, and then the earlier ones, each with its block."""
+        one: Replayed | None = self
+        while one is not None:
+            if one.location is not None:
+                yield one, one.location[:2]
+            one = one.earlier
 
     @property
     def pending(self) -> bool:
@@ -50,12 +81,37 @@ class Replayed:
 
 @dataclass(slots=True)
 class Replay:
-    """All records of the kept segments, by kind and key, in the order in which they were accepted."""
+    """All records of the kept segments, by kind and key, in the order in which they were accepted.
+
+    `settlings` has the segment and the block of each SETTLED event. `orphans` are the positions of those among them
+    that name a record of a deleted segment. `first` is the oldest ACCEPTED event that is kept.
+    """
 
     records: dict[tuple[str, bytes], Replayed] = field(default_factory=dict)
     next_segment: int = 0
     next_sequence: int = 0
     link: bytes = FIRST_LINK
+    settlings: list[tuple[int, BlockId]] = field(default_factory=list)
+    orphans: set[int] = field(default_factory=set)
+    first: Accepted | None = None
+
+    def trails(self, settlings: set[int] | None = None) -> list[Trail]:
+        """The blocks of these SETTLED events; by default, those from which the gateway would answer.
+
+        Release 1.0.0 may have changed to another history at each start and each jump. So a new trail begins there.
+        """
+        if settlings is None:
+            newest = (one if one.location else one.earlier for one in self.records.values())
+            settlings = {one.settling for one in newest if one is not None}
+        trails: defaultdict[int, set[BlockId]] = defaultdict(set)
+        begin, last_segment, top = 0, -1, 0
+        for position, (segment, block) in enumerate(self.settlings):
+            if segment != last_segment or block[0] > top + JUMP_HEIGHTS:
+                begin, last_segment, top = position, segment, 0
+            top = max(top, block[0])
+            if position in settlings:
+                trails[begin].add(block)
+        return [sorted(one) for one in trails.values()]
 
 
 class Segments:
@@ -82,6 +138,7 @@ class Segments:
         self._segment_bytes = segment_bytes
         self._segments_kept = segments_kept
         self._salt = salt
+        self.may_delete: Callable[[], bool] = lambda: True
         self.replay = replay_folder(folder, domain, disk)
         self._segment = self.replay.next_segment  # the number of the next file to be made
         self._link = self.replay.link
@@ -95,6 +152,18 @@ class Segments:
         for replayed in self.replay.records.values():
             if replayed.pending:
                 self._note_accepted((replayed.accepted.sequence,), replayed.segment)
+
+    def read(self) -> Replay:
+        """What the folder holds now. Raises OSError, also if it is damaged."""
+        try:
+            return replay_folder(self.folder, self._domain, self._disk)
+        except JournalCorrupt as error:
+            raise OSError(str(error)) from None
+
+    def write_settled(self, records: Sequence[Replayed]) -> None:
+        """Append copies of another folder's settled records. Raises OSError."""
+        for events, count in copy_events(sorted(records, key=lambda one: one.settling), self.next_sequence):
+            self.write(events, accepted=count, settled=range(self.next_sequence, self.next_sequence + count))
 
     def sync_replayed(self) -> bool:
         """Make the replayed segments durable. Returns False if that fails.
@@ -172,7 +241,7 @@ class Segments:
 
     def _delete_settled(self) -> None:
         """Delete surplus segments, oldest first. Stop at the first segment that has a pending record."""
-        while len(self._unsettled) > self._segments_kept + 1:
+        while len(self._unsettled) > self._segments_kept + 1 and self.may_delete():
             oldest = next(iter(self._unsettled))
             if self._unsettled[oldest]:
                 break
@@ -208,6 +277,24 @@ class Segments:
         for number in segment_numbers(self.folder, self._disk):
             self._delete(number)
         self._disk.sync_folder(self.folder)
+
+
+def copy_events(records: Sequence[Replayed], first: int) -> Iterator[tuple[list[bytes], int]]:
+    """Encode records with their outcomes, numbered from `first` on. Yields each frame's events and count of records."""
+    events: list[bytes] = []
+    count = size = 0
+    for sequence, one in enumerate(records, first):
+        was = one.accepted
+        event = encode_accepted(was.kind, was.version, was.key, was.received_at_ms, was.data, was.note)
+        if one.location is not None:
+            event += encode_settled(Settled(one.location, one.outcome, ((sequence, one.index),)))
+        elif one.refusal is not None:
+            event += encode_rejected(Rejected(sequence, one.refusal))
+        events.append(event)
+        count, size = count + 1, size + len(event)
+        if size >= COPY_BYTES_MAX or one is records[-1]:
+            yield events, count
+            events, count, size = [], 0, 0
 
 
 def segment_name(number: int) -> str:
@@ -272,7 +359,9 @@ def _replay_segment(
             if isinstance(event, Accepted):
                 replayed = Replayed(event, start.segment)
                 # A record is written again after a failed sync, or when it is amended. The last event wins.
-                replay.records.pop((event.kind, event.key), None)
+                if (before := replay.records.pop((event.kind, event.key), None)) is not None:
+                    replayed.follow(before)
+                replay.first = replay.first or event
                 replay.records[event.kind, event.key] = replayed
                 by_sequence[event.sequence] = replayed
                 replay.next_sequence = event.sequence + 1
@@ -280,6 +369,10 @@ def _replay_segment(
                 for sequence, index in event.records:
                     if (settled := by_sequence.get(sequence)) is not None:
                         settled.location, settled.outcome, settled.index = event.location, event.outcome, index
+                        settled.settling = len(replay.settlings)
+                    else:
+                        replay.orphans.add(len(replay.settlings))
+                replay.settlings.append((start.segment, event.location[:2]))
             elif isinstance(event, Rejected) and (rejected := by_sequence.get(event.sequence)) is not None:
                 rejected.refusal = event.refusal
         replay.link = link

@@ -378,7 +378,9 @@ class Sender:
         """Send and resend all in-flight transactions to one validator, until cancelled."""
         queue, loop = self._queues[validator], asyncio.get_running_loop()
         while True:
-            if validator.probed and not validator.reachable:
+            # A validator that has lost blocks would keep a transaction until its nonce is reached again. It would then
+            # run among the records that are delivered anew, and a `close` could overtake its ballots.
+            if not validator.reachable or validator.lacks or self._pool.doubt:
                 queue.restart(self._in_flight.values())
                 await self._pool.changed()
                 continue

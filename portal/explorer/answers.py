@@ -40,6 +40,10 @@ class NetworkAnswer(Answer):
     genesis_hash: BlockHash
     level: Level
     meaning: Annotated[str, Field(examples=["all validators"])]
+    history: Annotated[
+        Literal["forked", "ahead"] | None,
+        Field(description="set if the validators lack blocks that this gateway has verified", examples=[None]),
+    ]
     height: Height
     time: Seconds
     waiting: Annotated[int, Field(description="number of records in this gateway that are not final yet", examples=[0])]

@@ -82,6 +82,7 @@ async def blocks(request: web.Request) -> Json[answers.BlockPage]:
     before = number_of(request, _BEFORE, min(head + 1, HEIGHT_MAX))
     limit = number_of(request, _LIMIT, 25)
     last = min(before - 1, head)
+    gateway.pool.require(last)
     empty = request.query.get("empty", "show")
     if empty not in _EMPTY.schema["enum"]:
         raise not_valid("empty", empty, "show or skip")

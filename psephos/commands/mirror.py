@@ -58,7 +58,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 async def _serve(mirror: Mirror, metrics: str | None) -> None:
-    async with serve_metric(metrics, "mirror", MIRRORED, lambda: mirror.newest_s):
+    async with serve_metric(metrics, "mirror", MIRRORED, lambda: mirror.newest_s, mirror.forks):
         await mirror.run()
 
 

@@ -12,6 +12,7 @@ import httpx
 
 from chain.domain import Domain
 from chain.errors import CommandError, describe
+from light.identifiers import parse_hash
 from light.overrides import load_overrides
 from light.product import parse_any
 from light.receipt import DOCUMENT_BYTES_MAX, InvalidReceipt, LogHead
@@ -114,8 +115,12 @@ def _check_extends(client: httpx.Client, url: str, last: SeenHead, seen: SeenHea
         raise CommandError(f"{state} belongs to another log: use another --state")
     if seen.block_number < last.block_number:
         raise Unavailable(f"the log is at block {seen.block_number}, but an earlier run saw block {last.block_number}")
-    if seen.block_number == last.block_number and seen.block_hash != last.block_hash:
-        raise InvalidProof(f"there are two final blocks at height {seen.block_number}")
+    now = seen.block_hash if seen.block_number == last.block_number else _block_hash(client, url, last.block_number)
+    if now not in (None, last.block_hash):
+        raise InvalidProof(
+            f"a fork: there are two final blocks at height {last.block_number}, 0x{last.block_hash} and now 0x{now}. "
+            f"Ask the network's operators why. To accept the new history, move {state} away"
+        )
     proof: list[bytes] = []
     if 0 < last.size < seen.size:
         proof = _consistency(_get(client, f"{url}/proof/consistency?from={last.size}&to={seen.size}"))
@@ -128,6 +133,17 @@ def _check_extends(client: httpx.Client, url: str, last: SeenHead, seen: SeenHea
     )
 
 
+def _block_hash(client: httpx.Client, url: str, height: int) -> str | None:
+    """The hash in hex that the server now gives for a height. None if it does not say, as release 1.0.0 does not."""
+    if not (body := _get(client, f"{url}/block?height={height}", optional=True)):
+        print(f"? {url} does not say whether block {height} still stands: only the log is checked", file=sys.stderr)
+        return None
+    try:
+        return parse_hash(parse_json(body, PROOF_VALUES_MAX)["block_hash"]).hex()
+    except (KeyError, TypeError, ValueError, AttributeError):
+        raise InvalidProof(f"the log serves no hash of block {height}") from None
+
+
 def _consistency(body: bytes) -> list[bytes]:
     try:
         return [bytes.fromhex(part.removeprefix("0x")) for part in parse_json(body, PROOF_VALUES_MAX)["proof"]]
@@ -135,11 +151,13 @@ def _consistency(body: bytes) -> list[bytes]:
         raise InvalidProof("the log serves no consistency proof") from None
 
 
-def _get(client: httpx.Client, url: str) -> bytes:
+def _get(client: httpx.Client, url: str, *, optional: bool = False) -> bytes:
     try:
         status, content = fetch(client, "GET", url, DOCUMENT_BYTES_MAX)
     except (httpx.HTTPError, httpx.InvalidURL) as error:
         raise Unavailable(f"no answer: {describe(error)}") from None
+    if optional and status in (401, 404):
+        return b""
     if status != 200:
         raise Unavailable(f"status {status}: {content[:200].decode(errors='replace')}")
     return content

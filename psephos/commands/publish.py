@@ -12,7 +12,7 @@ from connectors.publish.config import PublishConfig
 from connectors.publish.preflight import check_endpoints
 from connectors.publish.service import publish
 from gateway.outbox.disk import FileLock, InUse
-from psephos.helpers.follow import add_source_options, open_source
+from psephos.helpers.follow import add_source_options, open_source, source_words
 from psephos.helpers.output import Document, add_json, result
 from serving.keyfiles import create_key, load_key, read_password, read_private
 from serving.logs import configure
@@ -53,7 +53,7 @@ def run(options: argparse.Namespace) -> int:
         api_key = None if config.api_key is None else read_private(config.api_key, "the API key", "").decode().strip()
         source = open_source(options)
         configure("publisher", config.log.level, options.log_format or config.log.format)
-        uvloop.run(run_until_stopped(publish(config, key, source, api_key)))
+        uvloop.run(run_until_stopped(publish(config, key, source, api_key, source_words(options))))
         lock.release()
     except InUse:
         raise CommandError(f"another process uses the key {config.key}: each publisher needs its own key") from None

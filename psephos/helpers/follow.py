@@ -41,3 +41,9 @@ def open_source(options: argparse.Namespace) -> Source:
     except ConfigError as error:
         raise CommandError(f"{error}: give the network's genesis with --genesis") from None
     return Source(genesis, nodes, load_overrides(options.override, domain_of(genesis).genesis_hash))
+
+
+def source_words(options: argparse.Namespace) -> list[str]:
+    """The options of `add_source_options` as a command line that works in any folder."""
+    paths = [("data-dir", options.data_dir), ("genesis", options.genesis), *(("override", o) for o in options.override)]
+    return [f"--{name}={path.absolute()}" for name, path in paths if path] + [f"--rpc={url}" for url in options.rpc]

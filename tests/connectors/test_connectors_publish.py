@@ -14,6 +14,7 @@ from chain.evm.settings import EvmSettings
 from connectors.mirror.publications import PublicationReader
 from connectors.publish.delivery import Deliveries
 from connectors.publish.preflight import check_endpoints
+from connectors.publish.rewind import rewind_publisher
 from connectors.publish.service import last_block
 from gateway.config import AnchorsConfig
 from light.pool import ValidatorNode
@@ -149,10 +150,11 @@ async def test_gateway_checks_its_stored_publications_when_they_are_used(
     (stored,) = gateway.config.publications.iterdir()
     stored.rename(stored.with_name("137-000000000099.json"))
     stored.write_text("{}")
+    (older := stored.with_name("137-000000000001.json")).write_text("{}")
     for status in (201, 200):
         caplog.clear()
         async with network.gateway() as (gateway, call):
-            assert "is ignored" not in caplog.text
+            assert status == 201 or older.name not in caplog.text, "a start reads only down to the newest valid one"
             assert (await call.post("/api/publications", body)).status_code == status
             page = (await call.get("/api/publications")).json()
             assert page == {"publications": [body], "latest_height": kept.named.height}
@@ -253,3 +255,40 @@ async def test_preflight_checks_endpoints_without_sending_a_transaction(
     wrong = [one async for one in check_endpoints(begin(url, chain_id=1).config, account)]
     assert not wrong[0].passed
     assert len(node.submissions) == 0
+
+
+@pytest.mark.slow
+async def test_publications_of_lost_blocks_hold_nothing_up(
+    network: Network, public: tuple[LoneNode, str], begin: Callable[..., PublisherHarness]
+) -> None:
+    """One publication of the lost blocks is final, and the transaction of another is pending."""
+    harness, chain = begin(public[1]), network.node.chain
+    nodes = [ValidatorNode(str(one.port), f"http://127.0.0.1:{one.port}", "") for one in network.proxies]
+
+    async def send(now_s: float) -> None:
+        network.go_on(2)
+        async with (source := Source(chain.genesis, nodes)).running():
+            harness.look = lambda: last_block(source)  # type: ignore[method-assign]
+            assert (await harness.step(now_s)).startswith(f"sent block {network.node.chain.head.number} ")
+
+    await send(0)
+    public[0].mine()
+    await harness.step(1)
+    await send(10)
+    await network.lose_blocks(1)
+    network.go_on(3)
+    for lost in ([2, 4], []):
+        loss = await rewind_publisher(harness.config, harness.publisher.state, Source(chain.genesis, nodes), apply=True)
+        assert sorted(height for height, _ in loss.blocks) == lost
+    harness.open()
+    await send(11)
+    public[0].mine()
+    assert (await harness.step(12)).startswith("✓ published block 6")
+    assert public[0].chain.state().nonce(KEY.address) == 2
+    (aside,) = harness.config.folder.glob("lost/*.json")
+    aside.rename(harness.config.folder / f"{2:012}.json")  # where release 1.0.0 left it
+    async with network.gateway() as (gateway, call):
+        deliveries = Deliveries((call.url,), 137, None)
+        await deliveries.deliver(sorted(harness.config.folder.glob("*.json")))
+        await deliveries.close()
+        assert gateway.publications.latest_height(137) == 6

@@ -1,12 +1,16 @@
 """Networks of real processes for the end-to-end tests."""
 
+import asyncio
 import signal
 import subprocess
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
+from node.rpc.server import RpcServer
+from tests.support.lone_node import LoneNode
 from tests.support.processes import ENVIRONMENT, Cluster, command
 
 
@@ -53,3 +57,17 @@ def foreground(cluster: Cluster) -> Iterator[Callable[..., subprocess.Popen[str]
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
+
+
+@pytest.fixture
+def public_url() -> Iterator[str]:
+    """The JSON-RPC of a public chain with the id 137, on which each transaction is final at once."""
+    loop, node = asyncio.new_event_loop(), LoneNode(chain_id=137)
+    node.mines_at_once, server = True, RpcServer(node, ("127.0.0.1", 0))
+    host, port = loop.run_until_complete(server.start())
+    (thread := threading.Thread(target=loop.run_forever)).start()
+    yield f"http://{host}:{port}"
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.run_until_complete(server.stop())
+    loop.close()

@@ -314,4 +314,5 @@ def test_every_section_with_commands_is_covered_by_a_test() -> None:
     assert prompted == {
         "Several hosts", "Backup and restore", "Backing up the chain", "Restoring a whole network", "Rotating a key",
         "Upgrading without losing the quorum",
+        "When the newest blocks are lost",  # in test_e2e_disaster.py
     }  # fmt: skip

@@ -1,10 +1,8 @@
 """Runs the optional features at once, as they are deployed: pruning, the EVM, API keys, mirror and publisher."""
 
-import asyncio
 import json
 import sqlite3
 import subprocess
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -12,9 +10,7 @@ from pathlib import Path
 import pytest
 
 from gateway.access import new_api_key
-from node.rpc.server import RpcServer
 from node.storage.pruning import KEEP_MIN
-from tests.support.lone_node import LoneNode
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import ENVIRONMENT, Cluster, command, until
 from tests.support.publishing import KEY
@@ -24,20 +20,6 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
 WITHIN_S = 120
 Start = Callable[..., None]
-
-
-@pytest.fixture
-def public_url() -> Iterator[str]:
-    """The JSON-RPC of a public chain with the id 137, on which each transaction is final at once."""
-    loop, node = asyncio.new_event_loop(), LoneNode(chain_id=137)
-    node.mines_at_once, server = True, RpcServer(node, ("127.0.0.1", 0))
-    host, port = loop.run_until_complete(server.start())
-    (thread := threading.Thread(target=loop.run_forever)).start()
-    yield f"http://{host}:{port}"
-    loop.call_soon_threadsafe(loop.stop)
-    thread.join()
-    loop.run_until_complete(server.stop())
-    loop.close()
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import contextlib
 import json
 import re
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -37,7 +37,7 @@ from gateway.service import Gateway
 from node.rpc.server import RpcServer
 from portal.mount import PORTAL
 from serving.connections import stop_listening
-from tests.support.lone_node import GATEWAY_KEY, VALIDATOR_KEYS, LoneNode
+from tests.support.lone_node import ALICE, GATEWAY_KEY, VALIDATOR_KEYS, LoneNode
 
 OPERATIONS = (*gateway_server.OPERATIONS, *PORTAL.operations)  # all that `psephos gateway` serves by default
 SECRET = bytes([5] * 32)
@@ -49,7 +49,7 @@ class ValidatorProxy:
 
     def __init__(self, number: int, behind: str, client: httpx.AsyncClient) -> None:
         self.address = "0x" + VALIDATOR_KEYS[number].address.hex()
-        self._behind, self._client = behind, client
+        self.behind, self._client = behind, client
         self._runner: web.AppRunner | None = None
         self._server: asyncio.Server | None = None
         self.port = 0
@@ -89,7 +89,7 @@ class ValidatorProxy:
             answers: Any = [{"jsonrpc": "2.0", "id": call["id"], "result": "0x" + "00" * 32} for call in calls]
         else:
             headers = {"X-Request-Id": request.headers.get("X-Request-Id", "")}
-            response = await self._client.post(self._behind, json=document, timeout=40, headers=headers)
+            response = await self._client.post(self.behind, json=document, timeout=40, headers=headers)
             answers = response.json() if isinstance(document, list) else [response.json()]
         for call, answer in zip(calls, answers, strict=True):
             if call["method"] == "poa_status":
@@ -179,6 +179,7 @@ class Network:
         self.folder = folder
         self.proxies: list[ValidatorProxy] = []
         self._server = RpcServer(self.node, ("127.0.0.1", 0))
+        self._restored: list[RpcServer] = []
         self._miner: asyncio.Task[None] | None = None
         self.mining = True
 
@@ -195,7 +196,23 @@ class Network:
         await asyncio.wait((self._miner,))
         for proxy in self.proxies:
             await proxy.stop()
-        await self._server.stop()
+        for server in (self._server, *self._restored):
+            await server.stop()
+
+    async def lose_blocks(self, after: int, validators: Iterable[int] = range(3)) -> None:
+        """Replace `node` by one that has only the blocks up to `after`. The other validators keep the old chain."""
+        old, self.node = self.node.chain, LoneNode()
+        for block in filter(None, map(old.block, range(1, after + 1))):
+            self.node._finalise(block.transactions, block.header.timestamp)
+        self._restored.append(RpcServer(self.node, ("127.0.0.1", 0)))
+        host, port = await self._restored[-1].start()
+        for number in validators:
+            self.proxies[number].behind = f"http://{host}:{port}"
+
+    def go_on(self, count: int) -> None:
+        """Make blocks that no other history has."""
+        for _ in range(count):
+            self.node.include(self.node.sign(ALICE, ALICE.address, bytes([len(self._restored)])))
 
     async def _mine(self) -> None:
         """Make blocks while there are transactions, or a contract's time has come, as a network does."""

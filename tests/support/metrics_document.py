@@ -18,7 +18,7 @@ PATH = Path(__file__).resolve().parents[2] / "docs" / "OPERATIONS.md"
 BEGIN, END = "<!-- metrics: written by tests/support/metrics_document.py -->\n", "<!-- end of metrics -->\n"
 GROUPS: tuple[tuple[str, Sequence[Metric]], ...] = (
     ("every process", COMMON),
-    ("a node, a gateway, `psephos publish`", [FORK_DETECTED]),
+    ("a node, a gateway, `psephos publish` and `mirror`", [FORK_DETECTED]),
     ("a node", [metric for metric in NODE if metric not in (*COMMON, FORK_DETECTED)]),
     ("a gateway", [metric for metric in GATEWAY if metric not in (*COMMON, FORK_DETECTED)]),
     ("a bootnode", [metric for metric in BOOTNODE if metric not in COMMON]),

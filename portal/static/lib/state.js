@@ -31,6 +31,15 @@ function stateOf(network) {
         'then start the gateway again.',
     }
   }
+  if (network.history) {
+    const what = network.history === 'forked' ? 'have another history than' : 'lack the newest blocks of'
+    return {
+      tone: 'bad',
+      away: silent,
+      title: `The validators ${what} this gateway.`,
+      text: `Confirmed records may be missing. ${kept} not counted yet. Operators: see “Forks” in the manual.`,
+    }
+  }
   if (network.level === 4) {
     return {
       tone: 'warn',

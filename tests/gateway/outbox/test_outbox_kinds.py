@@ -66,9 +66,9 @@ async def test_new_kind_survives_restarts_and_is_delivered_beside_ballots(
 ) -> None:
     recover = Outbox.recover
 
-    def register_and_recover(outbox: Outbox) -> None:
+    def register_and_recover(outbox: Outbox, prepare: Any) -> None:
         outbox.register(MemoKind())
-        recover(outbox)
+        recover(outbox, prepare)
 
     monkeypatch.setattr(Outbox, "recover", register_and_recover)
     memos = [Memo(text) for text in ("first", "early", "rude", "last")]

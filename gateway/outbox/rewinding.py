@@ -1,0 +1,93 @@
+"""Makes the records of lost blocks pending again, in the journal of a stopped gateway.
+
+This needs no event of its own. An ACCEPTED event that repeats a settled one, with the same time of receipt, takes the
+outcome back: the record `is_rewound`. The order of these events is the order of delivery. They are written as one new
+segment, which appears whole or not at all.
+"""
+
+import secrets
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+
+from chain.domain import Domain
+from gateway.outbox.disk import Disk
+from gateway.outbox.format import Accepted, Start, encode_start, frame
+from gateway.outbox.journal import newer_in_spool
+from gateway.outbox.segments import Replayed, Segments, copy_events, segment_name
+from light.history import BlockId, Trail
+from light.records import Refusal
+from serving.files import write_atomically
+
+WITHDRAWN = Refusal.unnamed("it was meant for a history that is lost")
+
+
+class StoppedJournal:
+    """A journal and its spool, whose locks the caller holds. Raises JournalCorrupt or OSError."""
+
+    def __init__(self, folder: Path, spool: Path, domain: Domain) -> None:
+        self._domain = domain
+        self._main, self._spool = (Segments(one, domain, disk=Disk()) for one in (folder, spool))
+        self._spooled = newer_in_spool(self._main.replay, self._spool.replay)
+        self._records = list((self._main.replay.records | self._spooled).values())
+        self.first = self._main.replay.first  # the oldest record that is kept
+        self.has_deleted = bool(self.first.sequence if self.first else self._main.replay.next_sequence)
+
+    def trails(self) -> list[Trail]:
+        """The blocks from which the gateway would answer."""
+        return self._main.replay.trails() + self._spool.replay.trails()
+
+    def all_trails(self) -> list[Trail]:
+        """All blocks that the journal names, also for records that were replaced, deleted or rewound since."""
+        replays = self._main.replay, self._spool.replay
+        return [trail for one in replays for trail in one.trails(set(range(len(one.settlings))))]
+
+    def lost(self, blocks: Collection[BlockId]) -> list[Accepted]:
+        """The records of these blocks, in the chain's order; then those that an earlier rewind has left pending."""
+        found, waiting = [], []
+        for record in self._records:
+            first = None
+            for one, block in record.settled():
+                if block not in blocks:
+                    break
+                first = block[0], one.settling, one.index, one.accepted
+            if first is not None:
+                found.append(first)
+            elif record.pending and record.is_rewound:
+                waiting.append(record.accepted)
+        return [one[3] for one in sorted(found, key=lambda one: one[:3])] + waiting
+
+    def reaches_back(self, blocks: Collection[BlockId]) -> bool:
+        """Whether the journal shows that all records from before its own are in none of these blocks."""
+        replay = self._main.replay
+        settled = (one for record in replay.records.values() for one, _ in record.settled())
+        # Only an accepted record's block was the head when it was settled.
+        first = min((one.settling for one in settled if one.outcome == "accepted"), default=None)
+        if first is None:
+            return False
+        return not any(replay.settlings[at][1] in blocks for at in (first, *replay.orphans) if at >= first)
+
+    def rewind(self, records: Sequence[Accepted], is_withdrawn: Callable[[Accepted], bool]) -> None:
+        """Make `records` pending, in this order. Of these and of the pending ones, reject each that `is_withdrawn`."""
+        if self._spool.replay.records:  # first, since a settled copy in the spool would outrank a pending one
+            self._append(sorted(self._spooled.values(), key=lambda one: (one.pending, one.settling)))
+            self._spool.clear()
+        pending = [one.accepted for one in self._records if one.pending and is_withdrawn(one.accepted)]
+        self._append(
+            [Replayed(one, 0, refusal=WITHDRAWN if is_withdrawn(one) else None) for one in (*pending, *records)]
+        )
+
+    def _append(self, records: Sequence[Replayed]) -> None:
+        if not records:
+            return
+        if not self._main.sync_replayed():  # the new segment links to their last frame
+            raise OSError(f"{self._main.folder} cannot be synced")
+        replay, salt = self._main.replay, secrets.randbits(32)
+        start = Start(self._domain, replay.next_segment, replay.next_sequence, salt, replay.link)
+        frames = [frame([encode_start(start)], replay.link, 0)]
+        for events, _ in copy_events(records, replay.next_sequence):
+            frames.append(frame(events, frames[-1][1], salt))
+        content = b"".join(data for data, _ in frames)
+        write_atomically(self._main.folder / segment_name(start.segment), content, mode=0o600)
+        replay.next_segment += 1
+        replay.next_sequence += len(records)
+        replay.link = frames[-1][1]

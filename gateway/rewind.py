@@ -1,0 +1,131 @@
+"""Makes a stopped gateway accept the validators' history, and deliver the records of lost blocks at its next start."""
+
+import shutil
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+
+from chain.genesis import domain_of
+from gateway.anchors.kind import AnchorKind
+from gateway.config import GatewayConfig
+from gateway.elections.ballots import BallotKind
+from gateway.elections.calls import CallKind, election_of
+from gateway.outbox.disk import lock_folder
+from gateway.outbox.format import Accepted
+from gateway.outbox.rewinding import StoppedJournal
+from gateway.requests import show_batch_id
+from light.agreed import AgreedChain, Loss
+from light.overrides import load_overrides
+from light.pool import ValidatorNode
+from light.publication_files import newest_published, set_aside
+from light.reads import prove_account
+from light.source import Source
+from light.state import genesis_state, load_state
+from serving.files import sync_folder
+from serving.forks import Forks
+from serving.keyfiles import load_key
+from serving.settings import load_genesis
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """What a rewind delivers again, and what it cannot.
+
+    `records` are the record ids of ballots and the batch ids of anchors, in the order of delivery. `calls` counts the
+    changes of elections among them. `elections` have ballots in lost blocks. Records that were confirmed between the
+    two Unix times of `missing` may be in lost blocks, although the journal does not hold them.
+    """
+
+    loss: Loss
+    records: Sequence[str] = ()
+    calls: int = 0
+    elections: Sequence[int] = ()
+    missing: tuple[float, float] | None = None
+
+
+async def rewind_gateway(config: GatewayConfig, *, apply: bool) -> Report:
+    """Find what is lost, and with `apply` rewind.
+
+    Raises InUse, NoValidator, JournalCorrupt or OperatorError before any change, and OSError. Each step can be
+    repeated, and what shows the loss goes last. So after a kill the gateway is still stopped, or is rewound.
+    """
+    genesis = load_genesis(config.genesis)
+    domain = domain_of(genesis)
+    overrides = load_overrides(config.overrides, domain.genesis_hash)
+    with ExitStack() as locks:
+        for folder in (config.journal, config.spool):
+            locks.callback(lock_folder(folder).release)
+        journal, forks = StoppedJournal(config.journal, config.spool, domain), Forks(config.state.parent)
+        head = load_state(config.state, domain, genesis, overrides).head.header
+        nodes = [ValidatorNode(one.name, one.rpc_url, one.p2p_url) for one in config.validators]
+        async with Source(genesis, nodes, overrides).agreed() as chain:
+            files = await newest_published(config.publications, chain)
+            others = [[block] for block in ((head.number, head.hash), *files.values())]
+            loss = await chain.loss([*journal.trails(), *others], forks.open)
+            if not loss.blocks:
+                if apply:
+                    forks.accept()
+                return Report(loss)
+            gone = (await chain.loss(journal.all_trails(), ())).blocks
+            missing = None if journal.reaches_back(gone) else await _missing(config, journal, chain, loss)
+        records = _ends_last(journal.lost(gone))
+        if apply:
+            for cache in map(config.state.with_name, ("records", "verdicts")):
+                if cache.exists():
+                    shutil.rmtree(cache)
+                    sync_folder(cache.parent)
+            journal.rewind(records, _is_delivered)
+            set_aside(item for item in files.items() if item[1] in loss.blocks)
+            state = genesis_state(config.state, domain, genesis, overrides)
+            state.head, state.sets = chain.head, chain.sets
+            await state.save()
+            forks.accept(*loss.forks)
+    return _report(loss, records, missing)
+
+
+async def _missing(
+    config: GatewayConfig, journal: StoppedJournal, chain: AgreedChain, loss: Loss
+) -> tuple[float, float] | None:
+    """The time before the journal's oldest record, unless the journal has all that this account ever sent."""
+    if not journal.has_deleted:  # but it may be the new journal of a restored gateway
+        address = load_key(config.key, config.key_password_file, what="the gateway's key").address
+        account, _ = await prove_account(chain.pool, chain.head.header, address)
+        if not account.nonce:
+            return None
+    from_s = await chain.time_of(loss.shared_height)
+    return from_s, max(from_s, journal.first.received_at_ms / 1000 if journal.first else time.time())
+
+
+def _called(record: Accepted, *functions: str) -> int | None:
+    return election_of(CallKind().decode(record.data), *functions) if record.kind == CallKind.name else None
+
+
+def _is_delivered(record: Accepted) -> bool:
+    """`delivered` says that no ballot is left. That is no longer true, so `Endings` will say it anew."""
+    return _called(record, "delivered") is not None
+
+
+def _ends_last(records: Sequence[Accepted]) -> list[Accepted]:
+    """Move each `close` and `cancel` behind the ballots of its election that were delivered after it."""
+    last = {BallotKind.decode(one.data).election: at for at, one in enumerate(records) if one.kind == BallotKind.name}
+
+    def place(at: int) -> float:
+        id_ = _called(records[at], "close", "cancel")
+        return at if id_ is None else max(at, last.get(id_, -1) + 0.5)
+
+    return [records[at] for at in sorted(range(len(records)), key=place)]
+
+
+def _report(loss: Loss, records: Sequence[Accepted], missing: tuple[float, float] | None) -> Report:
+    ids, calls, elections = [], 0, set()
+    for record in records:
+        if record.kind == BallotKind.name:
+            ballot = BallotKind.decode(record.data)
+            ids.append("0x" + ballot.record_id.hex())
+            elections.add(ballot.election)
+        elif record.kind == AnchorKind.name:
+            ids.append(show_batch_id(record.key))
+        elif not _is_delivered(record):
+            calls += 1
+    return Report(loss, ids, calls, sorted(elections), missing)

@@ -1,0 +1,156 @@
+"""`psephos rewind`: how an operator accepts the validators' history, after a fork or a loss of blocks."""
+
+import argparse
+import asyncio
+import re
+from pathlib import Path
+
+from chain.errors import CommandError
+from connectors.publish.config import PublishConfig
+from connectors.publish.rewind import rewind_publisher
+from connectors.publish.state import load_state
+from gateway.config import load_config
+from gateway.outbox.disk import FileLock, InUse
+from gateway.outbox.format import JournalCorrupt
+from gateway.rewind import Report, rewind_gateway
+from gateway.timestamps import format_time
+from light.agreed import Loss
+from light.identifiers import show_election_id
+from light.pool import NoValidator
+from node.config import load_config as load_node_config
+from node.storage.restoring import unused
+from psephos.helpers.follow import add_source_options, open_source
+from psephos.helpers.output import add_json, result
+from serving.forks import Forks
+from serving.keyfiles import load_key
+from serving.settings import load_settings
+
+EXAMPLES = ("psephos rewind data/gateway", "psephos rewind data/gateway --yes")
+WARNING = (
+    "An election that was closed by hand in the lost blocks is open again until this gateway has closed it anew. One "
+    "whose time has run out is counted without its lost ballots, and should be held again."
+)
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.description = (
+        "Compares what a stopped gateway or publisher remembers with the chain that a quorum of validators has. With "
+        "--yes it gives up the lost blocks, and a gateway delivers their records again at its next start. On a stopped "
+        "node it only acknowledges a fork. Exit code 1, with nothing changed: the process runs, or no quorum answers. "
+        "The options that name a network are for a publisher; by default, those of its last start apply."
+    )
+    parser.add_argument("folder", type=Path, metavar="FOLDER", help="the process's folder, or its configuration file")
+    parser.add_argument("--yes", action="store_true", help="rewind; without it, the command only reports")
+    add_json(parser)
+    add_source_options(parser)
+
+
+def run(options: argparse.Namespace) -> int:
+    """Report what is lost, and with --yes accept it."""
+    kind, path = _configuration(options.folder)
+    with result(options, has_progress=kind == "node") as document:
+        try:
+            report = {"gateway": _gateway, "publish": _publisher, "node": _node}[kind](path, options)
+        except InUse:
+            raise CommandError(f"the process of {options.folder} is running: stop it first") from None
+        except (NoValidator, JournalCorrupt) as error:
+            raise CommandError(f"{error}. Nothing was changed") from None
+        except OSError as error:
+            raise CommandError(f"{error}. Mend that, and run this command again") from None
+        loss = report.loss
+        missing_from, missing_until = map(format_time, report.missing) if report.missing else (None, None)
+        document |= {
+            "shared_height": loss.shared_height if loss.shared_height >= 0 else None,
+            "records": list(report.records),
+            "elections": list(map(show_election_id, report.elections)),
+            "missing_from": missing_from,
+            "missing_until": missing_until,
+            "rewound": options.yes and bool(loss.blocks),
+        }
+        if not loss.blocks and not loss.forks:
+            print("✓ nothing to do: no fork is open, and no block is known to be lost")
+        elif options.yes:
+            print(f"✓ {'rewound' if loss.blocks else 'the fork is acknowledged'}: start the process again")
+        else:
+            print(f"Nothing was changed. To accept this, run: psephos rewind {options.folder} --yes")
+    return 0
+
+
+def _configuration(given: Path) -> tuple[str, Path]:
+    """The kind of a folder's process, and its configuration file. Raises CommandError."""
+    files = [given] if given.is_file() else sorted(given.glob("*.toml"))
+    marks = {"gateway": r"^\[\[validators]]", "publish": r"^endpoints\b", "node": r"^\[p2p]"}
+    found = [(path.stem, path) for path in files if path.stem in marks] or [
+        (kind, path)
+        for path in files
+        for kind, mark in marks.items()
+        if path.stem != "client" and re.search(mark, path.read_text(errors="replace"), re.MULTILINE)
+    ]
+    if len(found) != 1:
+        raise CommandError(
+            f"FOLDER: {given} has the configuration of {len(found)} processes; expected a folder with one of "
+            "gateway.toml, publish.toml and node.toml, or that file"
+        )
+    return found[0]
+
+
+def _gateway(path: Path, options: argparse.Namespace) -> Report:
+    if options.rpc or options.genesis or options.override:
+        raise CommandError(f"--rpc, --genesis and --override are for a publisher: a gateway has them in {path}")
+    report = asyncio.run(rewind_gateway(load_config(path), apply=options.yes))
+    _print_loss(report.loss)
+    if report.loss.blocks:
+        print(f"To deliver again: {len(report.records)} ballots and anchors, and {report.calls} changes of elections.")
+    if report.elections:
+        print(f"Elections with ballots in lost blocks: {', '.join(map(str, report.elections))}. {WARNING}")
+    if report.missing:
+        span = " until ".join(map(format_time, report.missing))
+        print(f"⚠ The journal does not reach back far enough. Backends must resend what was confirmed from {span}.")
+    return report
+
+
+def _publisher(path: Path, options: argparse.Namespace) -> Report:
+    config = load_settings(PublishConfig, path)
+    key = load_key(config.key, config.key_password_file, what="the publisher's key")
+    lock = FileLock(config.key, "a key")
+    try:
+        state = load_state(config.state, "0x" + key.address.hex(), config.chain_id)
+        add_source_options(parser := argparse.ArgumentParser())
+        given = {
+            name: value
+            for name, usual in vars(parser.parse_args([])).items()
+            if (value := getattr(options, name)) != usual
+        }
+        last = parser.parse_args([] if "data_dir" in given else state.source)
+        source = open_source(argparse.Namespace(**vars(last) | given))
+        loss = asyncio.run(rewind_publisher(config, state, source, apply=options.yes))
+    finally:
+        lock.release()
+    _print_loss(loss)
+    return Report(loss)
+
+
+def _node(path: Path, options: argparse.Namespace) -> Report:
+    config = load_node_config(path)
+    with unused(config.data):
+        forks = Forks(config.data.parent)
+        loss = Loss(frozenset(), min((one.height for one in forks.open), default=0) - 1, forks.open)
+        if options.yes:
+            forks.accept()
+    _print_loss(loss)
+    if loss.forks:
+        print(
+            "This command never changes a node's chain. If the node is on the losing side, export its chain with "
+            f"`psephos export --data-dir {path.parent} --out FILE`, and only then move chain/ and the guard away."
+        )
+    return Report(loss)
+
+
+def _print_loss(loss: Loss) -> None:
+    for fork in loss.forks:
+        print(f"A fork at height {fork.height}: block 0x{fork.ours.hex()} is kept, and 0x{fork.theirs.hex()} is not.")
+    if loss.blocks:
+        print(
+            f"The validators do not have block {min(loss.blocks)[0]} as it was verified here. "
+            f"The newest block that both histories are known to share is {loss.shared_height}."
+        )

@@ -1,0 +1,333 @@
+"""When the validators lose blocks, a gateway says so, confirms nothing false, and delivers again after a rewind."""
+
+import asyncio
+import json
+import shutil
+import time
+import uuid
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chain.contracts.proposals import NOBODY, ProposalKind
+from chain.genesis import genesis_document
+from gateway import rewind as rewinding
+from gateway.blockchain_client import BlockchainClient, ClientError
+from gateway.outbox.disk import InUse
+from gateway.outbox.rewinding import StoppedJournal
+from gateway.rewind import Report, rewind_gateway
+from gateway.service import Gateway
+from light.pool import NoValidator
+from light.records import ELECTIONS_ABI
+from light.state import VerifiedState
+from serving.forks import Forks
+from tests.support.gateway_network import Caller, Network, client_settings, until
+from tests.support.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS
+from tests.support.organiser import in_process
+
+pytestmark = pytest.mark.slow
+
+BATCH = str(uuid.UUID(int=7))
+ANCHOR = {"batch_id": BATCH, "merkle_root": "ab" * 32, "product_count": 7}
+WAIT = {"Prefer": "wait=20"}
+
+
+@pytest.fixture(autouse=True)
+def soon_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("light.history.AHEAD_AFTER_S", 0.2)
+
+
+async def vote(api: Caller, voter: str, election: int = 1, wait: float = 20) -> dict[str, Any]:
+    return dict((await api.vote(voter, election_id=election, transaction_id=voter, wait=wait)).json())
+
+
+async def create(api: Caller, id_: int, **more: object) -> None:
+    made = await api.post("/api/elections", {"election_id": id_, "title": "T", "options": ["a", "b"]} | more, **WAIT)
+    assert made.status_code == 201, made.text
+
+
+async def becomes(gateway: Gateway, status: str) -> None:
+    await until(lambda: (gateway.history.status, bool(gateway.pool.doubt)) == (status, bool(status)), status, 30)
+
+
+async def delivers(gateway: Gateway) -> None:
+    await until(lambda: not gateway.outbox.pending_count, "nothing is pending", 60)
+
+
+async def rewind(network: Network, name: str = "gateway", *, apply: bool = True) -> Report:
+    files = client_settings(network, (GATEWAY_KEY if name == "gateway" else BOB).secret)
+    return await rewind_gateway(network.config(name, genesis=files.genesis, key=files.key), apply=apply)
+
+
+async def two_votes(network: Network) -> int:
+    """Cast the ballots "kept" and "lost", and return the block of the first."""
+    async with network.gateway() as (_, api):
+        shared: int = (await vote(api, "kept"))["block_number"]
+        assert (await vote(api, "lost"))["status"] == "confirmed"
+    return shared
+
+
+def calls(network: Network, after: int) -> list[str]:
+    """The names of the functions that the gateway has called in the blocks after a height."""
+    chain, names = network.node.chain, {one.id: name for name, one in ELECTIONS_ABI.functions.items()}
+    blocks = filter(None, map(chain.block, range(after + 1, chain.head.number + 1)))
+    sent = (one for block in blocks for one in block.transactions if one.sender == GATEWAY_KEY.address)
+    return [names.get(one.data[:4], "anchor") for one in sent]
+
+
+def files_of(folder: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+async def test_forked_gateway_confirms_nothing_and_sends_nothing(
+    network: Network, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with network.gateway() as (gateway, api):
+        kept, lost = await vote(api, "kept"), await vote(api, "lost")
+        await api.post("/v1/anchor", ANCHOR)
+        await create(api, 2)
+        job = (await api.post("/api/votes/verify-blockchain", {"election_id": 1}, **WAIT)).json()["progress_url"]
+        paths = [f"/v1/anchor/{BATCH}", f"/v1/anchor/{BATCH}/receipt", f"/v1/verify/{BATCH}", "/v1/anchors", job]
+        paths += [f"/v1/verify/transaction/{kept['transaction_hash']}", "/log/1/head", "/api/blocks/1", "/api/blocks"]
+        paths += ["/api/votes/results?election_id=1", "/api/elections/1/record"]
+        paths += [f"/api/votes/{one}?election_id=1&transaction_id=kept" for one in ("receipt", "transaction-status")]
+        claims = (
+            '"confirmed"',
+            '"completed"',
+            '"verified":true',
+            '"valid":true',
+            "psephos-receipt",
+            "-head",
+            '"sealed":[',
+        )
+
+        async def claiming() -> list[str]:
+            texts = {path: (await network.client.get(api.url + path)).text for path in paths}
+            return [path for path, text in texts.items() if any(one in text for one in claims)]
+
+        assert await claiming() == paths
+        await network.lose_blocks(kept["block_number"])
+        network.go_on(8)
+        await becomes(gateway, "forked")
+        assert await claiming() == []
+        ready = await api.get("/ready")
+        assert (ready.status_code, ready.json()["status"], ready.json()["level"]) == (200, "forked", 3)
+        for voter in ("kept", "lost", "new"):
+            shown = await vote(api, voter, wait=0.3)
+            assert (shown["status"], shown["block_number"]) == ("pending", None)
+        assert (await api.vote("lost", 1)).json()["standing"]["status"] == "pending"
+        assert (await api.post("/v1/anchor", ANCHOR)).json()["status"] == "pending"
+        again = await api.post("/api/elections", {"election_id": 2, "title": "T", "options": ["a", "b"]})
+        assert again.json()["status"] == "pending"
+        with pytest.raises(InUse):
+            await rewind(network)
+    assert network.node.submissions == []
+    (error,) = [one.message for one in caplog.records if one.levelname == "ERROR"]
+    assert all(word in error for word in (f"fork at height {lost['block_number']}", lost["block_hash"], "rewind"))
+    assert "wrong data" not in caplog.text
+    network.kill_all()
+    async with network.gateway() as (gateway, api):
+        assert (gateway.history.status, (await vote(api, "lost", wait=0))["status"]) == ("forked", "pending")
+    before = files_of(network.folder / "gateway")
+    network.proxies[0].alive = True
+    with pytest.raises(NoValidator, match="no quorum"):
+        await rewind(network)
+    network.revive_all()
+    assert (await rewind(network, apply=False)).records == [lost["record_id"], BATCH]
+    assert files_of(network.folder / "gateway") == before
+
+
+async def test_ahead_ends_by_itself(network: Network) -> None:
+    shared, node, url = await two_votes(network), network.node, network.proxies[0].behind
+    await network.lose_blocks(shared)
+    async with network.gateway() as (gateway, api):
+        await becomes(gateway, "ahead")
+        statuses = [(await vote(api, voter, wait=0))["status"] for voter in ("kept", "lost", "new")]
+        assert (statuses, gateway.history.forks.open) == (["confirmed", "pending", "pending"], ())
+        network.node = node
+        for proxy in network.proxies:
+            proxy.behind = url
+        await becomes(gateway, "")
+        assert [(await vote(api, voter))["status"] for voter in ("lost", "new")] == ["confirmed"] * 2
+
+
+@pytest.mark.parametrize("gone", ["verified.json", "journal"])
+async def test_either_memory_is_matched_before_a_jump(network: Network, gone: str) -> None:
+    await network.lose_blocks(await two_votes(network))
+    network.go_on(9)
+    (network.folder / "gateway" / gone).rename(network.folder / "gone")
+    network.kill_all()
+    async with network.gateway() as (gateway, api):
+        gateway.follower._jump_heights, head = 2, gateway.follower.head
+        network.revive_all()
+        await becomes(gateway, "forked")
+        assert ((await vote(api, "lost", wait=0))["status"], gateway.follower.head) == ("pending", head)
+    assert ((await rewind(network)).missing is None) == (gone != "journal")
+
+
+async def test_journal_of_two_histories_is_found_out(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Release 1.0.0 went on with the new history if `verified.json` was deleted."""
+    await network.lose_blocks(await two_votes(network))
+    network.go_on(3)
+    (network.folder / "gateway" / "verified.json").unlink()
+    with monkeypatch.context() as blind:
+        blind.setattr("gateway.outbox.journal.Journal.trails", lambda _: [])
+        async with network.gateway() as (_, api):
+            assert (await vote(api, "later"))["status"] == "confirmed"
+    async with network.gateway() as (gateway, _):
+        await becomes(gateway, "forked")
+    assert len((await rewind(network)).records) == 1
+
+
+async def test_rewind_keeps_the_order_also_in_a_second_recovery(network: Network) -> None:
+    async with network.gateway() as (gateway, api):
+        shared = (await vote(api, "kept"))["block_number"]
+        await create(api, 2, roll=True, voter_key="random")
+        for voter in ("a", "b"):  # the same call twice: the journal's last copy lies behind a ballot that needs it
+            await api.post("/api/elections/2/roll", {"add": [{"voter_id": "a"}, {"voter_id": "b"}]}, **WAIT)
+            assert (await vote(api, voter, 2))["status"] == "confirmed"
+        await api.post("/v1/anchor", ANCHOR)
+        await delivers(gateway)
+        await api.post("/api/elections/2/close", **WAIT)
+        await until(lambda: gateway.elections.keys.random(2) is None, "the election is over, and its key erased", 60)
+        root = (await api.get("/log/2/head")).json()["log"]["root"]
+    for turn in range(2):
+        await network.lose_blocks(shared)
+        network.go_on(turn * 12)
+        for restart in range(4 - 3 * turn):  # each begins a segment, and none may be deleted
+            async with network.gateway() as (gateway, api):
+                await becomes(gateway, ("ahead", "forked")[turn])
+                await vote(api, f"new {turn} {restart}", wait=0)
+        report = await rewind(network)
+        assert turn or (report.loss.shared_height, report.elections, report.missing) == (shared, [2], None)
+        assert not (await rewind(network)).loss.blocks
+        async with network.gateway() as (gateway, api):
+            await delivers(gateway)
+            await until(lambda: "delivered" in calls(network, shared), "`delivered` is said anew", 30)
+            await delivers(gateway)
+            assert calls(network, shared)[:6] == ["create", "changeRoll", "castBatch", "anchor", "close", "castBatch"]
+            assert calls(network, shared).count("delivered") == 1
+            assert (await api.get("/log/2/head")).json()["log"]["root"] == root
+            assert (gateway.history.status, gateway.history.forks.open) == ("", ())
+
+
+@pytest.mark.parametrize(
+    "step", [(StoppedJournal, "rewind"), (rewinding, "set_aside"), (VerifiedState, "save"), (Forks, "accept")]
+)
+async def test_interrupted_rewind_is_run_again(
+    network: Network, monkeypatch: pytest.MonkeyPatch, step: tuple[object, str]
+) -> None:
+    await network.lose_blocks(await two_votes(network))
+    network.go_on(2)
+    async with network.gateway() as (gateway, _):
+        await becomes(gateway, "forked")
+    with monkeypatch.context() as broken:
+        broken.setattr(*step, None)
+        with pytest.raises(TypeError):
+            await rewind(network)
+    report = await rewind(network)
+    assert (len(report.records), report.missing) == (1, None)
+    async with network.gateway() as (gateway, _):
+        await delivers(gateway)
+    assert network.node.chain.ballots_count == 2
+
+
+async def test_records_that_the_journal_has_deleted_are_admitted(network: Network) -> None:
+    shared, confirmed_s = await two_votes(network), time.time()
+    for restart in range(3):
+        async with network.gateway() as (_, api):
+            await vote(api, f"later {restart}")
+    await network.lose_blocks(shared - 2)  # the election is lost, too, and so is the call that created it
+    report = await rewind(network)
+    assert report.missing is not None
+    assert (len(report.records), report.missing[0] < confirmed_s < report.missing[1]) == (3, True)
+    async with network.gateway() as (gateway, api):
+        await delivers(gateway)
+        shown = (await api.get("/api/votes/transaction-status", election_id=1, transaction_id="later 0")).json()
+        assert (shown["status"], shown["reason"][:15]) == ("rejected", "UnknownElection")
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+async def test_records_of_the_spool_are_rewound(network: Network, restarted: bool) -> None:
+    await network.lose_blocks(await two_votes(network))
+    folder = network.folder / "gateway"
+    shutil.rmtree(folder / "spool")
+    (folder / "journal").rename(folder / "spool")
+    if restarted:
+        async with network.gateway() as (gateway, _):
+            await until(lambda: not list(folder.glob("spool/*.journal")), "the spool is emptied")
+    assert len((await rewind(network)).records) == 1
+    async with network.gateway() as (gateway, _):
+        await delivers(gateway)
+    assert network.node.chain.ballots_count == 2
+
+
+async def test_one_validator_with_another_history_stops_nobody(network: Network) -> None:
+    shared = await two_votes(network)
+    network.go_on(9)
+    await network.lose_blocks(shared, (1, 2))
+    network.go_on(2)
+    async with network.gateway("fresh") as (gateway, api):
+        await until(lambda: gateway.history.forks.open, "the fork is named")
+        assert [(await vote(api, "fresh"))[name] for name in ("status", "level")] == ["confirmed", 2]
+    await rewind(network)
+    async with network.gateway() as (gateway, api):
+        assert (await vote(api, "lost"))["status"] == "confirmed"
+        await until(lambda: gateway.pool.validators[0].is_forked, "the loser is left out")
+        assert gateway.history.forks.open == (), "this one has accepted the fork"
+
+
+async def test_a_claim_without_a_certificate_is_no_fork(network: Network) -> None:
+    await two_votes(network)
+    for proxy in network.proxies[:2]:
+        proxy.tamper = lambda _, told: told | {"blockHash": "0x" + "11" * 32} if isinstance(told, dict) else told
+    async with network.gateway() as (gateway, _):
+        await gateway.pool.probe_all()
+        assert (gateway.history.forks.open, gateway.pool.is_forked) == ((), False)
+
+
+async def test_ballots_wait_for_the_gateway_that_created_their_election(
+    network: Network, caplog: pytest.LogCaptureFixture
+) -> None:
+    node, proposal = network.node, ("propose", int(ProposalKind.ADD_GATEWAY), BOB.address, NOBODY)
+    node.include(*(node.call_contract(key, "Validators", *proposal) for key in VALIDATOR_KEYS[:2]))
+    async with network.gateway() as (_, api), network.gateway("second", key=BOB) as (_, second):
+        await create(api, 2)
+        assert (await vote(second, "a", 2))["status"] == "confirmed"
+    await network.lose_blocks(1)
+    await rewind(network)
+    await rewind(network, "second")
+    async with network.gateway("second", key=BOB) as (gateway, second):
+        await until(lambda: "start the other gateways" in caplog.text, "it says what it waits for")
+        async with network.gateway():
+            await delivers(gateway)
+        shown = (await second.get("/api/votes/results", election_id=2)).json()
+        assert (shown["title"], shown["total"]) == ("T", 1)
+
+
+async def test_client_raises_at_a_fork(network: Network) -> None:
+    async with BlockchainClient(config=client_settings(network), submit_wait_s=30) as client:
+        await client.submit_choice("lost", 1, 0, "lost")
+        await network.lose_blocks(1)
+        network.go_on(3)
+        for call in (client.refresh_validator_status, lambda: client.submit_choice("lost", 1, 0, "lost")):
+            with pytest.raises(ClientError, match="fork at height 2"):
+                await call()
+
+
+async def test_monitor_sees_a_fork_although_the_log_is_the_same_again(network: Network, tmp_path: Path) -> None:
+    (tmp_path / "g.json").write_text(json.dumps(genesis_document(network.node.chain.genesis)))
+    options = "--genesis", str(tmp_path / "g.json"), "--state", str(tmp_path / "monitor.json")
+
+    async def monitor(code: int) -> str:
+        async with network.gateway() as (gateway, api):
+            await delivers(gateway)
+            return await asyncio.to_thread(in_process, None, "monitor", f"{api.url}/log/1", *options, code=code)
+
+    shared = await two_votes(network)
+    await monitor(0)
+    await network.lose_blocks(shared)
+    network.go_on(2)
+    await rewind(network)
+    assert "a fork" in await monitor(1)
