@@ -15,5 +15,5 @@ write their keys, genesis and configuration files. `processes.py` starts, finds 
 they are, and `supervisor.py` watches them for `psephos up`. `links.py` cuts and delays the links between nodes.
 `compose.py` acts on containers instead of processes, behind the same interface: `control.py`.
 
-`bench/` measures such a network, and `chaos/` disturbs it.
+`bench/` measures such a network, `chaos/` disturbs it, and `sim/` simulates one. `lab/` has their plans and reports.
 """

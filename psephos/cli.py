@@ -157,7 +157,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 1
     except (OperatorError, OSError) as error:
         print(f"psephos: {describe(error)}", file=sys.stderr)
-        return 1
+        return getattr(error, "exit_code", 1)
     except KeyboardInterrupt:
         return 130
     return code

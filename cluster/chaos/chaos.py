@@ -10,13 +10,14 @@ from rich.console import Console
 from chain.errors import CommandError
 from chain.genesis import domain_of
 from cluster.chaos.disks import read_disk
-from cluster.chaos.history import Violation, check
 from cluster.chaos.injector import Injector
 from cluster.chaos.load import OPTIONS, WAITS_S, Load
-from cluster.chaos.report import RunResult
+from cluster.chaos.result import RunResult
 from cluster.chaos.sampler import NetworkSampler
 from cluster.configs import secrets_folder
 from cluster.control import Control
+from cluster.lab.history import Violation, check
+from cluster.lab.report import RECOVERS
 from cluster.network import Network
 from gateway.elections.nullifier import ElectionKey, election_key
 from serving.keyfiles import read_secret
@@ -26,19 +27,20 @@ SETTLE_S = 90.0
 WATCH_S = 0.5
 CREATE_TIMEOUT_S = 60.0
 Disturbance = Callable[[Injector, Load], Awaitable[None]]  # must undo all faults before it returns
-RECOVERS = "the network recovers after the faults"
 
 
 class Chaos:
     """Injects faults into one network. Uses `table` to start the network's processes and to send them signals."""
 
     def __init__(self, network: Network, table: Control, console: Console) -> None:
-        """Raises CommandError if the network has no gateway, or if one of the network's processes is not running."""
+        """Raises CommandError if the network has no gateway, if a process is not running, or if a link is cut."""
         gateway = network.gateway
         if gateway is None:
             raise CommandError("chaos needs a network with a gateway")
         if advice := table.advice(network):
             raise CommandError(f"chaos needs every process, but {'; '.join(advice)}")
+        if left := table.link_faults():
+            raise CommandError(f"chaos needs whole links, but {left[0]}: {table.command_line('heal')} ends that")
         self.network, self.table = network, table
         self._console, self._gateway = console, gateway
         with table.copy(gateway, "genesis.json") as file:
@@ -65,8 +67,12 @@ class Chaos:
         load = Load(urls, key, seed, rate, clients, waits_s, revote)
         injector = Injector(self.network, self.table, load.now_s, self.print_progress)
         sampler = NetworkSampler(self.network, self.table, load)
-        result = RunResult(load, duration_s, injected=injector.injected, heights=sampler.heights, usages=sampler.usages)
+        result = RunResult(
+            load, sampler.traces, injected=injector.injected, heights=sampler.heights, usages=sampler.usages
+        )
         try:
+            await sampler.await_validators()
+            load.began = time.monotonic()
             async with asyncio.TaskGroup() as tasks:
                 watchers = [tasks.create_task(sampler.run()), tasks.create_task(injector.watch(WATCH_S))]
                 await self._disturb(disturb, load, injector, duration_s)

@@ -16,7 +16,7 @@ from chain.finality import verify_certificate
 from chain.genesis import Genesis, domain_of
 from chain.receipt import TransactionReceipt
 from chain.state import State
-from cluster.chaos.history import DiskContents, LoggedAnchor, LoggedBallot
+from cluster.lab.history import DiskContents, LoggedAnchor, LoggedBallot
 from light.contents import read_anchored, read_cast
 from merkle import log
 from node.storage.leveldb import DatabaseError, LevelDB

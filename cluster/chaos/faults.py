@@ -1,74 +1,55 @@
-"""Plans which processes of a network are disturbed, when, and for how long. The same seed gives the same plan."""
+"""Draws random faults for a real network. The same seed gives the same faults."""
 
 import random
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from types import MappingProxyType
-from typing import Literal
 
-from chain.errors import CommandError
-from cluster.network import Network
+from cluster.lab.plan import Fault
+from cluster.lab.planfile import PlanError
+from cluster.network import Network, ProcessKind
 
-Action = Literal["kill", "stop", "pause"]  # these send SIGKILL, SIGTERM and SIGSTOP; each is undone later
-
-
-@dataclass(frozen=True, slots=True)
-class FaultKind:
-    """One kind of fault: the action, the kind of process it affects, and the bounds of its duration in seconds."""
-
-    action: Action
-    of: Literal["validator", "gateway", "bootnode"]
-    everyone: bool  # whether it affects all processes of that kind at once
-    lasts_s: tuple[float, float]
-    weight: float
-    colour: str  # marks these faults in the chart
-
-
-KINDS: Mapping[str, FaultKind] = MappingProxyType(
-    {
-        "kill": FaultKind("kill", "validator", False, (0.0, 8.0), 4, "#d62728"),
-        "pause": FaultKind("pause", "validator", False, (0.3, 9.0), 3, "#ff7f0e"),  # sometimes until its peers time out
-        "restart": FaultKind("stop", "validator", False, (0.0, 2.0), 1, "#e3be1e"),
-        "blackout": FaultKind("kill", "validator", True, (0.0, 3.0), 1, "#000000"),
-        "gateway": FaultKind("kill", "gateway", False, (0.0, 3.0), 2, "#9467bd"),
-        "gateway-pause": FaultKind("pause", "gateway", False, (0.3, 4.0), 1, "#c5b0d5"),
-        "bootnode": FaultKind("kill", "bootnode", False, (0.0, 15.0), 1, "#7f7f7f"),
-    }
-)
+DELAYS_MS = (20, 400)
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
-    """A planned fault: `action` is applied to the `targets` at time `at_s`, and undone `lasts_s` seconds later."""
+class Draw:
+    """A choice of --faults: a kind of fault, whom it hits, the bounds of its duration, and how often it is drawn."""
 
     kind: str
-    action: Action
-    targets: tuple[str, ...]
-    at_s: float
-    lasts_s: float
+    of: ProcessKind
+    lasts_s: tuple[float, float]
+    weight: float
 
-    @property
-    def ends_s(self) -> float:
-        """The time at which the action is undone."""
-        return self.at_s + self.lasts_s
+
+DRAWS: Mapping[str, Draw] = {
+    "kill": Draw("kill", "validator", (0.0, 8.0), 4),
+    "pause": Draw("pause", "validator", (0.3, 9.0), 3),  # sometimes until its peers time out
+    "restart": Draw("restart", "validator", (0.0, 2.0), 1),
+    "blackout": Draw("blackout", "validator", (0.0, 3.0), 1),
+    "gateway": Draw("kill", "gateway", (0.0, 3.0), 2),
+    "gateway-pause": Draw("pause", "gateway", (0.3, 4.0), 1),
+    "bootnode": Draw("kill", "bootnode", (0.0, 15.0), 1),
+    "partition": Draw("partition", "validator", (0.3, 9.0), 2),
+    "delay": Draw("delay", "validator", (1.0, 9.0), 1),
+}
 
 
 def parse_kinds(text: str) -> tuple[str, ...]:
-    """Parse a list of fault kinds such as `kill,pause`. Raises CommandError for an unknown kind."""
+    """Parse a list of fault kinds such as `kill,pause`. Raises PlanError for an unknown kind."""
     kinds = tuple(dict.fromkeys(part.strip() for part in text.split(",") if part.strip()))
-    if not kinds or not set(kinds) <= set(KINDS):
-        raise CommandError(f"--faults {text}: expected a comma-separated list of {', '.join(KINDS)}")
+    if not kinds or not set(kinds) <= set(DRAWS):
+        raise PlanError(f"--faults {text}: expected a comma-separated list of {', '.join(DRAWS)}")
     return kinds
 
 
-def draw_plan(seed: int, duration_s: float, kinds: Sequence[str], network: Network, *, every_s: float) -> list[Fault]:
+def draw_faults(seed: int, duration_s: float, kinds: Sequence[str], network: Network, *, every_s: float) -> list[Fault]:
     """Plan random faults for `duration_s` seconds, with one fault every `every_s` seconds on average.
 
     A process never has two faults at once, but several validators may be down at the same time. The network may then
     stall because it has no quorum, but it must lose nothing.
     """
     dice = random.Random(f"faults {seed}")  # nosec B311 # the plan must be reproducible, not secret
-    weights = [KINDS[kind].weight for kind in kinds]
+    weights = [DRAWS[kind].weight for kind in kinds]
     free_at: dict[str, float] = {process.name: 0.0 for process in network}
     plan: list[Fault] = []
     at_s = 0.0
@@ -77,7 +58,8 @@ def draw_plan(seed: int, duration_s: float, kinds: Sequence[str], network: Netwo
         fits = bool(targets) and begins_s + lasts_s <= duration_s
         if not fits or any(free_at[target] > begins_s for target in targets):
             return False
-        plan.append(Fault(name, KINDS[name].action, tuple(targets), round(begins_s, 3), round(lasts_s, 3)))
+        nodes, ms = () if name == "blackout" else tuple(targets), dice.randint(*DELAYS_MS) if name == "delay" else 0
+        plan.append(Fault(DRAWS[name].kind, nodes, round(begins_s, 3), round(lasts_s, 3), ms))
         for target in targets:
             # Give a restarted process some time before its next fault.
             free_at[target] = begins_s + lasts_s + 0.5
@@ -85,11 +67,13 @@ def draw_plan(seed: int, duration_s: float, kinds: Sequence[str], network: Netwo
 
     while (at_s := at_s + dice.expovariate(1 / every_s)) <= duration_s:
         (name,) = dice.choices(kinds, weights)
-        candidates = [process.name for process in network.of_kind(KINDS[name].of)]
-        targets = candidates if KINDS[name].everyone or not candidates else [dice.choice(candidates)]
-        added = add(name, targets, at_s, dice.uniform(*KINDS[name].lasts_s))
+        candidates = [process.name for process in network.of_kind(DRAWS[name].of)]
+        targets = candidates if name == "blackout" or not candidates else [dice.choice(candidates)]
+        if name == "partition":
+            targets = sorted(dice.sample(candidates, dice.randint(1, len(candidates) - 1))) if candidates[1:] else []
+        added = add(name, targets, at_s, dice.uniform(*DRAWS[name].lasts_s))
         if added and name == "blackout" and "gateway" in kinds:
             # Also kill the gateway: ballots that it accepts while all validators are down exist only in its journal.
             gateways = [process.name for process in network.of_kind("gateway")]
-            add("gateway", gateways, at_s + dice.uniform(0.5, 2.0), dice.uniform(*KINDS["gateway"].lasts_s))
+            add("gateway", gateways, at_s + dice.uniform(0.5, 2.0), dice.uniform(*DRAWS["gateway"].lasts_s))
     return sorted(plan, key=lambda fault: fault.at_s)

@@ -15,7 +15,7 @@ import aiohttp
 import orjson
 
 from chain.election.question import Option, Question
-from cluster.chaos.history import AnchorRequest, BallotRequest, LoggedAnchor, Outcome, ReceiptPlace, TallyRead
+from cluster.lab.history import AnchorRequest, BallotRequest, LoggedAnchor, Outcome, ReceiptPlace, TallyRead
 from gateway.elections.nullifier import ElectionKey
 
 OPTIONS = ("red", "green", "blue")

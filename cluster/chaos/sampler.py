@@ -1,28 +1,25 @@
-"""Samples a running network several times a second: heights, the tally, and each process's memory and descriptors."""
+"""Samples a running network several times a second: heights, traces, the tally, and what each process uses."""
 
 import asyncio
 import os
+from contextlib import suppress
 from dataclasses import dataclass
 
+from chain.errors import CommandError
 from cluster.chaos.load import Load
 from cluster.control import Control
+from cluster.lab.heights import TracedHeights
+from cluster.lab.record import HeightSample
 from cluster.network import Network, Process
 from light.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int
+from light.traces import HEIGHTS_KEPT
 from serving.interpreter import resident_bytes
 
 INTERVAL_S = 0.2
 USAGE_INTERVAL_S = 1.0
 TIMEOUT_S = 1.0
+START_S = 30.0
 SAMPLES_MAX = 200_000
-
-
-@dataclass(frozen=True, slots=True)
-class HeightSample:
-    """The final height that a validator reported, and when."""
-
-    at_s: float
-    name: str
-    height: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +51,18 @@ class NetworkSampler:
         self._rpc = RpcClient(connections_max=64)
         self.heights: list[HeightSample] = []
         self.usages: list[Usage] = []
+        names = {validator.address.lower(): validator.name for validator in network.of_kind("validator")}
+        self.traces = TracedHeights(lambda _: names)
+
+    async def await_validators(self) -> None:
+        """Wait until every validator answers. Only later heights are traced. Raises CommandError."""
+        deadline_s = self._load.now_s() + START_S
+        for validator in self._network.of_kind("validator"):
+            while (height := await self.height(validator)) is None:
+                if self._load.now_s() > deadline_s:
+                    raise CommandError(f"{validator.name} does not answer: see {self._table.command_line('status')}")
+                await asyncio.sleep(INTERVAL_S)
+            self.traces.first = max(self.traces.first, height + 1)
 
     async def run(self) -> None:
         """Sample each validator and gateway in a separate task, so that a paused process delays no other samples."""
@@ -76,11 +85,22 @@ class NetworkSampler:
             return None
 
     async def _heights(self, validator: Process) -> None:
+        traced = self.traces.first
         while len(self.heights) < SAMPLES_MAX:
             height = await self.height(validator)
             if height is not None:
                 self.heights.append(HeightSample(self._load.now_s(), validator.name, height))
+                with suppress(RpcFailure, ValidatorRefusal):
+                    await self._traces(validator, range(max(min(traced, height), height - HEIGHTS_KEPT), height + 2))
+                    traced = height  # which is asked for once more, with its late messages
             await asyncio.sleep(INTERVAL_S)
+
+    async def _traces(self, validator: Process, heights: range) -> None:
+        """Fetch traces now: a validator soon forgets them, and may be killed. One of release 1.0.0 refuses."""
+        calls = [("poa_getTrace", (hex(height),)) for height in heights]
+        for answer in await self._rpc.batch(validator.url, calls, TIMEOUT_S):
+            if isinstance(answer, dict):
+                self.traces.add(validator.address.lower(), answer)
 
     async def _tally(self, gateway: int) -> None:
         while len(self._load.tallies) < SAMPLES_MAX:

@@ -54,11 +54,11 @@ class Liar:
         self._others: dict[tuple[int, int], Block] = {}  # (height, round) → second block of an equivocator
         self._speak: Callable[[Message, bytes], None] = {
             "equivocate": self._equivocate,
-            "bad justification": self._justify_badly,
+            "bad-justification": self._justify_badly,
             OLD_PREPARES_LIE: self._send_with_old_prepares,
         }.get(lie, self._say)
         self._uses_old_prepares = lie == OLD_PREPARES_LIE
-        self._is_bad_server = lie == "bad blocks"
+        self._is_bad_server = lie == "bad-blocks"
         if lie == "replay":
             world.scheduler.after(REPLAY_US, self._replay)
         elif lie == "foreign":
@@ -92,7 +92,10 @@ class Liar:
         return encode_message(unsigned.signed(self._key.sign(unsigned.digest(self._domain))))
 
     def _equivocate(self, message: Message, payload: bytes) -> None:
-        """Propose two blocks in one round, one to each half of the other validators, and vote for both."""
+        """Propose two blocks in one round, one to each half of the other validators, and vote for both.
+
+        Every second time, each half first gets the votes for its own block. That forks a chain which tolerates no liar.
+        """
         statement, attached = message.statement, message.attachments
         at = (statement.height, statement.round)
         if statement.kind is Step.PROPOSAL and attached.block is not None and not attached.prepares:
@@ -100,14 +103,20 @@ class Liar:
             if other is not None:
                 self._others[at] = other
                 changed = Attachments(other, attached.round_changes)
-                self._send_to_halves(payload, self._sign(Statement(Step.PROPOSAL, *at, other.hash), changed))
-                for kind in (Step.PREPARE, Step.COMMIT):
-                    self._peers.broadcast(FrameKind.CONSENSUS, self._sign(Statement(kind, *at, other.hash)))
+                first, second = [payload], [self._sign(Statement(Step.PROPOSAL, *at, other.hash), changed)]
+                if len(self._others) % 2:
+                    first, second = first + self._votes(at, attached.block), second + self._votes(at, other)
+                self._send_to_halves(first, second)
+                for vote in self._votes(at, other):
+                    self._peers.broadcast(FrameKind.CONSENSUS, vote)
                 return
         elif statement.kind in (Step.PREPARE, Step.COMMIT) and at in self._others:
-            self._send_to_halves(payload, self._sign(Statement(statement.kind, *at, self._others[at].hash)))
+            self._send_to_halves([payload], [self._sign(Statement(statement.kind, *at, self._others[at].hash))])
             return
         self._say(message, payload)
+
+    def _votes(self, at: tuple[int, int], block: Block) -> list[bytes]:
+        return [self._sign(Statement(kind, *at, block.hash)) for kind in (Step.PREPARE, Step.COMMIT)]
 
     def _another(self, block: Block) -> Block | None:
         """Another valid block for the same height, with one transaction fewer or a later timestamp."""
@@ -119,11 +128,12 @@ class Liar:
             transactions, miner=block.header.miner, timestamp=block.header.timestamp + (not block.transactions)
         ).executed.block
 
-    def _send_to_halves(self, first: bytes, second: bytes) -> None:
+    def _send_to_halves(self, first: list[bytes], second: list[bytes]) -> None:
         peers = sorted(self._world.network.peers_of(self._process))
         self._random.shuffle(peers)
         for position, peer in enumerate(peers):
-            self._peers.send(peer, FrameKind.CONSENSUS, first if position % 2 else second)
+            for payload in first if position % 2 else second:
+                self._peers.send(peer, FrameKind.CONSENSUS, payload)
 
     def _justify_badly(self, message: Message, payload: bytes) -> None:
         """Send validly signed statements that break the protocol. Drop half of the proposals to force round changes."""

@@ -10,7 +10,6 @@ from chain.contracts.validators import ABI
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from cluster.sim.budget import FaultBudget
-from cluster.sim.faults import NODES_MAX
 from cluster.sim.foundation import CHAIN_ID, Foundation
 from cluster.sim.model import ADD, REMOVE, REPLACE
 from cluster.sim.node import Machine, Process
@@ -78,7 +77,7 @@ class Governor:
         for change in changes:
             _, account, replacement = change
             target = members ^ ({account} if replacement == NOBODY else {account, replacement})
-            if 1 <= len(target) <= NODES_MAX and self._budget.tolerates(target):
+            if target and self._budget.tolerates(target):
                 self._begin(change, tuple(sorted(target)))
                 return
 

@@ -1,21 +1,27 @@
 """Injects the plan's faults, and ends them all when the fault-free phase of the run begins."""
 
+import math
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
+from itertools import permutations
 from random import Random
 from typing import Protocol
 
 from chain.finality import MessageKind as Step
 from chain.finality import proposer
+from cluster.lab.plan import KINDS, Fault, Plan
+from cluster.lab.record import InjectedFault
 from cluster.sim.budget import FaultBudget
 from cluster.sim.client import Client
 from cluster.sim.disk import SimDatabase
-from cluster.sim.faults import ISOLATED_PROPOSERS, SEVERAL_GUARDS, Fault, Plan
+from cluster.sim.faults import ISOLATED_PROPOSERS, SEVERAL_GUARDS
 from cluster.sim.foundation import Foundation
 from cluster.sim.governor import Governor
-from cluster.sim.network import Link, SimNetwork
+from cluster.sim.network import DEAD_PEER_US, Link, SimNetwork
 from cluster.sim.node import Machine
 from cluster.sim.override import QuorumLoss
+from cluster.sim.recorder import Recorder
 from cluster.sim.referee import Referee
 from cluster.sim.scheduler import Scheduler
 from node.consensus.codec import decode_message
@@ -27,7 +33,8 @@ SLOW_COST_US = 8_000
 SLOW_CHECK_US = 1_200_000  # longer than round 0
 SLOW_SYNC_US = 120_000
 LAG_US = 400_000
-SLOW_CHANGE_MS = 3_000
+SLOW_CHANGE_S = 3
+BACK_POLL_US = 10_000
 
 
 class WorldView(Protocol):
@@ -38,6 +45,7 @@ class WorldView(Protocol):
     scheduler: Scheduler
     network: SimNetwork
     referee: Referee
+    recorder: Recorder
     foundation: Foundation
     machines: list[Machine]
     clients: list[Client]
@@ -55,35 +63,43 @@ class Injector:
         self._old_guards: dict[int, list[bytes]] = {}
         self._stopped = False
         self.resumed_count = 0  # the number of guards that the operator has resumed
-        self._handlers: dict[str, Callable[[Fault, Machine], None]] = {
+        self._machines = {machine.name: machine for machine in world.machines}
+        self._clients = dict(zip(world.plan.gateways, world.clients, strict=True))
+        self._overlapping: dict[object, list[Callable[[], None]]] = {}
+        self._skipped_count = 0
+        self._for_each_node: dict[str, Callable[[Fault, Machine], None]] = {
             "kill": self._kill,
-            "power loss": self._kill,
-            "all lose power": self._all_lose_power,
-            "crash at disk operation": self._crash_at_operation,
-            "restart storm": self._storm,
-            "partition": self._partition,
-            "isolate": self._partition,
-            "shatter": self._shatter,
-            "one-way cut": self._one_way,
+            "power-loss": self._kill,
+            "crash-at-disk-operation": self._crash_at_operation,
+            "restart-storm": self._storm,
             "pause": self._pause,
             "slow": self._slow,
-            "clock jump": self._jump,
-            "disk full": self._disk_full,
-            "failing sync": self._failing_sync,
+            "clock-jump": self._jump,
+            "disk-full": self._disk_full,
+            "failing-sync": self._failing_sync,
             "wipe": self._wipe,
-            "lose guard": self._lose_guard,
+            "lose-guard": self._lose_guard,
+            "stale-guard": self._stale_guard,
+        }
+        self._for_all: dict[str, Callable[[Fault], None]] = {
+            "blackout": self._blackout,
+            "partition": self._partition,
+            "delay": self._delay,
+            "shatter": self._shatter,
+            "one-way-cut": self._one_way,
             SEVERAL_GUARDS: self._lose_several_guards,
-            "stale guard": self._stale_guard,
-            "client crash": self._client_crash,
-            "set change": self._change_set,
-            "quorum lost": self._lose_quorum,
+            "set-change": self._change_set,
+            "quorum-lost": self._lose_quorum,
             ISOLATED_PROPOSERS: self._isolate_proposers,
         }
 
     def start(self) -> None:
-        """Schedule every fault of the plan."""
-        for fault in self._world.plan.faults:
-            self._world.scheduler.after(fault.at_ms * 1000, lambda fault=fault: self._inject(fault))  # type: ignore[misc]
+        """Schedule every fault of the plan, whose time begins now."""
+        plan = self._world.plan
+        if plan.delay_ms:
+            self._delay(Fault("delay", tuple(plan.nodes[: plan.validators]), 0, plan.duration_s, plan.delay_ms))
+        for fault in plan.faults:
+            self._world.scheduler.after(round(fault.at_s * 1e6), partial(self._inject, fault))
         self._world.scheduler.after(SNAPSHOT_US, self._snapshot)
 
     def stop(self) -> None:
@@ -92,41 +108,99 @@ class Injector:
         for undo in list(self._undo):
             undo()
 
-    def _inject(self, fault: Fault) -> None:
-        if not self._stopped:
-            self._handlers[fault.kind](fault, self._world.machines[fault.nodes[0]])
+    def _inject(self, planned: Fault) -> None:
+        if self._stopped:
+            return
+        plan, recorder, fault = self._world.plan, self._world.recorder, planned
+        if fault.for_s == math.inf:
+            fault = replace(fault, for_s=plan.duration_s - fault.at_s if "for_s" in KINDS[fault.kind].fields else 0)
+        if fault.kind in self._for_all:
+            self._for_all[fault.kind](fault)
+            hit = fault.nodes or tuple(recorder.record.validators)
+        else:
+            hit = tuple(name for name in fault.nodes if self._hits(fault, name))
+        if hit:
+            recorder.record.injected.append(injected := InjectedFault(replace(planned, nodes=hit), recorder.now_s()))
+            self._until(fault, partial(self._note_end, injected))
 
-    def _until(self, fault: Fault, undo: Callable[[], None]) -> None:
-        """Call `undo` when the fault ends, or when all faults end."""
+    def _hits(self, fault: Fault, name: str) -> bool:
+        """Inject a fault into one process. Returns False if it was skipped."""
+        skipped_count = self._skipped_count
+        if name in self._clients:
+            self._stop_gateway(fault, self._clients[name])
+        else:
+            self._for_each_node[fault.kind](fault, self._machines[name])
+        return self._skipped_count == skipped_count
+
+    def _skip(self, fault: Fault, whom: str, why: str = "too many nodes would have lost data, or lie") -> None:
+        self._skipped_count += 1
+        self._world.recorder.record.notes.append(f"`{fault.kind}` at {fault.at_s:g} s spared {whom}: {why}.")
+
+    def _note_end(self, injected: InjectedFault) -> None:
+        injected.ended_s = self._world.recorder.now_s()
+        if KINDS[injected.fault.kind].stops:
+            self._world.scheduler.after(0, partial(self._await_back, injected, injected.fault.nodes))
+
+    def _await_back(self, injected: InjectedFault, names: tuple[str, ...]) -> None:
+        if away := tuple(name for name in names if not (self._clients.get(name) or self._machines[name]).is_up):
+            self._world.scheduler.after(BACK_POLL_US, partial(self._await_back, injected, away))
+        else:
+            injected.back_s = self._world.recorder.now_s()
+
+    def _until(self, fault: Fault, undo: Callable[[], None], effect: object = None) -> None:
+        """Call `undo` when the fault ends, or when all faults end.
+
+        Faults with the same `effect` may overlap: then the first one's `undo` is called when the last one ends.
+        """
+        undos = [] if effect is None else self._overlapping.setdefault(effect, [])
+        undos.append(undo)
 
         def once() -> None:
             if once in self._undo:
                 self._undo.remove(once)
-                undo()
+                last = undos.pop()
+                if not undos:
+                    last()
 
         self._undo.append(once)
-        self._world.scheduler.after(fault.for_ms * 1000, once)
+        self._world.scheduler.after(fault.for_us, once)
+
+    def _indexes(self, fault: Fault) -> list[int]:
+        return [self._machines[name].index for name in fault.nodes]
 
     # -- processes -----------------------------------------------------------------------------------------------
 
     def _kill(self, fault: Fault, machine: Machine) -> None:
-        machine.down_us = fault.for_ms * 1000
-        machine.kill(silently=fault.kind == "power loss")
+        def undo() -> None:
+            machine.is_held = False
+            if not self._stopped:
+                machine.start()
 
-    def _all_lose_power(self, fault: Fault, _machine: Machine) -> None:
+        machine.down_us, machine.is_held = fault.for_us, True
+        machine.kill(silently=fault.kind in ("power-loss", "blackout"))
+        self._until(fault, undo, ("dead", machine))
+
+    def _blackout(self, fault: Fault) -> None:
+        """In a random run, the machines do not all come back at once."""
+        if self._world.plan.erratic_ballots:
+            self._all_lose_power(fault.for_us)
+        else:
+            for machine in self._world.machines:
+                self._kill(fault, machine)
+
+    def _all_lose_power(self, about_us: int) -> None:
         for machine in self._world.machines:
-            machine.down_us = int(fault.for_ms * 1000 * self._world.random.uniform(0.5, 1.5))
+            machine.down_us = int(about_us * self._world.random.uniform(0.5, 1.5))
             machine.kill(silently=True)
 
     def _crash_at_operation(self, fault: Fault, machine: Machine) -> None:
-        machine.down_us = fault.for_ms * 1000
+        machine.down_us = fault.for_us
         machine.crash_in = fault.amount
 
-    def _storm(self, fault: Fault, _machine: Machine) -> None:
-        for index in fault.nodes:
-            for time in range(fault.amount):
-                delay_us = int(fault.for_ms * 1000 * (time + self._world.random.random()))
-                self._world.scheduler.after(delay_us, lambda index=index: self._storm_one(index))  # type: ignore[misc]
+    def _storm(self, fault: Fault, machine: Machine) -> None:
+        for time in range(fault.amount):
+            delay_us = int(fault.for_us / fault.amount * (time + self._world.random.random()))
+            self._world.scheduler.after(delay_us, partial(self._storm_one, machine.index))
 
     def _storm_one(self, index: int) -> None:
         if not self._stopped:
@@ -135,10 +209,15 @@ class Injector:
             machine.kill()
 
     def _pause(self, fault: Fault, machine: Machine) -> None:
-        process = machine.process
-        if process is not None and not process.is_paused:
-            process.pause()
-            self._until(fault, process.resume)
+        def undo() -> None:
+            machine.is_frozen = False
+            if machine.process is not None:
+                machine.process.resume()
+
+        machine.is_frozen = True
+        if machine.process is not None:
+            machine.process.pause()
+        self._until(fault, undo, ("paused", machine))
 
     def _slow(self, fault: Fault, machine: Machine) -> None:
         before = machine.cost_us, machine.sync_us, machine.check_us
@@ -147,46 +226,63 @@ class Injector:
         def undo() -> None:
             machine.cost_us, machine.sync_us, machine.check_us = before
 
-        self._until(fault, undo)
+        self._until(fault, undo, ("slow", machine))
 
     def _jump(self, fault: Fault, machine: Machine) -> None:
         machine.clock.skew_s += self._world.random.choice((-1, 1)) * fault.amount * self._world.random.choice((1, 10))
 
-    def _client_crash(self, fault: Fault, _machine: Machine) -> None:
-        self._world.clients[fault.amount % len(self._world.clients)].crash()
+    def _stop_gateway(self, fault: Fault, client: Client) -> None:
+        def resume() -> None:
+            client.is_frozen = False
 
-    def _change_set(self, fault: Fault, _machine: Machine) -> None:
+        if fault.kind == "kill":
+            client.kill()
+            self._until(fault, client.revive, ("dead", client))
+        else:
+            client.is_frozen = True
+            self._until(fault, resume, ("paused", client))
+
+    def _change_set(self, fault: Fault) -> None:
         """Propose a change of the validator set.
 
         Sometimes also slow one node down, so that messages from new validators reach it before it sees the change.
         """
         self._world.governor.ask()
         if fault.amount % 3 == 0:
-            self._slow(replace(fault, for_ms=SLOW_CHANGE_MS), self._world.random.choice(self._world.machines))
+            self._slow(replace(fault, for_s=SLOW_CHANGE_S), self._world.random.choice(self._world.machines))
 
-    def _lose_quorum(self, fault: Fault, _machine: Machine) -> None:
+    def _lose_quorum(self, fault: Fault) -> None:
         self._world.quorum_loss.await_moment(fault)
 
     # -- links ---------------------------------------------------------------------------------------------------
 
-    def _partition(self, fault: Fault, _machine: Machine) -> None:
+    def _partition(self, fault: Fault) -> None:
         indexes = [machine.index for machine in self._world.machines]
-        inside = [index for index in indexes if index in fault.nodes]
-        outside = [index for index in indexes if index not in fault.nodes]
+        inside = self._indexes(fault)
+        outside = [index for index in indexes if index not in inside]
         self._cut(fault, [pair for a in inside for b in outside for pair in ((a, b), (b, a))])
 
-    def _shatter(self, fault: Fault, _machine: Machine) -> None:
+    def _shatter(self, fault: Fault) -> None:
         indexes = [machine.index for machine in self._world.machines]
         self._cut(fault, [(a, b) for a in indexes for b in indexes if a != b])
 
-    def _one_way(self, fault: Fault, _machine: Machine) -> None:
-        self._cut(fault, [(fault.nodes[0], fault.nodes[-1])])
+    def _one_way(self, fault: Fault) -> None:
+        sender, receiver = self._indexes(fault)
+        self._cut(fault, [(sender, receiver)])
+
+    def _delay(self, fault: Fault) -> None:
+        world, far, added_us = self._world, set(self._indexes(fault)), 1000 * fault.ms
+        if added_us >= DEAD_PEER_US:  # no session survives such a silence
+            self._cut(fault, [(a, b) for a, b in permutations(range(len(world.machines)), 2) if far & {a, b}])
+        else:
+            world.network.delays.append((far, added_us))
+            self._until(fault, lambda: world.network.delays.remove((far, added_us)))
 
     def _cut(self, fault: Fault, links: list[Link]) -> None:
         self._world.network.cut(links)
         self._until(fault, lambda: self._world.network.heal(links))
 
-    def _isolate_proposers(self, fault: Fault, _machine: Machine) -> None:
+    def _isolate_proposers(self, fault: Fault) -> None:
         """Deliver each round's PREPAREs only to its proposer, and drop that proposer's next ROUND-CHANGE.
 
         The next proposer never learns of the prepared block, so it proposes a different one. No block becomes final.
@@ -206,7 +302,7 @@ class Injector:
             world.network.is_lost = None
 
         world.network.is_lost = is_lost
-        self._until(fault, undo)
+        self._until(fault, undo, ISOLATED_PROPOSERS)
 
     # -- disks ---------------------------------------------------------------------------------------------------
 
@@ -217,7 +313,7 @@ class Injector:
         def undo() -> None:
             machine.storage.is_full = False
 
-        self._until(fault, undo)
+        self._until(fault, undo, ("full", machine))
 
     def _failing_sync(self, _fault: Fault, machine: Machine) -> None:
         machine.storage.fails_next = True
@@ -227,6 +323,8 @@ class Injector:
         if self._world.budget.allow_data_loss(machine):
             self._kill(fault, machine)
             machine.storage.database = SimDatabase()
+        else:
+            self._skip(fault, machine.name)
 
     def _lose_guard(self, fault: Fault, machine: Machine) -> None:
         """Delete a node's sign guard, either now or just after its next signature.
@@ -252,9 +350,11 @@ class Injector:
             machine.storage.replace_guard(None)
             if fault.amount % 3 == 0:
                 machine.storage.database = SimDatabase()
+        else:
+            self._skip(fault, machine.name)
         return is_tolerated
 
-    def _lose_several_guards(self, fault: Fault, machine: Machine) -> None:
+    def _lose_several_guards(self, fault: Fault) -> None:
         """Stop all nodes, now or just after one has signed, and delete so many guards that no quorum is left."""
 
         def soon() -> None:
@@ -263,7 +363,7 @@ class Injector:
             )
 
         if fault.amount % 2:
-            machine.on_next_prepare_or_proposal = soon
+            self._machines[fault.nodes[0]].on_next_prepare_or_proposal = soon
         else:
             self._lose_several_guards_now(fault)
 
@@ -271,15 +371,16 @@ class Injector:
         """All victims but the one with the highest head may lose their chains, too. Later, an operator resumes them."""
         world = self._world
         if self._stopped or world.budget.unhealthy() or world.budget.proposed_set or world.quorum_loss.happened:
+            self._skip(fault, "all", "the faults were over, a node was faulty, or the validators were changing")
             return
-        self._all_lose_power(replace(fault, for_ms=fault.for_ms // 4), world.machines[0])
-        victims = [world.machines[index] for index in fault.nodes]
+        self._all_lose_power(fault.for_us // 4)
+        victims = [self._machines[name] for name in fault.nodes]
         newest = max(victims, key=lambda machine: machine.storage.database.head_height)
         for victim in victims:
             world.budget.recovering[victim.index] = world.referee.height
             world.referee.forgets(victim.key.address)
             victim.storage.replace_guard(None)
-            if fault.amount % 3 == 0 and victim is not newest and "set change" not in world.plan.kinds:
+            if fault.amount % 3 == 0 and victim is not newest and "set-change" not in world.plan.kinds:
                 victim.storage.database = SimDatabase(world.foundation.image)
         self._until(fault, lambda: self._resume_guards(victims))
 
@@ -310,6 +411,10 @@ class Injector:
             machine.old_guard = world.random.choice(old)
             machine.storage.replace_guard(machine.old_guard)
             world.network.lags_us[machine.index] = LAG_US * (fault.amount % 4)
+        elif old:
+            self._skip(fault, machine.name)
+        else:
+            self._skip(fault, machine.name, "there was no old copy yet")
 
     def _snapshot(self) -> None:
         for machine in self._world.machines:

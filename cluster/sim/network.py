@@ -9,6 +9,7 @@ from random import Random
 from typing import Protocol
 
 from chain.rules import NEWEST
+from cluster.lab.plan import LinkQuality
 from cluster.sim.scheduler import Scheduler
 from node.p2p.events import Connected, Disconnected, FrameReceived, PeerEvent, PeerInfo
 from node.p2p.kinds import URGENT_KINDS, FrameKind
@@ -17,24 +18,6 @@ DEAD_PEER_US = 5_000_000  # a silent session ends after this time
 REDIAL_US = (5_000, 1_000_000)  # the time until two processes connect (again)
 HELD_MAX = 2_000
 Link = tuple[int, int]  # (index of the sending machine, index of the receiving machine)
-
-
-@dataclass
-class LinkQuality:
-    """The quality of the network. Probabilities are for each message; times are in microseconds."""
-
-    loss: float = 0.0
-    duplication: float = 0.0
-    delay_us: int = 1_000  # the mean delay, in addition to a fixed minimum
-    spike: float = 0.0  # the share of messages with a hundredfold delay
-    prepare_loss: float = 0.0  # extra loss of PREPAREs, so that some nodes prepare a block but none decides
-    commit_loss: float = 0.0
-    in_order: bool = True  # whether messages in one lane of a session stay in order
-
-    @property
-    def keeps_order(self) -> bool:
-        """Whether sessions are as reliable as TCP: when a message arrives, all earlier ones have arrived."""
-        return self.in_order and not (self.loss or self.prepare_loss or self.commit_loss)
 
 
 class Endpoint(Protocol):
@@ -79,10 +62,11 @@ class SimNetwork:
         self.link_quality = link_quality
         self._scheduler = scheduler
         self._random = random
-        self._processes: list[Endpoint] = []
+        self._processes: dict[Endpoint, list[Session]] = {}  # each running process, and its sessions
         self._sessions: list[Session] = []
         self._cuts: dict[Link, int] = {}  # link → the number of active faults on that link
         self.lags_us: dict[int, int] = {}  # machine → extra delay of all messages from and to it
+        self.delays: list[tuple[set[int], int]] = []  # machines, and the µs added once to each link of any of them
         self.is_lost: Callable[[bytes, bytes, bytes], bool] | None = None  # (sender, receiver, payload) → is lost
         self.delivered_count = 0
 
@@ -90,14 +74,13 @@ class SimNetwork:
 
     def join(self, process: Endpoint) -> None:
         """Add a process that has just started, and begin to connect it to all other processes."""
-        self._processes.append(process)
+        self._processes[process] = []
         for other in self._processes:
             self._dial_later(process, other)
 
     def leave(self, process: Endpoint, *, silently: bool) -> None:
         """Remove a process that has ended. Its peers notice quickly, or only after a timeout if `silently` is set."""
-        self._processes.remove(process)
-        for session in self._sessions_of(process):
+        for session in self._processes.pop(process):
             session.side_of(process).is_open = False
             delay_us = DEAD_PEER_US if silently else self._random.randint(100, 50_000)
             self._end(session, delay_us)
@@ -161,7 +144,7 @@ class SimNetwork:
     # -- sessions ------------------------------------------------------------------------------------------------
 
     def _sessions_of(self, process: Endpoint) -> list[Session]:
-        return [each for each in self._sessions if process in (each.sides[0].process, each.sides[1].process)]
+        return list(self._processes.get(process, ()))
 
     def _dial_later(self, first: Endpoint, second: Endpoint) -> None:
         if first.address != second.address:
@@ -183,6 +166,7 @@ class SimNetwork:
         session = Session(first, second)
         self._sessions.append(session)
         for side in session.sides:
+            self._processes[side.process].append(session)
             self._scheduler.after(self._random.randint(0, 5_000), lambda side=side: self._open(session, side))  # type: ignore[misc]
 
     def _live_peers(self, process: Endpoint) -> list[bytes]:
@@ -235,6 +219,9 @@ class SimNetwork:
     def _forget_if_closed(self, session: Session) -> None:
         if session in self._sessions and not any(side.is_open for side in session.sides):
             self._sessions.remove(session)
+            for side in session.sides:
+                if side.process in self._processes:
+                    self._processes[side.process].remove(session)
 
     # -- messages ------------------------------------------------------------------------------------------------
 
@@ -275,9 +262,10 @@ class SimNetwork:
         lag_us = sum(self.lags_us.get(index, 0) for index in indexes)
         copies = 2 if link_quality.duplication and random.random() < link_quality.duplication else 1
         for _ in range(copies):
-            delay_us = 200 + lag_us + int(random.expovariate(1.0) * link_quality.delay_us)
+            delay_us = 200 + lag_us + int(random.expovariate(1.0) * link_quality.jitter_us)
             if link_quality.spike and random.random() < link_quality.spike:
                 delay_us *= 100
+            delay_us += sum(added_us for machines, added_us in self.delays if not machines.isdisjoint(indexes))
             if link_quality.in_order:
                 lane = kind in URGENT_KINDS
                 arrival_us = max(self._scheduler.now_us + delay_us, side.last_us.get(lane, 0))

@@ -17,6 +17,7 @@ from cluster.sim.clock import Clock
 from cluster.sim.disk import DiskFailed, MachineStorage, SimDisk
 from cluster.sim.foundation import RUN_KEYS, Foundation
 from cluster.sim.network import SimNetwork, SimPeers
+from cluster.sim.recorder import Recorder
 from cluster.sim.referee import Referee, Violation
 from cluster.sim.scheduler import Scheduler, Timer
 from cluster.sim.tasks import Resume, Suspension, Task
@@ -46,9 +47,9 @@ LIMITS = MempoolLimits(transactions_max=500)
 
 
 def read_height(payload: bytes) -> int:
-    """Read the height from a consensus message, which is [[step, height, …], …] in msgpack. It must be below 65,536."""
+    """Read the height from a consensus message, which is [[step, height, …], …] in msgpack."""
     first = payload[3]
-    return first if first < 0x80 else payload[4] if first == 0xCC else int.from_bytes(payload[4:6], "big")
+    return first if first < 0x80 else int.from_bytes(payload[4 : 4 + 2 ** (first - 0xCC)], "big")
 
 
 class WorldView(Protocol):
@@ -58,6 +59,7 @@ class WorldView(Protocol):
     random: Random
     network: SimNetwork
     referee: Referee
+    recorder: Recorder
     foundation: Foundation
     senders: dict[bytes, bytes]
     recover: Recover
@@ -67,6 +69,8 @@ class WorldView(Protocol):
     def wrap_peers(self, process: "Process", peers: Peers) -> Peers: ...
 
     def overhear(self, payload: bytes, signer: bytes, message: Message) -> None: ...
+
+    def announce_block(self) -> None: ...
 
     def died(self, machine: "Machine") -> None: ...
 
@@ -89,6 +93,8 @@ class Machine:
         self.sync_us = 2_000  # mean duration of a sync
         self.check_us = 0  # time to check a block with transactions, and again for each batch of secret ballots
         self.overrides: tuple[Override, ...] = ()
+        self.is_held = False  # a fault keeps the process from starting
+        self.is_frozen = False  # a fault pauses the process, even one that starts meanwhile
         self.is_gone = False  # the machine is lost permanently, and never restarts
         self.on_next_prepare_or_proposal: Callable[[], None] | None = (
             None  # called when the node next proposes or prepares
@@ -99,9 +105,14 @@ class Machine:
         self.process: Process | None = None
         self.starts = 0
 
+    @property
+    def is_up(self) -> bool:
+        """Whether a process runs, and is not paused."""
+        return self.process is not None and not self.process.is_paused
+
     def start(self) -> None:
         """Start a process with the disk's contents, unless one is running."""
-        if self.process is None and not self.is_gone:
+        if self.process is None and not (self.is_gone or self.is_held):
             self.starts += 1
             self.process = Process(self)
             self.world.network.join(self.process)
@@ -133,8 +144,7 @@ class Process:
         self.machine = machine
         self.machine_index = machine.index
         self.address = machine.key.address
-        self.is_running = True
-        self.is_paused = False
+        self.is_running, self.is_paused = True, machine.is_frozen
         self._world = world
         self._inbox = Inbox()
         self._tasks: list[Task] = []
@@ -182,6 +192,7 @@ class Process:
             on_final=self._on_final,
             on_added=self._on_added,
             on_evidence=self._on_evidence,
+            trace=world.recorder.started(machine.name, self.address, self.ledger),
         )
         runtime = self.runtime
         self._gossip = Gossip(
@@ -215,6 +226,7 @@ class Process:
     def end(self) -> None:
         """End the process, and all its timers and tasks."""
         self.is_running = False
+        self._world.recorder.ended(self.machine.name)
         self.disk.crash()
         for timer in (self._pump_due, self._alarm):
             if timer is not None:
@@ -434,7 +446,9 @@ class Process:
         return self._noted
 
     def _on_final(self, executed: Executed, certificate: Certificate) -> None:
+        self._world.recorder.final(self.machine.name, self.ledger, executed.block.number)
         if self.machine.honest:
+            self._world.announce_block()
             durable_height = self.machine.storage.database.head_height
             self._world.referee.final(
                 self.machine.name, self.ledger, durable_height, executed.block, executed.receipts, certificate
@@ -443,6 +457,7 @@ class Process:
     def _on_evidence(self, evidence: Evidence) -> None:
         if self.machine.honest:
             self._world.referee.accused(self.machine.name, evidence.validator)
+            self._world.recorder.accused(self.machine.name, evidence)
         self.ledger.keep_evidence(evidence)
 
     def _on_added(self, transactions: list[Transaction], from_client: bool) -> None:

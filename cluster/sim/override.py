@@ -6,8 +6,8 @@ from typing import Protocol
 from chain.block import Block
 from chain.finality import MessageKind, proposed_by_round, quorum, tolerance
 from chain.override import Override
+from cluster.lab.plan import Fault
 from cluster.sim.budget import FaultBudget
-from cluster.sim.faults import Fault
 from cluster.sim.foundation import RUN_KEYS, Foundation
 from cluster.sim.governor import Governor
 from cluster.sim.network import SimNetwork
@@ -84,7 +84,7 @@ class QuorumLoss:
         world.governor.retire()
         for machine in world.machines:
             machine.is_gone = not machine.honest or (machine in members and machine not in survivors)
-            machine.down_us = world.random.randint(50_000, 50_000 + fault.for_ms * 1000)
+            machine.down_us = world.random.randint(50_000, 50_000 + fault.for_us)
             if machine is liar:
                 machine.down_us = 1  # starts before all others
             machine.kill(silently=True)

@@ -29,11 +29,11 @@ NODE_SPECIFIC = (keyspace.CERTIFICATE, keyspace.EVIDENCE)  # prefixes of entries
 
 
 class Violation(AssertionError):
-    """A broken invariant. `invariant` is its short name."""
+    """A broken invariant. `invariant` is its short name, and `height` the block at which it broke, if known."""
 
-    def __init__(self, invariant: str, detail: str) -> None:
+    def __init__(self, invariant: str, detail: str, height: int | None = None) -> None:
         super().__init__(f"{invariant}: {detail}")
-        self.invariant = invariant
+        self.invariant, self.detail, self.height = invariant, detail, height
 
 
 @dataclass
@@ -120,7 +120,9 @@ class Referee:
         self._check_certificate(name, block, certificate)
         if block.number < len(self.blocks):
             if self.blocks[block.number].hash != block.hash:
-                raise Violation("agreement", f"{name} disagrees with other nodes on block {block.number}")
+                ours, theirs = (f"0x{one.hash.hex()[:16]}…" for one in (block, self.blocks[block.number]))
+                detail = f"the chain forked at block {block.number}: {name} has {ours}, another honest node {theirs}"
+                raise Violation("agreement", detail, block.number)
         elif block.number > len(self.blocks):
             raise Violation("agreement", f"{name} has block {block.number}, but no node has its parent")
         else:

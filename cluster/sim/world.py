@@ -9,21 +9,23 @@ from unittest.mock import patch
 
 from chain import signing
 from chain.block import Block
-from chain.finality import MessageKind, Recover, Statement
+from chain.finality import MessageKind, Recover, Statement, quorum
 from chain.genesis import Genesis
+from cluster.lab.plan import Hardware, LinkQuality, Plan
 from cluster.sim import researcher
 from cluster.sim.budget import FaultBudget
 from cluster.sim.byzantine import Liar
-from cluster.sim.client import Client
+from cluster.sim.client import Client, SteadyClient
 from cluster.sim.clock import Clock
 from cluster.sim.disk import MachineStorage, SimDatabase
-from cluster.sim.faults import Plan
-from cluster.sim.foundation import GATEWAY_KEYS, Foundation, foundation
+from cluster.sim.faults import ISOLATED_PROPOSERS
+from cluster.sim.foundation import Foundation, foundation
 from cluster.sim.governor import Governor
 from cluster.sim.injector import Injector
-from cluster.sim.network import LinkQuality, SimNetwork
+from cluster.sim.network import SimNetwork
 from cluster.sim.node import Machine, Process
 from cluster.sim.override import QuorumLoss
+from cluster.sim.recorder import Recorder
 from cluster.sim.referee import Referee, Violation
 from cluster.sim.scheduler import Scheduler
 from merkle import patricia, trienode
@@ -41,8 +43,9 @@ CHECK_INTERVAL_US = 50_000
 # lost in rounds whose proposer is absent.
 WORK_WAITS_US = 2_500_000
 OVERHEARD_MAX = 200
-EVENTS_MAX = 600_000
-FAULT_FREE_LINKS = LinkQuality(delay_us=300)
+EVENTS_MAX = 600_000  # for seven validators and twenty seconds of a random run
+FAULT_FREE_LINKS = LinkQuality()
+RATE = 10  # ballots a second, unless the plan says otherwise; fewer above seven validators, whose blocks cost more
 
 
 @lru_cache(maxsize=200_000)
@@ -105,17 +108,19 @@ class World:
         self.overheard: list[tuple[bytes, bytes]] = []  # (signer, payload), for liars that replay messages
         # (height, round) → signer → its ROUND-CHANGE
         self.round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]] = {}
-        self.foundation: Foundation = foundation(plan.nodes, plan.candidates, guest.amend if guest else None)
+        self.foundation: Foundation = foundation(plan.validators, plan.observers, guest.amend if guest else None)
         self.proposed: dict[bytes, Block] = {}
         self._has_replayer = "replay" in plan.liars.values()
-        self.network = SimNetwork(self.scheduler, self.random, plan.link_quality)
+        self.network = SimNetwork(self.scheduler, self.random, plan.links)
         validators = self.foundation.genesis.validators
         self.referee = Referee(self.foundation.domain, validators, self.foundation.blocks, recover)
-        self.lies = dict(plan.liars)
-        self.machines = [self._machine(index, of=index) for index in range(plan.machines)]
-        for index, lie in sorted(plan.liars.items()):
+        names = {key.address: name for key, name in zip(self.foundation.keys, plan.nodes, strict=True)}
+        self.recorder = Recorder(plan, self.scheduler, self.referee, names)
+        self.lies = {plan.nodes.index(name): lie for name, lie in plan.liars.items()}
+        self.machines = [self._machine(index, of=index) for index in range(len(plan.nodes))]
+        for index, lie in sorted(self.lies.items()):
             self._make_liar(self.machines[index], lie)
-        self.clients = [self._client(number) for number in range(len(GATEWAY_KEYS))]
+        self.clients = [self._client(number) for number in range(len(plan.gateways))]
         self.budget = FaultBudget(self)
         self.governor = Governor(self, self.budget)
         self.quorum_loss = QuorumLoss(self)
@@ -135,12 +140,13 @@ class World:
 
     def _machine(self, index: int, *, of: int, name: str = "") -> Machine:
         key, plan = self.foundation.keys[of], self.plan
-        clock = Clock(self.scheduler, rate=plan.rates[of], skew_s=plan.skews_s[of])
-        is_empty = index >= plan.nodes and of == index and plan.empty_candidates
+        hardware = plan.machines.get(plan.nodes[of], Hardware())
+        clock = Clock(self.scheduler, rate=hardware.clock_rate, skew_s=hardware.skew_s)
+        is_empty = index >= plan.validators and of == index and plan.empty_observers
         image = {} if is_empty else self.foundation.image
         storage = MachineStorage(SimDatabase(image), create_records(self.foundation.domain, key.address))
-        machine = Machine(self, index, name or f"node {index}", key, storage, clock)
-        machine.sync_us = plan.sync_us[of]
+        machine = Machine(self, index, name or plan.nodes[index], key, storage, clock)
+        machine.sync_us = hardware.sync_us
         return machine
 
     def _make_liar(self, machine: Machine, lie: str) -> None:
@@ -152,15 +158,16 @@ class World:
             self.machines.append(twin)
 
     def _client(self, number: int) -> Client:
-        return Client(
-            GATEWAY_KEYS[number],
-            self.scheduler,
-            self.random,
-            self.referee,
-            self.honest_processes,
-            ballots_max=self.plan.ballots_max,
-            interval_us=self.random.choice((50_000, 200_000, 600_000)),
-        )
+        plan = self.plan
+        if not plan.erratic_ballots:
+            return SteadyClient(self, plan.rate or RATE / self._size)
+        interval_us = self.random.choice((50_000, 200_000, 600_000))
+        return Client(self, number, ballots_max=plan.erratic_ballots, interval_us=interval_us)
+
+    @property
+    def _size(self) -> float:
+        """How many times more messages a block takes than among seven validators; at least 1."""
+        return max(1, self.plan.validators / 7) ** 2
 
     # -- calls from other modules --------------------------------------------------------------------------------
 
@@ -190,6 +197,11 @@ class World:
             if len(self.overheard) > OVERHEARD_MAX:
                 self.overheard.pop(self.random.randrange(len(self.overheard)))
 
+    def announce_block(self) -> None:
+        """Tell the gateways that an honest node has a new block."""
+        for client in self.clients:
+            client.hear_of_block()
+
     def died(self, machine: Machine) -> None:
         """Restart a process that has ended, as Compose and systemd do."""
         self.scheduler.after(machine.down_us, lambda: self._start_again(machine))
@@ -205,22 +217,28 @@ class World:
         with _shared_caches():
             for machine in self.machines:
                 self.scheduler.after(self.random.randint(0, 300_000), machine.start)
-            for client in self.clients:
-                client.start()
-            self.injector.start()
-            self.governor.start()
-            self.scheduler.after(CONTRACT_CALL_US, self._call_contract)
-            if self.guest is not None:
-                self.guest.start()
-            self.scheduler.after(self.plan.faulty_ms * 1000, self._end_faults)
-            for _ in range(EVENTS_MAX):
+            self.scheduler.after(self.recorder.origin_us, self._begin)
+            work = max(1, self.plan.duration_s / 20) * max(1, self.plan.rate / RATE)
+            for _ in range(events_max := int(EVENTS_MAX * self._size * work)):
                 if not self.scheduler.run_next() or self.has_recovered:
                     break
             else:
-                raise Violation("liveness", f"no end after {EVENTS_MAX} events, {self._describe()}")
+                raise Violation("liveness", f"no end after {events_max} events, {self._describe()}")
         for process in self.honest_processes():
             self.contract_calls = researcher.check(process)
             self.referee.audit(process.machine.name, process.ledger, process.machine.storage.database.image())
+
+    def _begin(self) -> None:
+        """Start the load and the plan's time."""
+        for client in self.clients:
+            client.start()
+        self.injector.start()
+        self.governor.start()
+        if self.plan.erratic_ballots:
+            self.scheduler.after(CONTRACT_CALL_US, self._call_contract)
+        if self.guest is not None:
+            self.guest.start()
+        self.scheduler.after(round(self.plan.duration_s * 1e6), self._end_faults)
 
     def _call_contract(self) -> None:
         """Call the counter contract at regular intervals until the faults end."""
@@ -230,19 +248,23 @@ class World:
                 researcher.send_next(processes[self.scheduler.now_us // CONTRACT_CALL_US % len(processes)])
 
     def _end_faults(self) -> None:
-        """End all faults, and stop the liars."""
+        """End all faults, and stop the liars. If no quorum is left without them, they restart and lie no more."""
         self.faults_ended = True
         self._faults_ended_us, self._faults_ended_height = self.scheduler.now_us, self.referee.height
         self.network.link_quality = FAULT_FREE_LINKS
         self.network.lags_us.clear()
         self.injector.stop()
-        self.network.reset()
+        if self.plan.erratic_ballots or not self.plan.links.keeps_order or ISOLATED_PROPOSERS in self.plan.kinds:
+            self.network.reset()  # messages were lost, and only a new session sends them again
+        needs_liars = self.plan.validators - len(self.plan.liars) < quorum(self.plan.validators)
         for machine in self.machines:
             machine.end_faults()
             if machine.honest:
                 machine.start()
             else:
                 machine.kill()
+                if needs_liars and self.lies.pop(machine.index, None):
+                    machine.start()
         self.scheduler.after(CHECK_INTERVAL_US, self._check_recovery)
 
     def _check_recovery(self) -> None:
@@ -258,6 +280,8 @@ class World:
             self.reconnected_us, self._reconnected_height = now_us, height
             self._all_sign = self._do_all_sign(processes)
             self.clients[0].cast_another()
+        if not self.plan.erratic_ballots and self.clients[0].is_done and not self._has_gone_on(processes):
+            self.clients[0].cast_another()  # or the recovery would wait for empty blocks
         self._check_work(processes, now_us, height)
         waited_us = (
             0 if self.reconnected_us is None or height > self._reconnected_height else now_us - self.reconnected_us
@@ -283,14 +307,16 @@ class World:
         self.has_recovered = (
             self.reconnected_us is not None
             and len(processes) == everyone
-            and height > self._faults_ended_height + 1
             and all(client.is_done for client in self.clients)
             and all(process.ledger.head.number == height for process in processes)
-            and self._do_all_sign(processes)
+            and self._has_gone_on(processes)
             and self.governor.is_done
             and (self.guest is None or self.guest.is_done(processes[0]))
         )
         return self.has_recovered
+
+    def _has_gone_on(self, processes: list[Process]) -> bool:
+        return self.referee.height > self._faults_ended_height + 1 and self._do_all_sign(processes)
 
     def _do_all_sign(self, processes: list[Process]) -> bool:
         members = [process for process in processes if process.address in self.referee.validators]

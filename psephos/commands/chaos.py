@@ -4,55 +4,65 @@ import argparse
 import contextlib
 import json
 import secrets
-import time
 from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
 
 import uvloop
 from rich.console import Console
 
 from chain.errors import CommandError
 from chain.signing import SigningKey
-from cluster.chaos import report as chaosreport
+from cluster.chaos.attacks import verdict
 from cluster.chaos.attacks.admission import admitted
 from cluster.chaos.attacks.attacker import Attackers
 from cluster.chaos.attacks.catalogue import BALLOTS, OBSERVER, TOGETHER, parse_attacks
 from cluster.chaos.attacks.runner import AttackRunner
 from cluster.chaos.attacks.target import attack_target_of
 from cluster.chaos.chaos import Chaos
-from cluster.chaos.faults import KINDS, draw_plan, parse_kinds
-from cluster.chaos.injector import Injector
+from cluster.chaos.faults import DRAWS, draw_faults, parse_kinds
+from cluster.chaos.injector import LINK_KINDS, Injector
 from cluster.chaos.load import Load
-from cluster.chaos.report import RunResult
+from cluster.chaos.result import RunResult, record_of
 from cluster.compose import ComposeProject
 from cluster.creation import KEY_FILES
-from cluster.network import LOCAL
+from cluster.lab import folder, report
+from cluster.lab.plan import Plan
+from cluster.lab.planfile import PlanError, check_names, read_plan
+from cluster.network import LOCAL, NODES, Network
 from cluster.processes import ProcessTable
 from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
 from serving.keyfiles import load_key
 
-FAULTS = ",".join(KINDS)
+DURATION_S, EVERY_S = 120.0, 4.0
 RATE, CLIENTS = 40.0, 8
 ATTACKED_RATE, ATTACKED_CLIENTS = 50.0, 48  # more clients, because each one waits for finality
 ATTACKED_WAITS_S = (10,)  # clients wait for finality, so that every ballot's latency is measured
 FAULTS_SHARE = 0.85  # faults stop after this fraction of the run; the load continues to the end
-EXAMPLES = ("psephos chaos --duration 60 --seed 7", "psephos chaos --attack all")
+EXAMPLES = ("psephos chaos --plan dead-proposer", "psephos chaos --duration 60 --seed 7", "psephos chaos --attack all")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Injects random faults while votes arrive, then kills all processes and checks every node's data. Each "
-        "acknowledged ballot must be stored exactly once, refused ballots must be absent, and tallies must never have "
-        "decreased. After the checks, the command restarts the processes and writes a history, a report and a chart "
-        "to D/chaos. It exits with 1 if a check fails. With --attack, no process is killed; instead, attackers on this "
-        "machine flood the network."
+        "Plays a plan of faults (docs/LABORATORY.md), or draws one, while votes arrive. Then it kills all processes "
+        "and checks every node's data. Each acknowledged ballot must be stored exactly once, refused ballots must be "
+        "absent, and tallies must never have decreased. After the checks, the command restarts the processes and "
+        "writes a report. With --attack, attackers on this machine flood the network instead. Exit code 0: every "
+        "promise was kept; 1: one was broken; 2: the plan cannot be played."
     )
     add_target(parser)
-    parser.add_argument("--duration", type=float, default=120.0, metavar="S", help="seconds of load (default: 120)")
+    parser.add_argument("--plan", metavar="FILE", help="a plan in TOML, or dead-proposer, slow-link or split")
+    parser.add_argument(
+        "--out",
+        type=Path,
+        metavar="DIR",
+        help="the folder for plan.toml, history.jsonl, report.json and report.html (default: D/chaos)",
+    )
+    parser.add_argument("--duration", type=float, metavar="S", help="seconds of load (default: 120)")
     parser.add_argument("--seed", type=int, metavar="N", help="seed for the faults (default: a random seed, printed)")
-    parser.add_argument("--faults", default=FAULTS, metavar="LIST", help=f"the kinds of faults (default: {FAULTS})")
-    parser.add_argument("--every", type=float, default=4.0, metavar="S", help="seconds between faults (default: 4)")
+    parser.add_argument("--faults", metavar="LIST", help=f"the faults to draw (default: {','.join(DRAWS)})")
+    parser.add_argument("--every", type=float, metavar="S", help="seconds between faults (default: 4)")
     parser.add_argument("--rate", type=float, metavar="N", help="records per second (default: 40, or 50 with --attack)")
     parser.add_argument("--clients", type=int, metavar="N", help="parallel clients (default: 8, or 48 with --attack)")
     parser.add_argument(
@@ -81,6 +91,9 @@ def run(options: argparse.Namespace) -> int:
     if options.clients is not None and not 1 <= options.clients <= 200:
         raise CommandError(f"--clients {options.clients}: must be from 1 to 200")
     console = Console(highlight=False, stderr=options.json)
+    if options.plan is not None and {options.duration, options.faults, options.every, options.attack} != {None}:
+        raise PlanError("--duration, --faults, --every and --attack do not go with --plan: edit the plan instead")
+    given = None if options.plan is None else read_plan(options.plan, "chaos")
     network, table = open_target(options)
     if isinstance(table, ComposeProject):
         table.check_fixed_ports(network)
@@ -88,36 +101,62 @@ def run(options: argparse.Namespace) -> int:
     if remote:
         raise CommandError(f"{remote[0]} is on another host: chaos needs all processes on this machine")
     seed = secrets.randbelow(1 << 32) if options.seed is None else options.seed
-    kinds, names = parse_kinds(options.faults), parse_attacks(options.attack) if options.attack else ()
+    names = parse_attacks(options.attack) if options.attack else ()
+    plan = given or _draw(options, seed, network)
+    plan.rate = options.rate or plan.rate
+    _check(plan, network)
+    out = options.out or table.data_dir / "chaos"
     # Two runs at once would blame the network for each other's faults.
     with table.locked("chaos.lock", f"another `psephos chaos` runs on {table.data_dir}"):
         chaos = Chaos(network, table, console)
-        result = _run_attacks(chaos, options, seed, names) if names else _run_faults(chaos, options, seed, kinds)
-        folder = table.data_dir / "chaos" / f"{time.strftime('%Y%m%d-%H%M%S')}-seed-{seed}"
-        report = chaosreport.make(result, network)
-        chaosreport.write(folder, result, network, report)
-        chaosreport.show(console, report, folder)
+        plan.validators = len(network.of_kind("validator"))  # so that `sim` plays the written plan at this size
+        folder.begin(out, plan, options.plan)
+        result = _run_attacks(chaos, options, plan, seed, names) if names else _run_faults(chaos, options, plan, seed)
+        document = folder.finish(out, record_of(result, network, plan))
+    verdict.show(console, document["attacks"])
+    report.show(console, document, out)
     if options.json:
-        print(json.dumps(report))
-    return 1 if report["violations_count"] else 0
+        print(json.dumps(document))
+    return 1 if document["violations_count"] else 0
 
 
-def _run_faults(chaos: Chaos, options: argparse.Namespace, seed: int, kinds: Sequence[str]) -> RunResult:
-    """Cause random faults under load."""
-    plan = draw_plan(seed, options.duration * FAULTS_SHARE, kinds, chaos.network, every_s=options.every)
-    chaos.print_progress(f"chaos: seed {seed}, {options.duration:g} s, {len(plan)} faults")
+def _draw(options: argparse.Namespace, seed: int, network: Network) -> Plan:
+    """A random plan; for attacks, one without faults. Only a development network's links can be disturbed."""
+    possible = [name for name in DRAWS if network.dev or name not in LINK_KINDS]
+    kinds = possible if options.faults is None else parse_kinds(options.faults)
+    plan = Plan(seed=seed, duration_s=options.duration or DURATION_S)
+    if not options.attack:
+        every_s = options.every or EVERY_S
+        plan.faults = draw_faults(seed, plan.duration_s * FAULTS_SHARE, kinds, network, every_s=every_s)
+    return plan
+
+
+def _check(plan: Plan, network: Network) -> None:
+    """Raise PlanError unless this network can play the plan."""
+    nodes = [process.name for process in network.of_kind(*NODES)]
+    check_names(plan, nodes, [process.name for process in network if process.name not in nodes])
+    if not network.dev and (asked := ["delay_ms"] * bool(plan.delay_ms) + sorted(plan.kinds & {*LINK_KINDS})):
+        raise PlanError(
+            f"{', '.join(asked)}: only the links of a development network can be cut or delayed; "
+            "on this one, expected kill, pause, blackout or restart"
+        )
+
+
+def _run_faults(chaos: Chaos, options: argparse.Namespace, plan: Plan, seed: int) -> RunResult:
+    """Cause the plan's faults under load."""
+    chaos.print_progress(f"chaos: seed {seed}, {plan.duration_s:g} s, {len(plan.faults)} faults")
     work = chaos.run(
-        lambda injector, _: injector.run(plan),
+        lambda injector, _: injector.play(plan),
         seed=seed,
-        duration_s=options.duration,
-        rate=options.rate or RATE,
+        duration_s=plan.duration_s,
+        rate=plan.rate or RATE,
         clients=options.clients or CLIENTS,
         revote=options.revote,
     )
     return uvloop.run(work)
 
 
-def _run_attacks(chaos: Chaos, options: argparse.Namespace, seed: int, names: Sequence[str]) -> RunResult:
+def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, seed: int, names: Sequence[str]) -> RunResult:
     """Run attacks under load."""
     if not isinstance(chaos.table, ProcessTable):
         raise CommandError(
@@ -126,15 +165,15 @@ def _run_attacks(chaos: Chaos, options: argparse.Namespace, seed: int, names: Se
     key = SigningKey(secrets.token_bytes(32))
     target = attack_target_of(chaos.network, chaos.genesis, key.secret)
     if BALLOTS in names:
-        folder = chaos.table.folder(chaos.network.of_kind("validator")[0])
-        target = replace(target, validator=load_key(folder / KEY_FILES["validator"]).secret)
-    chaos.print_progress(f"chaos: seed {seed}, {options.duration:g} s, attacks: {', '.join(names)}")
+        home = chaos.table.folder(chaos.network.of_kind("validator")[0])
+        target = replace(target, validator=load_key(home / KEY_FILES["validator"]).secret)
+    chaos.print_progress(f"chaos: seed {seed}, {plan.duration_s:g} s, attacks: {', '.join(names)}")
     with contextlib.ExitStack() as stack:
         if OBSERVER in names:
             chaos.print_progress("the validators restart, one after the other, to admit the attacking observer …")
             stack.enter_context(admitted(key.address, chaos.network, chaos.table))
         runner = AttackRunner(
-            Attackers(target), names, options.attack != TOGETHER, options.duration, chaos.print_progress
+            Attackers(target), names, options.attack != TOGETHER, plan.duration_s, chaos.print_progress
         )
 
         async def disturb(_: Injector, load: Load) -> None:
@@ -144,7 +183,7 @@ def _run_attacks(chaos: Chaos, options: argparse.Namespace, seed: int, names: Se
         work = chaos.run(
             disturb,
             seed=seed,
-            duration_s=options.duration,
+            duration_s=plan.duration_s,
             rate=options.rate or ATTACKED_RATE,
             clients=options.clients or ATTACKED_CLIENTS,
             waits_s=ATTACKED_WAITS_S,

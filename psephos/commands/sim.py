@@ -1,27 +1,129 @@
-"""`psephos sim`: simulates whole networks with random faults. A seed determines each run."""
+"""`psephos sim`: plays a plan of faults in a simulated network, or draws plans from seeds."""
 
 import argparse
+import json
+import os
+import time
+from functools import partial
+from pathlib import Path
 
-from cluster.sim.run import main
+from rich.console import Console
 
-EXAMPLES = ("psephos sim --seeds 20 --from 1000",)
+from cluster.lab import folder, report
+from cluster.lab.plan import VALIDATORS_MAX, Plan
+from cluster.lab.planfile import SHIPPED, PlanError, dump_plan, read_plan
+from cluster.sim.faults import draw_plan
+from cluster.sim.run import Result, record_plan, run_plan, shrink
+from cluster.sim.workers import workers
+from psephos.helpers.output import add_json
+from psephos.helpers.progress import progress
+from serving.files import write_atomically
+
+OUT = Path("psephos-sim")
+SEEDS = 100
+SHOWN_MAX = 10
+PROGRESS_EVERY = 100  # seeds between two progress lines, if there is no terminal
+EXAMPLES = ("psephos sim --plan dead-proposer --out report", "psephos sim --seeds 20 --from 1000")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.description = (
-        "Simulates one network for each seed, on all cores. The nodes run the real code, but their clocks, network "
-        "and disks are simulated, with injected faults. A failed run prints its seed and a minimal list of faults "
-        "that reproduces the failure. Exit code 0: every invariant held; "
-        "1: an invariant failed."
+        "Simulates a network: the nodes run the real code, but their clocks, links and disks are simulated. It plays "
+        "a plan of faults (docs/LABORATORY.md), or draws one from each seed, on all cores. The same plan always gives "
+        "the same run. A failed run also writes shrunk.toml, with the fewest faults that still cause the failure. "
+        "Exit code 0: every promise was kept; 1: one was broken; 2: the plan cannot be played."
     )
-    parser.add_argument("--seeds", type=int, default=100, metavar="N", help="the number of seeds (default: 100)")
-    parser.add_argument("--from", dest="first", type=int, default=0, metavar="K", help="the first seed (default: 0)")
+    parser.add_argument("--plan", metavar="FILE", help=f"a plan in TOML, or one of {', '.join(SHIPPED)}")
     parser.add_argument(
-        "--nodes", type=int, choices=range(1, 8), metavar="N", help="1 to 7 validators (default: depends on the seed)"
+        "--out",
+        type=Path,
+        metavar="DIR",
+        help="the folder for plan.toml, history.jsonl, report.json and report.html; with several seeds, DIR/seed-N "
+        f"(default: ./{OUT}, where each of several seeds leaves only its plan, unless it fails)",
+    )
+    parser.add_argument("--seeds", type=int, metavar="N", help=f"the number of random runs (default: {SEEDS})")
+    parser.add_argument("--from", dest="first", type=int, metavar="K", help="the first seed (default: 0)")
+    parser.add_argument(
+        "--nodes",
+        type=int,
+        choices=range(1, VALIDATORS_MAX + 1),
+        metavar="N",
+        help=f"1 to {VALIDATORS_MAX} validators (default: the seed draws 1 to 7)",
     )
     parser.add_argument("--twins", action="store_true", help="in every run, two nodes have the same key (twins)")
+    add_json(parser)
 
 
 def run(options: argparse.Namespace) -> int:
-    """Simulate the seeds."""
-    return main(options.seeds, options.first, options.nodes, options.twins)
+    """Play the plan, or the seeds. Returns exit code 0 if every promise is kept, else 1."""
+    console = Console(highlight=False, markup=False, soft_wrap=True, stderr=options.json)
+    first, count = options.first or 0, SEEDS if options.seeds is None else options.seeds
+    if options.plan is not None:
+        if options.twins or {options.seeds, options.first, options.nodes} != {None}:
+            raise PlanError("--seeds, --from, --nodes and --twins draw plans; with --plan, edit the plan instead")
+        document = _play(read_plan(options.plan, "sim"), options.out or OUT, console, options.plan)
+    elif count < 1:
+        raise PlanError(f"--seeds {count}: expected at least 1")
+    elif count == 1:
+        document = _play(draw_plan(first, nodes=options.nodes, twins=options.twins), options.out or OUT, console)
+    else:
+        document = _play_seeds(range(first, first + count), options, console)
+    if options.json:
+        print(json.dumps(document))
+    return 1 if document["violations_count"] else 0
+
+
+def _play(plan: Plan, out: Path, console: Console, source: str | None = None) -> report.Report:
+    folder.begin(out, plan, source)
+    console.print(f"sim: {plan.validators} validators, seed {plan.seed}, {plan.duration_s:g} s")
+    for fault in plan.faults:
+        console.print(f"{fault.at_s:6.1f} s  {fault}")
+    with progress("simulated seconds", int(plan.duration_s)) as update:
+        result, record = record_plan(plan, lambda now_s: update(completed=min(now_s, plan.duration_s)))
+    document = folder.finish(out, record)
+    report.show(console, document, out)
+    if result.invariant:
+        console.print("looking for the smallest plan that still fails …")
+        smallest, _ = shrink(plan)
+        write_atomically(out / folder.SHRUNK, dump_plan(smallest))
+        console.print(f"{out / folder.SHRUNK} has it, with {len(smallest.faults)} of {len(plan.faults)} faults")
+    return document
+
+
+def _play_seed(out: Path | None, nodes: int | None, twins: bool, seed: int) -> Result:
+    plan, place = draw_plan(seed, nodes=nodes, twins=twins), (out or OUT) / f"seed-{seed}"
+    folder.begin(place, plan)
+    if out is None:
+        return run_plan(plan)
+    result, record = record_plan(plan)
+    folder.finish(place, record)
+    return result
+
+
+def _play_seeds(seeds: range, options: argparse.Namespace, console: Console) -> report.Report:
+    """Play a random plan for each seed, on every core. The first failures are then played again, and shrunk."""
+    console.print(f"seeds {seeds[0]} to {seeds[-1]}; to repeat them: --from {seeds[0]} --seeds {len(seeds)}")
+    failed: list[Result] = []
+    heights = acknowledged = simulated_ms = 0
+    began, out = time.monotonic(), options.out or OUT
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    play = partial(_play_seed, options.out, options.nodes, options.twins)
+    with workers(min(cores, len(seeds))) as pool, progress("seeds", len(seeds)) as update:
+        for done, result in enumerate(pool.imap_unordered(play, seeds), 1):
+            if result.invariant:
+                failed.append(result)
+                console.print(f"seed {result.seed}, {result.nodes} nodes: {result.detail[:200]}", style="red")
+            heights, acknowledged = heights + result.height, acknowledged + result.acknowledged
+            simulated_ms += result.simulated_ms
+            update(completed=done, description=f"{len(failed)} failed")
+            if not console.is_terminal and done % PROGRESS_EVERY == 0:
+                console.print(f"{done} of {len(seeds)} seeds, {len(failed)} failed")
+    console.print(
+        f"{len(seeds)} seeds in {time.monotonic() - began:.0f} s: {heights} heights, {acknowledged} ballots "
+        f"acknowledged, {simulated_ms / 3_600_000:.1f} simulated hours; {len(failed)} failed. The plans are in {out}"
+    )
+    failed.sort(key=lambda each: each.seed)
+    for result in failed[:SHOWN_MAX]:
+        _play(draw_plan(result.seed, nodes=options.nodes, twins=options.twins), out / f"seed-{result.seed}", console)
+    violations = [{"seed": each.seed, "rule": each.invariant, "detail": each.detail} for each in failed]
+    return {"seeds": len(seeds), "violations": violations, "violations_count": len(failed)}

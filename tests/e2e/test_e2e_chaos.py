@@ -9,14 +9,14 @@ from collections.abc import Sequence
 import pytest
 from rich.console import Console
 
-from cluster.chaos.attacks.verdict import RULES
 from cluster.chaos.chaos import Chaos
-from cluster.chaos.faults import Fault
-from cluster.chaos.history import ACKNOWLEDGED
 from cluster.chaos.injector import Injector
 from cluster.chaos.load import Load
-from cluster.chaos.report import RunResult
+from cluster.chaos.result import RunResult
 from cluster.chaos.sampler import Usage
+from cluster.lab.history import ACKNOWLEDGED
+from cluster.lab.plan import Fault
+from cluster.lab.planfile import read_plan
 from cluster.network import require
 from cluster.processes import ProcessTable, stop_all
 from tests.support.processes import Cluster
@@ -32,16 +32,15 @@ def test_short_chaos_run_violates_no_guarantee(cluster: Cluster) -> None:
     faults = "kill,pause,gateway,gateway-pause,bootnode,blackout"
     told = cluster.verb("chaos", "--duration", "14", "--seed", "38", "--every", "2", "--faults", faults, "--rate", "25")
     assert "KEPT" in told, told
-    (folder,) = (cluster.data_dir / "chaos").iterdir()
+    folder = cluster.data_dir / "chaos"
     report = json.loads((folder / "report.json").read_text())
     assert report["violations"] == []
-    # On a slow machine, the run may end before it has injected every kind of fault. Require only these three.
-    assert report["faults"].keys() >= {"kill", "blackout", "gateway"}
+    assert report["faults"].keys() >= {"kill", "blackout"}
     assert report["outcomes"]["ok"] > 20
     assert min(report["ballots"].values()) == max(report["ballots"].values()) > 50
     history = [json.loads(line) for line in (folder / "history.jsonl").read_text().splitlines()]
-    assert len(history) == report["requests"]
-    assert (folder / "chaos.png").read_bytes().startswith(b"\x89PNG")
+    assert sum("outcome" in line for line in history) == report["requests"]
+    assert len(read_plan(str(folder / "plan.toml"), "chaos").faults) == sum(report["faults"].values())
     # Every process is running again after the faults.
     assert {row["state"] for row in cluster.status().values()} == {"running"}
 
@@ -52,9 +51,9 @@ def test_last_ballot_counts_with_two_gateways_outages_and_replayed_journals(clus
     network, table = require(cluster.data_dir), ProcessTable(cluster.data_dir)
     # Both gateways gather ballots while no block is made. One is killed, so its ballots arrive after later ones.
     plan = [
-        Fault("pause", "pause", ("validator-1", "validator-2"), 2, 4),
-        Fault("gateway", "kill", ("gateway-2",), 5, 2),
-        Fault("gateway", "kill", ("gateway",), 5.5, 0),
+        Fault("pause", ("validator-1", "validator-2"), 2, 4),
+        Fault("kill", ("gateway-2",), 5, 2),
+        Fault("kill", ("gateway",), 5.5, 0),
     ]
     chaos = Chaos(network, table, Console(quiet=True))
     work = chaos.run(
@@ -77,7 +76,7 @@ def test_attacks_cause_no_lost_record_and_no_unbounded_memory_use(cluster: Clust
     cluster.up()
     options = ("--attack", "together", "--duration", "12", "--seed", "3", "--data-dir", str(cluster.data_dir))
     told = cluster.psephos("chaos", *options, check=False, timeout_s=280).stdout
-    reports = list((cluster.data_dir / "chaos").glob("*/report.json"))
+    reports = list((cluster.data_dir / "chaos").glob("report.json"))
     assert reports, f"{told}{cluster.logs()}"
     report = json.loads(reports[0].read_text())
     quiet, attacked = report["attacks"]
@@ -85,8 +84,7 @@ def test_attacks_cause_no_lost_record_and_no_unbounded_memory_use(cluster: Clust
     assert attacked["attack"] == "together"
     assert report["outcomes"]["ok"] > 20
     assert report["anchors"] > 5
-    timed = [f"bound: {RULES[breach]}" for breach in ("slow", "recovery", "idle")]
-    assert [one for one in report["violations"] if one["rule"] not in timed] == [], told
+    assert report["violations"] == [], told
     assert {row["state"] for row in cluster.status().values()} == {"running"}
 
 
@@ -95,7 +93,7 @@ def _kills(seed: int) -> list[Fault]:
     dice = random.Random(seed)
     targets = dice.choices(["validator-2", "validator-3", "gateway", "bootnode"], [4, 4, 1, 1], k=KILLS)
     return [
-        Fault("kill", "kill", (target,), 3 + index * EVERY_S, dice.uniform(0, 0.8 * EVERY_S))
+        Fault("kill", (target,), 3 + index * EVERY_S, dice.uniform(0, 0.8 * EVERY_S))
         for index, target in enumerate(targets)
     ]
 

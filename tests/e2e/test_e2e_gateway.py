@@ -13,9 +13,9 @@ import pytest
 from rich.console import Console
 
 from cluster.chaos.chaos import Chaos
-from cluster.chaos.faults import Fault
 from cluster.chaos.injector import Injector
 from cluster.chaos.load import Load
+from cluster.lab.plan import Fault
 from cluster.network import require
 from cluster.processes import ProcessTable, stop_all
 from gateway.blockchain_client import BlockchainClient
@@ -89,7 +89,7 @@ async def test_guarantees_hold_in_each_order_of_killing_gateway_and_validators(c
             now_s = injector._now_s()
             begins = [now_s + STEP_S * place for place in range(1, len(order) + 1)]
             plan = [
-                Fault("kill", "kill", (name,), at_s, STEP_S * (2 * (len(order) - place) + 1))
+                Fault("kill", (name,), at_s, STEP_S * (2 * (len(order) - place) + 1))
                 for place, (name, at_s) in enumerate(zip(order, begins, strict=True), 1)
             ]
             await injector.run(plan)
@@ -102,7 +102,7 @@ async def test_guarantees_hold_in_each_order_of_killing_gateway_and_validators(c
     finally:
         await asyncio.to_thread(stop_all, table, network)
     assert not result.violations, "\n".join(map(str, result.violations))
-    assert [fault.fault.targets[0] for fault in result.injected] == [
+    assert [one.fault.nodes[0] for one in sorted(result.injected, key=lambda one: one.ended_s or 0)] == [
         name for order in orders for name in reversed(order)
     ]
     assert len({request.outcome for request in result.load.requests}) > 2, "answers were of several kinds"

@@ -16,7 +16,7 @@ from chain.transaction import sign_transaction
 from cluster.chaos.chaos import Chaos
 from cluster.chaos.injector import Injector
 from cluster.chaos.load import Load
-from cluster.chaos.report import RunResult
+from cluster.chaos.result import RunResult
 from cluster.network import Network, require
 from cluster.processes import ProcessTable
 from tests.support.namespaces import Namespaces

@@ -276,14 +276,14 @@ MUTANTS |= SECRET | MEETING
 
 # The fault or lie that exposes each of these mutants. Seeds without it are skipped, because they rarely catch the bug.
 NEEDS = {
-    "an override lets old claims bind": "quorum lost",
-    "a lost guard counts as a new one": "lose guard",
-    "a guard that is lost signs on without a floor": "lose guard",
-    "a prepared certificate needs no signatures": "bad justification",
+    "an override lets old claims bind": "quorum-lost",
+    "a lost guard counts as a new one": "lose-guard",
+    "a guard that is lost signs on without a floor": "lose-guard",
+    "a prepared certificate needs no signatures": "bad-justification",
     "the lowest prepared round is proposed again": ISOLATED_PROPOSERS,
-    "certificates of fetched blocks are not checked": "bad blocks",
-    "messages of heights to come are kept of validators alone": "set change",
-    "a node signs before it has heard the others": "stale guard",
+    "certificates of fetched blocks are not checked": "bad-blocks",
+    "messages of heights to come are kept of validators alone": "set-change",
+    "a node signs before it has heard the others": "stale-guard",
 }
 
 

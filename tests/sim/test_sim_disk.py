@@ -136,4 +136,4 @@ def test_the_guard_can_be_read_after_a_power_loss_during_any_sync(monkeypatch: p
         begin(disk, operation, resume)
 
     monkeypatch.setattr(SimDisk, "_begin", lose_power_on_copies)
-    World(replace(draw_plan(1, nodes=4), liars={}, faults=[], candidates=0)).run()
+    World(replace(draw_plan(1, nodes=4), liars={}, faults=[], observers=0)).run()

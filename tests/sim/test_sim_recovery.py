@@ -4,29 +4,22 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.sim.faults import SEVERAL_GUARDS, Fault, Plan
+from cluster.lab.plan import Fault, LinkQuality, Plan
+from cluster.sim.faults import SEVERAL_GUARDS
 from cluster.sim.world import World
 
-OUTAGE_MS = 200_000
+OUTAGE_S = 200
 BASE_TIMEOUTS_US = 3 * 1_000_000
 
 
 def _plan(nodes: int, kind: str) -> Plan:
-    side = tuple(range((nodes + 1) // 2)) if kind == "partition" else tuple(range(nodes))
-    return Plan(
-        seed=nodes,
-        nodes=nodes,
-        faulty_ms=OUTAGE_MS,
-        faults=[Fault(kind, 1_500, side, 2 * OUTAGE_MS)],  # lasts until the simulator ends all faults
-        skews_s=[0.0] * nodes,
-        rates=[1.0] * nodes,
-        sync_us=[1_000] * nodes,
-        ballots_max=40,
-    )
+    side = tuple(Plan((nodes + 1) // 2).nodes) if kind == "partition" else ()
+    faults = [Fault(kind, side, 1.5, 2 * OUTAGE_S)]  # lasts until the simulator ends all faults
+    return Plan(nodes, nodes, OUTAGE_S, faults=faults, links=LinkQuality(jitter_us=1_000), erratic_ballots=40)
 
 
 @pytest.mark.parametrize("nodes", range(2, 8))
-@pytest.mark.parametrize("kind", ["shatter", "all lose power", "partition"])
+@pytest.mark.parametrize("kind", ["shatter", "blackout", "partition"])
 def test_the_next_block_comes_soon_after_a_long_outage(nodes: int, kind: str) -> None:
     world = World(_plan(nodes, kind))
     world.run()
@@ -38,7 +31,7 @@ def test_the_next_block_comes_soon_after_a_long_outage(nodes: int, kind: str) ->
 @pytest.mark.parametrize(("nodes", "victims"), [(1, 1), (2, 1), (3, 2), (3, 3), (4, 2), (7, 3), (7, 7)])
 @pytest.mark.parametrize("variant", [2, 3])  # 3: in the middle of a round, and with old copies of the chain
 def test_the_chain_goes_on_after_several_lost_guards_are_resumed(nodes: int, victims: int, variant: int) -> None:
-    fault = Fault(SEVERAL_GUARDS, 1_500, tuple(range(victims)), 3_000, variant)
-    world = World(replace(_plan(nodes, "kill"), faulty_ms=8_000, faults=[fault]))
+    fault = Fault(SEVERAL_GUARDS, tuple(Plan(victims).nodes), 1.5, 3, amount=variant)
+    world = World(replace(_plan(nodes, "kill"), duration_s=8, faults=[fault]))
     world.run()
     assert world.injector.resumed_count == victims

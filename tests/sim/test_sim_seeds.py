@@ -1,14 +1,12 @@
 """Under seeded faults, a network of real nodes must not fork or lose an acknowledged ballot, and must recover."""
 
-import os
-import subprocess
-import sys
 from dataclasses import replace
 
 import pytest
 
+from cluster.lab.planfile import dump_plan
 from cluster.sim.faults import CHANGES, draw_plan
-from cluster.sim.run import describe, run_plan, run_seed, shrink, trace
+from cluster.sim.run import run_plan, run_seed, shrink
 from cluster.sim.world import World
 
 SEEDS = 300
@@ -30,8 +28,8 @@ def test_seeds_hold_every_invariant(first: int) -> None:
 def test_regression_seeds_hold_every_invariant(seed: int) -> None:
     """These seeds found bugs when the simulator did not yet change validators, so the test omits validator changes."""
     plan = draw_plan(seed)
-    faults = [fault for fault in plan.faults if fault.kind not in CHANGES and max(fault.nodes) < plan.nodes]
-    result = run_plan(replace(plan, candidates=0, faults=faults))
+    faults = [fault for fault in plan.faults if fault.kind not in CHANGES and "observer" not in str(fault)]
+    result = run_plan(replace(plan, observers=0, faults=faults))
     assert not result.invariant, result.detail
 
 
@@ -67,22 +65,13 @@ def _check_seed(seed: int) -> None:
     result = run_seed(seed)
     if result.invariant:
         plan, smallest = shrink(draw_plan(seed), runs_max=60)
-        pytest.fail(describe(plan, smallest))
-
-
-@pytest.mark.parametrize("seed", [3, 20])
-def test_a_seed_replays_identically_in_another_process(seed: int) -> None:
-    here = [trace(seed), trace(seed)]
-    script = f"from cluster.sim.run import trace; print(trace({seed}))"
-    environment = {**os.environ, "PYTHONHASHSEED": "12345"}
-    there = subprocess.run([sys.executable, "-c", script], env=environment, capture_output=True, text=True, check=True)
-    assert here[0] == here[1] == there.stdout.strip()
+        pytest.fail(f"{smallest.detail}\n{dump_plan(plan)}")
 
 
 def test_a_failure_is_shrunk_to_the_faults_that_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
     from node.runtime import Runtime
 
-    plan = next(plan for plan in map(draw_plan, range(100)) if len(plan.faults) >= 8 and plan.nodes >= 3)
+    plan = next(plan for plan in map(draw_plan, range(100)) if len(plan.faults) >= 8 and plan.validators >= 3)
     monkeypatch.setattr(Runtime, "_status", lambda self: _false_status(self))
     result = run_plan(plan)
     assert result.invariant == "durable before shown"

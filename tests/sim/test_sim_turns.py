@@ -4,8 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from cluster.sim.faults import Fault, Plan
-from cluster.sim.network import LinkQuality
+from cluster.lab.plan import Fault, Hardware, LinkQuality, Plan
 from cluster.sim.world import World
 from node.consensus.events import Policy
 
@@ -16,9 +15,8 @@ LOOK_US = 5_000
 
 def _busy_world(nodes: int, *faults: Fault, first_sync_us: int = 1_000) -> World:
     """A network in which two gateways always have ballots to cast."""
-    plan = Plan(nodes, nodes, BUSY_MS, LinkQuality(delay_us=100), faults=[*faults])
-    plan.skews_s, plan.rates, plan.sync_us = [0.0] * nodes, [1.0] * nodes, [first_sync_us, *[1_000] * (nodes - 1)]
-    plan.ballots_max = 400
+    plan = Plan(nodes, nodes, BUSY_MS / 1000, faults=[*faults], links=LinkQuality(jitter_us=100), erratic_ballots=400)
+    plan.machines["validator-1"] = Hardware(sync_us=first_sync_us)
     world = World(plan)
     for machine in world.machines:
         machine.cost_us = 500
@@ -43,8 +41,7 @@ def test_a_slow_validator_takes_its_turns(nodes: int, cost_us: int, sync_us: int
 
 @pytest.mark.parametrize("check_ms", [1_500, 5_000])
 def test_blocks_become_final_although_every_check_outlasts_the_first_round(check_ms: int) -> None:
-    plan = Plan(3, 3, 30_000, LinkQuality(delay_us=100))
-    plan.skews_s, plan.rates, plan.sync_us = [0.0] * 3, [1.0] * 3, [1_000] * 3
+    plan = Plan(3, 3, 30, links=LinkQuality(jitter_us=100), erratic_ballots=12)
     world, final = World(plan), list[bool]()
     for machine in world.machines:
         machine.check_us = check_ms * 1_000
@@ -55,7 +52,7 @@ def test_blocks_become_final_although_every_check_outlasts_the_first_round(check
 
 
 def test_paused_validator_delays_blocks_by_less_than_a_round() -> None:
-    world = _busy_world(3, Fault("pause", 2_500, (0,), BUSY_MS))
+    world = _busy_world(3, Fault("pause", ("validator-1",), 2.5))
     seen = {world.referee.height: 0}
 
     def look() -> None:

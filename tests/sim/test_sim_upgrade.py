@@ -18,7 +18,7 @@ class UpgradingWorld(World):
     def run(self) -> None:
         self.governor.retire()
         data = ABI.encode_call("proposeRules", 2, 0)
-        keys = self.foundation.keys[: self.plan.nodes // 2 + 1]
+        keys = self.foundation.keys[: self.plan.validators // 2 + 1]
         votes = [
             sign_transaction(key, chain_id=CHAIN_ID, nonce=0, to=VALIDATORS, gas_limit=GAS, data=data) for key in keys
         ]

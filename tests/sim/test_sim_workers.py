@@ -9,7 +9,6 @@ import pytest
 
 from tests.support.processes import until
 
-ROOT = Path(__file__).resolve().parents[2]
 WITHIN_S = 60
 
 
@@ -52,9 +51,9 @@ pool.map(time.sleep, [10_000] * 8, chunksize=1)
 @pytest.mark.parametrize(
     "command", [["-m", "psephos", "sim", "--seeds", "1000000"], ["-c", LONG]], ids=["sim", "a long task"]
 )
-def test_workers_end_with_a_killed_parent(command: list[str]) -> None:
+def test_workers_end_with_a_killed_parent(command: list[str], tmp_path: Path) -> None:
     with subprocess.Popen(
-        [sys.executable, *command], cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        [sys.executable, *command], cwd=tmp_path, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     ) as parent:
         try:
             until(lambda: len(at_work(parent.pid)) == len(os.sched_getaffinity(0)), 60, "the workers are at work")

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 from cluster.chaos.attacks.attacker import Attackers
 from cluster.chaos.attacks.catalogue import TOGETHER
-from cluster.chaos.history import BallotRequest
 from cluster.chaos.load import Load
+from cluster.lab.history import BallotRequest
 
 CONTROL_PHASE = "none"  # the name of the control phase, in which only honest clients run
 CONTROL_SHARE = 0.1  # the control phase's share of the total duration

@@ -7,9 +7,11 @@ from typing import Any
 from rich.console import Console
 
 from cluster.chaos.attacks.attacker import START_S_MAX
+from cluster.chaos.attacks.catalogue import TOGETHER
 from cluster.chaos.attacks.runner import CONTROL_PHASE, RECOVERY_S_MAX, WAIT_S_MAX, AttackPhase, ballot_latencies
-from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, Violation, count_lost
 from cluster.chaos.sampler import Usage
+from cluster.lab.history import AnchorRequest, BallotRequest, DiskContents, Violation, count_lost
+from cluster.lab.report import BOUND
 
 MEMORY_MAX = 1 << 30  # limit on the resident memory of each process, in bytes
 MIB = 1 << 20
@@ -48,13 +50,19 @@ def judge(
         breaches.append("memory")
     if phase.recovery_s is None or phase.recovery_s > RECOVERY_S_MAX:
         breaches.append("recovery")
+    is_promised = phase.name not in (CONTROL_PHASE, TOGETHER)  # SECURITY.md has limits only for one attack alone
+    missed = ", ".join(breaches) + ("" if is_promised or missing else " (only a goal)")
     return {
         "attack": phase.name,
+        "promised": is_promised,
+        "verdict": missed if breaches else "kept",
+        "began_s": round(begin_s, 1),
         "seconds": round(end_s - begin_s, 1),
         "sent": phase.sent,
         "ballots": len(waits),
         "p50_ms": _ms(waits[len(waits) // 2] if waits else float("inf")),
         "p99_ms": _ms(p99),
+        "goal_p99_ms": _ms(WAIT_S_MAX),
         "slowest_ms": _ms(waits[-1] if waits else float("inf")),
         "lost": missing,
         "peak_mib": {name: round(peak / MIB) for name, peak in memory.items()},
@@ -69,11 +77,12 @@ def _ms(seconds: float) -> int | None:
 
 
 def violations(rows: Sequence[Row]) -> list[Violation]:
-    """One violation for each limit that an attack broke."""
+    """One violation for each limit that an attack broke alone. The history's rules find every lost record."""
     return [
-        Violation(f"bound: {RULES[breach]}", f"{row['attack']}: {_describe_breach(row, breach)}")
+        Violation(f"{BOUND}{RULES[breach]}", f"{row['attack']}: {_describe_breach(row, breach)}")
         for row in rows
         for breach in row["breaches"]
+        if row["promised"]
     ]
 
 
@@ -114,26 +123,26 @@ def show(console: Console, rows: Sequence[Row]) -> None:
     """Print a table with a row for each attack, and a remedy for each broken limit."""
     if not rows:
         return
-    lines = [("attack", "p50", "p99", "slowest", "lost", "peak memory", "recovery", "verdict", "sent")]
+    lines = [("attack", "p50", "p99", "goal", "slowest", "lost", "peak memory", "recovery", "verdict", "sent")]
     for row in rows:
         name, peak = max(row["peak_mib"].items(), key=lambda item: item[1], default=("", 0))
         lines.append(
             (
                 row["attack"],
-                *(_seconds(row[name]) for name in ("p50_ms", "p99_ms", "slowest_ms")),
+                *(_seconds(row[name]) for name in ("p50_ms", "p99_ms", "goal_p99_ms", "slowest_ms")),
                 str(row["lost"]),
                 f"{peak} MiB {name}",
                 "never" if row["well_after_s"] is None else f"{row['well_after_s']} s",
-                ", ".join(row["breaches"]) or "kept",
+                row["verdict"],
                 ", ".join(f"{count} {what}" for what, count in row["sent"].items()),
             )
         )
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for number, line in enumerate(lines):
         text = "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
-        broken = number and rows[number - 1]["breaches"]
+        broken = number and rows[number - 1]["breaches"] and rows[number - 1]["promised"]
         console.print(text, style="red" if broken else None, soft_wrap=True, markup=False, highlight=False)
-    console.print(f"\nThe limits for each attack: {LIMITS_TEXT}.", soft_wrap=True)
+    console.print(f"\nThe limits for each attack alone: {LIMITS_TEXT}.", soft_wrap=True)
     if rows[0]["breaches"]:
         console.print(
             "The limits were exceeded even without an attack (first row), so this machine is too busy for a valid "

@@ -11,8 +11,8 @@ from cluster.chaos.attacks.catalogue import ATTACKS, parse_attacks
 from cluster.chaos.attacks.runner import AttackPhase, ballot_latencies
 from cluster.chaos.attacks.target import AttackTarget, attack_target_of
 from cluster.chaos.attacks.verdict import MEMORY_MAX, judge, violations
-from cluster.chaos.history import AnchorRequest, BallotRequest, DiskContents, LoggedAnchor, LoggedBallot, Outcome
 from cluster.chaos.sampler import Usage
+from cluster.lab.history import AnchorRequest, BallotRequest, DiskContents, LoggedAnchor, LoggedBallot, Outcome
 from cluster.network import Network, Ports, local_network
 
 GENESIS = Genesis(chain_id=1, timestamp=1, validators=(b"\1" * 20,))
@@ -90,3 +90,10 @@ def test_each_exceeded_limit_is_reported_as_a_breach() -> None:
     assert breaches(usages=[replace(usage, resident_bytes=MEMORY_MAX + 1)]) == ["memory"]
     assert breaches(phase=replace(phase, sent={})) == ["idle"]
     assert breaches(phase=replace(phase, recovery_s=None)) == ["recovery"]
+
+
+@pytest.mark.parametrize(("name", "count"), [("gas", 1), ("together", 0), ("none", 0)])
+def test_only_one_attack_alone_fails_by_being_slow(name: str, count: int) -> None:
+    row = judge(AttackPhase(name, 1.0, 2.0, 0.5, {"transactions": 1}), [request("a", 1.0, 4.0, "ok")], [], [], [])
+    assert (row["p99_ms"], row["goal_p99_ms"], row["breaches"]) == (3_000, 1_000, ["slow"])
+    assert len(violations([row])) == count

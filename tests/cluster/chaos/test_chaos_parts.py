@@ -5,8 +5,6 @@ import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 from matplotlib.colors import to_rgb
@@ -16,10 +14,11 @@ from chain import keyspace
 from chain.contracts.elections.storage import ABI
 from chain.errors import CommandError
 from cluster.chaos.disks import read_disk
-from cluster.chaos.faults import KINDS, Fault, draw_plan, parse_kinds
-from cluster.chaos.history import LoggedBallot
-from cluster.chaos.report import picture
+from cluster.chaos.faults import DRAWS, draw_faults, parse_kinds
 from cluster.chart import Band, Curve, Panel, draw
+from cluster.lab.history import LoggedBallot
+from cluster.lab.plan import Plan
+from cluster.lab.planfile import dump_plan, parse_plan
 from cluster.network import Network, Ports, local_network
 from tests.support.disk_chain import ELECTION, Chain, number
 from tests.support.elections import one_of
@@ -37,29 +36,27 @@ def network() -> Network:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_fault_plan_depends_on_its_seed_and_stays_within_bounds(network: Network, seed: int) -> None:
-    plan = draw_plan(seed, 100.0, tuple(KINDS), network, every_s=2.0)
-    assert plan == draw_plan(seed, 100.0, tuple(KINDS), network, every_s=2.0)
-    assert plan != draw_plan(seed + 1, 100.0, tuple(KINDS), network, every_s=2.0)
+    plan = draw_faults(seed, 100.0, tuple(DRAWS), network, every_s=2.0)
+    assert plan == draw_faults(seed, 100.0, tuple(DRAWS), network, every_s=2.0)
+    assert plan != draw_faults(seed + 1, 100.0, tuple(DRAWS), network, every_s=2.0)
     assert len(plan) > 10
+    assert parse_plan(dump_plan(Plan(duration_s=100, faults=plan)), "chaos").faults == plan
     held: dict[str, float] = {}
     for fault in plan:
-        assert 0 <= fault.at_s <= fault.ends_s <= 100.01
-        for target in fault.targets:
-            assert network.named(target).kind == KINDS[fault.kind].of
+        assert 0 <= fault.at_s <= fault.at_s + fault.for_s <= 100.01
+        for target in fault.nodes or [one.name for one in network.of_kind("validator")]:
+            assert (fault.kind, network.named(target).kind) in {(draw.kind, draw.of) for draw in DRAWS.values()}
             assert held.get(target, 0.0) <= fault.at_s, f"{target} is disturbed twice at {fault}"
-            held[target] = fault.ends_s
+            held[target] = fault.at_s + fault.for_s
 
 
 def test_fault_plan_contains_only_the_requested_kinds(network: Network) -> None:
-    plan = draw_plan(1, 200.0, parse_kinds("pause, blackout"), network, every_s=1.0)
+    plan = draw_faults(1, 200.0, parse_kinds("pause, blackout"), network, every_s=1.0)
     assert {fault.kind for fault in plan} == {"pause", "blackout"}
-    blackout = next(fault for fault in plan if fault.kind == "blackout")
-    assert blackout.targets == ("validator-1", "validator-2", "validator-3")
     with pytest.raises(CommandError, match="expected a comma-separated list of kill, pause"):
         parse_kinds("kill,meteor")
     without_bootnode = replace(network, processes=network.processes[1:])
-    assert draw_plan(1, 50.0, ("bootnode",), without_bootnode, every_s=1.0) == []
-    assert all(isinstance(fault, Fault) for fault in plan)
+    assert draw_faults(1, 50.0, ("bootnode",), without_bootnode, every_s=1.0) == []
 
 
 # -- disks -----------------------------------------------------------------------------------------------------------
@@ -145,14 +142,3 @@ def test_chaos_explains_a_missing_network_and_invalid_options(tmp_path: Path) ->
     assert "the network is not running: `psephos up --data-dir" in idle.stderr
     assert "--duration 1: must be at least 5" in psephos("chaos", "--duration", "1").stderr
     assert "--faults meteor: expected a comma-separated list" in psephos("chaos", "--faults", "meteor").stderr
-
-
-@pytest.mark.parametrize(("violations_count", "verdict"), [(0, "kept"), (1, "BROKEN")])
-def test_chart_title_shows_the_verdict_of_the_report(
-    network: Network, monkeypatch: pytest.MonkeyPatch, violations_count: int, verdict: str
-) -> None:
-    """The report also counts attacks that broke their bounds, which the run's own list of violations does not."""
-    load = SimpleNamespace(seed=1, requests=[], tallies=[])
-    result: Any = SimpleNamespace(load=load, heights=[], injected=[], violations=[], ended_s=1.0)
-    monkeypatch.setattr("cluster.chaos.report.draw", lambda title, *_: title.encode())
-    assert picture(result, network, {"violations_count": violations_count}).decode().endswith(f"promises {verdict}")

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.history import (
+from cluster.lab.history import (
     AnchorRequest,
     BallotRequest,
     DiskContents,

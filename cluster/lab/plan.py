@@ -1,0 +1,146 @@
+"""A plan says what shall break, when, and for how long. `psephos sim` and `psephos chaos` play the same plans."""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal
+
+from chain.finality import tolerance
+
+Runner = Literal["sim", "chaos"]
+VALIDATORS_MAX = 31
+LIES = ("twin", "forgetful-twin", "equivocate", "bad-justification", "replay", "foreign", "bad-blocks")
+
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """A kind of fault. It takes `fields` besides `kind` and `at_s`. If `only` is set, the other runner cannot play it.
+
+    One that `stops` its processes is followed by the event `back`.
+    """
+
+    meaning: str
+    only: Runner | None = None
+    fields: tuple[str, ...] = ("nodes", "for_s")
+    stops: bool = False
+
+
+_AMOUNT = ("nodes", "for_s", "amount")
+KINDS: Mapping[str, Kind] = {
+    "kill": Kind("the processes end at once, and start again afterwards", stops=True),
+    "pause": Kind("the processes freeze, and their connections stay open", stops=True),
+    "partition": Kind("these nodes hear only each other; the gateway still reaches all nodes"),
+    "delay": Kind("messages from and to these nodes take `ms` longer, each way", fields=("nodes", "for_s", "ms")),
+    "blackout": Kind("all validators end at once; in `sim` they lose what is not synced", None, ("for_s",), True),
+    "restart": Kind("the processes are asked to stop, and start again afterwards", "chaos", stops=True),
+    "power-loss": Kind("the nodes fall silent, and lose what is not synced", "sim", stops=True),
+    "crash-at-disk-operation": Kind("the nodes end after `amount` more disk operations, for `for_s`", "sim", _AMOUNT),
+    "restart-storm": Kind("the nodes are killed `amount` times", "sim", _AMOUNT),
+    "shatter": Kind("no node hears any other", "sim", ("for_s",)),
+    "one-way-cut": Kind("the second of two nodes does not hear the first", "sim"),
+    "lonely-proposers": Kind("only a round's proposer gets its PREPAREs, and COMMITs are lost", "sim", ("for_s",)),
+    "slow": Kind("the nodes compute and sync slowly", "sim"),
+    "clock-jump": Kind(
+        "wall clocks jump by `amount` seconds or ten times that, either way", "sim", ("nodes", "amount")
+    ),
+    "disk-full": Kind("every write fails", "sim"),
+    "failing-sync": Kind("the next sync fails", "sim", ("nodes",)),
+    "wipe": Kind("the nodes are killed, and lose their chains", "sim", stops=True),
+    "lose-guard": Kind("the nodes are killed, and lose their sign guards", "sim", _AMOUNT),
+    "lose-several-guards": Kind("a blackout takes these nodes' guards, and an operator resumes them", "sim", _AMOUNT),
+    "stale-guard": Kind("the nodes are killed, and get old copies of their sign guards", "sim", _AMOUNT, True),
+    "set-change": Kind("the validators vote one in or out", "sim", ("amount",)),
+    "quorum-lost": Kind("too many validators go for ever, and an override names new ones", "sim", ("for_s",)),
+}
+ANY_PROCESS = ("kill", "pause", "restart")  # all other kinds act only on validators and observers
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """A fault of the processes `nodes`. It begins at `at_s`, and ends `for_s` later, or with its plan."""
+
+    kind: str
+    nodes: tuple[str, ...] = ()
+    at_s: float = 0
+    for_s: float = math.inf
+    ms: int = 0
+    amount: int = 1
+
+    @property
+    def for_us(self) -> int:
+        """A finite `for_s` in microseconds."""
+        return round(self.for_s * 1e6)
+
+    def __str__(self) -> str:
+        by = f" by {self.ms:g} ms" if self.ms else ""
+        lasts = f"for {self.for_s:g} s" if self.for_s < math.inf else "until the end"
+        named = f"{self.kind} {', '.join(self.nodes)}".rstrip() + by
+        return f"{named}, {lasts}" if "for_s" in KINDS[self.kind].fields else named
+
+
+@dataclass(frozen=True, slots=True)
+class LinkQuality:
+    """The table `[links]`: how simulated links treat each message. Shares are from 0 to 1."""
+
+    loss: float = 0.0
+    duplication: float = 0.0
+    jitter_us: int = 300  # the mean of a random delay, which is added to 200 µs and to the plan's delays
+    spike: float = 0.0  # the share of messages with a hundredfold jitter
+    prepare_loss: float = 0.0  # extra loss of PREPAREs, so that some nodes prepare a block but none decides
+    commit_loss: float = 0.0
+    in_order: bool = True  # whether messages in one lane of a session stay in order
+
+    @property
+    def keeps_order(self) -> bool:
+        """Whether sessions are as reliable as TCP: when a message arrives, all earlier ones have arrived."""
+        return self.in_order and not (self.loss or self.prepare_loss or self.commit_loss)
+
+
+@dataclass(frozen=True, slots=True)
+class Hardware:
+    """A table `[machines.NAME]`: the clocks and the disk of a simulated node."""
+
+    skew_s: float = 0.0  # how far the wall clock is ahead
+    clock_rate: float = 1.0  # the speed of the monotonic clock
+    sync_us: int = 1_000  # the mean duration of a sync
+
+
+@dataclass(slots=True)
+class Plan:
+    """A whole run. Times count from the start of the load. Only `sim` plays the fields after `faults`."""
+
+    validators: int = 4
+    seed: int = 0
+    duration_s: float = 30
+    delay_ms: int = 0  # one way, on every link between validators
+    rate: float = 0  # new records a second; 0 leaves it to the runner
+    faults: list[Fault] = field(default_factory=list)
+    liars: dict[str, str] = field(default_factory=dict)  # a validator's name → one of LIES
+    links: LinkQuality = field(default_factory=LinkQuality)
+    machines: dict[str, Hardware] = field(default_factory=dict)
+    observers: int = 0  # nodes that may be voted in
+    empty_observers: bool = False  # they begin with an empty disk
+    # Unless 0, the load of random runs replaces `rate`: two gateways cast so many ballots each, at any node and any
+    # time, and somebody calls a contract. The plan's time then begins before the nodes have started.
+    erratic_ballots: int = 0
+
+    @property
+    def nodes(self) -> list[str]:
+        """The names of the simulated validators, and then of the observers."""
+        counts = (("validator", self.validators), ("observer", self.observers))
+        return [f"{role}-{number}" for role, count in counts for number in range(1, count + 1)]
+
+    @property
+    def gateways(self) -> Sequence[str]:
+        """The names of the simulated gateways."""
+        return ("gateway", "gateway-2") if self.erratic_ballots else ("gateway",)
+
+    @property
+    def kinds(self) -> set[str]:
+        """The names of all faults and lies in the plan."""
+        return {*self.liars.values(), *(fault.kind for fault in self.faults)}
+
+    @property
+    def is_beyond_tolerance(self) -> bool:
+        """Whether more validators lie than QBFT tolerates. Crashes and cuts, however many, only make a chain wait."""
+        return len(self.liars) > tolerance(self.validators)

@@ -1,0 +1,62 @@
+"""The record of a run, from which its report is made. Times are seconds since the load began."""
+
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from cluster.lab.heights import TracedHeights
+from cluster.lab.history import BallotRequest, Violation
+from cluster.lab.plan import KINDS, Fault, Plan, Runner
+
+
+@dataclass(slots=True, eq=False)
+class InjectedFault:
+    """A fault that was carried out: when it began, when it was undone, and when all its processes answered again."""
+
+    fault: Fault
+    began_s: float
+    ended_s: float | None = None
+    back_s: float | None = None
+
+    def over_s(self, end_s: float) -> float:
+        """When the fault's effect was over, in a run that ended at `end_s`."""
+        over_s = self.back_s if KINDS[self.fault.kind].stops else self.ended_s
+        return end_s if over_s is None else over_s
+
+
+class HeightSample(NamedTuple):
+    """The final height that a validator reported, and when."""
+
+    at_s: float
+    name: str
+    height: int
+
+
+class Accusation(NamedTuple):
+    """Evidence that `held_by` has: `validator` signed two different statements at one step."""
+
+    validator: str
+    height: int
+    round: int
+    step: str
+    held_by: str
+
+
+@dataclass(slots=True)
+class Record:
+    """All that a runner saw. `validators` are names; `counted` has (time, ballots in the tally)."""
+
+    runner: Runner
+    plan: Plan
+    validators: list[str]
+    traces: TracedHeights
+    requests: list[BallotRequest] = field(default_factory=list)
+    injected: list[InjectedFault] = field(default_factory=list)
+    heights: list[HeightSample] = field(default_factory=list)
+    counted: list[tuple[float, int]] = field(default_factory=list)
+    evidence: list[Accusation] = field(default_factory=list)
+    violations: list[Violation] = field(default_factory=list)
+    disks: dict[str, tuple[int, int]] = field(default_factory=dict)  # a node's name → its height, and its ballots
+    notes: list[str] = field(default_factory=list)  # sentences on how far the run can be believed
+    ended_s: float = 0.0
+    settled_s: float | None = None  # how long the network took to recover after the faults; None if it did not
+    further: dict[str, Any] = field(default_factory=dict)  # this runner's own fields of report.json
