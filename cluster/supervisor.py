@@ -37,14 +37,16 @@ class Interrupts:
         self.count = 0
         self._event = threading.Event()
 
-    def _handle(self, _number: int, _frame: FrameType | None) -> None:
+    def _handle(self, number: int, _frame: FrameType | None) -> None:
+        if number == signal.SIGHUP and self.count:  # a closing terminal sends several, and means no hurry
+            return
         self.count += 1
         self._event.set()
 
     @contextlib.contextmanager
-    def installed(self) -> Iterator[None]:
-        """Install this object's handler for SIGINT, SIGTERM and SIGHUP during the `with` block."""
-        numbers = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    def installed(self, *, hangups: bool = True) -> Iterator[None]:
+        """Install this object's handler for SIGINT, SIGTERM and, with `hangups`, SIGHUP during the `with` block."""
+        numbers = (signal.SIGINT, signal.SIGTERM, *([signal.SIGHUP] if hangups else []))
         before = {number: signal.signal(number, self._handle) for number in numbers}
         try:
             yield
@@ -105,7 +107,7 @@ class Supervisor:
         If `detach` is True, the method returns after startup and leaves the processes running.
         """
         interrupts = Interrupts()
-        with interrupts.installed(), sole_supervisor(self.table), contextlib.closing(self.prober):
+        with interrupts.installed(hangups=not detach), sole_supervisor(self.table), contextlib.closing(self.prober):
             keep = False
             try:
                 self._start(interrupts)

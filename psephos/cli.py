@@ -9,6 +9,7 @@ import argparse
 import gc
 import os
 import shutil
+import signal
 import sys
 import textwrap
 from collections.abc import Collection, Iterator, Sequence
@@ -17,6 +18,7 @@ from importlib import import_module
 
 from chain.errors import CommandError, OperatorError, describe
 from psephos.parser import Parser
+from serving.outputs import outlive_outputs
 from serving.version import VERSION
 
 DESCRIPTION = "Psephos: a proof-of-authority validator network for ballots and Merkle anchors, and its gateway."
@@ -83,6 +85,7 @@ SECTIONS = {
     },
 }
 COMMANDS = {name: summary for section in SECTIONS.values() for name, summary in section.items()}
+SERVERS = ("node", "gateway", "bootnode", "mirror", "publish")  # these outlive their terminal
 
 
 class _Root(Parser):
@@ -142,10 +145,15 @@ def _run(options: argparse.Namespace) -> int:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code."""
     words = sys.argv[1:] if arguments is None else arguments
+    command = next((word for word in words if not word.startswith("-")), "")
+    if arguments is None and command in (*SERVERS, "up"):
+        outlive_outputs()
+        if command in SERVERS or any(word.startswith("--de") for word in words):  # --detach, however abbreviated
+            signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         # Importing a command runs the self-tests of the libraries that it uses.
         with _loading() if arguments is None else nullcontext():  # a caller's process is not ours to tune
-            options = build_parser([word for word in words if not word.startswith("-")][:1]).parse_args(words)
+            options = build_parser([command]).parse_args(words)
         code = _run(options)
         sys.stdout.flush()
     except BrokenPipeError:  # the reader, such as `head`, has seen enough
