@@ -3,7 +3,7 @@
 #   PYTHON=/path/to/python3.11    the interpreter
 #   ARGS="--validators 4"         arguments for the command, such as `psephos up`
 #   TESTS="tests/merkle -k log"   arguments for pytest
-.PHONY: bench-targets bench-peers help up down status check test test-clients test-pages test-evm test-netns test-kubernetes test-long sim mutants fuzz sbom compose clean environment environment-dev
+.PHONY: bench-targets bench-peers help up down status check test test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim mutants fuzz sbom compose clean environment environment-dev
 .PHONY: test-all
 .DEFAULT_GOAL := help
 # With this variable, which many images set, each process would compile our code anew at each start.
@@ -20,6 +20,7 @@ help:
 	@echo "make test-pages    the web pages in a real browser (needs chromium)"
 	@echo "make test-evm      all of Ethereum's public state tests, and random contracts compared with its specification: half a minute"
 	@echo "make test-netns    partitions between real processes (needs root, ip and iptables)"
+	@echo "make test-power    cut the power of real processes and after commands (needs FUSE; SHORT=1 for a part)"
 	@echo "make test-kubernetes  the Helm chart on a real cluster, while pods and hosts die (needs kubectl and helm)"
 	@echo "make test-long     kill a validator at each disk sync, and kill processes 200 times (15 minutes)"
 	@echo "make sim      simulate whole networks with faults, from new seeds (or ARGS='--seeds 1000 --from 0')"
@@ -72,6 +73,10 @@ test-evm: environment-dev
 
 test-netns: environment-dev
 	.venv/bin/pytest -m netns tests/netns
+
+test-power: environment-dev
+	.venv/bin/python -m tests.power.disk
+	.venv/bin/pytest -m "power$(if $(SHORT), and not long)" tests/power $(TESTS)
 
 test-kubernetes: environment-dev
 	.venv/bin/python -m tests.kubernetes.run $(ARGS)

@@ -15,6 +15,7 @@ from typing import Literal
 from chain.errors import CommandError
 from cluster.links import LinkFault, dump_faults, parse_faults
 from cluster.network import Network, Process
+from serving.files import SHARED, make_folder
 from serving.links import READ_EVERY_MS
 
 STOP_GRACE_S = 10.0
@@ -114,7 +115,7 @@ class Control(ABC):
     def locked(self, name: str, refusal: str) -> Iterator[None]:
         """Lock the file run/<name> during the `with` block. Raises CommandError(refusal) if it is locked already."""
         path = self.data_dir / "run" / name
-        path.parent.mkdir(parents=True, exist_ok=True)
+        make_folder(path.parent, mode=SHARED)
         with path.open("a") as lock:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

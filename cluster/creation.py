@@ -23,7 +23,7 @@ from node import config as node_config
 from node.rpc.dev_accounts import COUNT, MNEMONIC, derive
 from node.storage.guardfile import create as create_guard
 from node.storage.leveldb import DatabaseError
-from serving.files import write_atomically
+from serving.files import SHARED, make_folder, rename, write_atomically
 from serving.keyfiles import create_key
 from serving.settings import ConfigError, load_genesis
 
@@ -48,7 +48,7 @@ def new_keys(folder: Path, kind: str, password: bytes | None = None) -> str:
     A gateway also gets a master secret, unless the folder has one: all gateways of a network share the same secret.
     Raises CommandError if the folder has a key already.
     """
-    folder.mkdir(parents=True, exist_ok=True)
+    make_folder(folder, mode=SHARED)
     path = folder / KEY_FILES[kind]
     try:
         address = "0x" + create_key(path, password).address.hex()
@@ -141,7 +141,7 @@ def create(
     cluster.json is written last, so its presence shows that the network is complete. The caller must first check that
     `data_dir` holds no network (`cluster.network.load`).
     """
-    data_dir.mkdir(parents=True, exist_ok=True)
+    make_folder(data_dir, mode=SHARED)
     unfinished = data_dir / f"{FILE}.new"
     write_atomically(unfinished, dump(network))
     if keys:
@@ -167,7 +167,7 @@ def create(
     document = orjson.dumps(genesis_document(genesis), option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE)
     for process in network:
         folder = data_dir / process.name
-        folder.mkdir(exist_ok=True)
+        make_folder(folder, mode=SHARED)
         write_atomically(folder / "genesis.json", document)
         write_atomically(folder / CONFIG_FILES[process.kind], render(network, process))
         if process.kind == "validator":
@@ -176,7 +176,7 @@ def create(
     write_atomically(data_dir / "genesis.json", document)
     write_atomically(data_dir / "client.toml", render_client(network))
     write_atomically(unfinished, dump(network))
-    unfinished.replace(data_dir / FILE)
+    rename(unfinished, data_dir / FILE)
     return network
 
 

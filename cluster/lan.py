@@ -11,7 +11,7 @@ from cluster.network import ANYWHERE, CONFIG_FILES, Process
 from cluster.processes import ENVIRONMENT_FILE, environment
 from gateway.access import hash_api_key, new_api_key
 from gateway.config import load_config
-from serving.files import write_atomically
+from serving.files import delete, write_atomically
 
 KEY_FILE = "admin.key"
 KEY_NAME = "lan"
@@ -45,7 +45,7 @@ def open_gateway(folder: Path, gateway: Process) -> tuple[str, bool]:
 def close_gateway(folder: Path) -> bool:
     """Let the gateway accept only local connections after its next start. Return True if the settings changed."""
     was_open = (folder / ENVIRONMENT_FILE).exists()
-    (folder / ENVIRONMENT_FILE).unlink(missing_ok=True)
+    delete(folder / ENVIRONMENT_FILE)
     return was_open
 
 

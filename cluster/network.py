@@ -231,7 +231,8 @@ def load(data_dir: Path) -> Network | None:
         raise CommandError(f"{data_dir} is not a folder: choose another --data-dir")
     if (data_dir / f"{FILE}.new").is_file():  # left by a killed `init`; no process has used its keys
         return None
-    other_files = sorted(str(path.relative_to(data_dir)) for path in data_dir.rglob("*") if not path.is_dir())
+    found = set(data_dir.rglob("*")) - set(data_dir.glob(f".{FILE}.new.*"))  # `init` was killed while it wrote that
+    other_files = sorted(str(path.relative_to(data_dir)) for path in found if not path.is_dir())
     if other_files:
         raise CommandError(
             f"{data_dir} holds other files ({', '.join(other_files[:3])}{', …' if other_files[3:] else ''}): "

@@ -21,7 +21,7 @@ from cluster.control import STOP_GRACE_S, Control, State, read_if_any
 from cluster.links import FILE as LINKS
 from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, Network, Process, ProcessKind
 from cluster.ports import port_is_free
-from serving.files import write_atomically
+from serving.files import SHARED, delete, make_folder, write_atomically
 
 ROOT = Path(__file__).resolve().parent.parent
 LOG_BYTES_MAX = 64 << 20
@@ -141,10 +141,10 @@ class ProcessTable(Control):
     def _write_links(self, content: bytes) -> None:
         path = self.data_dir / LINKS
         if content:
-            path.parent.mkdir(exist_ok=True)
+            make_folder(path.parent, mode=SHARED)
             write_atomically(path, content)
         else:
-            path.unlink(missing_ok=True)
+            delete(path)
 
     def replace_folder(self, process: Process, path: str, files: Mapping[str, bytes]) -> None:
         for file in (self.folder(process) / path).iterdir():
@@ -192,7 +192,7 @@ class ProcessTable(Control):
     def record(self, name: str, identity: ProcessIdentity) -> None:
         """Record the process that runs under this name."""
         path = self._run_file(name)
-        path.parent.mkdir(parents=True, exist_ok=True)
+        make_folder(path.parent, mode=SHARED)
         write_atomically(path, json.dumps(asdict(identity)) + "\n")
 
     def forget(self, name: str) -> None:
@@ -222,7 +222,7 @@ class ProcessTable(Control):
             raise CommandError(f"{config} is missing: restore it, or make another network with another --data-dir")
         self.check_ports(process)
         log = self.log_file(process.name)
-        log.parent.mkdir(parents=True, exist_ok=True)
+        make_folder(log.parent, mode=SHARED)
         if log.exists() and log.stat().st_size > LOG_BYTES_MAX:
             log.replace(log.with_suffix(".log.1"))
         path = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))

@@ -148,7 +148,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     command = next((word for word in words if not word.startswith("-")), "")
     if arguments is None and command in (*SERVERS, "up"):
         outlive_outputs()
-        if command in SERVERS or any(word.startswith("--de") for word in words):  # --detach, however abbreviated
+        if command in SERVERS or "--detach" in words:
             signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         # Importing a command runs the self-tests of the libraries that it uses.

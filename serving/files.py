@@ -1,9 +1,15 @@
-"""Makes files durable, and writes small files atomically: after a crash, a file has its old or its new content."""
+"""Writes files and folders so that they survive a power cut: under another name, synced, and then renamed."""
 
 import errno
 import fcntl
 import os
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import BinaryIO
+
+SHARED = 0o777  # the mode of a folder that is as open as the umask allows
 
 
 def sync_file(descriptor: int, *, only_data: bool = False) -> None:
@@ -35,27 +41,86 @@ def sync_folder(folder: Path) -> None:
         os.close(descriptor)
 
 
-def make_folder(folder: Path) -> None:
-    """Create a private folder and its parents, and sync them. Does nothing if the folder exists. Raises OSError."""
-    if folder.is_dir():
+def make_folder(folder: Path, *, mode: int = 0o700, exist_ok: bool = True) -> None:
+    """Create a folder, by default a private one, and its parents, durably. Raises OSError."""
+    if exist_ok and folder.is_dir():
         return
-    make_folder(folder.parent)
-    folder.mkdir(mode=0o700, exist_ok=True)
+    make_folder(folder.parent, mode=mode)
+    folder.mkdir(mode=mode, exist_ok=exist_ok)
     sync_folder(folder.parent)  # else a power loss could remove the folder with its synced files
 
 
-def write_atomically(path: Path, content: str | bytes, *, mode: int = 0o644) -> None:
-    """Replace `path` durably. Readers see the old or the new content, never a part, even after a power loss.
+def rename(source: Path, target: Path) -> None:
+    """Give a file or folder another name in the same folder, durably. A file `target` is replaced. Raises OSError."""
+    os.rename(source, target)
+    sync_folder(target.parent)
 
-    Raises OSError.
+
+def delete(path: Path) -> None:
+    """Delete a file, if it exists, so that a power loss cannot bring it back. Raises OSError."""
+    path.unlink(missing_ok=True)
+    if path.parent.is_dir():
+        sync_folder(path.parent)
+
+
+@contextmanager
+def writing(path: Path, *, mode: int = 0o644, exist_ok: bool = True) -> Iterator[BinaryIO]:
+    """Open a file that durably takes the place of `path` when the block ends without an error.
+
+    Readers see the old or the new content, never a part, even after a power loss. A process that is killed meanwhile
+    leaves the file `.NAME.PID`. Raises OSError; unless `exist_ok`, FileExistsError if `path` exists.
     """
-    data = content.encode() if isinstance(content, str) else content
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
-    temporary.unlink(missing_ok=True)
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(data)
-        file.flush()
-        sync_file(file.fileno())
-    temporary.replace(path)
+    try:
+        temporary.unlink(missing_ok=True)
+        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+    except OSError as error:
+        error.filename = str(path)  # the name that the user knows
+        raise
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            yield file
+            file.flush()
+            sync_file(descriptor)
+        (os.replace if exist_ok else _link)(temporary, path)
+    finally:
+        temporary.unlink(missing_ok=True)
     sync_folder(path.parent)  # else a power loss could bring the old file back
+
+
+def _link(source: Path, target: Path) -> None:
+    """Give a file the name `target`, unless that is taken. Raises FileExistsError, or another OSError."""
+    try:
+        os.link(source, target)
+    except OSError:  # the name is taken, or there are no links, as on a memory stick
+        if os.path.lexists(target):
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(target)) from None
+        os.replace(source, target)
+
+
+def write_atomically(path: Path, content: str | bytes, *, mode: int = 0o644, exist_ok: bool = True) -> None:
+    """Write a whole file with `writing`. Raises OSError."""
+    with writing(path, mode=mode, exist_ok=exist_ok) as file:
+        file.write(content.encode() if isinstance(content, str) else content)
+
+
+@contextmanager
+def writing_output(path: Path) -> Iterator[BinaryIO]:
+    """Like `writing`, for a path that a user has named. Raises OSError.
+
+    A file keeps its mode. What must not or cannot be replaced is written in place: /dev/stdout, a pipe, a link, or a
+    file in a folder of somebody else.
+    """
+    mode = path.lstat().st_mode if os.path.lexists(path) else stat.S_IFREG | 0o666
+    if stat.S_ISREG(mode) and os.access(path.parent, os.W_OK):
+        with writing(path, mode=stat.S_IMODE(mode)) as file:
+            yield file
+        return
+    is_new = not path.exists()  # behind a link
+    with path.open("wb") as file:
+        yield file
+        file.flush()
+        if path.is_file():
+            sync_file(file.fileno())
+    if is_new:
+        sync_folder(path.resolve().parent)

@@ -15,7 +15,7 @@ from pathlib import Path
 from chain.errors import OperatorError
 from chain.secret.group import ORDER
 from chain.signing import SigningKey
-from serving.files import sync_file, sync_folder
+from serving.files import write_atomically
 from serving.keystore import (
     KEYSTORE_BYTES_MAX,
     KeystoreError,
@@ -85,7 +85,7 @@ def read_or_make_secret(path: Path, what: str) -> bytes:
     """Like `read_secret`, but a missing file is created first, with mode 0600. Raises SecretError."""
     try:
         if not path.exists():
-            write_private(path, f"0x{secrets.token_hex(SECRET_BYTES)}\n")
+            write_atomically(path, f"0x{secrets.token_hex(SECRET_BYTES)}\n", mode=0o600, exist_ok=False)
             log.info("created %s in the new file %s", what, path)
     except FileExistsError:
         pass  # another process made the file meanwhile: use its secret
@@ -107,23 +107,6 @@ def _parse_secret(content: bytes, path: Path, what: str) -> bytes:
     if len(secret) != SECRET_BYTES:
         raise SecretError(f"{what} {path} does not hold {2 * SECRET_BYTES} hexadecimal digits in one line")
     return secret
-
-
-def write_private(path: Path, content: str) -> None:
-    """Write a new file with mode 0600, and sync it and its folder. Raises FileExistsError if the file exists.
-
-    If writing fails, the incomplete file is deleted, so that it does not block the next attempt.
-    """
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    try:
-        with os.fdopen(descriptor, "w") as file:
-            file.write(content)
-            file.flush()
-            sync_file(file.fileno())
-        sync_folder(path.parent)
-    except OSError:
-        path.unlink(missing_ok=True)
-        raise
 
 
 def read_password(path: Path) -> bytes:
@@ -148,7 +131,7 @@ def store_key(path: Path, key: SigningKey, password: bytes | None = None) -> Non
     """
     if path.exists():  # checked first, since scrypt takes a second
         raise FileExistsError(path)
-    write_private(path, key_text(key, password))
+    write_atomically(path, key_text(key, password), mode=0o600, exist_ok=False)
 
 
 def key_text(key: SigningKey, password: bytes | None = None) -> str:

@@ -18,6 +18,7 @@ from chain.formats import FORMAT, UNNUMBERED, check_format
 from chain.genesis import Genesis, parse_genesis
 from serving.cors import parse_origin
 from serving.endpoint import parse_bind, parse_endpoint
+from serving.files import SHARED, make_folder
 from serving.hosts import parse_host
 from serving.logs import Format, Level
 
@@ -162,7 +163,7 @@ def make_folders(part: BaseModel) -> None:
             make_folders(value)
         elif isinstance(value, Path):
             try:
-                value.parent.mkdir(parents=True, exist_ok=True)
+                make_folder(value.parent, mode=SHARED)
             except OSError as error:
                 raise ConfigError(f"{name}: cannot create the folder {value.parent}: {error.strerror}") from None
 

@@ -20,7 +20,7 @@ from light.follower import Follower
 from light.pool import NoValidator, Pool
 from light.reads import ChainReader
 from light.record_format import Disputed
-from serving.files import write_atomically
+from serving.files import SHARED, make_folder, write_atomically
 from serving.tasks import cancel_and_wait, in_thread
 
 log = logging.getLogger(__name__)
@@ -98,7 +98,7 @@ def _save(path: Path, verdict: Verdict) -> None:
     rows = [({row.hex(): n for row, n in one.weights.items()}, one.undecoded) for one in (sums.rows if sums else ())]
     text = json.dumps({"fault": verdict.fault, "sums": sums and sums[:3], "rows": rows}).encode()
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
+        make_folder(path.parent, mode=SHARED)
         write_atomically(path, sha256(text).hexdigest().encode() + text)
     except OSError as error:
         log.warning("%s cannot be written, so the count will be checked again after a restart: %s", path, error)

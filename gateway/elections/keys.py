@@ -11,7 +11,7 @@ from pathlib import Path
 from chain.domain import Domain
 from gateway.elections.nullifier import MASTER_SECRET_BYTES, ElectionKey, election_key
 from gateway.problems import Unavailable
-from serving.files import make_folder, sync_folder, write_atomically
+from serving.files import delete, make_folder, write_atomically
 from serving.keyfiles import read_secret
 from serving.tasks import in_thread
 
@@ -87,15 +87,10 @@ class ElectionKeys:
     async def erase(self, id_: int) -> None:
         """Delete a random key's file. The disk may still hold its bytes afterwards. Raises OSError."""
         if self._folder is not None and id_ in self._random:
-            await in_thread(_delete, self._folder / f"{id_}.key")
+            await in_thread(delete, self._folder / f"{id_}.key")
             del self._random[id_]
 
 
 def _write(path: Path, key: bytes) -> None:
     make_folder(path.parent)
     write_atomically(path, key.hex() + "\n", mode=0o600)
-
-
-def _delete(path: Path) -> None:
-    path.unlink(missing_ok=True)
-    sync_folder(path.parent)

@@ -17,7 +17,7 @@ from node.p2p.connection import PeerConnection, monotonic_ms
 from node.p2p.dialplan import DialPlan
 from node.p2p.policy import NetworkPolicy
 from node.p2p.tls import Credentials
-from serving.files import write_atomically
+from serving.files import SHARED, make_folder, write_atomically
 from serving.tasks import BackgroundTasks, in_thread, spawn
 
 FILE_BYTES_MAX = 8 << 20  # size limit of the peers file
@@ -136,5 +136,5 @@ def _load_peers(path: Path, book: AddressBook) -> None:
 
 def save_peers(path: Path, document: dict[str, object]) -> None:
     """Atomically replace the peers file with `document`, and sync it to disk. Raises OSError."""
-    path.parent.mkdir(parents=True, exist_ok=True)
+    make_folder(path.parent, mode=SHARED)
     write_atomically(path, orjson.dumps(document, option=orjson.OPT_INDENT_2))

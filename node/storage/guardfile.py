@@ -14,7 +14,7 @@ from chain.domain import Domain
 from chain.errors import OperatorError
 from chain.formats import check_format
 from node.consensus.guard import GuardCorrupt, create_records, format_of, replay
-from serving.files import sync_file, sync_folder
+from serving.files import sync_file, sync_folder, write_atomically
 
 log = logging.getLogger(__name__)
 
@@ -30,8 +30,7 @@ def create(path: Path, domain: Domain, address: bytes, *, lost: bool = False) ->
 
     Raises FileExistsError if the file already exists.
     """
-    _write(path, create_records(domain, address, lost=lost, mark=os.urandom(4)), os.O_EXCL)
-    sync_folder(path.parent)
+    write_atomically(path, create_records(domain, address, lost=lost, mark=os.urandom(4)), mode=0o600, exist_ok=False)
 
 
 def check_guard_format(path: Path) -> None:
@@ -115,7 +114,7 @@ class GuardFile:
         """Atomically replace the file with a snapshot of the current state. Raises OSError."""
         records = self.state.snapshot_records()
         temporary = self._path.with_name(self._path.name + ".new")
-        _write(temporary, records, os.O_TRUNC)
+        _write(temporary, records)
         descriptor = os.open(temporary, os.O_RDWR | os.O_APPEND)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -132,8 +131,8 @@ class GuardFile:
         os.close(self._descriptor)
 
 
-def _write(path: Path, data: bytes, flag: int) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | flag, 0o600)
+def _write(path: Path, data: bytes) -> None:
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "wb") as file:
         file.write(data)
         file.flush()

@@ -3,14 +3,16 @@
 import asyncio
 import contextlib
 import logging
+import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from chain.errors import OperatorError
 from chain.formats import FORMAT, UNNUMBERED, check_format
 from node.storage.torntail import cut_torn_tail
-from serving.files import write_atomically
+from serving.files import SHARED, delete, make_folder, sync_folder, write_atomically
 
 try:
     import plyvel
@@ -46,11 +48,13 @@ class LevelDB:
         self.path = path
         # Called when the database fails, before the error is raised. The call may come from any thread.
         self.on_failure: Callable[[DatabaseError], object] | None = None
+        self._writing = threading.Lock()
         try:
             if not check_database_format(path):
-                path.mkdir(exist_ok=True)
+                make_folder(path, mode=SHARED)
                 write_atomically(path / FORMAT_FILE, f"{FORMAT}\n")
             self._db = _open(path)
+            self._sync_names()
         except plyvel.CorruptionError as error:
             raise _damaged(path, error) from None
         except (plyvel.IOError, OSError) as error:
@@ -71,14 +75,32 @@ class LevelDB:
 
         Raises DatabaseError.
         """
+        with self._batch(synced=synced) as batch:
+            put = batch.put
+            for key, value in puts.items():
+                put(key, value)
+
+    @contextlib.contextmanager
+    def _batch(self, *, synced: bool) -> Iterator[Any]:
+        """A batch that is written when the block ends. Raises DatabaseError."""
         try:
-            # Without `transaction=True`, an exception could leave half of the batch written.
-            with self._db.write_batch(sync=synced, transaction=True) as batch:
-                put = batch.put
-                for key, value in puts.items():
-                    put(key, value)
-        except plyvel.Error as error:
+            with self._writing:
+                # Without `transaction=True`, an exception could leave half of the batch written.
+                with self._db.write_batch(sync=synced, transaction=True) as batch:
+                    yield batch
+                before = self._log_bytes
+                with contextlib.suppress(FileNotFoundError):
+                    self._log_bytes = self._log.stat().st_size
+                if self._log_bytes == before:  # so the batch went to a new log
+                    self._sync_names()
+        except (plyvel.Error, OSError) as error:
             raise self._failed(error) from None
+
+    def _sync_names(self) -> None:
+        """LevelDB syncs a new log's bytes, but not its name, which POSIX allows a power cut to take away."""
+        sync_folder(self.path)
+        self._log = _logs(self.path)[-1]
+        self._log_bytes = self._log.stat().st_size
 
     def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """The pairs with start ≤ key < stop, in key order or reversed; verifies checksums. Raises DatabaseError."""
@@ -96,7 +118,7 @@ class LevelDB:
 
     def delete(self, keys: Iterable[bytes]) -> None:
         """Delete keys in one synced batch. Without the sync, a power loss could corrupt an old LevelDB log file."""
-        with self._db.write_batch(sync=True, transaction=True) as batch:
+        with self._batch(synced=True) as batch:
             for key in keys:
                 batch.delete(key)
 
@@ -118,7 +140,7 @@ class LevelDB:
         self._db.compact_range(start=b"", stop=b"\xff" * 64)
         return self.files_bytes()
 
-    def _failed(self, error: plyvel.Error) -> DatabaseError:
+    def _failed(self, error: Exception) -> DatabaseError:
         """Report a failure of the open database, and return the error to raise."""
         is_damage = isinstance(error, plyvel.CorruptionError)
         failure = _damaged(self.path, error) if is_damage else DatabaseError(f"the database {self.path} fails: {error}")
@@ -166,6 +188,17 @@ def _damaged(path: Path, error: object) -> DatabaseError:
     )
 
 
+def _logs(path: Path) -> list[Path]:
+    """The database's write-ahead logs, the newest last. Their numbers may have more than six digits."""
+    return sorted(path.glob("[0-9]*.log"), key=lambda file: (len(file.name), file.name))
+
+
+def _is_unborn(path: Path) -> bool:
+    """Whether the database has never been open. LevelDB's first MANIFEST is not synced, and the first open ends it."""
+    is_first = (path / "CURRENT").read_bytes() == b"MANIFEST-000001\n"
+    return is_first and not any(file.stat().st_size for file in [*_logs(path), *path.glob("*.ldb")])
+
+
 def _open(path: Path) -> plyvel.DB:
     """Open the database. If a power loss left an incomplete last batch, truncate that batch and retry."""
     open_ = partial(
@@ -181,8 +214,11 @@ def _open(path: Path) -> plyvel.DB:
     try:
         return open_()
     except plyvel.CorruptionError:
-        newest = max(path.glob("*.log"), default=None)
-        cut = sum(cut_torn_tail(file) for file in [newest, *path.glob("MANIFEST-*")] if file is not None)
+        if _is_unborn(path):
+            log.warning("the first start left the database %s unfinished and empty: it is made anew", path)
+            delete(path / "CURRENT")
+            return open_()
+        cut = sum(map(cut_torn_tail, [*_logs(path)[-1:], *path.glob("MANIFEST-*[0-9]")]))
         if not cut:
             raise
         log.warning("the end of the database %s was torn: removed %d bytes of an unfinished write", path, cut)

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.storage.leveldb import DatabaseError
-from serving.files import sync_folder
+from serving.files import rename
 
 
 def beside(data: Path, suffix: str) -> Path:
@@ -46,8 +46,7 @@ def finish_restore(data: Path) -> Path | None:
     with unused(real):
         if real.exists() and any(real.iterdir()):
             names = (beside(data, f"replaced-{number}") for number in itertools.count(1))
-            replaced = real.rename(next(name for name in names if not name.exists()))
-            sync_folder(real.parent)
-        restored.rename(real)
-        sync_folder(real.parent)
+            replaced = next(name for name in names if not name.exists())
+            rename(real, replaced)
+        rename(restored, real)
     return replaced

@@ -10,7 +10,7 @@ Formats: github.com/google/leveldb/blob/main/doc/log_format.md, and db/version_e
 from collections.abc import Iterator
 from pathlib import Path
 
-from serving.files import sync_file
+from serving.files import sync_file, write_atomically
 
 _BLOCK_BYTES = 32_768
 _HEADER_BYTES = 7  # masked CRC-32C (u32) ‖ length (u16) ‖ kind (u8). Integers are little-endian.
@@ -54,10 +54,7 @@ def cut_torn_tail(path: Path) -> int:
     end = find_torn_tail(data)
     if end is None or (path.name.startswith("MANIFEST") and not _has_log(path.parent, data[:end])):
         return 0
-    with path.with_name(path.name + ".torn").open("wb") as kept:
-        kept.write(data[end:])
-        kept.flush()
-        sync_file(kept.fileno())
+    write_atomically(path.with_name(path.name + ".torn"), data[end:])
     with path.open("r+b") as file:
         file.truncate(end)
         sync_file(file.fileno())

@@ -21,7 +21,7 @@ from node.storage.leveldb import LevelDB
 from psephos.helpers.backups import CHAIN, MANIFEST, Manifest, checksum, proven_head
 from psephos.helpers.options import config_file
 from psephos.helpers.progress import progress
-from serving.files import make_folder, sync_file, sync_folder, write_atomically
+from serving.files import SHARED, make_folder, sync_file, sync_folder, write_atomically
 from serving.keyfiles import read_secret
 from serving.settings import load_genesis
 
@@ -47,7 +47,7 @@ def run(options: argparse.Namespace) -> int:
         raise CommandError(f"{folder} exists and is not an empty folder: name a new one, so that no backup is lost")
     is_new = not folder.exists()
     make_folder(folder)
-    (folder / CHAIN).mkdir()  # fails for the second of two commands that began together
+    make_folder(folder / CHAIN, mode=SHARED, exist_ok=False)  # fails for the second of two commands that began together
     try:
         manifest = _write(folder, config)
     except BaseException:

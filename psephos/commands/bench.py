@@ -21,6 +21,7 @@ from cluster.bench.testbed import Testbed, existing_network, fresh_network
 from cluster.bench.workloads import SIZES, workload_of
 from cluster.chart import require_library
 from psephos.helpers.output import add_json
+from serving.files import writing_output
 
 Result = TypeVar("Result")
 
@@ -159,13 +160,15 @@ def run(options: argparse.Namespace) -> int:
         show, plot = CHAIN_BENCHMARKS[options.kind]
         show(console, summary["median"])
         if options.plot is not None:
-            options.plot.write_bytes(plot(summary["runs"][-1]))
+            with writing_output(options.plot) as file:
+                file.write(plot(summary["runs"][-1]))
     else:
         runs = uvloop.run(run_loads(options, console))
         summary = report.document([(one.figures, one.problems) for one in runs], where)
         report.show(console, summary)
         if options.plot is not None:
-            options.plot.write_bytes(report.plot(runs[-1]))
+            with writing_output(options.plot) as file:
+                file.write(report.plot(runs[-1]))
     report.show_checks(console, summary)
     if options.json:
         print(json.dumps(summary, indent=1))

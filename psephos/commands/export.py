@@ -23,6 +23,7 @@ from psephos.commands.inspect import Document, block_line, head_of
 from psephos.helpers.offline import StoppedNode, open_stopped_node
 from psephos.helpers.options import add_database_options
 from psephos.helpers.progress import progress
+from serving.files import writing_output
 
 KINDS = ("blocks", "elections", "roll", "ballots", "anchors")
 EXAMPLES = ("psephos export validator-1 --only ballots --out ballots.jsonl",)
@@ -54,7 +55,7 @@ def run(options: argparse.Namespace) -> int:
         if last < options.from_height:
             raise CommandError(f"--to-height {last}: expected at least {options.from_height}, the first block")
         try:
-            with nullcontext(sys.stdout.buffer) if options.out is None else open(options.out, "wb") as file:
+            with nullcontext(sys.stdout.buffer) if options.out is None else writing_output(options.out) as file:
                 count = _write(node, range(options.from_height, last + 1), kinds, file)
         except BrokenPipeError:  # the reader, such as `head`, has closed the pipe
             sys.stderr.close()

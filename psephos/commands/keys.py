@@ -8,6 +8,7 @@ from chain.errors import CommandError
 from chain.signing import SigningKey
 from cluster.creation import KEY_FILES, finish_gateway, join, new_keys
 from psephos.helpers.output import add_json, result
+from serving.files import SHARED, make_folder
 from serving.keyfiles import SecretError, describe_key, key_text, load_key, read_password, store_key
 
 # File name patterns for our key files, geth's keystores, and exported keystores.
@@ -115,7 +116,7 @@ def _list(options: argparse.Namespace) -> int:
 def _import(options: argparse.Namespace) -> int:
     key = open_key(options.file, options.password_file)
     path = options.folder / KEY_FILES[options.kind]
-    options.folder.mkdir(parents=True, exist_ok=True)
+    make_folder(options.folder, mode=SHARED)
     _store(path, key, _password(options.new_password_file))
     if options.kind == "gateway":
         finish_gateway(options.folder)

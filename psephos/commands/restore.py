@@ -15,7 +15,7 @@ from node.storage.restoring import beside, finish_restore, unused
 from psephos.helpers.backups import CHAIN, MANIFEST, Manifest, check_network, checksum, proven_head, read_manifest
 from psephos.helpers.options import config_file
 from psephos.helpers.progress import progress
-from serving.files import make_folder, sync_file, sync_folder
+from serving.files import make_folder, rename, writing
 from serving.settings import load_genesis, load_settings
 
 EXAMPLES = ("psephos restore backups/monday --node data/validator-1",)
@@ -88,11 +88,9 @@ def _stage(backup: Path, manifest: Manifest, config: NodeConfig) -> None:
                 f"the backup's head is block {head.number} {hexes.data(head.hash)}, but {MANIFEST} names block "
                 f"{manifest.height} {manifest.block_hash}"
             )
-        sync_folder(copy)
         if restored.exists():  # renamed first, since a node must never find a half-deleted one
-            restored.rename(outdated)
-        copy.rename(restored)
-        sync_folder(restored.parent)
+            rename(restored, outdated)
+        rename(copy, restored)
     except CommandError as error:
         raise CommandError(f"{backup} is refused: {error}. Nothing was changed; use another backup") from None
     finally:
@@ -101,16 +99,14 @@ def _stage(backup: Path, manifest: Manifest, config: NodeConfig) -> None:
 
 
 def _copy(source: Path, target: Path, manifest: Manifest) -> None:
-    target.mkdir(mode=0o700)
+    make_folder(target, exist_ok=False)
     total = sum(file.size for file in manifest.files.values())
     with progress("copying and checking", total, of_file=True) as update_bar:
         for name, expected in manifest.files.items():
             if not (source / name).is_file():
                 raise CommandError(f"it is cut short: {CHAIN}/{name} is missing")
-            with (source / name).open("rb") as file, (target / name).open("xb") as copy:
+            with (source / name).open("rb") as file, writing(target / name) as copy:
                 found = checksum(file, copy)
-                copy.flush()
-                sync_file(copy.fileno())
             if found.size != expected.size:
                 state = "cut short" if found.size < expected.size else "damaged"
                 raise CommandError(f"it is {state}: {CHAIN}/{name} has {found.size} bytes, expected {expected.size}")

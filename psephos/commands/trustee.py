@@ -1,7 +1,6 @@
 """`psephos trustee`: commands for a trustee, who helps to decrypt the tallies of secret elections."""
 
 import argparse
-import shutil
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -21,7 +20,7 @@ from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from psephos.commands.trustees import ROUNDS, CeremonyStatus, ceremonies_document, newest_ceremonies, read_ceremony
 from psephos.helpers.nodeclient import NodeClient
 from psephos.helpers.output import Document, add_json, result
-from serving.files import sync_folder, write_atomically
+from serving.files import make_folder, write_atomically
 from serving.keyfiles import describe_key
 
 FOLDER = Path("trustee")
@@ -148,13 +147,14 @@ def _backup(options: argparse.Namespace) -> int:
     secrets_name = "trustee.json" if config.trustee.secrets is None else config.trustee.secrets.name
     if not kept.shares:
         raise CommandError("there is nothing to copy yet: wait until `psephos trustee status` shows a share")
+    if not out.parent.is_dir():
+        raise CommandError(f"{out} cannot be written: there is no folder {out.parent}. Is the memory stick plugged in?")
     try:
-        out.mkdir(mode=0o700)
+        make_folder(out, exist_ok=False)
         for name in COPIED:
-            shutil.copy(options.folder / name, out / name)
+            write_atomically(out / name, (options.folder / name).read_bytes(), mode=0o600)
         # Omit the key ceremony's temporary secrets. The node erases them later, but could not erase them from a backup.
         write_trustee_secrets(out / secrets_name, replace(kept, secrets={}))
-        sync_folder(out)
     except FileExistsError:
         raise CommandError(f"{out} exists already: name a new folder, and then destroy the old copy") from None
     except OSError as error:

@@ -14,6 +14,7 @@ from merkle.leaves import leaf_of
 from psephos.helpers.leaffile import LeafFile
 from psephos.helpers.progress import UpdateBar, progress
 from psephos.helpers.treefile import TreeFile, write_tree
+from serving.files import writing_output
 
 FORMATS = ("lines", "jsonl", "json", "csv")
 SHOWN_CHARS = 80
@@ -142,9 +143,9 @@ def _warn_of_duplicates(tree: TreeFile) -> None:
 
 def _write_proofs(tree: TreeFile, out: Path) -> None:
     """Write the proof of each leaf as one line of JSON, with the same fields as `merkle prove` prints."""
-    with open(out, "w", encoding="utf-8") as file, progress("writing proofs", tree.size) as update_bar:
+    with writing_output(out) as file, progress("writing proofs", tree.size) as update_bar:
         for index in range(tree.size):
-            file.write(json.dumps(proof_document(proof_in(tree, index, None)), separators=(",", ":")) + "\n")
+            file.write(json.dumps(proof_document(proof_in(tree, index, None)), separators=(",", ":")).encode() + b"\n")
             if index % 1_000 == 0:
                 update_bar(completed=index)
 

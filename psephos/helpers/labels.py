@@ -1,15 +1,14 @@
 """Makes a batch's id and its labels, as `portal/static/lib/batch.js` does. docs/FACTORY.md specifies both."""
 
+import codecs
 import csv
 import html
-import os
 import unicodedata
 from base64 import urlsafe_b64encode
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
-from typing import NamedTuple, TextIO
+from typing import NamedTuple
 from urllib.parse import quote
 
 import segno
@@ -21,6 +20,7 @@ from merkle.leaves import leaf_of
 from psephos.helpers.batchfile import Batch
 from psephos.helpers.output import inert
 from psephos.helpers.treefile import TreeFile
+from serving.files import writing_output
 
 LENGTH_MAX = 0xFFFF
 _UNESCAPED = "!*'()"  # as in JavaScript's encodeURIComponent
@@ -72,7 +72,8 @@ def labels_of(batch: Batch, site: str, batch_id: str) -> Iterator[Label]:
 
 def write_links(path: Path, labels: Iterable[Label]) -> None:
     """Write a table with the columns number (from 1), product and link. Raises OSError."""
-    with _replacing(path) as file:
+    with writing_output(path) as binary:
+        file = codecs.getwriter("utf-8")(binary)
         table = csv.writer(file)
         table.writerow(("number", "product", "link"))
         table.writerows((number, inert(one.product), one.link) for number, one in enumerate(labels, 1))
@@ -81,7 +82,8 @@ def write_links(path: Path, labels: Iterable[Label]) -> None:
 def write_sheet(path: Path, labels: Iterable[Label], name: str) -> None:
     """Write a web page of labels to print, each with the batch's `name`. Raises OSError."""
     named = f'<span dir="auto">{html.escape(name)}</span>' if name else ""
-    with _replacing(path) as file:
+    with writing_output(path) as binary:
+        file = codecs.getwriter("utf-8")(binary)
         file.write(_HEAD)
         for product, link in labels:
             try:
@@ -91,15 +93,3 @@ def write_sheet(path: Path, labels: Iterable[Label], name: str) -> None:
                 code = "<em>Too long for a QR code</em>"
             text = f'<strong dir="auto">{html.escape(product)}</strong>{named}<span>Genuine? Scan it.</span>'
             file.write(f"<article>{code}{text}</article>\n")
-
-
-@contextmanager
-def _replacing(path: Path) -> Iterator[TextIO]:
-    """Open a file that takes the place of `path` once it is complete, so that nobody prints a part of a batch."""
-    fresh = path.with_name(path.name + ".new")
-    try:
-        with open(fresh, "w", encoding="utf-8", newline="") as file:
-            yield file
-        os.replace(fresh, path)
-    finally:
-        fresh.unlink(missing_ok=True)

@@ -18,7 +18,9 @@ from typing import IO
 from chain.errors import OperatorError
 from merkle.log import HASH_BYTES, Frontier, inclusion_proof
 from merkle.trees import RFC6962
-from serving.files import sync_file
+from serving.files import (
+    writing,
+)
 
 FORMAT = "psephos-tree"
 CHUNK = 8_192
@@ -48,16 +50,12 @@ def write_tree(path: Path, leaf_hashes: Iterable[bytes]) -> tuple[int, bytes]:
             level(0).write(b"".join(chunk))
             for number, _, hashes in frontier.extend(chunk):
                 level(number).write(b"".join(hashes))
-        fresh = path.with_name(path.name + ".new")
-        with open(fresh, "wb") as file:
+        with writing(path) as file:
             head = {"format": FORMAT, "version": 1, "algorithm": RFC6962, "size": frontier.size}
             file.write(json.dumps(head).encode() + b"\n")
             for one in levels:
                 one.seek(0)
                 shutil.copyfileobj(one, file)
-            file.flush()
-            sync_file(file.fileno())
-        os.replace(fresh, path)
     return frontier.size, frontier.root()
 
 

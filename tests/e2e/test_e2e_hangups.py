@@ -37,8 +37,7 @@ def test_each_server_survives_sighup_and_a_closed_output(cluster: Cluster, tmp_p
     cluster.validators, data, first = 1, cluster.data_dir, cluster.first_port
     in_process(None, "init", "--dev", *cluster.up_arguments[1:])
     (publish := tmp_path / "publish.toml").write_text(
-        f'network = "eip155:{require(data).chain_id}"\nendpoints = ["{cluster.rpc_url(1)}"]\n'
-        f'metrics = "127.0.0.1:{first + 17}"\n'
+        f'chain_id = 137\nendpoints = ["{cluster.rpc_url(1)}"]\nmetrics = "127.0.0.1:{first + 17}"\n'
     )
 
     def all_answer() -> bool:

@@ -3,11 +3,13 @@
 import errno
 import fcntl
 import os
+import re
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from serving.files import sync_file
+from serving.files import sync_file, write_atomically, writing_output
 from tests.support.processes import ROOT
 
 F_FULLFSYNC = 51  # its number on macOS
@@ -50,8 +52,47 @@ def test_macos_flushes_the_drive_and_hides_no_failure(
     assert calls == expected
 
 
-def test_no_other_module_syncs_by_itself() -> None:
-    rooms = [path.parent for path in ROOT.glob("*/__init__.py") if path.parent.name != "tests"]
+def modules_with(pattern: str) -> set[str]:
+    rooms = [path.parent for path in ROOT.glob("*/__init__.py") if path.parent.name not in ("tests", "bench")]
     modules = [path for room in rooms for path in room.rglob("*.py")]
-    syncing = [path for path in modules if any(call in path.read_text() for call in ("os.fsync", "os.fdatasync"))]
-    assert [path.relative_to(ROOT) for path in syncing] == [Path("serving/files.py")]
+    return {str(path.relative_to(ROOT)) for path in modules if re.search(pattern, path.read_text())}
+
+
+def test_no_other_module_syncs_by_itself() -> None:
+    assert modules_with(r"os\.f(data)?sync") == {"serving/files.py"}
+
+
+def test_no_other_module_makes_a_file_or_a_folder_that_must_last() -> None:
+    calls = r'\.(write_text|write_bytes|mkdir|makedirs|rename)\b|shutil\.(copy(2|file|tree)?|move)\(|open\((.*, )?"[wx]'
+    assert modules_with(calls) <= {
+        "serving/files.py",
+        "node/storage/guardfile.py",  # locks its new file between the sync and the rename
+        *("node/service.py", "serving/metrics.py"),  # the URL of a listener, at each start
+        *("gateway/elections/record_files.py", "node/p2p/tls.py"),  # a cache; a file in memory
+        *("cluster/bench/age.py", "cluster/bench/ageing.py"),  # in a temporary folder
+    }
+
+
+@pytest.mark.parametrize("has_links", [True, False])
+def test_a_new_file_never_replaces_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_links: bool) -> None:
+    if not has_links:
+        monkeypatch.setattr(os, "link", Mock(side_effect=PermissionError))
+    write_atomically(tmp_path / "key", "first", exist_ok=False)
+    with pytest.raises(FileExistsError):
+        write_atomically(tmp_path / "key", "second", exist_ok=False)
+    assert [path.read_text() for path in tmp_path.iterdir()] == ["first"]
+
+
+def test_an_output_keeps_its_mode_and_links_and_may_be_a_pipe(tmp_path: Path) -> None:
+    (out := tmp_path / "out").touch(0o600)
+    (link := tmp_path / "link").symlink_to(out)
+    reader, writer = os.pipe()
+    for path in (out, link, Path(f"/dev/fd/{writer}")):
+        with writing_output(path) as file:
+            file.write(path.name.encode())
+    os.close(writer)
+    with open(reader) as pipe:
+        assert pipe.read() == str(writer)
+    with pytest.raises(KeyboardInterrupt), writing_output(out):
+        raise KeyboardInterrupt
+    assert (out.read_text(), out.stat().st_mode & 0o777, set(tmp_path.iterdir())) == ("link", 0o600, {out, link})

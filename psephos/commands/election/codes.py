@@ -49,7 +49,7 @@ from psephos.helpers.follow import add_source_options, open_source
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
 from psephos.helpers.output import Document, add_json, result
 from psephos.helpers.progress import progress
-from serving.files import sync_folder
+from serving.files import rename
 
 PROVEN_WITHIN_S = 30.0
 POLL_INTERVAL_S = 0.2
@@ -348,8 +348,7 @@ class _Clerk:
         await self._send("add", entries, lambda: all(slip.credential in roll.weights for slip in absent))
         require_equal(self._table | {slip.credential: slip for slip in slips}, roll.weights, self._path)
         if is_new:
-            self._unchecked.replace(out)
-            sync_folder(out.absolute().parent)
+            rename(self._unchecked, out)
         self._save(slips)
         print(f"✓ {out} holds {len(slips):,} slips{'' if is_new else ' already. To add voters, name a new file'}.")
         may = "cast or replace" if roll.election.definition.revote else "cast"

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from chain.contracts.elections.roll import WEIGHT_MAX
 from chain.errors import CommandError, as_command_error
 from psephos.helpers.output import FORMULA, inert, printable
-from serving.files import sync_folder, write_atomically
+from serving.files import write_atomically
 
 Row = dict[str, str]
 
@@ -64,7 +64,6 @@ def write_rows(path: Path, columns: Sequence[str], rows: Iterable[Mapping[str, s
     writer.writerow(columns)
     writer.writerows([inert(row[name]) for name in columns] for row in rows)
     write_atomically(path, text.getvalue(), mode=0o600)
-    sync_folder(path.absolute().parent)
 
 
 def whole_number(path: Path, row: Row, column: str, default: int = 1) -> int:
