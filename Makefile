@@ -3,7 +3,7 @@
 #   PYTHON=/path/to/python3.11    the interpreter
 #   ARGS="--validators 4"         arguments for the command, such as `psephos up`
 #   TESTS="tests/merkle -k log"   arguments for pytest
-.PHONY: bench-targets bench-peers help up down status check test test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim mutants fuzz sbom compose clean environment environment-dev
+.PHONY: bench-targets bench-peers help up down status check test test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz sbom compose clean environment environment-dev
 .PHONY: test-all
 .DEFAULT_GOAL := help
 # With this variable, which many images set, each process would compile our code anew at each start.
@@ -24,6 +24,7 @@ help:
 	@echo "make test-kubernetes  the Helm chart on a real cluster, while pods and hosts die (needs kubectl and helm)"
 	@echo "make test-long     kill a validator at each disk sync, and kill processes 200 times (15 minutes)"
 	@echo "make sim      simulate whole networks with faults, from new seeds (or ARGS='--seeds 1000 --from 0')"
+	@echo "make search   try every order of messages, timeouts and restarts at one height (ARGS=--short: about a minute)"
 	@echo "make mutants  put bugs into the code, and check that the simulator finds them"
 	@echo "make fuzz     fuzz framing, codecs and JSON-RPC, guided by coverage, and run the property tests, from a new seed (ARGS='--seconds 600')"
 	@echo "make bench-targets  run each benchmark of bench/targets.md five times (80 minutes, on a quiet machine)"
@@ -86,6 +87,9 @@ test-long: environment-dev
 
 sim: environment-dev
 	.venv/bin/psephos sim --from $(strip $(shell od -An -N4 -tu4 /dev/urandom)) $(ARGS)
+
+search: environment-dev
+	.venv/bin/python -m tests.search.run $(ARGS)
 
 mutants: environment-dev
 	.venv/bin/python -m tests.sim.mutants

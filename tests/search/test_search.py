@@ -1,0 +1,60 @@
+"""The search finds the two forks of release 1.0.0 and other planted bugs, and reports only what it can replay."""
+
+import inspect
+
+import pytest
+
+from tests.search.explorer import Explorer
+from tests.search.run import SHORT
+from tests.search.scenario import FORK, UNSEALED, Scenario
+from tests.sim.mutants import ENGINE, MUTANTS
+from tests.sim.mutation import Change
+
+_WAITS = "guard.resumption == Resumption(above=None)"
+BUGS = MUTANTS | {
+    "a resumed guard goes on without an absent validator": (
+        Change(f"{ENGINE}._resume_guard", _WAITS, f"{_WAITS} and not any(each.may_sign for each in reports)"),
+    ),
+    "every peer at height 0 is new": (Change("node.consensus.peers:PeerTable.note_status", "status.is_new", "True"),),
+}
+
+
+def plant(monkeypatch: pytest.MonkeyPatch, bug: str) -> None:
+    for change in BUGS[bug]:
+        module, holder, name = change.place()
+        monkeypatch.setattr(holder, name, change.changed(module, inspect.getattr_static(holder, name)))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("bug", "scenario", "broken"),
+    [
+        ("a resumed guard goes on without an absent validator", "a resumed guard", FORK),
+        ("every peer at height 0 is new", "a lost guard at block 1", FORK),
+        ("a guard that is lost signs on without a floor", "a lost guard", FORK),
+        ("the prepared lock is forgotten at a restart", "a restart", FORK),
+        ("a COMMIT is counted from anyone, twice", "a restart", UNSEALED),
+    ],
+)
+def test_the_search_finds_a_planted_bug(monkeypatch: pytest.MonkeyPatch, bug: str, scenario: str, broken: str) -> None:
+    plant(monkeypatch, bug)
+    assert Explorer(SHORT[scenario]).run().broken == broken
+
+
+def test_one_liar_forks_three_validators() -> None:
+    assert Explorer(Scenario(validators=3, last_round=0, liar=1)).run().broken == FORK
+
+
+def test_a_small_search_reaches_decisions_and_finds_nothing() -> None:
+    outcome = Explorer(Scenario(last_round=0, restarts=1)).run()
+    assert outcome.decided
+    assert not outcome.broken
+
+
+def test_a_trace_that_plain_engines_do_not_follow_is_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    plant(monkeypatch, "a COMMIT is counted from anyone, twice")
+    explorer = Explorer(Scenario(last_round=0))
+    assert explorer.run().trace
+    monkeypatch.undo()  # now only the explorer's caches have the bug
+    with pytest.raises(AssertionError, match="no replay"):
+        explorer.run()
