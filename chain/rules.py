@@ -1,12 +1,12 @@
 """Versions of the ledger's rules: what each of them allows, and which one is in force after a block.
 
 A block is always checked by the rules under which it was made. So never edit a version: add a new one. Version 1 is
-that of release 1.0.0. The current version is stored in slot 14 of the Validators contract.
+that of release 1.0.0, and version 2 that of 1.1.0. The current version is stored in slot 14 of the Validators contract.
 Validators change the version through `chain.contracts.upgrade`. docs/ARCHITECTURE.md says how to add one.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from chain.contracts.addresses import VALIDATORS
 from chain.contracts.layout import Slots, StorageReader
@@ -51,32 +51,55 @@ class Rules:
     """The same for a question."""
     option_fields: tuple[str, ...]
     """The same for an option."""
+    # The defaults are what version 1 does. An election keeps the values of the version under which it was created.
+    validators_create: bool = True
+    """Whether a validator may create elections, even if genesis does not let anyone."""
+    schedule_s_max: int | None = None
+    """How far an election's end may lie after the block that sets it; also its longest delivery grace."""
+    close_ahead_s_max: int = 0
+    """How far `closeAt` can put an election's end after its block's time. If this is 0, there is no such function."""
+    watches_late_ballots: bool = False
+    """Whether any ballot dated after a planned end is refused, and those delivered after the end are counted."""
+    keeps_trustees: bool = False
+    """Whether the trustees of an unfinished election stay members, however many ceremonies follow."""
+    fingerprints_definition: bool = False
+    """Whether Belenios' `description` ends with the definition's hash, so that each secret ballot commits to it."""
 
     def secret_gas(self, bytes_count: int) -> int:
         """The gas for one transaction's secret ballots, whose packed records have `bytes_count` bytes in total."""
         return max(bytes_count * self.secret_byte_gas, min(bytes_count * self.small_batch_byte_gas, self.batch_gas_min))
 
 
-_VERSIONS: tuple[Rules, ...] = (
-    Rules(
-        version=1,
-        sealed_bytes_max=256 << 10,
-        cast_ahead_ms_max=15_000,
-        secret_byte_gas=2_400,
-        small_batch_byte_gas=20_000,
-        batch_gas_min=100_000_000,
-        methods={"choose": (None,), "rank": ("schulze", "stv"), "score": ("star",)},
-        definition_fields=(
-            "uuid", "title", "questions", "description", "kinds", "credentials", "roll", "revote", "quorum",
-            "ballots_min", "opens_at", "closes_at", "delivery_grace_s", "registrars", "key_check", "texts",
-        ),
-        question_fields=(
-            "title", "options", "min", "max", "blank", "seats", "majority", "description", "random_order", "type",
-            "method", "unranked",
-        ),
-        option_fields=("name", "description"),
+_FIRST = Rules(
+    version=1,
+    sealed_bytes_max=256 << 10,
+    cast_ahead_ms_max=15_000,
+    secret_byte_gas=2_400,
+    small_batch_byte_gas=20_000,
+    batch_gas_min=100_000_000,
+    methods={"choose": (None,), "rank": ("schulze", "stv"), "score": ("star",)},
+    definition_fields=(
+        "uuid", "title", "questions", "description", "kinds", "credentials", "roll", "revote", "quorum",
+        "ballots_min", "opens_at", "closes_at", "delivery_grace_s", "registrars", "key_check", "texts",
     ),
+    question_fields=(
+        "title", "options", "min", "max", "blank", "seats", "majority", "description", "random_order", "type",
+        "method", "unranked",
+    ),
+    option_fields=("name", "description"),
 )  # fmt: skip
+_SECOND = replace(
+    _FIRST,
+    version=2,
+    definition_fields=(*_FIRST.definition_fields, "organiser"),
+    validators_create=False,
+    schedule_s_max=11 * 366 * 86_400,  # a year more than a gateway allows by its own clock
+    close_ahead_s_max=15,
+    watches_late_ballots=True,
+    keeps_trustees=True,
+    fingerprints_definition=True,
+)
+_VERSIONS: tuple[Rules, ...] = (_FIRST, _SECOND)
 NEWEST = len(_VERSIONS)
 
 

@@ -179,6 +179,14 @@ class ElectionAnswer(SecretFields):
     kinds: Annotated[ElectionKinds, Field(examples=["both"])]
     opens_at: Annotated[int | None, Field(description="seconds since 1970; null: at once", examples=[None])]
     closes_at: Annotated[int | None, Field(description="seconds since 1970; null: never", examples=[1_798_761_600])]
+    planned_closes_at: Annotated[int | None, Field(description="the end as it was first planned", examples=[None])]
+    closed_by_hand: Annotated[bool, Field(examples=[False])]
+    delivered_after_end: Annotated[
+        int | None,
+        Field(description="ballots that reached the chain during the grace; null under version 1", examples=[0]),
+    ]
+    rules_version: Annotated[int, Field(description="the version of the rules that it keeps", examples=[2])]
+    organiser: Annotated[str | None, Field(description="the name of the API key that created it", examples=[None])]
     delivery_grace_s: Annotated[int, Field(examples=[3600])]
     state: Annotated[ElectionStateName, Field(examples=["open"])]
     creator: Annotated[str, Field(examples=[ADDRESS])]

@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import cast
 
 from chain.contracts.elections.records import read_cast_event
-from chain.contracts.elections.storage import Roll
+from chain.contracts.elections.storage import Flag, Roll
 from chain.election.content import KIND_SECRET
 from chain.election.definition import question_document, write_definition
 from chain.election.question import Question
@@ -255,6 +255,11 @@ def election_view(gateway: Gateway, election: ProvenElection) -> answers.Electio
         "quorum": definition.quorum,
         "opens_at": stored.opens_at or None,
         "closes_at": stored.closes_at or None,
+        "planned_closes_at": definition.closes_at or None,
+        "closed_by_hand": Flag.CLOSED_EARLY in stored.flags,
+        "delivered_after_end": stored.late if stored.rules.watches_late_ballots else None,
+        "rules_version": stored.version,
+        "organiser": definition.organiser,
         "extensions": stored.extensions,
         "delivery_grace_s": stored.delivery_grace_s,
         "state": state_name(election, gateway.follower.now_s()),

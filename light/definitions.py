@@ -167,8 +167,10 @@ async def read_election(
         paper, progress = known.paper, known.trustees._replace(done=stored.decrypted.bit_count())
     else:
         key, progress = await slots.read(lambda proven: _read_trustees(proven, stored))
-        is_same = known is not None and key is None
-        paper = known.paper if known and is_same else storage.parse_paper(await fetch_document(stored), key)
+        if known is not None and key is None:
+            paper = known.paper
+        else:
+            paper = storage.parse_paper(await fetch_document(stored), key, stored.version)
     if stored.is_shuffled:  # only a reader of its board can tell whose decryption counts
         progress = progress._replace(done=progress.needed) if Flag.COUNTED in stored.flags else progress
     return ProvenElection(stored, paper, stored.state_at(header.timestamp), storage.read_roll(slots, stored), progress)

@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from chain.block import Header, decode_header
-from chain.contracts.elections.storage import parse_paper
+from chain.contracts.elections.storage import parse_paper, version_in
 from chain.election.content import KIND_NAMES, KIND_SIGNED, Paper, open_marks
 from chain.election.question import Answer, answers_of
 from chain.errors import PeerError
@@ -123,7 +123,7 @@ class PaperProof:
     def paper(self) -> Paper:
         """The ballot paper that this claims; nothing is checked here. Raises ValueError if it is malformed."""
         key = None if self.trustees is None else self.trustees.slots[1].value.to_bytes(32, "big")
-        return parse_paper(self.document, key)
+        return parse_paper(self.document, key, version_in(self.state.slots[1].value))
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,6 @@ from chain.election.definition import DEFINITION_BYTES_MAX, uuid_of
 from chain.election.question import marks_count
 from chain.election.result import Result, Rows, Sums, result_of, rows_of
 from chain.override import Override
-from chain.rules import NEWEST, rules
 from chain.secret import archive
 from chain.secret.archive import BLOCK_BYTES, Entry, Event, InvalidArchive, Read, read_entry, read_exactly
 from chain.secret.audit import BallotBox
@@ -163,7 +162,7 @@ def _read_paper(document: bytes, facts: Facts, domain: Domain) -> Paper:
     stored = facts.stored
     if sha256(document).digest() != stored.definition_hash:
         raise InvalidArchive("the definition is not the one whose hash is on the chain")
-    paper = parse_paper(document, facts.key)
+    paper = parse_paper(document, facts.key, stored.version)
     if paper.definition.uuid != uuid_of(domain, stored.id):
         raise InvalidArchive(f"the definition belongs to another network, or is not that of election {stored.id}")
     form = paper.definition.is_secret, paper.definition.is_shuffled, marks_count(paper.definition.questions)
@@ -243,7 +242,7 @@ def _put_batch(ballots: Sequence[Record], facts: Facts, paper: Paper, box: Ballo
         is_signed = kind not in (KIND_OPEN, KIND_SEALED)
         if kind not in kinds or (is_signed and (not size or len(content) != size or paper.signer(content) != voter)):
             raise InvalidArchive(f"ballot {number} has a kind or a length that is not allowed, or is another voter's")
-        if paper.definition.revote and facts.stored.closes_at and cast_at >= _end_ms(facts.stored):
+        if facts.stored.refuses_from_ms is not None and cast_at >= _end_ms(facts.stored):
             raise InvalidArchive(f"ballot {number} was cast after the end")
     for place, fault in paper.faults([ballot.content for ballot in ballots]) if size else ():
         raise InvalidArchive(f"ballot {first + place}: {fault}")
@@ -259,7 +258,7 @@ def _end_ms(stored: Election) -> int:
 
     A gateway's clock may be ahead. So a ballot that the chain took before a close by hand can be dated after it.
     """
-    return stored.end_ms + (Flag.CLOSED_EARLY in stored.flags) * rules(NEWEST).cast_ahead_ms_max
+    return stored.end_ms + (Flag.CLOSED_EARLY in stored.flags) * stored.rules.cast_ahead_ms_max
 
 
 # --- the decryption and the archive ------------------------------------------------------------------------------

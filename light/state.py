@@ -287,14 +287,17 @@ def _read_lines(content: bytes) -> dict[str, bytes]:
 
 def _election_item(one: ProvenElection) -> dict[str, Any]:
     key = None if one.paper.form is None else one.paper.form.key
-    return {"stored": asdict(one.stored), "key": key, "state": one.state, "roll": one.roll, "trustees": one.trustees}
+    stored = asdict(one.stored)
+    if one.stored.version == 1:  # so that release 1.0.0 can read the file until the rules change
+        del stored["version"], stored["late"]
+    return {"stored": stored, "key": key, "state": one.state, "roll": one.roll, "trustees": one.trustees}
 
 
 def _election(item: dict[str, Any], documents: Table[str]) -> ProvenElection:
     """The inverse of `_election_item`. Raises KeyError or ValueError if the definition is lost or damaged."""
     fields = item["stored"] | _from_hex(item["stored"], "creator", "definition_hash", "shape")
     stored = Election(**fields | {"flags": Flag(fields["flags"])})
-    paper = parse_paper(documents[stored.id].encode(), item["key"] and bytes.fromhex(item["key"]))
+    paper = parse_paper(documents[stored.id].encode(), item["key"] and bytes.fromhex(item["key"]), stored.version)
     if paper.hash != stored.definition_hash:
         raise ValueError("its definition has another hash")
     progress = TrusteeProgress(*item["trustees"])

@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
-from tests.support.next_rules import knowing_rules
+from tests.support.next_rules import NEXT, knowing_rules
 
 pytest_plugins = ["tests.support.leaks", "tests.support.tiers"]
 
@@ -52,6 +52,6 @@ def _restore_root_logger() -> Iterator[None]:
 
 @pytest.fixture
 def next_rules() -> Iterator[None]:
-    """This process acts as a later release, which also knows version 2 of the rules."""
-    with knowing_rules(2):
+    """This process acts as a later release, which also knows the next version of the rules."""
+    with knowing_rules(NEXT):
         yield

@@ -10,6 +10,8 @@ new key is confirmed. Storage, in Solidity's layout:
                                             elections that were created when no key existed use this key
     slot 3  mapping(bytes32 => address[]) votes        keyed by the hash of the proposed set
     slot 4  mapping(uint256 => Ceremony) ceremonies    keyed by ceremony number, starting at 1
+    slot 5  mapping(address => uint256) kept           since version 2: how many unfinished elections need a trustee
+    slot 6  uint256 waiting                            how many such elections wait for the first key
 
     struct Ceremony {
         uint8 phase; uint8 threshold; uint240 sent;    // +0; one bit per trustee, set by its message in this round
@@ -48,7 +50,7 @@ from chain.secret.ceremony import SHARE_BYTES, Dealing
 from chain.secret.trustees import InvalidTrustees, TrusteeGroup
 from merkle.keccak import keccak256
 
-_COUNT, _IN_FORCE, _FIRST, _VOTES, _CEREMONIES = range(5)
+_COUNT, _IN_FORCE, _FIRST, _VOTES, _CEREMONIES, _KEPT, _WAITING = range(7)
 _HEAD, _MEMBERS, _KEY, _CERTIFICATES, _COMMITMENTS = range(5)
 _POINTS, _SHARES, _CONFIRMATIONS, _SHARE_KEYS, _COMPLAINTS = range(5, 10)
 MEMBERS_MAX = 32
@@ -172,10 +174,23 @@ def document_parts(state: StorageReader, found: Ceremony) -> list[list[str]]:
 
 
 def is_trustee(state: StorageReader, address: bytes) -> bool:
-    """Whether the address is a trustee in one of the last RECENT_CEREMONIES ceremonies."""
+    """Whether the address is a trustee in one of the last RECENT_CEREMONIES ceremonies, or is kept (`keep`)."""
+    if state.storage(TRUSTEES, _kept_slot(address)):
+        return True
     last = newest(state)
     found = (read_ceremony(state, number) for number in range(last, max(last - RECENT_CEREMONIES, 0), -1))
     return any(one is not None and address in one.members for one in found)
+
+
+def keep(state: Slots, number: int, elections: int) -> None:
+    """Keep the trustees of a ceremony for so many more elections, or fewer. Number 0 is the coming first key."""
+    found = read_ceremony(state, number)
+    for slot in map(_kept_slot, found.members) if found else (_WAITING,):
+        state.set_storage(TRUSTEES, slot, state.storage(TRUSTEES, slot) + elections)
+
+
+def _kept_slot(address: bytes) -> int:
+    return mapping_slot(int.from_bytes(address, "big"), _KEPT)
 
 
 def complaints(state: StorageReader, found: Ceremony) -> tuple[list[int], list[int]]:
@@ -322,6 +337,9 @@ def _confirm(call: Call, number: int, confirmation: bytes) -> None:
         state.set_storage(TRUSTEES, _IN_FORCE, number)
         if not first_key(state):
             state.set_storage(TRUSTEES, _FIRST, number)
+            if waiting := state.storage(TRUSTEES, _WAITING):
+                keep(state, 0, -waiting)
+                keep(state, number, waiting)
         ABI.emit(call, "KeyConfirmed", number, key)
 
 

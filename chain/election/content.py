@@ -86,7 +86,10 @@ def paper_of(definition: Definition, hash_: bytes, key: bytes | None = None) -> 
     """The ballot paper of an election. `key` is the trustees' key, for a secret election that has one."""
     if key is None:
         return Paper(definition, hash_)
-    text = election_text(definition.uuid, definition.title, definition.description, key, definition.questions)
+    description = definition.description
+    if definition.rules.fingerprints_definition:
+        description += f"\n\nDefinition: 0x{hash_.hex()}"
+    text = election_text(definition.uuid, definition.title, description, key, definition.questions)
     return Paper(definition, hash_, text, read_election(text))
 
 

@@ -8,7 +8,7 @@ definitions have equal bytes, and their SHA-256 names the election: the `uuid` i
 import json
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from fractions import Fraction
 from hashlib import sha256
 from typing import Any
@@ -60,6 +60,9 @@ class Definition:
     `closes_at` is the end as it was first planned: `chain.contracts.elections.storage` has the end in force.
     Without `registrars`, the network's gateways cast the ballots and own the election. `key_check` identifies the key
     from which nullifiers derive. `texts` are the organiser's translations of what voters read, sorted by name.
+    `organiser` is the name of the API key that created the election.
+
+    `version` is that of the rules under which the election was created. The contract stores it beside the document.
     """
 
     uuid: str
@@ -78,6 +81,13 @@ class Definition:
     registrars: tuple[bytes, ...] = ()
     key_check: bytes = bytes(32)
     texts: tuple[tuple[str, str], ...] = ()
+    organiser: str | None = None
+    version: int = field(default=NEWEST, compare=False)
+
+    @property
+    def rules(self) -> Rules:
+        """The rules that this election keeps. Raises UnknownRules."""
+        return rules(self.version)
 
     @property
     def is_secret(self) -> bool:
@@ -119,7 +129,7 @@ def write_definition(definition: Definition, allowed: Rules | None = None) -> by
     """
     allowed = allowed or rules(NEWEST)
     _check(definition, allowed)
-    values = {field.name: getattr(definition, field.name) for field in fields(definition)}
+    values = {one.name: getattr(definition, one.name) for one in fields(definition) if one.name != "version"}
     document = _document(values, allowed.definition_fields, "")
     numbered = enumerate(definition.questions)
     document["questions"] = [question_document(one, allowed, f"questions[{number}].") for number, one in numbered]
@@ -155,7 +165,8 @@ def _only(document: dict[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
 def read_definition(written: bytes, allowed: Rules | None = None) -> Definition:
     """Parse a canonical document. Raises InvalidDefinition for anything that `write_definition` would not write.
 
-    The newest rules, which are the default, read the documents of all versions.
+    `allowed` are the election's own rules. The newest, which are the default, read the documents of all versions, but
+    may give an older election another fingerprint, or other winners.
     """
     allowed = allowed or rules(NEWEST)
     _require(len(written) <= DEFINITION_BYTES_MAX, "definition", f"{len(written)} bytes", _AT_MOST_BYTES)
@@ -166,7 +177,7 @@ def read_definition(written: bytes, allowed: Rules | None = None) -> Definition:
         document["registrars"] = tuple(bytes.fromhex(address[2:]) for address in document["registrars"])
         document["key_check"] = bytes.fromhex(document["key_check"][2:])
         document["texts"] = tuple(document["texts"].items())
-        definition = Definition(**document)
+        definition = Definition(**document, version=allowed.version)
     except (ValueError, KeyError, TypeError, AttributeError):
         raise InvalidDefinition("definition: expected the JSON document of an election, with all its fields") from None
     if write_definition(definition, allowed) != written:
@@ -219,6 +230,8 @@ def _check(one: Definition, allowed: Rules) -> None:
     _require(len(one.key_check) == 32, "key_check", f"{len(one.key_check)} bytes", "32")
     size = sum(_text(part, "texts", 1, TEXTS_BYTES_MAX) for pair in one.texts for part in pair)
     _number(size, "texts", 0, TEXTS_BYTES_MAX, "bytes")
+    if one.organiser is not None:
+        _text(one.organiser, "organiser", 1, TITLE_BYTES_MAX)
 
 
 def _check_schedule(one: Definition) -> None:

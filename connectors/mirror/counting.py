@@ -55,9 +55,9 @@ def statements(rows: Rows) -> Generator[Statement, Any, None]:
 
 
 def _election(id_: Decimal, news: News) -> Generator[Statement, Any, None]:
-    query = "SELECT definition, sums, roll_weight, cancelled_at FROM elections WHERE id = $1"
-    ((document, stored, roll_weight, cancelled_at),) = yield Select(query, (id_,))
-    definition = parse_paper(document.encode(), None).definition
+    query = "SELECT definition, sums, roll_weight, cancelled_at, rules_version FROM elections WHERE id = $1"
+    ((document, stored, roll_weight, cancelled_at, version),) = yield Select(query, (id_,))
+    definition = parse_paper(document.encode(), None, news.columns.get("rules_version", version)).definition
     zeros = None if definition.is_secret else (0,) * marks_count(definition.questions)
     sums = Sums(zeros, 0, 0) if stored is None else Sums(*json.loads(stored))
     if news.roll:

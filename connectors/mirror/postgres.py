@@ -19,6 +19,7 @@ from chain.errors import describe
 from connectors.mirror.counting import Insert, Select, statements
 from connectors.mirror.rows import COLUMNS, Rows, publication_row
 from connectors.mirror.store import (
+    LATER_COLUMNS,
     VERSION,
     MirrorError,
     StoreNotFound,
@@ -70,6 +71,10 @@ class PostgresStore:
                 insert = "INSERT INTO mirror VALUES (true, $1, $2, $3)"
                 await connection.execute(insert, VERSION, domain.chain_id, domain.genesis_hash)
             check_origin(await connection.fetchrow("SELECT version, chain_id, genesis_hash FROM mirror"), domain)
+            for table, name, kind in LATER_COLUMNS:  # ask first: even an ALTER that changes nothing waits for reports
+                query = "SELECT count(*) FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = $2"
+                if not await connection.fetchval(query, f"{SCHEMA}.{table}", name):
+                    await connection.execute(f"ALTER TABLE {table} ADD COLUMN {name} {kind}")
             last: bytes | None = await connection.fetchval("SELECT header FROM blocks ORDER BY number DESC LIMIT 1")
         return last
 

@@ -170,9 +170,11 @@ class Rows:
             if name == "ElectionCreated":  # the event lacks the definition
                 begin, end = ELECTIONS_ABI.tail_bytes(transaction.data, 2)
                 self._add_election(header, arguments[0], transaction.data[begin:end])
-            elif name in ("ElectionClosed", "ElectionExtended"):
-                end = header.timestamp if name == "ElectionClosed" else arguments[2]
+            elif name in ("ElectionClosed", "ElectionEnds", "ElectionExtended"):
+                end = header.timestamp if name == "ElectionClosed" else arguments[-1]
                 self.news[arguments[0]].columns["closes_at"] = _time(end)
+            elif name == "ElectionRules":
+                self.news[arguments[0]].columns["rules_version"] = arguments[1]
             elif name == "ElectionCancelled":
                 self.news[arguments[0]].columns["cancelled_at"] = _time(header.timestamp)
             elif name == "Counted" and arguments[1]:  # a shuffled election has no counts on the chain

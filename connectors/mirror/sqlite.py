@@ -20,6 +20,7 @@ from chain.domain import Domain
 from connectors.mirror.counting import Execute, Insert, statements
 from connectors.mirror.rows import COLUMNS, Row, Rows, publication_row
 from connectors.mirror.store import (
+    LATER_COLUMNS,
     VERSION,
     MirrorError,
     StoreNotFound,
@@ -89,6 +90,11 @@ class SqliteStore:
             check_origin(
                 self._connection.execute("SELECT version, chain_id, genesis_hash FROM mirror").fetchone(), domain
             )
+            for table, name, kind in LATER_COLUMNS:
+                if (name,) not in self._connection.execute(
+                    "SELECT name FROM pragma_table_info(?)", (table,)
+                ).fetchall():
+                    self._connection.execute(f"ALTER TABLE {table} ADD COLUMN {name} {kind}")
             last = self._connection.execute("SELECT header FROM blocks ORDER BY number DESC LIMIT 1").fetchone()
         except sqlite3.OperationalError as error:
             is_missing = error.sqlite_errorcode == sqlite3.SQLITE_CANTOPEN

@@ -8,6 +8,8 @@ from connectors.mirror.rows import Rows
 from light.publication import Published
 
 VERSION = 3  # version of the tables; a change needs a new database
+# Columns that came after release 1.0.0: table, name and type. A mirror adds those that its database lacks.
+LATER_COLUMNS = (("elections", "rules_version", "integer NOT NULL DEFAULT 1"),)
 
 
 class MirrorError(RuntimeError):

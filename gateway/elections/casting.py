@@ -171,7 +171,7 @@ class _BallotBox:
         revote = election is not None and election.definition.revote
         if (earlier := _earlier_attempt(gateway, ballot, revote)) is not None:
             return Cast(earlier, transaction_id, is_retry=True)
-        if election is not None and not _is_open(election, cast_at / 1000 if revote else now_s):
+        if election is not None and not _is_open(election, cast_at / 1000):
             raise ElectionOver(election, state_name(election, cast_at / 1000), ballot, transaction_id)
         other = ballots.by_record_id.get(ballot.record_id)
         if other is not None and other.refusal is None:

@@ -97,7 +97,10 @@ async def end(gateway: Gateway, id_: int, how: Literal["close", "cancel"], wait_
     last = ElectionState.DELIVERING if election.stored.is_secret else ElectionState.OPEN
     if is_sure and election.state > last:
         raise _refusal(gateway, election, Refusal.of_error("ElectionNotOpen", id_, election.state))
-    entry = await _send(gateway, election_call(how, id_), wait_s)
+    call = election_call(how, id_)
+    if how == "close" and election.stored.rules.close_ahead_s_max:
+        call = election_call("closeAt", id_, int(gateway.follower.now_s()))
+    entry = await _send(gateway, call, wait_s)
     if entry.refusal is None:
         return await _changed(gateway, id_, entry)
     election = await gateway.elections.require(id_)

@@ -140,8 +140,10 @@ class Recount:
         same = [old for old in self.seen if old.record_id == new.record_id or (new.kind and old.content == new.content)]
         if same:
             return Outcome.REPEATED if current in same else Outcome.SUPERSEDED
+        if new.cast_at >= NOW_MS + 1000 * HOUR:
+            return Outcome.TOO_LATE
         if self.revote and new.cast_at > NOW_MS + 15_000:
-            return Outcome.TOO_LATE if new.cast_at >= NOW_MS + 1000 * HOUR else Outcome.DEFERRED
+            return Outcome.DEFERRED
         self.seen.append(new)
         return Outcome.ACCEPTED if self.counting()[new.nullifier] is new else Outcome.SUPERSEDED
 

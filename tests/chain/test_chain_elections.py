@@ -108,13 +108,13 @@ def test_election_view_returns_the_values_given_at_creation() -> None:
     assert chain.view(ELECTIONS, "electionCount", height=0) == 0
 
 
-def test_only_members_create_elections_unless_genesis_allows_anyone() -> None:
+def test_only_gateways_create_elections_unless_genesis_allows_anyone() -> None:
     chain = Chain()
     assert create_election(chain, 1, key=GATEWAY).succeeded
     assert create_election(chain, 2, key=OTHER_GATEWAY).succeeded
     assert chain.genesis.validators == VALIDATORS
     written = document(chain.domain, 3)
-    assert chain.run(ELECTIONS, "create", 3, written, sender=VALIDATORS[1]).succeeded
+    assert not chain.run(ELECTIONS, "create", 3, written, sender=VALIDATORS[1]).succeeded
     assert chain.refusal(STRANGER, ELECTIONS, "create", 3, written) == ("NotAllowedToCreate", (STRANGER.address,))
     anyone = Chain(replace(chain.genesis, anyone_creates_elections=True))
     assert create_election(anyone, 3, key=STRANGER).succeeded
@@ -162,7 +162,7 @@ def test_election_state_follows_its_schedule() -> None:
 
 
 def test_an_election_belongs_to_its_registrars_and_not_to_its_creator() -> None:
-    chain = Chain()
+    chain = Chain(replace(GENESIS, anyone_creates_elections=True))
     validator = KEYS[0]
     create_election(chain, 1, key=validator, closes_at=START + 50, roll=True)  # it was faster than the gateway
     create_election(chain, 2, registrars=[POOR.address], closes_at=START + 50, roll=True)

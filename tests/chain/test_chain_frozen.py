@@ -105,7 +105,7 @@ def test_a_released_version_keeps_its_parameters(version: int) -> None:
 def test_the_newest_rules_name_each_method_and_field() -> None:
     newest = rules(NEWEST)
     assert {method for some in newest.methods.values() for method in some} == {None, *METHODS}
-    assert newest.definition_fields == tuple(field.name for field in fields(Definition))
+    assert (*newest.definition_fields, "version") == tuple(field.name for field in fields(Definition))
     assert (newest.question_fields, newest.option_fields) == (Question._fields, Option._fields)
 
 

@@ -1,4 +1,4 @@
-"""Tests that validators can vote for a later version of the rules. Version 2 exists only in tests."""
+"""Tests that validators can vote for a later version of the rules. That version exists only in tests."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -33,12 +33,12 @@ from tests.support.chain import (
     word,
 )
 from tests.support.elections import document, one_of, question
-from tests.support.next_rules import NEXT_CONTRACT, NEXT_RULES, knowing_rules
+from tests.support.next_rules import NEXT, NEXT_CONTRACT, NEXT_RULES, NOW, knowing_rules
 
 pytestmark = pytest.mark.usefixtures("next_rules")
 
 DECIDED, STALE = ProposalStatus.DECIDED, ProposalStatus.STALE
-BALLOT_MAX = {1: 256 << 10, 2: NEXT_RULES.sealed_bytes_max}
+BALLOT_MAX = {1: 256 << 10, NOW: 256 << 10, NEXT: NEXT_RULES.sealed_bytes_max}
 
 
 def propose(chain: Chain, upgrade: Upgrade, *, voters: Sequence[SigningKey] = KEYS[:2]) -> None:
@@ -58,7 +58,7 @@ def cast_sealed(chain: Chain, number: int, size: int) -> int:
     return receipt.event_logs[0].data[128]
 
 
-@pytest.mark.parametrize("first", [1, 2])
+@pytest.mark.parametrize("first", BALLOT_MAX)
 def test_genesis_sets_the_initial_rules_version(first: int) -> None:
     chain = Chain(replace(GENESIS, rules=first))
     assert version(chain) == first
@@ -68,7 +68,7 @@ def test_genesis_sets_the_initial_rules_version(first: int) -> None:
     assert cast_sealed(chain, 2, BALLOT_MAX[first] + 1) == Outcome.NOT_ALLOWED
 
 
-@pytest.mark.parametrize("value", [0, 3, "2", True, None])
+@pytest.mark.parametrize("value", [0, NEXT + 1, "2", True, None])
 def test_genesis_of_unknown_rules_is_refused(value: object) -> None:
     with pytest.raises(GenesisError, match=r"'rules' is .* expected a version from 1 to"):
         parse_genesis(genesis_document(GENESIS) | {"rules": value})
@@ -77,42 +77,42 @@ def test_genesis_of_unknown_rules_is_refused(value: object) -> None:
 def test_validators_activate_newer_rules_by_voting() -> None:
     chain = Chain()
     create_election(chain)
-    changed = Upgrade(2, len(chain.blocks) + 40)
+    changed = Upgrade(NEXT, len(chain.blocks) + 40)
     propose(chain, changed)
     assert decided(chain.state()) == changed
     assert chain.view(VALIDATORS_CONTRACT, "gateways") == GENESIS.gateways
     while chain.head.number < changed.height - 1:
-        assert cast_sealed(chain, chain.head.number, BALLOT_MAX[1] + 1) == Outcome.NOT_ALLOWED
+        assert cast_sealed(chain, chain.head.number, BALLOT_MAX[NOW] + 1) == Outcome.NOT_ALLOWED
     waiting = chain.sign(RICH, STRANGER.address, value=1)
     assert chain.take([waiting]) == ()  # the block that changes the rules has no transactions
     assert chain.head.number == changed.height
-    assert version(chain) == 2
+    assert version(chain) == NEXT
     assert decided(chain.state()) is None
     assert chain.take([waiting])[0].succeeded
-    assert cast_sealed(chain, 1, BALLOT_MAX[2]) == Outcome.ACCEPTED
-    assert version(chain) == 2
+    assert cast_sealed(chain, 1, BALLOT_MAX[NEXT]) == Outcome.ACCEPTED
+    assert version(chain) == NEXT
 
 
 def test_one_vote_or_a_withdrawn_decision_changes_nothing() -> None:
     chain = Chain()
-    changed = Upgrade(2, 10)
+    changed = Upgrade(NEXT, 10)
     propose(chain, changed, voters=KEYS[:1])
     for _ in range(NOTICE_BLOCKS + 10):
         chain.take()
-    assert version(chain) == 1
+    assert version(chain) == NOW
     propose(chain, changed, voters=KEYS[1:2])
     assert decided(chain.state()) is not None
     propose(chain, NO_UPGRADE)
     for _ in range(NOTICE_BLOCKS + 10):
         chain.take()
-    assert version(chain) == 1
+    assert version(chain) == NOW
 
 
 def test_late_upgrade_decision_takes_effect_after_the_notice_period() -> None:
     chain = Chain()
-    propose(chain, Upgrade(2, 1))
+    propose(chain, Upgrade(NEXT, 1))
     decided_at = chain.head.number
-    while version(chain) == 1:
+    while version(chain) == NOW:
         chain.take()
     assert chain.head.number == decided_at + NOTICE_BLOCKS
 
@@ -132,35 +132,35 @@ def test_a_proposal_about_the_rules_is_listed_and_voted_on_like_any_other() -> N
 
 def test_a_later_decision_replaces_the_pending_one() -> None:
     chain = Chain()
-    propose(chain, Upgrade(2, 1))
-    propose(chain, Upgrade(2, 30))
-    while version(chain) == 1:
+    propose(chain, Upgrade(NEXT, 1))
+    propose(chain, Upgrade(NEXT, 30))
+    while version(chain) == NOW:
         chain.take()
     assert chain.head.number == 30
 
 
 def test_no_proposal_leads_back_to_rules_that_are_or_were_in_force() -> None:
     chain = Chain()
-    assert chain.refusal(STRANGER, VALIDATORS_CONTRACT, "proposeRules", 2, 1)[0] == "NotValidator"
+    assert chain.refusal(STRANGER, VALIDATORS_CONTRACT, "proposeRules", NEXT, 1)[0] == "NotValidator"
     assert chain.refusal(KEYS[0], VALIDATORS_CONTRACT, "proposeRules", *NO_UPGRADE) == ("NoUpgrade", ())
-    propose(chain, Upgrade(2, 1))
-    propose(chain, Upgrade(2, 900), voters=KEYS[:1])
-    while version(chain) == 1:
+    propose(chain, Upgrade(NEXT, 1))
+    propose(chain, Upgrade(NEXT, 900), voters=KEYS[:1])
+    while version(chain) == NOW:
         chain.take()
     assert chain.refusal(KEYS[1], VALIDATORS_CONTRACT, "vote", 1) == ("ProposalClosed", (1, STALE))
-    for old in (0, 1, 2):
-        assert chain.refusal(KEYS[1], VALIDATORS_CONTRACT, "proposeRules", old, 900) == ("OldRules", (old, 2))
+    for old in range(NEXT + 1):
+        assert chain.refusal(KEYS[1], VALIDATORS_CONTRACT, "proposeRules", old, 900) == ("OldRules", (old, NEXT))
 
 
 def test_blocks_from_validators_on_an_older_release_stay_valid() -> None:
     """While a quorum runs an older release, the old rules stay in force. Newer nodes accept the quorum's blocks."""
     chain = Chain()
-    propose(chain, Upgrade(2, 1))
+    propose(chain, Upgrade(NEXT, 1))
     while chain.head.number < 40:
         chain.keep(chain.check(_built(chain, ready=False).block))
-    assert version(chain) == 1
+    assert version(chain) == NOW
     chain.take()
-    assert version(chain) == 2
+    assert version(chain) == NEXT
 
 
 def _built(chain: Chain, *, ready: bool) -> Executed:
@@ -172,18 +172,18 @@ def _built(chain: Chain, *, ready: bool) -> Executed:
 
 def test_outdated_release_reports_the_rules_version_it_needs() -> None:
     chain = Chain()
-    propose(chain, Upgrade(2, 1))
+    propose(chain, Upgrade(NEXT, 1))
     for _ in range(NOTICE_BLOCKS - 1):
         chain.take()
     changing = chain.build(()).block
-    with knowing_rules(1):
-        with pytest.raises(NeedsNewerRules, match=r"version 2 of the rules.*run a newer psephos"):
+    with knowing_rules(NOW):
+        with pytest.raises(NeedsNewerRules, match=rf"version {NEXT} of the rules.*run a newer psephos"):
             chain.check(changing)
         chain.check(chain.build(()).block)  # the old program still accepts blocks that keep the old rules
         chain.keep(chain.build(()))
     chain.take()
-    assert version(chain) == 2
-    with knowing_rules(1), pytest.raises(rules.UnknownRules, match="version 2 of the rules"):
+    assert version(chain) == NEXT
+    with knowing_rules(NOW), pytest.raises(rules.UnknownRules, match=f"version {NEXT} of the rules"):
         chain.take()
 
 
@@ -194,8 +194,8 @@ def test_a_new_contract_appears_with_its_version() -> None:
     create_election(chain)
     chain.take([chain.sign(RICH, address, value=9)])
     assert chain.state().code(address) == b""
-    propose(chain, Upgrade(2, 1))
-    while version(chain) == 1:
+    propose(chain, Upgrade(NEXT, 1))
+    while version(chain) == NOW:
         chain.take()
     state = chain.state()
     assert (state.code(address), state.balance(address), state.storage(address, 5)) == (NEXT_CONTRACT.code, 9, 77)
@@ -218,22 +218,22 @@ def test_what_a_version_adds_is_refused_before_it_just_as_by_the_older_program(a
     chain = Chain()
     written = _later_documents(chain)[added]
     creation = chain.sign(GATEWAY, ELECTIONS, ABIS[ELECTIONS].encode_call("create", 1, written))
-    with knowing_rules(1):
+    with knowing_rules(NOW):
         refusal, old = chain.refusal(GATEWAY, ELECTIONS, "create", 1, written), Chain().build([creation])
     assert refusal[0] == "InvalidElection"
     assert chain.refusal(GATEWAY, ELECTIONS, "create", 1, written) == refusal
     assert [receipt.succeeded for receipt in Chain().check(old.block).receipts] == [False]
     with pytest.raises(InvalidDefinition, match=f"{added}: "):
-        write_definition(read_definition(written), rules.rules(1))
+        write_definition(read_definition(written), rules.rules(NOW))
 
-    propose(chain, Upgrade(2, 1))
-    while version(chain) == 1:
+    propose(chain, Upgrade(NEXT, 1))
+    while version(chain) == NOW:
         chain.take()
     assert chain.send(GATEWAY, ELECTIONS, "create", 1, written).succeeded
 
 
 def test_a_later_field_is_left_out_while_it_is_not_set() -> None:
-    with knowing_rules(1):
+    with knowing_rules(NOW):
         written = document(Chain().domain, 1)
     assert write_definition(read_definition(written)) == written
     with pytest.raises(InvalidDefinition, match="canonical form"):

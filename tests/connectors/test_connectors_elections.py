@@ -27,7 +27,7 @@ async def test_a_meeting_is_mirrored_across_a_restart(kind: str, database: Datab
     meeting = Meeting(node := LoneNode(), kind)
     meeting.hold()
     await mirror(node, database, node.chain.head.number - 2)  # before the roll changes, and voter 1 votes again
-    meeting.send(election_call("extend", 1, 1 << 37))
+    meeting.send(election_call("extend", 1, 2_000_000_001))
     await mirror(node, database, node.chain.head.number)
     assert await database.rows('SELECT "index", weight FROM ballots ORDER BY 1') == [(1, 5), (3, 3), (4, 5)]
     assert await database.rows('SELECT "index", replaced_by FROM replaced_ballots ORDER BY 1') == [(0, 2), (2, 3)]

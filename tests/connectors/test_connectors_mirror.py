@@ -109,6 +109,7 @@ async def check_roots(database: Database, node: LoneNode, *elections: int) -> No
     assert root_of(domain, anchors) == state.storage(ANCHORS, ROOT_SLOT)
 
 
+@pytest.mark.parametrize("network", [1], indirect=True)
 async def test_mirror_copies_extreme_values_without_failing(network: Network, database: Database) -> None:
     """Extreme values: U+0000 in a title, an end date after the year 9999, non-UUID ids, and huge product counts."""
     node = network.node

@@ -18,7 +18,7 @@ def version(cluster: Cluster, number: int) -> int:
 
 
 def submit_large(cluster: Cluster) -> httpx.Response:
-    """Send a sealed ballot of 280 KB, which only version 2 allows."""
+    """Send a sealed ballot of 280 KB, which only version 3 allows."""
     ballot = {"election_id": ELECTION, "voter_id": "large", "transaction_id": "large", "encrypted_vote": "x" * 280_000}
     url = f"{cluster.gateway_url}/api/votes/submit"
     return httpx.post(url, json=ballot, headers={"prefer": "wait=20"}, timeout=30, trust_env=False)
@@ -41,25 +41,25 @@ def test_a_network_changes_its_rules_and_loses_no_vote(cluster: Cluster, monkeyp
         restart(cluster, 1)
         early = cluster.psephos("rules", "propose", "--data-dir", str(cluster.data_dir), check=False)
         assert early.returncode != 0
-        assert "not ready: it knows only version 1" in early.stderr
+        assert "not ready: it knows only version 2" in early.stderr
         restart(cluster, 2)
         restart(cluster, 3)
-        assert {version(cluster, number) for number in (1, 2, 3)} == {1}
+        assert {version(cluster, number) for number in (1, 2, 3)} == {2}
         until(lambda: cluster.verb("rules").count("  ready") == 3, 30, "all validators are ready")
-        assert "version 2 can be proposed" in cluster.verb("rules")
+        assert "version 3 can be proposed" in cluster.verb("rules")
         assert "decided" in cluster.verb("rules", "propose", "--height", "1000000")
         assert "takes effect at height 1000000" in cluster.verb("rules")
         assert "decided" in cluster.verb("rules", "withdraw")
         assert "nothing has been proposed" in cluster.verb("gateways", "votes")
-        assert "decided" in cluster.verb("rules", "propose", "--rules-version", "2")
+        assert "decided" in cluster.verb("rules", "propose", "--rules-version", "3")
         shown = cluster.verb("rules")  # on a slow machine, the new rules may take effect before this command runs
-        assert "version 2 is decided" in shown or "version 2 of the rules is in force" in shown
-        until(lambda: {version(cluster, number) for number in (1, 2, 3)} == {2}, 120, "version 2 is in force")
+        assert "version 3 is decided" in shown or "version 3 of the rules is in force" in shown
+        until(lambda: {version(cluster, number) for number in (1, 2, 3)} == {3}, 120, "version 3 is in force")
         until(lambda: submit_large(cluster).is_success, 30, "a large ballot is taken")
     finally:
         voters.stop()
     assert not voters.refused
-    assert "version 2 of the rules is in force" in cluster.verb("rules")
+    assert "version 3 of the rules is in force" in cluster.verb("rules")
     url = f"{cluster.gateway_url}/api/votes/results?election_id={ELECTION}"
     total = len(voters.acknowledged) + 1
     until(lambda: httpx.get(url, trust_env=False).json()["total"] == total, 30, f"{total} ballots are counted")

@@ -25,9 +25,9 @@ from tests.kubernetes.votes import RATE, Voting
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs" / "KUBERNETES.md"
-# Restarts the validators, one at a time, as a later release that also knows version 2 of the rules.
+# Restarts the validators, one at a time, as a later release that also knows the next version of the rules.
 NEXT_RELEASE = f"""
-{{ cat {shlex.quote(str(ROOT / "tests" / "support" / "next_rules.py"))}; echo 'know_rules(2)'; }} > sitecustomize.py
+{{ cat {shlex.quote(str(ROOT / "tests" / "support" / "next_rules.py"))}; echo 'know_rules(NEXT)'; }} > sitecustomize.py
 kubectl create configmap next-release --from-file=sitecustomize.py
 kubectl patch statefulset/validator --patch 'spec: {{template: {{spec: {{
   volumes: [{{name: next, configMap: {{name: next-release}}}}],
@@ -39,7 +39,7 @@ NEWER_RULES = """
 for n in 1 2; do
     kubectl exec validator-$n -- psephos rules propose --key validator/node.key --rpc http://127.0.0.1:8001
 done
-until kubectl exec validator-3 -- psephos rules --rpc http://127.0.0.1:8001 | grep 'version 2 .* in force'; do
+until kubectl exec validator-3 -- psephos rules --rpc http://127.0.0.1:8001 | grep 'version 3 .* in force'; do
     sleep 1
 done
 """

@@ -159,7 +159,10 @@ def test_a_start_reads_no_election(monkeypatch: pytest.MonkeyPatch) -> None:
         node = next(iter(network(3).nodes.values()))
         fill(node.ledger, 3, 1)
         for id_ in range(2, elections + 1):
-            grow(node.ledger, ABI.encode_call("create", id_, document(node.ledger.domain, id_, closes_at=2**32 + id_)))
+            grow(
+                node.ledger,
+                ABI.encode_call("create", id_, document(node.ledger.domain, id_, closes_at=2 * 10**9 + id_)),
+            )
         keys: list[bytes] = []
         monkeypatch.setattr(
             node.database, "get", lambda key, n=node, k=keys: k.append(key) or n.database.values.get(key)

@@ -12,8 +12,6 @@ from node.upgrade import RulesLogger, describe_upgrade
 from tests.support.next_rules import knowing_rules
 from tests.support.runtime_network import KEYS, Node, RuntimeNetwork, network
 
-pytestmark = pytest.mark.usefixtures("next_rules")
-
 
 async def decide(net: RuntimeNetwork, upgrade: Upgrade, voters: int = 3) -> None:
     """Have `voters` validators vote for the upgrade, then run until every running node knows that it is approved."""

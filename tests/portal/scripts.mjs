@@ -24,8 +24,8 @@ const jobs = {
     const { rest, draw } = from(randomness), ballot = makeBallot(readElection(election), code, answers, draw)
     return rest.length ? `it left ${rest.length} numbers` : ballot
   },
-  paper({ definition, key, code, answers, randomness }) {
-    const paper = readPaper(definition, key), { draw } = from(randomness)
+  paper({ definition, key, version, code, answers, randomness }) {
+    const paper = readPaper(definition, key, version), { draw } = from(randomness)
     const ballot = key ? makeBallot(readElection(paper.encryption), code, answers, draw) : signBallot(paper, code, answers, draw)
     return [paper.fingerprint, ballot.packed ?? ballot.signed, ballot.tracker]
   },

@@ -73,10 +73,10 @@ def some_answers(chance: random.Random, questions: tuple[Question, ...]) -> list
 def test_a_page_makes_the_same_ballot_and_tracker_from_a_definition(kinds: str) -> None:
     chance, jobs, expected = random.Random(kinds), [], []
     key = multiply_base(77) if kinds == "secret" else None
-    for _ in range(10):
+    for version in (1, 2) * 5:
         questions = tuple(some_question(chance) for _ in range(chance.randint(1, 4)))
         rules: dict[str, Any] = {"credentials": "codes", "roll": True, "closes_at": 9, "ballots_min": int(bool(key))}
-        definition = Definition("uuid", ODD_TEXT, questions, ODD_TEXT, kinds, **rules)
+        definition = Definition("uuid", ODD_TEXT, questions, ODD_TEXT, kinds, version=version, **rules)
         written, answers = write_definition(definition), some_answers(chance, questions)
         paper, numbers = (
             paper_of(definition, sha256(written).digest(), key),
@@ -89,7 +89,7 @@ def test_a_page_makes_the_same_ballot_and_tracker_from_a_definition(kinds: str) 
         expected.append({"made": [paper.fingerprint, base64.b64encode(ballot).decode(), tracked]})
         job = {"job": "paper", "definition": written.decode(), "key": key and point_text(key), "code": CODE}
         given = [a if q.is_summed else list(q.marks_of(a)) for q, a in zip(questions, answers, strict=True)]
-        jobs.append(job | {"answers": given, "randomness": list(map(str, numbers))})
+        jobs.append(job | {"version": version, "answers": given, "randomness": list(map(str, numbers))})
     assert run(*jobs) == expected
 
 

@@ -41,7 +41,6 @@ class UpgradingWorld(World):
 
 
 @pytest.mark.parametrize("seed", range(8))
-@pytest.mark.usefixtures("next_rules")
 def test_the_rules_change_under_faults(seed: int) -> None:
     world = UpgradingWorld(draw_plan(seed))
     world.run()

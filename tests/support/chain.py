@@ -27,6 +27,7 @@ GATEWAY, OTHER_GATEWAY, RICH, POOR, STRANGER = KEYS[3:8]
 ETHER = 10**18
 START = 1_700_000_000
 GENESIS = Genesis(
+    rules=NEWEST,
     chain_id=7770,
     timestamp=START,
     validators=VALIDATORS,

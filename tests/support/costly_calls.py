@@ -146,6 +146,7 @@ class CostlyChain(SecretChain):
         self.note(GATEWAY, ELECTIONS, "ballots", PLAIN, 0, 1_024)
         self.note(GATEWAY, ELECTIONS, "extend", OPEN, START + 2 * HOUR)
         self.note(GATEWAY, ELECTIONS, "close", OPEN)
+        self.note(GATEWAY, ELECTIONS, "closeAt", OPEN, START + HOUR)
         self.note(GATEWAY, ELECTIONS, "cancel", OPEN)
         self.note(STRANGER, ELECTIONS, "markClient", True)
         anchors = [ABIS[ANCHORS].encode_call("anchor", word(n), word(n), n, "a" * 64) for n in range(1_024)]

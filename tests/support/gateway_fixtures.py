@@ -11,6 +11,7 @@ import httpx
 import pytest
 
 from chain.domain import Domain
+from chain.rules import NEWEST
 from gateway import service
 from gateway.api import anchors
 from gateway.api.fast_records import FastRecords
@@ -21,10 +22,10 @@ from tests.support.peers import DOMAIN
 
 
 @pytest.fixture
-async def network(tmp_path: Path) -> AsyncIterator[Network]:
-    """Validators with a chain, and a way to start gateways in front of them."""
+async def network(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Network]:
+    """Validators with a chain, and a way to start gateways in front of them. A parameter sets the version of rules."""
     async with httpx.AsyncClient(trust_env=False, timeout=60) as client:
-        one = Network(tmp_path, client)
+        one = Network(tmp_path, client, rules=getattr(request, "param", NEWEST))
         await one.start()
         yield one
         await one.stop()

@@ -21,6 +21,7 @@ from aiohttp import web
 
 from chain.evm.settings import EvmSettings
 from chain.genesis import domain_of, genesis_document
+from chain.rules import NEWEST
 from chain.signing import SigningKey
 from gateway import server as gateway_server
 from gateway.access import new_api_key
@@ -173,8 +174,10 @@ class Caller:
 class Network:
     """The node, its three proxies, and any number of gateways."""
 
-    def __init__(self, folder: Path, client: httpx.AsyncClient, evm: EvmSettings | None = None) -> None:
-        self.node = LoneNode(evm=evm)
+    def __init__(
+        self, folder: Path, client: httpx.AsyncClient, evm: EvmSettings | None = None, rules: int = NEWEST
+    ) -> None:
+        self.node = LoneNode(evm=evm, rules=rules)
         self.client = client
         self.folder = folder
         self.proxies: list[ValidatorProxy] = []

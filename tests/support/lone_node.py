@@ -78,10 +78,11 @@ class LoneNode:
     name = "validator-1"
     client_version = "psephos/test"
 
-    def __init__(self, chain_id: int = CHAIN_ID, evm: EvmSettings | None = None) -> None:
+    def __init__(self, chain_id: int = CHAIN_ID, evm: EvmSettings | None = None, rules: int = NEWEST) -> None:
         self.address = VALIDATOR_KEYS[0].address
         self.database = MemoryDatabase()
         genesis = Genesis(
+            rules=rules,
             chain_id=chain_id,
             timestamp=1_700_000_000,
             validators=tuple(key.address for key in VALIDATOR_KEYS),

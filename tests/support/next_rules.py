@@ -1,4 +1,4 @@
-"""Version 2 of the rules, which exists only in tests: it follows the recipe in docs/ARCHITECTURE.md.
+"""The next version of the rules, which exists only in tests: it follows the recipe in docs/ARCHITECTURE.md.
 
 It allows larger sealed ballots, and adds a contract, the counting method `borda` and the field `motto`.
 The program has no switch for it. `know_rules` changes the tables in which a later release would list the version.
@@ -18,10 +18,12 @@ from chain.election.definition import Definition
 from chain.election.question import Question
 
 _ADDRESS = b"psephos" + bytes(12) + b"\x7f"
-_BEFORE = rules.rules(1)
+_REAL = rules._VERSIONS
+_BEFORE = _REAL[-1]
+NOW, NEXT = len(_REAL), len(_REAL) + 1
 NEXT_RULES = replace(
     _BEFORE,
-    version=2,
+    version=NEXT,
     sealed_bytes_max=300 << 10,
     methods={**_BEFORE.methods, "rank": (*_BEFORE.methods["rank"], "borda")},
     definition_fields=(*_BEFORE.definition_fields, "motto"),
@@ -46,12 +48,12 @@ def _borda(question: Question, ballots: methods.Ballots) -> tuple[list[int], lis
 
 
 def know_rules(newest: int) -> None:
-    """Make this process a program that knows the versions up to `newest`, which is 1 or 2."""
-    rules._VERSIONS = (rules.rules(1), NEXT_RULES)[:newest]
-    registry._ADDED[2] = (NEXT_CONTRACT,)
-    vars(definition)["Definition"] = NextDefinition if newest == 2 else Definition
+    """Make this process a program that knows the versions up to `newest`, which is at most NEXT."""
+    rules._VERSIONS = (*_REAL, NEXT_RULES)[:newest]
+    registry._ADDED[NEXT] = (NEXT_CONTRACT,)
+    vars(definition)["Definition"] = NextDefinition if newest == NEXT else Definition
     result.METHODS.pop("borda", None)
-    if newest == 2:
+    if newest == NEXT:
         result.METHODS["borda"] = result.Method("Borda's count", _borda)
     for module in list(sys.modules.values()):  # `chain.rules`, and each module that has imported the constant
         if type(getattr(module, "__dict__", {}).get("NEWEST")) is int:

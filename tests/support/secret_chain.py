@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from chain.calls import CallMessage, call
@@ -40,8 +41,8 @@ HOUR = 3600
 class SecretChain(Chain):
     """A chain, with the secret shares of its three trustees."""
 
-    def __init__(self) -> None:
-        super().__init__(GENESIS)
+    def __init__(self, rules: int = GENESIS.rules) -> None:
+        super().__init__(replace(GENESIS, rules=rules))
         source = random.Random(5)
         self.draw: group.Draw = lambda: source.randrange(group.ORDER)
         self.shares: list[int] = []

@@ -5,6 +5,7 @@ There is one rule for numbers and for ciphertexts: sums += weight × (new marks 
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable
+from dataclasses import replace
 from hashlib import sha256
 
 from chain.contracts import flatlog
@@ -136,6 +137,8 @@ class _BallotBox:
         self._turnout = storage.read_turnout(state, election)
         # How many more voters a shuffled election takes.
         self._room = None if election.voters_max is None else election.voters_max - self._turnout.voters
+        late_ms = election.refuses_from_ms
+        self._too_late = b"" if late_ms is None else min(late_ms, (1 << 48) - 1).to_bytes(6, "big")  # as in a record
         self._entries: list[bytes] = []  # the new entries of the log
         self._leaf_hashes: list[bytes] = []
         self._open: dict[bytes, bytes] = {}  # plain marks that were found to obey the rules
@@ -155,7 +158,7 @@ class _BallotBox:
         state, election, block = self._state, self.election, self._call.block
         record, known_open, prefix = state.record, self._open.get, self._leaf_prefix
         by_nullifier, by_record_id = flatlog.id_prefix(election.number), flatlog.record_id_prefix(election.number)
-        has_roll, voters = Flag.ROLL in election.flags, self._voters
+        has_roll, voters, too_late = Flag.ROLL in election.flags, self._voters, self._too_late
         roll_entries = storage.read_roll(state, election).entries if has_roll else 0
         entries, leaf_hashes, terms = self._entries, self._leaf_hashes, self._terms
         new: dict[bytes, bytes] = {}  # maps the lookup keys of this call's ballots to their log indexes
@@ -191,6 +194,9 @@ class _BallotBox:
                 stored = new.get(record_key) or record(record_key)
                 if stored is not None and self._exists(stored, record_key in new):
                     outcomes.append(Outcome.RECORD_ID_TAKEN)
+                    continue
+                if too_late and data[begin + CAST_AT : begin + KIND_AT] >= too_late:
+                    outcomes.append(Outcome.TOO_LATE)
                     continue
                 if index == full_at:
                     outcomes.append(Outcome.FULL)
@@ -292,6 +298,9 @@ class _BallotBox:
             if not election.is_shuffled:
                 (self._add_encrypted if election.is_secret else self._add_plain)(terms)
             self._add_turnout(terms)
+            is_late = election.state_at(self._call.block.timestamp) is ElectionState.DELIVERING
+            if is_late and election.rules.watches_late_ballots:
+                storage.write_election(self._state, replace(election, late=election.late + count))
             self._state.set_storage(ELECTIONS, election.base + storage.LOG_SIZE, self._first + count)
             appended = self._call.block.appended.setdefault(election.number, Appended(self._first))
             appended.entries += self._entries

@@ -129,7 +129,7 @@ def count(call: Call, id_: int, counts: tuple[int, ...]) -> None:
 def mark_counted(call: Call, election: Election, counts: tuple[int, ...]) -> None:
     """End the trustees' work on an election. A shuffled one has no `counts`."""
     storage.write_election(call.block.state, replace(election, flags=election.flags | Flag.COUNTED))
-    storage.remove_due(call.block.state, election)
+    storage.release_trustees(call.block.state, election)
     ABI.emit(call, "Counted", election.id, counts)
 
 

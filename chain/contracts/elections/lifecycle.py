@@ -19,6 +19,7 @@ from chain.election.definition import (
     uuid_of,
 )
 from chain.election.state import ElectionState
+from chain.rules import Rules
 from chain.secret.ballot import Ciphertext
 from chain.secret.group import IDENTITY
 from chain.state import State
@@ -51,7 +52,8 @@ def create(call: Call) -> bytes:
     call.charge(create_gas(end - begin))
     state, sender, id_ = call.block.state, call.sender, int.from_bytes(call.data[4:36], "big")
     by_gateway = members.is_gateway(state, sender)
-    if not (by_gateway or members.anyone_creates_elections(state) or members.is_validator(state, sender)):
+    by_validator = call.block.rules.validators_create and members.is_validator(state, sender)
+    if not (by_gateway or members.anyone_creates_elections(state) or by_validator):
         raise ABI.revert("NotAllowedToCreate", sender)
     if storage.read_election(state, id_) is not None:
         raise ABI.revert("ElectionExists", id_)
@@ -79,10 +81,13 @@ def create(call: Call) -> bytes:
         ceremony=trustees.key_in_force(state) if definition.is_secret else 0,
         ballots_min=definition.ballots_min,
         shuffled=_shuffled(definition),
+        version=definition.version,
     )
     _store(state, election, definition, document)
     _request_blocks(call, election)
     ABI.emit(call, "ElectionCreated", id_, sender, definition.title)
+    if election.version > 1:
+        ABI.emit(call, "ElectionRules", id_, election.version)
     return b""
 
 
@@ -109,7 +114,20 @@ def _require_definition(call: Call, id_: int, document: bytes) -> Definition:
             raise InvalidDefinition(f"the chain already has {ELECTIONS_MAX} elections, which is the maximum")
     except InvalidDefinition as fault:
         raise ABI.revert("InvalidElection", str(fault)) from None
+    _require_near(call, definition.rules, definition.closes_at, definition.delivery_grace_s)
     return definition
+
+
+def _require_near(call: Call, rules: Rules, closes_at: int, grace_s: int) -> None:
+    """Revert if an election would last too long. Its trustees must keep their shares until it has ended."""
+    if (most := rules.schedule_s_max) is None:
+        return
+    for name, value, limit in (
+        ("closes_at", closes_at, call.block.timestamp + most),
+        ("delivery_grace_s", grace_s, most),
+    ):
+        if value > limit:
+            raise ABI.revert("InvalidElection", f"{name}: {value}, expected at most {limit}")
 
 
 def _store(state: State, election: Election, definition: Definition, document: bytes) -> None:
@@ -123,6 +141,8 @@ def _store(state: State, election: Election, definition: Definition, document: b
         flatlog.leave_ids_unindexed(state, election.number)
     if election.is_secret:
         storage.append(state, storage.SECRET_IDS_SLOT, election.id)
+        if election.rules.keeps_trustees:
+            trustees.keep(state, election.ceremony, 1)
         if not election.is_shuffled:
             storage.write_encrypted(state, election, [Ciphertext(IDENTITY, IDENTITY)] * election.marks_count)
     else:
@@ -144,21 +164,36 @@ def extend(call: Call, id_: int, closes_at: int) -> None:
     if not election.closes_at or not election.closes_at <= closes_at <= TIME_MAX:
         raise ABI.revert("EndNotLater", id_, election.closes_at)
     if closes_at > election.closes_at:
+        _require_near(call, election.rules, closes_at, election.delivery_grace_s)
         moved = replace(election, closes_at=closes_at, extensions=election.extensions + 1)
         storage.write_election(call.block.state, moved)
         _request_blocks(call, moved)
         ABI.emit(call, "ElectionExtended", id_, election.closes_at, closes_at)
 
 
-def close(call: Call, id_: int) -> None:
-    """End the voting now. Registrars may still deliver the ballots that they have accepted."""
-    election = require_own(call, id_)
+def close(call: Call, id_: int, asked_at: int = 0) -> None:
+    """End the voting now. Registrars may still deliver the ballots that they have accepted.
+
+    `asked_at` is the registrar's time, in Unix seconds. It can make the end a little later than the block's time, so
+    that a proposer who backdates the block drops no ballot. The end never comes after the planned one.
+    """
+    election, now = require_own(call, id_), call.block.timestamp
     require_state(call, election, VOTING)
+    latest = min(now + election.rules.close_ahead_s_max, (election.closes_at or TIME_MAX) - 1)
     # A closing time of 0 would mean "never closes", so store 1 if the block's timestamp is 0.
-    closed = replace(election, closes_at=max(call.block.timestamp, 1), flags=election.flags | Flag.CLOSED_EARLY)
+    closed = replace(election, closes_at=max(now, min(asked_at, latest), 1), flags=election.flags | Flag.CLOSED_EARLY)
     if not _end_delivery_if_done(call.block.state, closed):
         _request_blocks(call, replace(closed, opens_at=0))
     ABI.emit(call, "ElectionClosed", id_)
+    if closed.closes_at > max(now, 1):
+        ABI.emit(call, "ElectionEnds", id_, closed.closes_at)
+
+
+def close_at(call: Call) -> bytes:
+    """`close` with the registrar's time. Under version 1 of the rules, there is no such function."""
+    if not call.block.rules.close_ahead_s_max:
+        raise ABI.revert("UnknownFunction", call.data[:4])
+    return ABI.bind("closeAt", CHANGE_GAS, close)(call)
 
 
 def cancel(call: Call, id_: int) -> None:
@@ -169,7 +204,7 @@ def cancel(call: Call, id_: int) -> None:
     election = require_own(call, id_)
     require_state(call, election, (*VOTING, ElectionState.DELIVERING) if election.is_secret else VOTING)
     storage.write_election(call.block.state, replace(election, flags=election.flags | Flag.CANCELLED))
-    storage.remove_due(call.block.state, election)
+    storage.release_trustees(call.block.state, election)
     ABI.emit(call, "ElectionCancelled", id_)
 
 
@@ -192,6 +227,8 @@ def _end_delivery_if_done(state: State, election: Election) -> bool:
     registrars = layout.read_addresses(state, ELECTIONS, election.base + storage.REGISTRARS) or members.gateways(state)
     is_done = all(storage.has_delivered(state, election, one) or storage.is_client(state, one) for one in registrars)
     storage.write_election(state, replace(election, flags=election.flags | Flag.DELIVERED) if is_done else election)
+    if is_done and storage.read_turnout(state, election).voters < election.ballots_min:  # it is never decrypted
+        storage.release_trustees(state, election)
     return is_done
 
 

@@ -13,13 +13,16 @@ struct Election {                               // fields of one slot are listed
     uint64 opensAt; uint64 closesAt;            // +2, seconds
     uint32 deliveryGrace; uint16 flags;         //     see `Flag`
     uint32 extensions;                          //     how often the end was moved
+    uint48 late;                                //     since version 2: the ballots that were delivered after the end
     address creator; uint32 number;             // +3; number: 1-based position in `ids`, used as the log number
     uint32 definitionBytes; uint8 questions;
+    uint16 laterRules;                          //     the version of the rules at its creation, minus 1
     bytes32 definitionHash;                     // +4, SHA-256 of the canonical document
     uint8[32] shape;                            // +5, for each question: its options minus 1, plus 128 if blank
     uint64 ceremony; uint32 ballotsMin;         // +6; ceremony 0 means: the network's first key
     uint128 decrypted;                          //     a bit for each trustee who has decrypted
     uint8 shuffled;                             //     how many of its questions rank or score
+    uint16 laterRulesAgain;                     //     the same as in +3, since a receipt proves only +4 and +6
     uint64 voters; uint64 weight;               // +7, of the ballots that count
     uint64 sealedVoters; uint64 sealedWeight;
     uint64 rollEntries; uint64 rollVoters;      // +8, see `Roll`
@@ -55,9 +58,10 @@ from chain.contracts.addresses import ELECTIONS
 from chain.contracts.contract import Abi
 from chain.contracts.layout import Slots, StorageReader, data_slot, mapping_slot
 from chain.election.content import Paper, paper_of
-from chain.election.definition import read_definition
+from chain.election.definition import InvalidDefinition, read_definition
 from chain.election.result import Sums
 from chain.election.state import ElectionState
+from chain.rules import NEWEST, Rules, rules
 from chain.secret.ballot import Ciphertext
 from chain.state import State
 
@@ -65,9 +69,9 @@ IDS_SLOT, ELECTIONS_SLOT, SECRET_IDS_SLOT, BALLOTS_MIN_SLOT, CLIENTS_SLOT, DUE_I
 LOG_SIZE, LOG_ROOT, _SCHEDULE, _ORIGIN, _DEFINITION_HASH, _SHAPE, _SECRECY, _TURNOUT, _ROLL, _ROLL_HASH = range(10)
 COUNTS, SUMS, REGISTRARS, REGISTRAR, DELIVERED, ROLL_CALLS, SEEN, DECRYPTIONS, OPENED = range(10, 19)
 DUE_AT, COMPLETED, BOARD_HASH, ATTESTED, UPLOADS, ATTESTATIONS = range(19, 25)
-_SCHEDULE_BITS = (64, 64, 32, 16, 32)
-_ORIGIN_BITS = (160, 32, 32, 8)
-_SECRECY_BITS = (64, 32, 128, 8)
+_SCHEDULE_BITS = (64, 64, 32, 16, 32, 48)
+_ORIGIN_BITS = (160, 32, 32, 8, 16)
+_SECRECY_BITS = (64, 32, 128, 8, 16)
 _QUARTERS = (64, 64, 64, 64)
 
 SHUFFLED_ANSWERS_MAX = 10_000  # voters × rank or score questions of a secret election
@@ -96,7 +100,8 @@ class Election:
     """An election's schedule and settings as they are in force. Times are Unix seconds, and 0 if not set.
 
     `ceremony` names the trustees' key of a secret election. It is 0 until the network has its first key.
-    `shuffled` is the number of a secret election's questions that rank or score.
+    `shuffled` is the number of a secret election's questions that rank or score. `version` is that of the rules at
+    its creation. `late` counts the ballots that were delivered after its end, if its rules watch them.
     """
 
     id: int
@@ -114,6 +119,13 @@ class Election:
     ballots_min: int = 0
     decrypted: int = 0
     shuffled: int = 0
+    version: int = 1
+    late: int = 0
+
+    @property
+    def rules(self) -> Rules:
+        """The rules that this election keeps. Raises UnknownRules."""
+        return rules(self.version)
 
     @property
     def base(self) -> int:
@@ -157,6 +169,12 @@ class Election:
         """
         return 1000 * (self.closes_at + (Flag.CLOSED_EARLY in self.flags))
 
+    @property
+    def refuses_from_ms(self) -> int | None:
+        """The first `cast_at` for which a new ballot is refused as too late; None if no date is."""
+        is_planned = self.rules.watches_late_ballots and Flag.CLOSED_EARLY not in self.flags
+        return self.end_ms if self.closes_at and (is_planned or Flag.REVOTE in self.flags) else None
+
     def questions(self) -> Iterator[tuple[int, bool]]:
         """Yield for each question how many options it has, and whether it allows a blank answer."""
         return ((byte % 128 + 1, byte >= 128) for byte in self.shape)
@@ -170,6 +188,8 @@ class Election:
         if self.closes_at and timestamp >= self.closes_at:
             is_over = timestamp >= self.closes_at + self.delivery_grace_s
             return ElectionState.CLOSED if is_over else ElectionState.DELIVERING
+        if Flag.CLOSED_EARLY in self.flags and self.rules.close_ahead_s_max:  # its end may be some seconds ahead
+            return ElectionState.DELIVERING
         return ElectionState.SCHEDULED if timestamp < self.opens_at else ElectionState.OPEN
 
 
@@ -201,13 +221,13 @@ class Turnout(NamedTuple):
 def read_election(state: StorageReader, id_: int) -> Election | None:
     """The election with this id, or None if it does not exist. Reads only slots of `head_slots`, and the first key."""
     base = mapping_slot(id_, ELECTIONS_SLOT)
-    creator, number, size, questions = _read_fields(state, base + _ORIGIN, _ORIGIN_BITS)
+    creator, number, size, questions, later_rules = _read_fields(state, base + _ORIGIN, _ORIGIN_BITS)
     if not number:
         return None
-    opens_at, closes_at, grace_s, flags, extensions = _read_fields(state, base + _SCHEDULE, _SCHEDULE_BITS)
+    opens_at, closes_at, grace_s, flags, extensions, late = _read_fields(state, base + _SCHEDULE, _SCHEDULE_BITS)
     ceremony = ballots_min = decrypted = shuffled = 0
     if flags & Flag.SECRET:
-        ceremony, ballots_min, decrypted, shuffled = _read_fields(state, base + _SECRECY, _SECRECY_BITS)
+        ceremony, ballots_min, decrypted, shuffled, _ = _read_fields(state, base + _SECRECY, _SECRECY_BITS)
         ceremony = ceremony or trustees.first_key(state)
     return Election(
         id=id_,
@@ -225,23 +245,26 @@ def read_election(state: StorageReader, id_: int) -> Election | None:
         ballots_min=ballots_min,
         decrypted=decrypted,
         shuffled=shuffled,
+        version=1 + later_rules,
+        late=late,
     )
 
 
 def read_awaited_end(state: StorageReader, id_: int, timestamp: int) -> int | None:
     """An election's end (0 if it has none), from a single slot. None if it is closed or cancelled at this time."""
-    _, closes_at, grace_s, flags, _ = _read_fields(state, mapping_slot(id_, ELECTIONS_SLOT) + _SCHEDULE, _SCHEDULE_BITS)
+    slot = mapping_slot(id_, ELECTIONS_SLOT) + _SCHEDULE
+    _, closes_at, grace_s, flags, *_ = _read_fields(state, slot, _SCHEDULE_BITS)
     is_over = flags & (Flag.DELIVERED | Flag.CANCELLED) or 0 < closes_at <= timestamp - grace_s
     return None if is_over else closes_at
 
 
 def write_election(state: Slots, one: Election) -> None:
     """Store what `read_election` reads."""
-    schedule = (one.opens_at, one.closes_at, one.delivery_grace_s, one.flags, one.extensions)
-    origin = (int.from_bytes(one.creator, "big"), one.number, one.definition_bytes, len(one.shape))
+    schedule = (one.opens_at, one.closes_at, one.delivery_grace_s, one.flags, one.extensions, one.late)
+    origin = (int.from_bytes(one.creator, "big"), one.number, one.definition_bytes, len(one.shape), one.version - 1)
     _write_fields(state, one.base + _SCHEDULE, _SCHEDULE_BITS, schedule)
     _write_fields(state, one.base + _ORIGIN, _ORIGIN_BITS, origin)
-    secrecy = (one.ceremony, one.ballots_min, one.decrypted, one.shuffled)
+    secrecy = (one.ceremony, one.ballots_min, one.decrypted, one.shuffled, one.version - 1)
     _write_fields(state, one.base + _SECRECY, _SECRECY_BITS, secrecy)
     write_hash(state, one.base + _DEFINITION_HASH, one.definition_hash)
     state.set_storage(ELECTIONS, one.base + _SHAPE, int.from_bytes(one.shape, "little"))
@@ -265,6 +288,11 @@ def paper_slots(id_: int) -> tuple[int, int]:
     """The slot of the definition's hash, and the slot whose lowest 64 bits are `ceremony`, for `eth_getProof`."""
     base = mapping_slot(id_, ELECTIONS_SLOT)
     return base + _DEFINITION_HASH, base + _SECRECY
+
+
+def version_in(secrecy: int) -> int:
+    """An election's version of the rules, from the value of the second of its `paper_slots`."""
+    return 1 + (secrecy >> sum(_SECRECY_BITS[:-1]))
 
 
 def election_ids(state: StorageReader, first: int = 0) -> Iterator[int]:
@@ -301,8 +329,10 @@ def add_due(state: State, election: Election) -> None:
     state.set_storage(ELECTIONS, election.base + DUE_AT, append(state, DUE_IDS_SLOT, election.id))
 
 
-def remove_due(state: State, election: Election) -> None:
-    """Take an election out of `due_ids`, if it is there. The last one takes its place."""
+def release_trustees(state: State, election: Election) -> None:
+    """Note, once, that an election needs no trustee any more. If it is in `due_ids`, the last one takes its place."""
+    if election.is_secret and election.rules.keeps_trustees:
+        trustees.keep(state, election.ceremony, -1)
     if position := state.storage(ELECTIONS, election.base + DUE_AT):
         length, before_first = state.storage(ELECTIONS, DUE_IDS_SLOT), data_slot(DUE_IDS_SLOT) - 1
         last = state.storage(ELECTIONS, before_first + length)
@@ -326,13 +356,18 @@ def trustees_key(state: StorageReader, election: Election) -> bytes | None:
 
 def read_paper(state: State, election: Election) -> Paper:
     """The election's definition, with all that is needed to check its ballots."""
-    return parse_paper(state.record(document_key(election)) or b"", trustees_key(state, election))
+    return parse_paper(state.record(document_key(election)) or b"", trustees_key(state, election), election.version)
 
 
 @lru_cache(maxsize=128)
-def parse_paper(document: bytes, key: bytes | None) -> Paper:
-    """The ballot paper for a definition's document and the trustees' key. Raises InvalidDefinition."""
-    return paper_of(read_definition(document), sha256(document).digest(), key)
+def parse_paper(document: bytes, key: bytes | None, version: int) -> Paper:
+    """The ballot paper for a definition's document, the trustees' key, and the election's version of the rules.
+
+    Raises InvalidDefinition.
+    """
+    if version > NEWEST:
+        raise InvalidDefinition(f"rules: version {version}, expected at most {NEWEST}: run a newer psephos")
+    return paper_of(read_definition(document, rules(version)), sha256(document).digest(), key)
 
 
 # --- who may act -------------------------------------------------------------------------------------------------

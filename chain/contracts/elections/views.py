@@ -174,6 +174,7 @@ CONTRACT = NativeContract(
         "create": lifecycle.create,
         "extend": ABI.bind("extend", lifecycle.CHANGE_GAS, lifecycle.extend),
         "close": ABI.bind("close", lifecycle.CHANGE_GAS, lifecycle.close),
+        "closeAt": lifecycle.close_at,
         "cancel": ABI.bind("cancel", lifecycle.CHANGE_GAS, lifecycle.cancel),
         "delivered": ABI.bind("delivered", lifecycle.CHANGE_GAS, lifecycle.delivered),
         "markClient": ABI.bind("markClient", lifecycle.CHANGE_GAS, lifecycle.mark_client),

@@ -260,6 +260,7 @@ async function checkBallot({ log, record }, block) {
   if (kind === 'secret') { // an election that is older than any key uses the first one, whose number is in slot 2
     const ceremony = secrecy % 2n ** 64n || trustees.storageProof[0].value
     const [, key] = await readSlots(trustees, block, TRUSTEES, [2n, structAt(ceremony, 4) + 2n])
+    if (secrecy >> 232n) definition.description += `\n\nDefinition: ${word(digest)}` // since version 2 of the rules
     tracked = toUtf8Bytes(beleniosText(definition, word(key), content))
   }
   must(record.tracker === fingerprint(tracked) && asText(record.answers) === asText(answers), 'wrong tracker or answers')

@@ -375,6 +375,8 @@ def check_ballot(record: dict[str, Any], election: int, block: Header) -> None:
     if kind == "secret":  # an election that is older than any key uses the first one, whose number is in slot 2
         ceremony = secrecy % 2**64 or int(paper["trustees"]["storageProof"][0]["value"], 16)
         _, key = read_slots(paper["trustees"], block, TRUSTEES, [2, struct_at(ceremony, 4) + 2])
+        if secrecy >> 232:  # since version 2 of the rules
+            definition["description"] += f"\n\nDefinition: 0x{digest:064x}"
         content = belenios_text(definition, key, content)
     elif kind != "signed":
         content = raw(record["nullifier"]) + raw(record["recordId"]) + content

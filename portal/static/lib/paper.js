@@ -1,18 +1,15 @@
 // An election's ballot paper. What a page shows, and what it signs or encrypts for, both come from the one definition.
 
 import { ask } from './api.js'
-import { base64Of, textBytes } from './bytes.js'
+import { base64Of, hexOf, textBytes } from './bytes.js'
 import { sha256 } from './hashes.js'
 
 /**
- * @typedef {{ title: string, description: string, options: { name: string, description: string }[], min: number, max:
- * number,
- *   blank: boolean, seats: number, majority: string | null, random_order: boolean, type: string, method?: string |
- * null,
- *   unranked?: string | null }} Question
- * @typedef {{ uuid: string, title: string, description: string, questions: Question[], kinds: string, credentials:
- * string,
- *   roll: boolean, revote: boolean, quorum: string | null, ballots_min: number, closes_at: number,
+ * @typedef {{ title: string, description: string, options: { name: string, description: string }[], min: number,
+ *   max: number, blank: boolean, seats: number, majority: string | null, random_order: boolean, type: string,
+ *   method?: string | null, unranked?: string | null }} Question
+ * @typedef {{ uuid: string, title: string, description: string, questions: Question[], kinds: string, version: number,
+ *   credentials: string, roll: boolean, revote: boolean, quorum: string | null, ballots_min: number, closes_at: number,
  *   texts: Partial<import('./texts.js').Texts> }} Definition - As in `chain/election/definition.py`.
  * @typedef {import('./api.js').Got<'/api/trustees'>} Trustees
  * @typedef {Awaited<ReturnType<typeof paperOf>>} Paper
@@ -25,11 +22,14 @@ export const pathOf = (id) => /** @type {const} */ (`/api/elections/${encodeURIC
  * Parse a definition. `hash` is its SHA-256, and `fingerprint` the hash that each ballot contains.
  * `encryption` is the election in Belenios' JSON; it is empty without a key.
  * @param {string} written the canonical document @param {string | null} key the trustees'
+ * @param {number} version of the election's rules
  */
-export function readPaper(written, key) {
+export function readPaper(written, key, version) {
   /** @type {Definition} */
-  const definition = JSON.parse(written),
-    { uuid, title: name, description } = definition
+  const definition = { ...JSON.parse(written), version }
+  const { uuid, title: name } = definition
+  const hash = sha256(textBytes(written))
+  const description = definition.description + (version > 1 ? `\n\nDefinition: ${hexOf(hash)}` : '')
   const questions = definition.questions.map(({ type, options, blank, min, max, title: question }) => {
     const answers = options.map((option) => option.name)
     return type === 'choose'
@@ -40,7 +40,7 @@ export function readPaper(written, key) {
     ? JSON.stringify({ version: 1, description, name, group: 'Ed25519', public_key: key, questions, uuid })
     : ''
   const fingerprint = base64Of(sha256(textBytes(encryption || written))).replace('=', '')
-  return { definition, uuid, questions, encryption, fingerprint, hash: sha256(textBytes(written)) }
+  return { definition, uuid, questions, encryption, fingerprint, hash }
 }
 
 /**
@@ -48,8 +48,9 @@ export function readPaper(written, key) {
  * @param {string | number} id
  */
 export async function paperOf(id) {
-  const election = await ask(pathOf(id)),
-    paper = readPaper(election.definition, election.encryption ? JSON.parse(election.encryption).public_key : null)
+  const election = await ask(pathOf(id))
+  const key = election.encryption ? JSON.parse(election.encryption).public_key : null
+  const paper = readPaper(election.definition, key, election.rules_version)
   const trustees =
     paper.definition.kinds === 'secret' ? await ask(`/api/trustees?election_id=${encodeURIComponent(id)}`) : null
   return { ...paper, id, election, trustees }

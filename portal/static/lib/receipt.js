@@ -268,6 +268,7 @@ function* ballotSteps({ log, record }, block) {
     // an election that is older than any key uses the first one, whose number is in slot 2
     const ceremony = secrecy % 2n ** 64n || trustees.storageProof[0].value
     const [, key] = readSlots(trustees, block, TRUSTEES, [2n, structAt(ceremony, 4) + 2n])
+    if (secrecy >> 232n) definition.description += `\n\nDefinition: ${hexOf(word(digest))}` // since version 2
     tracked = textBytes(beleniosText(definition, hexOf(word(key)), record.content))
   }
   must(record.tracker === fingerprint(tracked), 'the tracker is not that of this ballot')

@@ -1,5 +1,5 @@
-"""With this folder on PYTHONPATH, `psephos` acts as a later release, which also knows version 2 of the rules."""
+"""With this folder on PYTHONPATH, `psephos` acts as a later release, which also knows the next version of the rules."""
 
-from tests.support.next_rules import know_rules
+from tests.support.next_rules import NEXT, know_rules
 
-know_rules(2)
+know_rules(NEXT)
