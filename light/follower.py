@@ -91,10 +91,11 @@ class Follower:
 
         This is normally the local time. If the local clock is off by CLOCK_SKEW_S_MAX or more, the time is estimated
         from the timestamps of blocks that arrived as they were made. The head of an idle chain may be much older.
+        Until such a block has come, the validators' clocks count.
         """
         clock_s = time.time()
         if self._offset_s is None:
-            chain_s = max(clock_s, self.head.header.timestamp)
+            chain_s = max(self._pool.time_s(clock_s), self.head.header.timestamp)
         else:
             chain_s = self._offset_s + time.monotonic()
         return clock_s if abs(clock_s - chain_s) < CLOCK_SKEW_S_MAX else chain_s

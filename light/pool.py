@@ -1,6 +1,7 @@
 """The validators that the gateway talks to: their status, the order in which to ask them, and the service level."""
 
 import asyncio
+import contextlib
 import logging
 import math
 import time
@@ -8,7 +9,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from statistics import median_low
+from statistics import median_high, median_low
 from typing import Any, Protocol, TypeVar
 
 from chain.domain import Domain
@@ -76,6 +77,7 @@ class Validator:
     address: bytes = b""
     block_time_s: float = 0.0
     round_trip_s: float = 0.0  # to the other validators, as it reports: their median
+    clock_offset_s: float | None = None  # its Unix time minus time.monotonic(), as of when it became reachable
     latency_ms: float | None = None
     last_error: str | None = None
     last_seen_at: float | None = None  # seconds since 1970
@@ -166,6 +168,12 @@ class Pool:
     def round_trip_s(self) -> float:
         """The usual time of a round trip between two validators. A median, like `block_time_s`."""
         return median_low([one.round_trip_s for one in self.validators if one.reachable] or [0.0])
+
+    def time_s(self, own_s: float) -> float:
+        """The Unix time `own_s`, moved only as far as the clocks of more than half of the validators demand."""
+        now_s = time.monotonic()
+        told = [own_s if one.clock_offset_s is None else one.clock_offset_s + now_s for one in self.validators]
+        return min(max(own_s, median_low(told)), median_high(told))
 
     def note_head(self, height: int, members: Iterable[bytes]) -> None:
         """Record a verified height and the next validator set. Both are used to judge each validator's status."""
@@ -372,6 +380,8 @@ class Pool:
             self._failed(validator, RpcFailure("answered poa_status without its peers"))
             return
         validator.latency_ms = took_s * 1000
+        if not validator.reachable or validator.clock_offset_s is None:
+            await self._read_clock(validator)
         validator.last_seen_at = time.time()
         validator.recent.append(True)
         validator.reachable = True
@@ -382,6 +392,14 @@ class Pool:
         if validator.inactive_reason is not None or not degraded:
             validator.last_error = validator.inactive_reason
         self._set(validator, ValidatorStatus.DEGRADED if degraded else ValidatorStatus.HEALTHY)
+
+    async def _read_clock(self, validator: Validator) -> None:
+        """Learn a validator's time from the block that it would make now. Validators of every version show that."""
+        url, timeout_s = validator.node.rpc_url, min(self._timeout_s, PROBE_S_MAX)
+        with contextlib.suppress(RpcFailure, ValidatorRefusal):
+            block = await self._rpc.call(url, "eth_getBlockByNumber", ("pending", False), timeout_s)
+            if isinstance(block, dict):
+                validator.clock_offset_s = hex_int(block.get("timestamp")) - time.monotonic()
 
     async def _watch(self, validator: Validator) -> None:
         pause_s = self._probe_interval_s

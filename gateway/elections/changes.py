@@ -1,7 +1,6 @@
 """Creates, extends, closes and cancels elections, and changes their rolls. Each returns the answer for its caller."""
 
 import contextlib
-import time
 import unicodedata
 from collections import Counter
 from collections.abc import Iterable
@@ -53,7 +52,7 @@ async def create(gateway: Gateway, body: ElectionBody, wait_s: float) -> tuple[a
     with contextlib.suppress(NoValidator):  # if no validator answers, the chain refuses a duplicate later
         if await elections.get(id_, fresh=True) is not None:
             return await _existing(gateway, body, definition), False  # in doubt, this raises NoValidator
-        if body.closes_at and body.closes_at <= time.time():
+        if body.closes_at and body.closes_at <= gateway.follower.now_s():
             raise not_valid("closes_at", body.closes_at, "a time in the future")
     entry = await _send(gateway, create_call(id_, definition), wait_s)
     if entry.refusal is None:

@@ -82,6 +82,24 @@ async def test_a_wrong_clock_refuses_no_vote(network: Network, monkeypatch: pyte
         monkeypatch.undo()
 
 
+@pytest.mark.parametrize("error_s", [3600, -3600])
+async def test_a_gateway_that_starts_with_a_wrong_clock_goes_by_the_validators(
+    network: Network, monkeypatch: pytest.MonkeyPatch, error_s: int
+) -> None:
+    now_s = int(time.time())
+    async with network.gateway() as (_, api):
+        await create(api, closes_at=now_s + 900)
+    wrong = SimpleNamespace(time=lambda: time.time() + error_s, monotonic=time.monotonic)
+    monkeypatch.setattr("light.follower.time", wrong)
+    lie = {"timestamp": hex(now_s + error_s)}  # one validator has the same wrong clock
+    network.proxies[0].tamper = lambda method, result: result | lie if method == "eth_getBlockByNumber" else result
+    async with network.gateway() as (gateway, api):
+        await until(lambda: gateway.level() == 1, "the validators answer")
+        assert (await api.get("/api/elections/1")).json()["state"] == "open"
+        assert (await api.vote("ann", wait=20)).json()["status"] == "confirmed"
+        await create(api, election_id=2, closes_at=now_s + 900)
+
+
 async def test_election_state_follows_the_clock(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         closes_at = int(time.time()) + 4
