@@ -86,7 +86,7 @@ class Gatekeeper:
             return
         client = address
         if self._keys and need != "code" and not (public and presented is None):
-            key = self._find(presented)
+            key = self.find(presented)
             if key is None:
                 raise Unauthenticated("no-api-key", "Send an API key: `Authorization: Bearer KEY`, or `X-API-Key`.")
             if not _permits(key, need):
@@ -97,7 +97,7 @@ class Gatekeeper:
 
     def permits(self, presented: str | None, need: Need) -> bool:
         """Whether this API key has a scope, or the gateway asks for no keys. Charges no rate limit."""
-        return not self._keys or ((key := self._find(presented)) is not None and _permits(key, need))
+        return not self._keys or ((key := self.find(presented)) is not None and _permits(key, need))
 
     def admit_voter(self, nullifier: bytes, signature: bytes = b"") -> None:
         """Apply the rate limit to a voter, who is identified only by a nullifier. Raises RateLimited.
@@ -109,7 +109,8 @@ class Gatekeeper:
         if signature:
             self._voters.charge(nullifier + signature, "This ballot was sent too often.")
 
-    def _find(self, presented: str | None) -> ApiKeyConfig | None:
+    def find(self, presented: str | None) -> ApiKeyConfig | None:
+        """The settings of an API key; None if it is none of ours."""
         if presented is None:
             return None
         digest = hashlib.sha256(presented.encode(errors="replace")).digest()

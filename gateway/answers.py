@@ -745,6 +745,7 @@ class RecordPending(Answer):
     status: Annotated[Literal["pending"], Field(examples=["pending"])]
     batch_id: NotRequired[BatchId]
     transaction_id: NotRequired[str]
+    record_id: NotRequired[str]
     election_id: NotRequired[int | str]
 
 

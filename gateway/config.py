@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import Annotated, Literal
 
-from pydantic import AfterValidator, Field, SecretStr, field_validator
+from pydantic import AfterValidator, Field, IPvAnyNetwork, SecretStr, field_validator
 from pydantic_settings import SettingsConfigDict
 
 from chain.contracts.elections.records import RECORDS_MAX
@@ -280,6 +280,9 @@ class GatewayConfig(Settings):
     )
     cors_origins: tuple[Origin, ...] = Field(
         default=(), max_length=100, description='origins whose web pages may call this gateway ("*" allows any)'
+    )
+    trusted_proxies: tuple[IPvAnyNetwork, ...] = Field(
+        default=(), max_length=100, description="addresses or networks of the proxies whose X-Forwarded-For is believed"
     )
     validators: tuple[ValidatorConfig, ...] = Field(min_length=1, max_length=100)
     overrides: tuple[Path, ...] = Field(

@@ -89,6 +89,7 @@ def make_app(gateway: Gateway, mount: Mount = NO_MOUNT) -> web.Application:
     app[LOGS] = Logs(gateway.pool, gateway.follower, gateway.chain, gateway.domain)
     records.install(app, gateway)
     ballots.install(app)
+    votes.install(app, gateway)
     by_handler: dict[object, Operation] = {one.handler: one for one in operations}
     app[BY_HANDLER] = by_handler
     app[GUARD] = ConnectionGuard(

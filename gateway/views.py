@@ -188,7 +188,7 @@ async def _status_by_hash(
     return {**shown, "ballots": event.count}
 
 
-def _record_ids(gateway: Gateway, election: int, transaction_id: str) -> list[bytes]:
+def record_ids_of(gateway: Gateway, election: int, transaction_id: str) -> list[bytes]:
     """The record ids to look up for a caller's id, which may be a transaction id or a record id.
 
     The list always has the record id derived from `transaction_id`. If `transaction_id` is itself a hash, it may
@@ -203,7 +203,7 @@ async def local_status(
     gateway: Gateway, election: int, transaction_id: str, named: answers.VoteName
 ) -> answers.VoteStatus | None:
     """Look up a ballot's status in this gateway's memory. Returns None if it is not there. Raises InvalidId."""
-    for record_id in _record_ids(gateway, election, transaction_id):
+    for record_id in record_ids_of(gateway, election, transaction_id):
         entry = gateway.ballots.by_alias(record_id)
         if entry is not None and entry.is_durable and entry.record.election == election:
             shown = _entry_status(gateway, entry, named)
@@ -221,7 +221,7 @@ async def chain_status(
     """
     definition = await gateway.elections.get(election)
     fits = definition is None or gateway.elections.key_fits(definition)
-    record_ids = _record_ids(gateway, election, transaction_id)
+    record_ids = record_ids_of(gateway, election, transaction_id)
     for record_id in record_ids if fits else record_ids[1:]:
         on_chain = await gateway.chain.ballot(election, record_id=record_id, by_quorum=True)
         if on_chain is not None:

@@ -87,10 +87,10 @@ def acknowledgement(anchor: Anchor, status: answers.AnchorStatus) -> answers.Anc
 
 
 def batch_in(request: web.Request, name: str) -> bytes:
-    """The batch id or anchor id in the path, which is a UUID. Raises Problem 422."""
+    """The batch that the path names, by its own UUID or by that of a recent anchor. Raises Problem 422."""
     text = request.match_info[name]
     try:
-        return parse_batch_id(text)
+        return request.app[GATEWAY].anchors.batch_id(parse_batch_id(text))
     except ValueError:
         raise not_valid(name, text, "a UUID") from None
 
@@ -104,7 +104,7 @@ def unknown_anchor(batch_id: bytes) -> Problem:
 async def show(request: web.Request) -> Json[answers.AnchorAnswer]:
     """Show an anchor by its batch id. The anchor id also works if this gateway has seen the anchor recently."""
     gateway = request.app[GATEWAY]
-    batch_id = gateway.anchors.batch_id(batch_in(request, "batch_id"))
+    batch_id = batch_in(request, "batch_id")
     entry = gateway.anchors.entry(batch_id)
     if entry is not None and entry.is_durable and entry.proven is None:
         return answer(gateway.anchors.view(entry.record, entry, None))
@@ -120,7 +120,7 @@ async def show(request: web.Request) -> Json[answers.AnchorAnswer]:
 async def retry(request: web.Request) -> Json[answers.AnchorRetried]:
     """Retry a failed anchor now. The status is 400 if the anchor has not failed."""
     gateway = request.app[GATEWAY]
-    batch_id = gateway.anchors.batch_id(batch_in(request, "anchor_id"))
+    batch_id = batch_in(request, "anchor_id")
     entry = gateway.anchors.entry(batch_id)
     if entry is None or not entry.is_durable:
         if await gateway.chain.anchor(batch_id, by_quorum=True) is not None:

@@ -12,6 +12,8 @@ import orjson
 from aiohttp import hdrs, web
 from multidict import CIMultiDictProxy
 
+from gateway.access import Need
+from gateway.api.callers import address_of, api_key_of
 from gateway.api.csrf import CORS, refuse_cross_site, require_json
 from gateway.api.operations import Handler, Operation, Parameter
 from gateway.bodies import Body
@@ -23,6 +25,7 @@ from light.pool import NoValidator
 from serving.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused
 from serving.bodies import read_body as read_body_bytes
 from serving.connections import ConnectionGuard
+from serving.fairness import CLIENT
 from serving.histogram import Calls
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id
 
@@ -120,16 +123,15 @@ def number_of(request: web.Request, parameter: Parameter, default: Default) -> i
     return int(text)
 
 
-def api_key_of(headers: CIMultiDictProxy[str]) -> str | None:
-    """The API key that came with a request."""
-    scheme, _, key = headers.get("Authorization", "").partition(" ")
-    return key.strip() if scheme.lower() == "bearer" else headers.get("X-API-Key")
+def has_scope(request: web.Request, need: Need) -> bool:
+    """Whether the caller's API key has a scope, or the gateway asks for no keys."""
+    gatekeeper = request.app[GATEWAY].gatekeeper
+    return gatekeeper.permits(api_key_of(request.headers, gatekeeper), need)
 
 
 def may_read(request: web.Request, path: str) -> bool:
     """Whether the caller may call `GET path`. A route that repeats what another route shows must ask this first."""
-    gateway = request.app[GATEWAY]
-    return path in gateway.config.pages.public or gateway.gatekeeper.permits(api_key_of(request.headers), "read")
+    return path in request.app[GATEWAY].config.pages.public or has_scope(request, "read")
 
 
 def _admit(request: web.Request) -> None:
@@ -144,7 +146,7 @@ def _admit(request: web.Request) -> None:
         if gatekeeper.can_refuse:
             # Only reading is public: a POST to the same path may create records.
             public = operation.need == "read" and operation.path in request.app[GATEWAY].config.pages.public
-            gatekeeper.admit(api_key_of(request.headers), request.remote or "", operation.need, public=public)
+            gatekeeper.admit(api_key_of(request.headers, gatekeeper), CLIENT.get(), operation.need, public=public)
         if request.method == hdrs.METH_POST:
             require_json(request)
         if request.query_string:
@@ -198,6 +200,7 @@ async def _refuse_needless_body(request: web.Request) -> None:
 async def _run_handler(request: web.Request, handler: Handler, request_id: str) -> web.StreamResponse:
     request_id = request_id or read_request_id(request.headers.get(REQUEST_ID_HEADER)) or new_request_id()
     REQUEST_ID.set(request_id)  # later log lines and calls to validators carry this id
+    CLIENT.set(address_of(request.remote or "", request.headers, request.app[GATEWAY].config.trusted_proxies))
     try:
         _admit(request)
         if request.method == hdrs.METH_POST and request.body_exists:

@@ -19,7 +19,8 @@ from gateway.access import CALLER, Need
 from gateway.anchors.lookups import LOOKUPS_MAX
 from gateway.answers import AnchorReceived, VoteAnswer
 from gateway.api import anchors
-from gateway.api.common import CALLS, GATEWAY, GUARD, answer, api_key_of, problems, wait_s
+from gateway.api.callers import api_key_of
+from gateway.api.common import CALLS, GATEWAY, GUARD, answer, problems, wait_s
 from gateway.api.csrf import HOSTS, is_from_web_page
 from gateway.api.operations import Handler
 from gateway.api.unreadable import RequestHandler
@@ -61,7 +62,7 @@ class FastRecords:
             return False
         if keeper.requires_keys:
             try:
-                keeper.admit(api_key_of(headers), "", need)
+                keeper.admit(api_key_of(headers, keeper), "", need)
             except Problem:
                 return False
             return True

@@ -13,12 +13,13 @@ from gateway import answers
 from gateway.api.anchors import BATCH_PATH, batch_in, unknown_anchor
 from gateway.api.common import GATEWAY, LOGS, Json, answer, election_id_of, hash_in, number_of
 from gateway.api.operations import Handler, Parameter, Reply, in_path, in_query, number, operation
-from gateway.api.votes import ELECTION_QUERY
+from gateway.api.votes import ELECTION_QUERY, RECORD_QUERY
 from gateway.elections.ballots import UNLOGGED
 from gateway.elections.contents import chosen_marks
 from gateway.problems import Invalid, Problem, key_mismatch
 from gateway.requests import VoteBody, VoteRequest, read_vote, show_batch_id
 from gateway.service import Gateway
+from gateway.views import record_ids_of
 from light.identifiers import ELECTION_ID_FORM, HASH_PATTERN, show_election_id
 from light.logs import LEAVES_MAX, OutOfRange, UnknownBlock, UnknownLog
 from light.pool import StatePruned
@@ -175,6 +176,7 @@ async def leaves(request: web.Request) -> Json[answers.LogLeaves]:
     _RECEIPT,
     ELECTION_QUERY,
     _TRANSACTION,
+    RECORD_QUERY,
     _TRANSACTION_HASH,
     _BALLOT_INDEX,
     _CHOICE,
@@ -187,20 +189,26 @@ async def ballot_receipt(request: web.Request) -> Json[_Document | answers.Recor
     """Get a ballot's receipt.
 
     If the ballot is open (not encrypted), the receipt shows its content only if the caller gives the ballot's `choice`
-    or `answers` (docs/adr/0003).
+    or `answers`, and its own `transaction_id` (docs/adr/0003).
     """
     gateway = request.app[GATEWAY]
     election = election_id_of(request.query.get("election_id"))
     checkpoint = _checkpoint(request)
     place = hash_in(request, "transaction_hash"), number_of(request, _BALLOT_INDEX, None)
-    if "transaction_id" in request.query:
-        on_chain = await _by_transaction_id(request, gateway, election)
+    record_id, is_owner = hash_in(request, "record_id"), False
+    named: answers.RecordPending = {"status": "pending", "election_id": show_election_id(election)}
+    if (transaction_id := request.query.get("transaction_id")) is not None:
+        record_ids = record_ids_of(gateway, election, transaction_id)
+        found_by, on_chain = await _by_id(gateway, election, record_ids, {**named, "transaction_id": transaction_id})
+        is_owner = found_by == record_ids[0]  # anybody can read a record id on the chain
+    elif record_id is not None:
+        _, on_chain = await _by_id(gateway, election, [record_id], {**named, "record_id": hex_of(record_id)})
     else:
         on_chain = await _by_place(request, election, *place)
     if isinstance(on_chain, Json):
         return on_chain
     receipt = await _receipt(request, on_chain, checkpoint)
-    return answer(receipt_document(await _redact_receipt(request, gateway, receipt)))
+    return answer(receipt_document(await _redact_receipt(request, gateway, receipt, is_owner)))
 
 
 @operation(
@@ -221,35 +229,35 @@ async def anchor_receipt(request: web.Request) -> Json[_Document | answers.Recor
     return answer(receipt_document(await _receipt(request, on_chain, checkpoint)))
 
 
-async def _by_transaction_id(
-    request: web.Request, gateway: Gateway, election: int
-) -> ChainRecord | Json[_Document | answers.RecordPending]:
-    transaction_id = request.query["transaction_id"]
-    record_id = gateway.elections.key(election).record_id(transaction_id)
-    entry = gateway.ballots.by_alias(record_id)
-    if entry is not None and entry.is_durable and entry.record.election == election:
-        if entry.waits:
-            return _pending(
-                {"status": "pending", "transaction_id": transaction_id, "election_id": show_election_id(election)}
-            )
-        if entry.outcome in UNLOGGED:
-            raise Problem(404, "unknown-ballot", "This ballot is not in the log: a later ballot of its voter counts.")
-        record_id = entry.record.record_id  # the chain may have the ballot under another record id
-    else:
-        definition = await gateway.elections.get(election)
-        if definition is not None and not gateway.elections.key_fits(definition):
-            raise key_mismatch()
-    on_chain = await gateway.chain.ballot(election, record_id=record_id, by_quorum=True)
-    if on_chain is None:
-        raise Problem(404, "unknown-ballot", "No ballot of this election has this transaction_id.")
-    return on_chain
+async def _by_id(
+    gateway: Gateway, election: int, record_ids: list[bytes], named: answers.RecordPending
+) -> tuple[bytes, ChainRecord | Json[_Document | answers.RecordPending]]:
+    """The first of these ids that a ballot has, and that ballot; or the answer `named` while it is pending."""
+    entries = {one: gateway.ballots.by_alias(one) for one in record_ids}
+    for record_id, entry in entries.items():
+        if entry is not None and entry.is_durable and entry.record.election == election:
+            if entry.waits:
+                return record_id, _pending(named)
+            if entry.outcome in UNLOGGED:
+                detail = "This ballot is not in the log: a later ballot of its voter counts."
+                raise Problem(404, "unknown-ballot", detail)
+    for record_id, entry in entries.items():
+        recorded = record_id if entry is None else entry.record.record_id  # the chain may have it under another id
+        if (on_chain := await gateway.chain.ballot(election, record_id=recorded, by_quorum=True)) is not None:
+            return record_id, on_chain
+    if "record_id" in named:
+        raise Problem(404, "unknown-ballot", "No ballot of this election has this record_id.")
+    definition = await gateway.elections.get(election)
+    if definition is not None and not gateway.elections.key_fits(definition):
+        raise key_mismatch()
+    raise Problem(404, "unknown-ballot", "No ballot of this election has this transaction_id.")
 
 
 async def _by_place(
     request: web.Request, election: int, transaction_hash: bytes | None, index: int | None
 ) -> ChainRecord:
     if transaction_hash is None or index is None:
-        detail = "Give 'transaction_id', or 'transaction_hash' and 'ballot_index'."
+        detail = "Give 'transaction_id', or 'record_id', or 'transaction_hash' and 'ballot_index'."
         raise Problem(400, "missing-parameter", detail)
     on_chain = await request.app[LOGS].ballot_at(election, transaction_hash, index)
     if on_chain is None:
@@ -257,11 +265,11 @@ async def _by_place(
     return on_chain
 
 
-async def _redact_receipt(request: web.Request, gateway: Gateway, receipt: Receipt) -> Receipt:
+async def _redact_receipt(request: web.Request, gateway: Gateway, receipt: Receipt, is_owner: bool) -> Receipt:
     """Remove an open ballot's content from the receipt, unless the caller gives the ballot's `choice`.
 
-    Raises Problem 409 if `choice` is wrong or comes without `transaction_id`. A sealed ballot stays in the receipt,
-    because it is encrypted.
+    Raises Problem 409 if `choice` is wrong, or unless the caller `is_owner`: it knows the `transaction_id`. A sealed
+    ballot stays in the receipt, because it is encrypted.
     """
     record = receipt.record
     if not isinstance(record, Ballot) or (marks := open_marks(record.kind, record.content)) is None:
@@ -270,11 +278,7 @@ async def _redact_receipt(request: web.Request, gateway: Gateway, receipt: Recei
         return without_record(receipt)
     election = await gateway.elections.get(record.election)
     with contextlib.suppress(Invalid):
-        if (
-            election
-            and "transaction_id" in request.query
-            and chosen_marks(election.definition.questions, vote) == marks
-        ):
+        if election and is_owner and chosen_marks(election.definition.questions, vote) == marks:
             return receipt
     raise Problem(409, "not-that-ballot", "No ballot has both this transaction_id and this choice.")
 

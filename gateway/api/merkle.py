@@ -36,7 +36,6 @@ from light.strictjson import Malformed, loads
 from merkle import trees
 from merkle.errors import InvalidProof
 from merkle.leaves import leaf_of
-from serving.fairness import CLIENT
 
 LEAVES_MAX = 10_000
 INLINE_BYTES_MAX = 16 << 10  # a larger body is parsed and checked in a thread, not on the event loop
@@ -154,7 +153,6 @@ def _loads(raw: bytes, model: type[Body]) -> object:
 
 async def _run_in_thread(request: web.Request, work: Callable[[], Result]) -> Result:
     """Run a slow job in a thread, and return its result. All such jobs together get only part of one CPU core."""
-    CLIENT.set(request.remote or "")
     return await request.app[GATEWAY].long_work.run(work)
 
 
@@ -280,7 +278,7 @@ async def _anchors(body: ProofBody, request: web.Request) -> list[_Anchored]:
     if body.anchor_receipt is not None:  # even a small receipt has many signatures to recover
         found.append(await _run_in_thread(request, partial(_anchor_of_receipt, body.anchor_receipt, gateway)))
     if body.batch_id is not None:
-        batch_id = parse_batch_id(body.batch_id)
+        batch_id = request.app[GATEWAY].anchors.batch_id(parse_batch_id(body.batch_id))
         on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
         if on_chain is None or not isinstance(on_chain.record, Anchor):
             raise InvalidProof(f"there is no anchor of batch {show_batch_id(batch_id)}")

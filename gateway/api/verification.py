@@ -127,7 +127,7 @@ async def verify_anchor(request: web.Request) -> Json[answers.BatchVerification]
     If the batch is unknown, `valid` is false.
     """
     gateway = request.app[GATEWAY]
-    batch_id = gateway.anchors.batch_id(batch_in(request, "batch_id"))
+    batch_id = batch_in(request, "batch_id")
     entry = gateway.anchors.entry(batch_id)
     recorded = None if entry is None else entry.record
     wanted = hash_in(request, "merkle_root")

@@ -8,20 +8,20 @@ from typing import Any
 from aiohttp import web
 
 from gateway import answers
-from gateway.api.common import GATEWAY, LOGS, Json, answer, election_id_of, read_body, read_raw, wait_s
+from gateway.api.common import GATEWAY, LOGS, Json, answer, election_id_of, hash_in, read_body, read_raw, wait_s
 from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.operations import Parameter, Reply, in_query, operation
 from gateway.elections.casting import Cast, Casting, answer_for, cast_vote, cast_votes, rejection, repetition
-from gateway.problems import Problem, unknown_election
+from gateway.elections.results import FinalResults
+from gateway.problems import Problem, not_valid, unknown_election
 from gateway.requests import BallotBody, VoteBatchBody, VoteBody, VoteRequest, read_vote, read_votes
 from gateway.service import Gateway
 from gateway.views import (
-    results_view,
     standing_view,
     vote_status,
     vote_view,
 )
-from light.identifiers import ELECTION_ID_PATTERN, parse_hash, show_election_id
+from light.identifiers import ELECTION_ID_PATTERN, HASH_PATTERN, parse_hash, show_election_id
 from light.pool import NoValidator
 from light.receipt import receipt_document
 
@@ -32,8 +32,10 @@ _TRANSACTION = Parameter(
     {"type": "string", "minLength": 1, "maxLength": 256},
     _ID,
     "the caller's own id, the record_id of a ballot, or the hash of a chain transaction",
-    required=True,
 )
+RECORD_QUERY = in_query("record_id", HASH_PATTERN, answers.HASH, "the ballot, if no `transaction_id` is given")
+_FINAL = Parameter("final", {"type": "boolean"}, False, "whether to wait until the results can no longer change")
+FINAL_RESULTS: web.AppKey[FinalResults] = web.AppKey("final_results", FinalResults)
 PENDING = {
     "status": "pending",
     "transaction_hash": None,
@@ -216,6 +218,7 @@ def _add_problem(result: answers.VoteOutcome, problem: Problem) -> None:
     answers.VoteStatus,
     ELECTION_QUERY,
     _TRANSACTION,
+    RECORD_QUERY,
     problems=(409, 503),
 )
 async def transaction_status(request: web.Request) -> Json[answers.VoteStatus]:
@@ -225,19 +228,33 @@ async def transaction_status(request: web.Request) -> Json[answers.VoteStatus]:
     """
     gateway = request.app[GATEWAY]
     election = election_id_of(request.query.get("election_id"))
-    transaction_id = request.query.get("transaction_id")
+    record_id = hash_in(request, "record_id")
+    transaction_id = request.query.get("transaction_id") or (None if record_id is None else "0x" + record_id.hex())
     if not transaction_id:
-        raise Problem(400, "missing-parameter", "The query parameter 'transaction_id' is missing.")
+        raise Problem(
+            400, "missing-parameter", "The query parameter 'transaction_id' is missing: give it, or 'record_id'."
+        )
     return answer(await vote_status(gateway, election, transaction_id))
 
 
-@operation("GET /api/votes/results", "read", "votes", answers.Results, ELECTION_QUERY, problems=(404, 503))
+@operation(
+    "GET /api/votes/results", "read", "votes", answers.Results, ELECTION_QUERY, _FINAL, problems=(404, 503), waits=True
+)
 async def results(request: web.Request) -> Json[answers.Results]:
-    """Get an election's tally, proven at the latest verified block. Pending ballots are counted separately."""
-    gateway = request.app[GATEWAY]
-    id_ = election_id_of(request.query.get("election_id"))
-    result = await gateway.elections.result(id_)
-    if result is None:
-        raise unknown_election(id_)
-    counted = await gateway.counts.result(result)
-    return answer(results_view(counted, gateway.elections.pending_ballots(id_), gateway.follower.now_s()))
+    """Get an election's tally, proven at the latest verified block. Pending ballots are counted separately.
+
+    With `final=true`, the answer comes as soon as nothing can change any more: the result is final and verified, the
+    election is cancelled, it has too few ballots, or its count is disputed. When the time of `Prefer: wait` is over,
+    or at once if too many callers wait, the answer has the tally as it stands.
+    """
+    id_, final = election_id_of(request.query.get("election_id")), request.query.get("final", "false")
+    if final.lower() not in ("true", "false"):
+        raise not_valid("final", final, "true or false")
+    within_s = wait_s(request.headers, request.app[GATEWAY]) if final.lower() == "true" else 0
+    return answer(await request.app[FINAL_RESULTS].read(id_, within_s))
+
+
+def install(app: web.Application, gateway: Gateway) -> None:
+    """Let callers wait for results, until the server stops."""
+    waiting = app[FINAL_RESULTS] = FinalResults(gateway)
+    app.on_shutdown.append(lambda _: waiting.stop())

@@ -20,6 +20,7 @@ from portal.explorer.addresses import address_view
 from portal.explorer.blocks import block_view, summarise_block
 from portal.explorer.search import LOOKUPS, search
 from portal.explorer.transactions import whole_transaction
+from serving.fairness import CLIENT
 
 HEIGHT_MAX = 999_999_999
 CACHED_BLOCKS_MAX = 2_000  # cache entries need no expiry time, because final blocks never change
@@ -55,7 +56,7 @@ class ExplorerState:
 
     def charge(self, request: web.Request, price: int) -> None:
         """Charge a request to its caller's budget. Raises Problem 429."""
-        self._prices.charge(request.remote or "", "This caller has made too many lookups in a short time.", price)
+        self._prices.charge(CLIENT.get(), "This caller has made too many lookups in a short time.", price)
 
     def cached(self, heights: Iterable[int]) -> dict[int, answers.BlockLine]:
         """Return the cached summaries of these blocks, keyed by height. Uncached blocks are left out."""

@@ -5,12 +5,13 @@ import contextlib
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
-from gateway.api.common import GATEWAY, GUARD, Json, answer, api_key_of
+from gateway.api.common import GATEWAY, GUARD, Json, answer, has_scope
 from gateway.api.csrf import refuse_cross_origin
 from gateway.api.operations import Reply, operation
 from gateway.problems import Problem
 from portal.explorer import answers
 from portal.explorer.live import Live, network_view
+from serving.fairness import CLIENT
 from serving.fast_requests import bytes_after_upgrade
 from serving.tasks import cancel_and_wait
 
@@ -27,7 +28,7 @@ _UPGRADED = Reply(answers.LiveMessage, "The connection is now a WebSocket. Each 
 async def network(request: web.Request) -> Json[answers.NetworkAnswer]:
     """The state of the network: its chain, its last final block, and each validator."""
     gateway = request.app[GATEWAY]
-    demo = gateway.config.elections.auto_create and gateway.gatekeeper.permits(api_key_of(request.headers), "admin")
+    demo = gateway.config.elections.auto_create and has_scope(request, "admin")
     return answer({**network_view(gateway), "pages_url": gateway.config.pages.url or None, "demo": demo})
 
 
@@ -45,7 +46,7 @@ async def live(request: web.Request) -> web.StreamResponse:
         raise Problem(426, "websocket-only", "Connect to this address by WebSocket (RFC 6455).")
     own_url = request.app[GATEWAY].config.pages.url
     refuse_cross_origin(request, "may not subscribe to this gateway's live updates", own_url)
-    slots, client = request.app[LIVE].viewer_slots, request.remote or ""
+    slots, client = request.app[LIVE].viewer_slots, CLIENT.get()
     if not slots.take(client):
         raise Problem(503, "too-many-viewers", "Too many viewers are receiving live updates. Reload this page later.")
     try:

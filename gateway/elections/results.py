@@ -1,0 +1,93 @@
+"""Gives an election's results, and lets callers wait until nothing can change them any more.
+
+Anybody may wait, so that is bounded. All who wait for one election share one task, which looks only at the election's
+state until voting has ended. All these tasks together look at a fixed rate at most.
+"""
+
+import asyncio
+import contextlib
+from collections import Counter
+
+from chain.election.state import ElectionState
+from gateway import answers
+from gateway.problems import Unavailable, unknown_election
+from gateway.service import Gateway
+from gateway.views import results_view
+from light.pool import NoValidator
+from serving.fairness import CLIENT, Budget, FairSlots
+from serving.tasks import cancel_and_wait
+
+CONNECTIONS_PER_WAITER = 8  # so waiting callers leave most connections to others
+LOOKS_PER_S = 50
+PAUSE_S = 0.2  # between two looks at one election
+AGAIN_S = 1.0  # a check of a count may end, or a validator return, without a new block
+
+
+async def read_results(gateway: Gateway, id_: int) -> answers.Results:
+    """An election's results as they stand. Raises NotFound, Unavailable or NoValidator."""
+    result = await gateway.elections.result(id_)
+    if result is None:
+        raise unknown_election(id_)
+    counted = await gateway.counts.result(result)
+    return results_view(counted, gateway.elections.pending_ballots(id_), gateway.follower.now_s())
+
+
+def is_settled(results: answers.Results) -> bool:
+    """Whether results can no longer change: they are final and verified, cancelled, never counted, or disputed."""
+    has_no_count = results["state"] == "cancelled" or results.get("reason") or results.get("disputed")
+    return bool(has_no_count) or (results["verified"] and not results["preliminary"])
+
+
+class FinalResults:
+    """The callers who wait for results that are settled."""
+
+    def __init__(self, gateway: Gateway) -> None:
+        self._gateway = gateway
+        self._slots = FairSlots(gateway.config.limits.connections_max // CONNECTIONS_PER_WAITER)
+        self._looks = Budget(1.0)
+        self._watches: dict[int, asyncio.Task[None]] = {}  # by election
+        self._waiting: Counter[int] = Counter()
+
+    async def stop(self) -> None:
+        """Let all who wait have the results as they stand."""
+        await cancel_and_wait(*self._watches.values())
+
+    async def read(self, id_: int, wait_s: float) -> answers.Results:
+        """The results once they are settled; or as they stand after `wait_s` seconds, or at once if too many wait.
+
+        Raises like `read_results`.
+        """
+        if wait_s > 0 and self._slots.take(client := CLIENT.get()):
+            try:
+                await self._wait(id_, wait_s)
+            finally:
+                self._slots.give_back(client)
+        return await read_results(self._gateway, id_)
+
+    async def _wait(self, id_: int, wait_s: float) -> None:
+        if id_ not in self._watches or self._watches[id_].done():
+            self._watches[id_] = asyncio.create_task(self._watch(id_))
+        self._waiting[id_] += 1
+        try:
+            for watch in (await asyncio.wait((self._watches[id_],), timeout=wait_s))[0]:
+                if not watch.cancelled():
+                    watch.result()
+        finally:
+            self._waiting[id_] -= 1
+            if not self._waiting[id_]:
+                del self._waiting[id_]
+                self._watches.pop(id_).cancel()
+
+    async def _watch(self, id_: int) -> None:
+        """Return when the results are settled. Raises NotFound."""
+        gateway = self._gateway
+        while True:
+            height = gateway.follower.head.header.number
+            with contextlib.suppress(NoValidator, Unavailable):
+                has_ended = (await gateway.elections.require(id_)).state >= ElectionState.CLOSED
+                if has_ended and is_settled(await read_results(gateway, id_)):
+                    return
+            await asyncio.sleep(PAUSE_S)
+            await gateway.follower.wait_for(height + 1, AGAIN_S)
+            async with self._looks:
+                self._looks.spend(1 / LOOKS_PER_S)
