@@ -19,7 +19,7 @@ from chain.rules import rules_of
 from chain.state import Reader, State
 from chain.transaction import AccessList, intrinsic_gas_of, usable_gas
 
-CODE_GAS_MAX = 50_000_000  # the most gas that a call may spend on EVM code
+CODE_GAS_MAX = 50_000_000
 _ESTIMATE_PRECISION = 64  # an estimate may be up to 1/64 too high
 
 
@@ -29,10 +29,11 @@ class CallRefused(PeerError):
     `output` is the revert data. If there is none (for example, when gas ran out), `reason` says why the code stopped.
     """
 
-    def __init__(self, output: bytes, reason: str = "") -> None:
+    def __init__(self, output: bytes, reason: str, gas_used: int) -> None:
         super().__init__("execution reverted")
         self.output = output
         self.reason = reason
+        self.gas_used = gas_used
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +60,7 @@ class CallMessage:
     value: int = 0
     gas: int
     gas_price: int = 0
+    code_gas_max: int = CODE_GAS_MAX  # the most gas that `call` may spend if it runs EVM code
     access_list: AccessList = ()
     overrides: Mapping[bytes, AccountOverride] = field(default_factory=dict)
 
@@ -106,7 +108,7 @@ def estimate_gas(
     high = min(message.gas, usable_gas(header.gas_limit))
     result = tried(high)
     if not result.succeeded:
-        raise CallRefused(result.output, result.reason)
+        raise CallRefused(result.output, result.reason, result.gas_used)
     if not result.ran_code:
         return result.gas_used  # this is exact: no EVM code ran, so no gas was refunded or held back
     # The limit cannot be derived from the gas used: contracts pass on at most 63/64 of their gas (EIP-150), and can
@@ -142,10 +144,10 @@ def _simulate(
     for address, override in message.overrides.items():
         _apply(state, address, override)
     if budget is not None and runs_evm_code(state, to):
-        gas = min(gas, GAS_LIMIT_MAX if in_transaction else CODE_GAS_MAX)
+        gas = min(gas, GAS_LIMIT_MAX if in_transaction else message.code_gas_max)
         budget.tracer = tracer
         if not in_transaction:
-            budget.gas_max = CODE_GAS_MAX
+            budget.gas_max = message.code_gas_max
     else:
         budget = None
     intrinsic_gas = message.intrinsic_gas

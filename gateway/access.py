@@ -93,7 +93,7 @@ class Gatekeeper:
                 raise Forbidden("scope-missing", f"This API key lacks the scope '{need}'.")
             client = key.name
         CALLER.set(client)
-        self._clients.charge(client, "This client has sent too many requests.")
+        self._clients.charge(client, "This client has sent too many requests (setting `rates.client_per_s`).")
 
     def permits(self, presented: str | None, need: Need) -> bool:
         """Whether this API key has a scope, or the gateway asks for no keys. Charges no rate limit."""
@@ -105,9 +105,11 @@ class Gatekeeper:
         Anybody can copy a signed ballot. So its voter pays for it once, and its copies have a limit of their own.
         """
         if not signature or nullifier + signature not in self._voters:
-            self._voters.charge(nullifier, "This voter has sent too many votes.")
+            self._voters.charge(nullifier, "This voter has sent too many votes (setting `rates.voter_per_minute`).")
         if signature:
-            self._voters.charge(nullifier + signature, "This ballot was sent too often.")
+            self._voters.charge(
+                nullifier + signature, "This ballot was sent too often (setting `rates.voter_per_minute`)."
+            )
 
     def find(self, presented: str | None) -> ApiKeyConfig | None:
         """The settings of an API key; None if it is none of ours."""

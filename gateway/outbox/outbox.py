@@ -91,7 +91,10 @@ class Outbox:
             # After a crash, the journal tells the two apart by their times, so these must rise even if the clock falls.
             entry.received_at_ms = entry.updated_at_ms = max(entry.received_at_ms, known.received_at_ms + 1)
         if self.pending_count >= self._count_max or self.pending_bytes >= self._bytes_max:
-            raise Unavailable("journal-full", "Too many records are pending; try again later.")
+            limit = "pending_max" if self.pending_count >= self._count_max else "pending_bytes_max"
+            raise Unavailable(
+                "journal-full", f"Too many records are pending (setting `limits.{limit}`); try again later."
+            )
         if self._exceeds_quota(entry):
             raise Unavailable("journal-full", "This election or caller has too many pending records; try again later.")
         if self._journal is None:

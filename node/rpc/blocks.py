@@ -16,7 +16,7 @@ from chain.evm.budget import failure_of
 from chain.receipt import EventLog, TransactionReceipt
 from chain.state import State
 from merkle.keccak import keccak256
-from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, invalid_params
+from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, TIMED_OUT, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
 from node.rpc.pacing import OnTick, Turns, make_gil_yielder
 from node.rpc.params import BlockRef
@@ -100,7 +100,7 @@ class Blocks:
             return 0 if ref.tag == "earliest" else head
         return ref.height if ref.height <= head else None
 
-    def span(self, first: BlockRef, last: BlockRef, blocks_max: int) -> range:
+    def span(self, first: BlockRef, last: BlockRef, blocks_max: int, setting_name: str) -> range:
         """Return the range of heights from block `first` to block `last`, inclusive.
 
         Raises RpcError -32602 if the range is reversed or ends beyond the head. Without this error, a caller could
@@ -122,7 +122,7 @@ class Blocks:
             raise RpcError(
                 LIMIT_EXCEEDED,
                 f"block range too wide: {len(span)} blocks, but the limit is {blocks_max}; "
-                f"try {start:#x} to {start + blocks_max - 1:#x}",
+                f"try {start:#x} to {start + blocks_max - 1:#x}" + setting(setting_name),
             )
         return span
 
@@ -183,10 +183,15 @@ class Blocks:
     async def run_code(self, run: Callable[[OnTick], T], timeout_s: float = math.inf) -> T:
         """Run EVM code in a thread. `run` gets a callback to call often, which raises TimeoutError on time-out.
 
-        `timeout_s` can shorten the node's own time limit, but not extend it.
+        `timeout_s` can shorten the node's own time limit, but not extend it. Raises RpcError when it is over.
         """
-        on_tick = make_gil_yielder(time.monotonic() + min(timeout_s, self._limits.code_timeout_s))
-        return await self._code_budget.run(partial(run, on_tick), self._code_thread)
+        limit_s = min(timeout_s, self._limits.code_timeout_s)
+        on_tick = make_gil_yielder(time.monotonic() + limit_s)
+        try:
+            return await self._code_budget.run(partial(run, on_tick), self._code_thread)
+        except TimeoutError:
+            whose = " (the request's 'timeout')" if limit_s == timeout_s else setting("code_timeout_s")
+            raise RpcError(TIMED_OUT, f"request timed out: code may run for {limit_s:g} s{whose}") from None
 
     async def load(self, height: int) -> LoadedBlock:
         """Load the final block at `height`, in a thread if it is large. Raises LedgerError if it is not stored."""

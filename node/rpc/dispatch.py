@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from chain.errors import InvalidTransaction, NotAdmitted
 from chain.hexes import parse_data
 from node.rpc import jsonrpc
-from node.rpc.jsonrpc import Invalid, Request, RpcError
+from node.rpc.jsonrpc import Invalid, Request, RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.methods import Method
 from node.rpc.pacing import READ_SLICE_S, Turns
@@ -98,7 +98,9 @@ class Dispatcher:
         if values * VALUE_BYTES <= len(body):
             return self._read(body), 0
         if values > values_max:
-            return jsonrpc.refused(jsonrpc.INVALID_REQUEST, str(too_many_values(values_max))), 0
+            return jsonrpc.refused(
+                jsonrpc.INVALID_REQUEST, str(too_many_values(values_max)) + setting("json_values_max")
+            ), 0
         if not self._values.take(values):
             return jsonrpc.refused(jsonrpc.LIMIT_EXCEEDED, "too many large messages are in progress: try again"), 0
         return self._read(body), values
@@ -243,7 +245,10 @@ def _write(request: Request, outcome: object, bytes_max: int) -> bytes | None:
         return jsonrpc.write_error(request.id, outcome)
     response = jsonrpc.write_result(request.id, outcome)
     if len(response) > bytes_max:
-        error = RpcError(jsonrpc.RESPONSE_TOO_LARGE, f"response too large: only {bytes_max} bytes are available for it")
+        error = RpcError(
+            jsonrpc.RESPONSE_TOO_LARGE,
+            f"response too large: only {bytes_max} bytes are available for it" + setting("response_bytes_max"),
+        )
         return jsonrpc.write_error(request.id, error)
     return response
 
@@ -256,7 +261,7 @@ def _as_rpc_error(error: Exception, method: str) -> RpcError:
         data = {"reason": error.reason.name} if isinstance(error.reason, NotAdmitted) else None
         return RpcError(jsonrpc.SERVER_ERROR, str(error), data)
     if isinstance(error, TimeoutError):
-        return RpcError(jsonrpc.TIMED_OUT, "request timed out")
+        return RpcError(jsonrpc.TIMED_OUT, "request timed out" + setting("call_timeout_s"))
     logger.error("JSON-RPC method %s failed", method, exc_info=error)
     return RpcError(jsonrpc.INTERNAL_ERROR, "internal error")
 

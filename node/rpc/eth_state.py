@@ -16,12 +16,15 @@ from chain.contracts.registry import contracts_of
 from chain.domain import Domain
 from chain.errors import InvalidTransaction
 from chain.evm.budget import runs_evm_code
+from chain.evm.frame import OUT_OF_GAS
 from chain.evm.reasons import solidity_reason
+from chain.evm.transaction import GAS_LIMIT_MAX
 from chain.hexes import data, quantity
 from chain.rules import NEWEST
 from chain.state import State, prove_account
+from chain.transaction import usable_gas
 from node.rpc.group import MethodGroup
-from node.rpc.jsonrpc import REVERTED, SERVER_ERROR, RpcError, invalid_params
+from node.rpc.jsonrpc import REVERTED, SERVER_ERROR, RpcError, invalid_params, setting
 from node.rpc.methods import JsonType, Param, optional, rpc
 from node.rpc.pacing import OnTick, Pace, encoded
 from node.rpc.params import (
@@ -142,10 +145,11 @@ class StateMethods(MethodGroup):
         def simulate(message: CallMessage, on_tick: OnTick) -> bytes:
             result = call(self._chain, header, message, self._chain.domain, on_tick)
             if not result.succeeded:
-                raise CallRefused(result.output, result.reason)
+                raise CallRefused(result.output, result.reason, result.gas_used)
             return result.output
 
-        return data(await self._simulate(simulate, header, message_of(request, gas, overrides, self._chain.domain)))
+        message = message_of(request, gas, overrides, self._chain.domain, self._limits.code_gas_max)
+        return data(await self._simulate(simulate, header, message, is_estimate=False))
 
     @rpc("eth_estimateGas", _CALL, _BLOCK, _OVERRIDES, result=QUANTITY)
     async def estimate_gas(self, request: CallRequest, ref: BlockRef, overrides: Overrides) -> str:
@@ -155,12 +159,14 @@ class StateMethods(MethodGroup):
         def simulate(message: CallMessage, on_tick: OnTick) -> int:
             return estimate_gas(self._chain, header, message, self._chain.domain, on_tick)
 
-        message = message_of(request, request.gas or header.gas_limit, overrides, self._chain.domain)
-        gas = await self._simulate(simulate, header, message)
+        message = message_of(request, request.gas or header.gas_limit, overrides, self._chain.domain, GAS_LIMIT_MAX)
+        gas = await self._simulate(simulate, header, message, is_estimate=True)
         self._check_funds(header, request, gas, overrides)
         return quantity(gas)
 
-    async def _simulate(self, simulate: Callable[[CallMessage, OnTick], T], header: Header, message: CallMessage) -> T:
+    async def _simulate(
+        self, simulate: Callable[[CallMessage, OnTick], T], header: Header, message: CallMessage, *, is_estimate: bool
+    ) -> T:
         """Run `simulate` for a call. Cheap calls run on the event loop, expensive ones in a thread. Raises RpcError.
 
         Calls that execute EVM code always run in a dedicated thread, and have a time limit.
@@ -179,7 +185,20 @@ class StateMethods(MethodGroup):
                         raise
             return await self._blocks.read_in_thread(partial(simulate, message, lambda: None))
         except CallRefused as refusal:
-            raise _refusal(message, refusal) from None
+            raise _name_gas_limit(
+                _refusal(message, refusal), refusal, *self._gas_limit(header, message, is_estimate)
+            ) from None
+
+    def _gas_limit(self, header: Header, message: CallMessage, is_estimate: bool) -> tuple[int, str]:
+        """The lowest of the limits on a call's gas, and the end of a message that says where it is set."""
+        of_block = usable_gas(header.gas_limit) if is_estimate else header.gas_limit
+        limits = {message.gas: " (the request's field 'gas')", of_block: " (see the genesis field 'gasLimit')"}
+        if (evm := self._chain.genesis.evm) is not None and self._runs_evm_code(header, message):
+            whose = " (EIP-7825)" if is_estimate else setting("code_gas_max")
+            limits[message.code_gas_max] = (
+                f"{whose}; in a block, code gets {evm.gas} (genesis field 'evm.gas', --evm-gas)"
+            )
+        return min(limits.items())
 
     def _runs_evm_code(self, header: Header, message: CallMessage) -> bool:
         overridden = message.overrides.get(message.to)
@@ -269,7 +288,7 @@ def check_chain_id(request: CallRequest, chain_id: int) -> None:
         raise invalid_params(f"invalid argument 0 (transaction): field 'chainId': {wanted}")
 
 
-def message_of(request: CallRequest, gas: int, overrides: Overrides, domain: Domain) -> CallMessage:
+def message_of(request: CallRequest, gas: int, overrides: Overrides, domain: Domain, code_gas_max: int) -> CallMessage:
     """Convert a JSON-RPC call request to a CallMessage, with `gas` as its gas limit. Raises RpcError."""
     check_chain_id(request, domain.chain_id)
     return CallMessage(
@@ -278,6 +297,7 @@ def message_of(request: CallRequest, gas: int, overrides: Overrides, domain: Dom
         data=request.data,
         value=request.value,
         gas=gas,
+        code_gas_max=code_gas_max,
         gas_price=request.tip,
         access_list=request.access_list,
         overrides=overrides,
@@ -290,6 +310,20 @@ def _refusal(message: CallMessage, refusal: CallRefused) -> RpcError:
     contract = contracts_of(NEWEST).get(message.to)
     text = describe_revert(refusal.output, contract.abi if contract else None)
     return RpcError(REVERTED, f"{text}; {refusal.reason}" if refusal.reason else text, data(refusal.output))
+
+
+def _name_gas_limit(error: RpcError, refusal: CallRefused, limit: int, source: str) -> RpcError:
+    """Add the limit to the error of a call that has run out of gas.
+
+    An inner call that does so leaves each of its callers 1/64 of their gas, with which they usually revert.
+    """
+    if refusal.reason.endswith(OUT_OF_GAS):
+        return RpcError(error.code, f"{error.message}: the limit is {limit}{source}", error.data)
+    if not refusal.reason and 16 * refusal.gas_used > 15 * limit:
+        return RpcError(
+            error.code, f"{error.message}; it used {refusal.gas_used} gas, and the limit is {limit}{source}", error.data
+        )
+    return error
 
 
 _TEXT_CHARS_MAX = 200

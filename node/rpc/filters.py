@@ -17,7 +17,7 @@ from chain.hexes import data, quantity
 from chain.transaction import Transaction
 from node.rpc.blocks import Blocks
 from node.rpc.group import MethodGroup
-from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, invalid_params
+from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
 from node.rpc.logs import LogMatcher, LogSearch
 from node.rpc.methods import JsonType, Param, rpc
@@ -160,7 +160,10 @@ class LogMethods(MethodGroup):
     def _add(self, filter_: Filter) -> str:
         self._forget_idle(filter_.used_s)
         if not self._filter_slots.take(filter_.client):
-            raise RpcError(LIMIT_EXCEEDED, f"too many filters: the limit is {self._limits.filters_max}; uninstall one")
+            raise RpcError(
+                LIMIT_EXCEEDED,
+                f"too many filters: the limit is {self._limits.filters_max}; uninstall one" + setting("filters_max"),
+            )
         filter_id = secrets.randbits(127) | 1 << 127
         self._filters[filter_id] = filter_
         return quantity(filter_id)

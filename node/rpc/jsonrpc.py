@@ -39,6 +39,11 @@ def invalid_params(message: str) -> RpcError:
     return RpcError(INVALID_PARAMS, message)
 
 
+def setting(*names: str) -> str:
+    """The end of a message about a limit, which names the settings of `Limits` that change it."""
+    return f" (see {' and '.join(names)} in [rpc.limits])"
+
+
 class Request(NamedTuple):
     """A well-formed request. A notification is executed but never answered, even if it fails."""
 
@@ -76,7 +81,8 @@ def read(body: bytes, *, batch_items_max: int, depth_max: int, values_max: int =
     if not document:
         return refused(INVALID_REQUEST, "empty batch")
     if len(document) > batch_items_max:
-        return refused(INVALID_REQUEST, f"batch too large: {len(document)} requests; the limit is {batch_items_max}")
+        text = f"batch too large: {len(document)} requests; the limit is {batch_items_max}"
+        return refused(INVALID_REQUEST, text + setting("batch_items_max"))
     return RpcMessage(tuple(map(_read_request, document)), is_batch=True)
 
 

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, fields
 from typing import Annotated
 
+from chain.calls import CODE_GAS_MAX
 from node.rpc.jsonrpc import VALUES_MAX
 
 
@@ -21,6 +22,7 @@ class Limits:
     batch_items_max: Annotated[int, "Maximum number of requests in a batch."] = 2_000
     call_timeout_s: Annotated[float, "Time limit of a call or a whole batch; keep it above poll_wait_ms_max."] = 45.0
     code_timeout_s: Annotated[float, "Time limit for running EVM code in one call."] = 5.0
+    code_gas_max: Annotated[int, "Maximum gas for EVM code in one eth_call or debug_traceCall."] = CODE_GAS_MAX
     reading_share: Annotated[float, "Average share of a CPU core for long reads. A burst may last 1 s."] = 0.2
     strangers_share: Annotated[float, "Share of a CPU core for all calls but gateways', while records wait."] = 0.1
     response_bytes_max: Annotated[int, "Maximum size of a response. A batch counts as one response."] = 64 << 20

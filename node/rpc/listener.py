@@ -12,7 +12,7 @@ from node.rpc import jsonrpc
 from node.rpc.api import Api
 from node.rpc.dispatch import DENSE_MESSAGES_MAX, Dispatcher
 from node.rpc.fast_calls import CallGroups, FastCallHandler
-from node.rpc.jsonrpc import RpcError
+from node.rpc.jsonrpc import RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.methods import methods_of
 from node.rpc.ports import NodePort
@@ -36,6 +36,7 @@ SHUTDOWN_S = 0.5
 BACKLOG = 1_024
 JSON = "application/json"
 
+_BODY_SETTINGS = {408: setting("sender_timeout_s"), 413: setting("body_bytes_max")}
 _STATUS = (  # the calls whose results the status page shows
     b'[{"jsonrpc":"2.0","id":1,"method":"poa_status","params":[]},'
     b'{"jsonrpc":"2.0","id":2,"method":"poa_getValidators","params":["latest"]}]'
@@ -139,7 +140,7 @@ class RpcListener:
         try:
             body = await read_body(request, self._guard.body_timeout_s(request), guard=self._guard)
         except BodyRefused as refused:  # the client's fault: the body is invalid, too slow, or cut off
-            response = refusal(refused.status, refused.reason)
+            response = refusal(refused.status, refused.reason + _BODY_SETTINGS.get(refused.status, ""))
             response.headers.update(refused.headers)
             return response
         answer = await self._dispatcher.answer(body, lambda: request.transport is not None)
@@ -158,7 +159,11 @@ class RpcListener:
             return refusal(403, f"the origin {origin[:200]} may not connect: it is not in the setting 'cors_origins'")
         client = CLIENT.get()
         if not self._websockets.take(client):
-            return refusal(503, f"too many WebSocket connections: the limit is {self._limits.websockets_max}")
+            return refusal(
+                503,
+                f"too many WebSocket connections: the limit is {self._limits.websockets_max}"
+                + setting("websockets_max"),
+            )
         try:
             return await self._serve_websocket(request)
         finally:

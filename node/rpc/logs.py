@@ -10,7 +10,7 @@ from chain.block import Header
 from chain.finality import HEIGHT_MAX
 from chain.receipt import EMPTY_BLOOM, EventLog, bloom_bits
 from node.rpc.blocks import Blocks
-from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError
+from node.rpc.jsonrpc import LIMIT_EXCEEDED, SERVER_ERROR, RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.pacing import Turn, encoded
 from node.rpc.params import BlockRef, LogQuery
@@ -58,7 +58,7 @@ class LogSearch:
             raise RpcError(
                 LIMIT_EXCEEDED,
                 f"query {blocks}returned more than {self._limits.logs_max} event logs; "
-                f"try {span.start:#x} to {max(span.start, next_height - 1):#x}",
+                f"try {span.start:#x} to {max(span.start, next_height - 1):#x}" + setting("log_blocks_max", "logs_max"),
             )
         return found
 
@@ -127,4 +127,6 @@ class LogSearch:
             if height is None:
                 raise RpcError(SERVER_ERROR, "unknown block")
             return range(height, height + 1)
-        return self._blocks.span(first, last, HEIGHT_MAX if query.addresses else self._limits.log_blocks_max)
+        return self._blocks.span(
+            first, last, HEIGHT_MAX if query.addresses else self._limits.log_blocks_max, "log_blocks_max"
+        )

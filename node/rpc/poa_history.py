@@ -95,7 +95,7 @@ class HistoryMethods(MethodGroup):
         gets, so `seals` differs from node to node, and does not measure a validator's work. `rounds` differs only if a
         block was sealed in two rounds. All nodes agree on the other figures.
         """
-        span = self._blocks.span(first_ref, last_ref, self._limits.statistics_blocks_max)
+        span = self._blocks.span(first_ref, last_ref, self._limits.statistics_blocks_max, "statistics_blocks_max")
         proposals: Counter[bytes] = Counter()
         seals: Counter[bytes] = Counter()
         turns: Counter[bytes] = Counter()
@@ -155,7 +155,7 @@ class HistoryMethods(MethodGroup):
     @rpc("poa_getEvidence", _FIRST, _LAST, result=list_of(_EVIDENCE))
     async def evidence(self, first_ref: BlockRef, last_ref: BlockRef) -> list[View]:
         """Equivocations that this node has seen: two different statements that one validator signed at one step."""
-        span = self._blocks.span(first_ref, last_ref, self._limits.statistics_blocks_max)
+        span = self._blocks.span(first_ref, last_ref, self._limits.statistics_blocks_max, "statistics_blocks_max")
         # If the range ends at a tag such as `latest`, include the next height, which may already have equivocations.
         last = span.stop if last_ref.tag else span.stop - 1
         return await self._blocks.read_in_thread(partial(self._evidence, span.start, last))

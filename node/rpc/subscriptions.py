@@ -14,7 +14,7 @@ from chain.hexes import data, quantity
 from chain.transaction import Transaction
 from node.rpc.blocks import Blocks
 from node.rpc.group import MethodGroup
-from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, invalid_params
+from node.rpc.jsonrpc import LIMIT_EXCEEDED, RpcError, invalid_params, setting
 from node.rpc.limits import Limits
 from node.rpc.logs import LogMatcher, LogSearch
 from node.rpc.methods import BadValue, JsonType, Param, optional, rpc, short_repr
@@ -200,7 +200,10 @@ class Subscriptions(MethodGroup):
         """
         if len(self._running) + len(self._unstarted) >= self._limits.subscriptions_max:
             at_most = self._limits.subscriptions_max
-            raise RpcError(LIMIT_EXCEEDED, f"too many subscriptions: at most {at_most} on one connection")
+            raise RpcError(
+                LIMIT_EXCEEDED,
+                f"too many subscriptions: at most {at_most} on one connection" + setting("subscriptions_max"),
+            )
         subscription = self._make(kind, option)
         identifier = quantity(secrets.randbits(127) | 1 << 127)
         self._unstarted[identifier] = (subscription, asyncio.current_task())

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from chain.calls import CODE_GAS_MAX, CallMessage, call
+from chain.calls import CallMessage, call
 from chain.evm.reasons import solidity_reason
 from chain.evm.tracers import (
     ITEMS_MAX,
@@ -156,7 +156,8 @@ class TraceMethods(MethodGroup):
     async def call(self, request: CallRequest, ref: BlockRef, config: TraceConfig) -> orjson.Fragment:
         """Trace a call on the state after a block, as geth's `structLog` or `callTracer` does."""
         header, domain = self._blocks.state_header(ref), self._chain.domain
-        message = message_of(request, min(request.gas or CODE_GAS_MAX, CODE_GAS_MAX), config.overrides, domain)
+        gas_max = self._limits.code_gas_max
+        message = message_of(request, min(request.gas or gas_max, gas_max), config.overrides, domain, gas_max)
 
         def trace(on_tick: OnTick) -> bytes:
             recording = _Recording(config, on_tick)

@@ -122,7 +122,7 @@ async def test_clients_and_voters_are_rate_limited(network: Network) -> None:
         answers = [await api.vote("ann", 0, wait=20) for _ in range(3)]
         assert [answer.status_code for answer in answers] == [200, 200, 429]
         assert int(answers[2].headers["retry-after"]) >= 1
-        assert answers[2].json()["detail"] == "This voter has sent too many votes."
+        assert answers[2].json()["detail"] == "This voter has sent too many votes (setting `rates.voter_per_minute`)."
         assert (await api.vote("bob", 0, wait=20)).status_code == 200
         batch = {
             "votes": [

@@ -96,5 +96,7 @@ async def test_a_large_call_joins_no_group() -> None:
 async def test_a_timeout_reaches_all_calls_of_a_group_and_no_other_client() -> None:
     async with served(Limits(call_timeout_s=0.5), RecordingNode(stalled=ONE)) as server:
         *late, other = await send_together(server, [(client, post(TRANSFER)) for client in (ONE, ONE, OTHER)])
-    assert [answer["error"]["message"] for answer in late] == ["request timed out"] * 2
+    assert [answer["error"]["message"] for answer in late] == [
+        "request timed out (see call_timeout_s in [rpc.limits])"
+    ] * 2
     assert other["result"] == data(SENT.hash)

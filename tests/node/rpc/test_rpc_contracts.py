@@ -110,9 +110,22 @@ async def test_revert_error_includes_the_decoded_reason(rpc: Caller, node: LoneN
 async def test_endless_call_runs_out_of_gas_or_times_out(rpc: Caller, node: LoneNode) -> None:
     spinner = await create(rpc, node, SPINNER)
     assert "out of gas" in (await failure(rpc, "eth_call", {"to": spinner, "gas": "0x20000"})).message
-    assert "timed out" in (await failure(rpc, "eth_call", {"to": spinner})).message
+    assert "0.5 s (see code_timeout_s" in (await failure(rpc, "eth_call", {"to": spinner})).message
     assert "timed out" in (await failure(rpc, "debug_traceCall", {"to": spinner}, "latest", calls("1h"))).message
     assert await rpc("eth_blockNumber") == "0x1"
+
+
+@pytest.mark.parametrize("limits", [Limits(code_gas_max=90_000, code_timeout_s=60)])
+async def test_a_call_that_runs_out_of_gas_names_the_limit_and_its_setting(rpc: Caller, node: LoneNode) -> None:
+    spinner = await create(rpc, node, SPINNER)
+    proxy = await create(rpc, node, assemble(f"0 0 0 0 {spinner} GAS DELEGATECALL 0 0 REVERT"))
+    for call in ({"to": spinner}, {"to": proxy}, {"to": spinner, "gas": hex(10**7)}):
+        message = (await failure(rpc, "eth_call", call)).message
+        assert "the limit is 90000 (see code_gas_max in [rpc.limits]); in a block, code gets 2000000" in message
+    for method in ("eth_call", "eth_estimateGas"):
+        message = (await failure(rpc, method, {"to": spinner, "gas": hex(30_000)})).message
+        assert message == "out of gas: the limit is 30000 (the request's field 'gas')"
+    assert "limit" not in (await failure(rpc, "eth_call", {"data": "0xfe"})).message
 
 
 async def test_transaction_with_too_high_a_gas_limit_is_refused(rpc: Caller, node: LoneNode) -> None:
@@ -199,7 +212,7 @@ async def test_precompiles_answer_when_called_directly(rpc: Caller, node: LoneNo
         assert await rpc("eth_call", request) == "0x" + answer.hex()
         sent = transact(node, request["to"], data, gas_limit=int(await rpc("eth_estimateGas", request), 16))
         assert (await rpc("debug_traceTransaction", sent, calls()))["output"] == "0x" + answer.hex()
-    assert (await failure(rpc, "eth_call", {"to": address_of(1), "gas": hex(23_999)})).message == "out of gas"
+    assert (await failure(rpc, "eth_call", {"to": address_of(1), "gas": hex(23_999)})).message.startswith("out of gas")
 
 
 @pytest.mark.parametrize("has_evm", [False])

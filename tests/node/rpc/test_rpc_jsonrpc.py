@@ -144,7 +144,10 @@ class TestLimits:
     async def test_a_batch_over_the_limit_is_refused_whole(self, rpc: Caller) -> None:
         assert len(await answer_to(rpc, [call()] * 3)) == 3
         answer = await answer_to(rpc, [call()] * 4)
-        assert answer["error"] == {"code": -32600, "message": "batch too large: 4 requests; the limit is 3"}
+        assert answer["error"] == {
+            "code": -32600,
+            "message": "batch too large: 4 requests; the limit is 3 (see batch_items_max in [rpc.limits])",
+        }
         assert answer["id"] is None
 
     async def test_oversized_body_gets_413(self, rpc: Caller) -> None:
