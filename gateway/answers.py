@@ -7,10 +7,11 @@ the client library returns it.
 
 from typing import TYPE_CHECKING, Annotated, Any, Literal, NotRequired
 
-from pydantic import Field
-from typing_extensions import TypedDict
+from pydantic import Field, with_config
+from typing_extensions import TypeAliasType, TypedDict
 
 from chain.election.result import METHODS
+from light.identifiers import ELECTION_ID_PATTERN, JSON_SAFE_MAX
 
 HASH = "0x3f1c9a1f6d0e4f5b8a7c6d5e4f3a2b1c0d9e8f7a6b5c4d3e2f1a0b9c8d7e6f5a"
 BLOCK = "0x9d3b5c7e1f2a4b6c8d0e2f4a6b8c0d2e4f6a8b0c2d4e6f8a0b2c4d6e8f0a2b4c"
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 else:
     Method = Literal[*METHODS]
 AnchorStatus = Literal["pending", "processing", "completed", "failed"]
+CallbackStatus = Literal["pending", "delivered", "failed"]
 
 Hash = Annotated[str, Field(pattern="^0x[0-9a-f]{64}$", examples=[HASH])]
 BlockHash = Annotated[str, Field(pattern="^0x[0-9a-f]{64}$", examples=[BLOCK])]
@@ -37,8 +39,12 @@ OptionalBlockHash = Annotated[str | None, Field(examples=[BLOCK])]
 Height = Annotated[int, Field(ge=0, examples=[1207])]
 OptionalHeight = Annotated[int | None, Field(examples=[1207])]
 Index = Annotated[int | None, Field(description="the record's position in the log, from 0", examples=[41])]
+# One named type for bodies, paths, queries and answers, so that a generated client can pass an id on.
+ElectionId = TypeAliasType(
+    "ElectionId", Annotated[int, Field(ge=0, le=JSON_SAFE_MAX)] | Annotated[str, Field(pattern=ELECTION_ID_PATTERN)]
+)
 ElectionIdOut = Annotated[
-    int | str,
+    ElectionId,
     Field(description="a number up to 2^53 - 1; a larger id is a string (a UUID or decimal digits)", examples=[1]),
 ]
 Level = Annotated[int, Field(ge=1, le=5, description="degradation level, from 1 (healthy) to 5", examples=[1])]
@@ -611,6 +617,13 @@ class AnchorReceived(Answer):
     message: Annotated[str, Field(examples=["Anchor request received. Processing in background."])]
 
 
+class CallbackAnswer(Answer):
+    """What became of an anchor's callback. The anchor's `/retry` sends one again that has `failed`."""
+
+    status: Annotated[CallbackStatus, Field(examples=["delivered"])]
+    attempts: Annotated[int, Field(description="all attempts for this anchor so far", examples=[1])]
+
+
 class AnchorAnswer(Answer):
     """An anchor's details. If it is no longer in this gateway's memory, all timestamps are those of its block."""
 
@@ -638,10 +651,11 @@ class AnchorAnswer(Answer):
     ]
     job_id: Uuid
     algorithm: Annotated[str, Field(examples=["sha256-sorted-pairs"])]
+    callback: Annotated[CallbackAnswer | None, Field(description="null if this gateway knows of none")]
 
 
 class AnchorRetried(Answer):
-    """Confirms that a failed anchor will be tried again."""
+    """Confirms that a failed anchor or callback will be tried again."""
 
     message: Annotated[str, Field(examples=["Retry started. Processing in background."])]
     anchor_id: Uuid
@@ -746,7 +760,7 @@ class RecordPending(Answer):
     batch_id: NotRequired[BatchId]
     transaction_id: NotRequired[str]
     record_id: NotRequired[str]
-    election_id: NotRequired[int | str]
+    election_id: NotRequired[ElectionId]
 
 
 class InclusionProof(Answer):
@@ -865,6 +879,22 @@ class ReadyAnswer(Answer):
     concerns: Annotated[list[str], Field(description="what the operator should mend, and how", examples=[[]])]
 
 
+@with_config(extra="allow")
+class Standing(BallotPlace, total=False):
+    """The earlier record that a request conflicts with: a ballot's place, an anchor, or a whole election."""
+
+    status: Literal["confirmed", "completed", "pending"]
+    merkle_root: MerkleRoot
+    product_count: int
+    algorithm: str
+    transaction_id: Hash
+    election_id: ElectionId
+    title: str
+    options: list[str]
+    questions: list[QuestionAnswer]
+    state: ElectionStateName
+
+
 class ProblemDocument(Answer):
     """An error (RFC 9457). `code` is stable. `request_id` also appears in the gateway's log and in X-Request-Id."""
 
@@ -874,3 +904,13 @@ class ProblemDocument(Answer):
     detail: Annotated[str, Field(examples=["The body is not valid: election_id: Field required."])]
     code: Annotated[str, Field(examples=["not-valid"])]
     request_id: Annotated[str, Field(examples=["0f3b2c1d4e5f60718293a4b5c6d7e8f9"])]
+    standing: NotRequired[Standing]
+    errors: NotRequired[list[FieldError]]
+    field: NotRequired[Annotated[str, Field(description="the entry of a roll's change that is refused")]]
+    election_id: NotRequired[ElectionId]
+    transaction_id: NotRequired[str]
+    state: NotRequired[ElectionStateName]
+    opens_at: NotRequired[Annotated[int, Field(description="seconds since 1970")]]
+    retry_after_s: NotRequired[float]
+    level: NotRequired[int]
+    warning: NotRequired[str]

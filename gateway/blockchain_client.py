@@ -31,11 +31,12 @@ from gateway.client.thread import LoopEnded, LoopThread
 from gateway.config import GatewayConfig, LimitsConfig, ValidatorConfig
 from gateway.elections import changes
 from gateway.elections.casting import answer_for, cast_vote
+from gateway.elections.results import read_results
 from gateway.outbox.entry import Entry
 from gateway.problems import Conflict, Forbidden, Invalid, NotFound, Problem, Unavailable
 from gateway.requests import ElectionBody, ExtendBody, RollBody, VoteRequest, read_vote
 from gateway.service import Gateway
-from gateway.views import audit_view, results_view, shown_election, validators_view, vote_status
+from gateway.views import audit_view, shown_election, validators_view, vote_status
 from light.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
 from light.records import Ballot
 from serving.fallbacks import report_fallbacks
@@ -408,12 +409,10 @@ class BlockchainClient:
         """
         async with self._gateway_with_deadline() as gateway:
             election = _election_id(election_id)
-            result = await gateway.elections.result(election)
-            if result is None:
-                raise ClientError(f"there is no election {election}")
-            counted = await gateway.counts.result(result)
-            waiting, now_s = gateway.elections.pending_ballots(election), gateway.follower.now_s()
-            return results_view(counted, waiting, now_s)
+            try:
+                return await read_results(gateway, election)
+            except NotFound:
+                raise ClientError(f"there is no election {election}") from None
 
     @_in_its_thread
     async def get_blockchain_state(self, election_id: int | str) -> BlockchainState:

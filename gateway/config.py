@@ -168,9 +168,10 @@ class CallbacksConfig(Table):
         default=Path("callback.secret"),
         description="the key that signs callbacks: 32 bytes of hex, mode 0600; created if missing",
     )
-    folder: Path = Field(default=Path("callbacks"), description="folder of callbacks that are not sent yet")
+    folder: Path = Field(default=Path("callbacks"), description="folder of waiting and recent callbacks")
     timeout_ms: int = Field(default=5_000, ge=50, le=60_000, description="deadline of one callback")
-    attempts_max: int = Field(default=10, ge=1, le=50, description="maximum attempts to send a callback")
+    give_up_s: float = Field(default=3 * 24 * 3600, gt=0, description="how long attempts go on, also across restarts")
+    attempts_max: int | None = Field(default=None, ge=1, description="give up sooner, after this many attempts")
     backoff_ms: int = Field(default=1_000, ge=1, description="pause after the first failure; doubles up to an hour")
 
 

@@ -38,6 +38,7 @@ FAILED_ANCHORS = Metric("psephos_gateway_anchors_failed", "gauge", "Anchors refu
 IN_FLIGHT = Metric("psephos_gateway_in_flight_transactions", "gauge", "Transactions that are sent and not final.")
 IN_FLIGHT_AGE = Metric("psephos_gateway_in_flight_age_seconds", "gauge", "Age of the oldest transaction in flight.")
 CALLBACKS = Metric("psephos_gateway_callbacks_waiting", "gauge", "Callbacks that are still to be made.")
+FAILED_CALLBACKS = Metric("psephos_gateway_callbacks_failed", "gauge", "Callbacks that were given up, until a retry.")
 PUBLISHED = Metric(
     "psephos_gateway_published_timestamp_seconds",
     "gauge",
@@ -49,8 +50,8 @@ HTTP_FAILED = Metric("psephos_gateway_http_failed_total", "counter", "Requests a
 
 METRICS = (
     *COMMON, LEVEL, HEIGHT, HEAD_TIME, UP, TAKING_PART, LATENCY, VALIDATOR_HEIGHT, DEPTH, BYTES, AGE, DURABLE, RECORDS,
-    FINALITY, FAILED_ANCHORS, IN_FLIGHT, IN_FLIGHT_AGE, CALLBACKS, PUBLISHED, CONNECTIONS, HTTP, HTTP_FAILED,
-    FORK_DETECTED,
+    FINALITY, FAILED_ANCHORS, IN_FLIGHT, IN_FLIGHT_AGE, CALLBACKS, FAILED_CALLBACKS, PUBLISHED, CONNECTIONS, HTTP,
+    HTTP_FAILED, FORK_DETECTED,
 )  # fmt: skip
 
 
@@ -83,6 +84,7 @@ async def fill(page: Page, gateway: Gateway, calls: Calls, guard: ConnectionGuar
     page.put(IN_FLIGHT, gateway.sender.in_flight_count)
     page.put(IN_FLIGHT_AGE, gateway.sender.oldest_age_s())
     page.put(CALLBACKS, len(gateway.callbacks))
+    page.put(FAILED_CALLBACKS, gateway.callbacks.failed_count())
     page.put(PUBLISHED, gateway.publications.last_published_at)
     page.put(CONNECTIONS, len(guard))
     page.put_histograms(HTTP, calls.seconds)

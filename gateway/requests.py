@@ -1,6 +1,7 @@
 """Pydantic models of request bodies. They validate the bodies, and the API's documentation is made from them.
 
 A model accepts what its JSON Schema accepts. If the schema cannot express a bound, the field's description states it.
+Rules between fields are only in descriptions, because generators of clients make no usable type of them.
 """
 
 import contextlib
@@ -13,7 +14,6 @@ from typing import Annotated, Any, Literal, NamedTuple
 from pydantic import (
     AfterValidator,
     BeforeValidator,
-    ConfigDict,
     Discriminator,
     Field,
     PlainValidator,
@@ -22,6 +22,7 @@ from pydantic import (
     WithJsonSchema,
     model_validator,
 )
+from typing_extensions import TypeAliasType
 
 from chain.address import parse_address
 from chain.contracts.elections.roll import ENTRIES_PER_CALL_MAX, WEIGHT_MAX
@@ -46,6 +47,7 @@ from chain.election.question import (
 )
 from chain.rules import NEWEST, rules
 from chain.secret.group import compact_json
+from gateway import answers
 from gateway.answers import Method
 from gateway.bodies import Body, invalid_body
 from gateway.elections.nullifier import ID_BYTES_MAX
@@ -53,7 +55,6 @@ from gateway.elections.texts import TEXTS_SCHEMA, check_texts
 from gateway.problems import Problem
 from light.identifiers import (
     ADDRESS_PATTERN,
-    ELECTION_ID_PATTERN,
     HASH_PATTERN,
     JSON_SAFE_MAX,
     UUID_PATTERN,
@@ -84,20 +85,6 @@ BALLOT_VALUES_MAX = 10_000
 BULK_BYTES_MAX = 64 << 20
 BULK_VALUES_MAX = 200_000
 DESCRIBED_MAX = 20  # the invalid votes of a batch after this many get a brief error
-
-
-def one_of(*names: str) -> dict[str, Any]:
-    """The JSON Schema of objects in which exactly one of these fields has a value."""
-    return {"oneOf": [_has(name) for name in names]}
-
-
-def any_of(*names: str) -> dict[str, Any]:
-    """The JSON Schema of objects in which at least one of these fields has a value."""
-    return {"anyOf": [_has(name) for name in names]}
-
-
-def _has(name: str) -> dict[str, Any]:
-    return {"required": [name], "properties": {name: {"not": {"type": "null"}}}}
 
 
 def _fits(bytes_max: int) -> AfterValidator:
@@ -189,8 +176,7 @@ def show_batch_id(batch_id: bytes) -> str:
 
 
 _IdText = Annotated[str, Field(min_length=1, max_length=ID_BYTES_MAX), _fits(ID_BYTES_MAX)]
-_IdIn = _IdText | Annotated[int, Field(ge=-JSON_SAFE_MAX, le=JSON_SAFE_MAX)]
-_ElectionIdIn = Annotated[int, Field(ge=0, le=JSON_SAFE_MAX)] | Annotated[str, Field(pattern=ELECTION_ID_PATTERN)]
+Id = TypeAliasType("Id", _IdText | Annotated[int, Field(ge=-JSON_SAFE_MAX, le=JSON_SAFE_MAX)])
 _Title = Annotated[str, Field(min_length=1, max_length=TITLE_BYTES_MAX), _fits(TITLE_BYTES_MAX)]
 _Option = Annotated[str, Field(min_length=1, max_length=OPTION_BYTES_MAX), _fits(OPTION_BYTES_MAX)]
 _Description = Annotated[str, Field(max_length=DESCRIPTION_BYTES_MAX), _fits(DESCRIPTION_BYTES_MAX)]
@@ -201,18 +187,26 @@ EncryptedVote = Annotated[
 _Address = Annotated[str, _reads(parse_address), WithJsonSchema({"type": "string", "pattern": ADDRESS_PATTERN})]
 _Moment = Annotated[int, Field(ge=0, le=MOMENT_MAX), BeforeValidator(_parse_timestamp)]
 
-ElectionId = Annotated[int, BeforeValidator(parse_election_id, json_schema_input_type=_ElectionIdIn)]
-TextId = Annotated[_IdText, BeforeValidator(_digits, json_schema_input_type=_IdIn)]
+ElectionId = Annotated[int, BeforeValidator(parse_election_id, json_schema_input_type=answers.ElectionId)]
+TextId = Annotated[_IdText, BeforeValidator(_digits, json_schema_input_type=Id)]
 Integer = Annotated[int, BeforeValidator(whole_number)]  # also accepts a whole float, such as 2.0
 OptionalInteger = Annotated[int | None, BeforeValidator(whole_number)]
 WholeNumber = Annotated[int, Field(ge=-JSON_SAFE_MAX, le=JSON_SAFE_MAX), BeforeValidator(whole_number)]
 # No election has an option outside this schema. The election refuses such a choice, since it can list its options.
-Choice = Annotated[
-    WholeNumber | str,
-    WithJsonSchema(
-        {"anyOf": [{"type": "integer", "minimum": 0, "maximum": OPTIONS_MAX - 1}, {"type": "string", "minLength": 1}]}
-    ),
-]
+Choice = TypeAliasType(
+    "Choice",
+    Annotated[
+        WholeNumber | str,
+        WithJsonSchema(
+            {
+                "anyOf": [
+                    {"type": "integer", "minimum": 0, "maximum": OPTIONS_MAX - 1},
+                    {"type": "string", "minLength": 1},
+                ]
+            }
+        ),
+    ],
+)
 _Chosen = Annotated[list[Choice], Field(max_length=OPTIONS_MAX, fail_fast=True)]
 _Marks = Annotated[dict[str, Annotated[int, Field(ge=0, le=MARK_MAX)]], Field(max_length=RANKED_OPTIONS_MAX)]
 _Marked = Annotated[dict[str, int], PlainValidator(_whole_marks, json_schema_input_type=_Marks)]
@@ -291,10 +285,9 @@ class _BallotFields(Body):
 class VoteBody(_BallotFields):
     """One vote: plain answers, a sealed or secret `encrypted_vote`, or a `signed_vote`.
 
-    In a secret election, the gateway encrypts plain answers.
+    Give exactly one of `choice`, `choices`, `answers`, `encrypted_vote` and `signed_vote`. The first three need
+    `voter_id`. In a secret election, the gateway encrypts plain answers.
     """
-
-    model_config = ConfigDict(json_schema_extra=one_of(*_CONTENTS) | any_of("voter_id", *_CONTENTS[3:]))
 
     voter_id: TextId | None = Field(
         None,
@@ -310,9 +303,10 @@ class VoteBody(_BallotFields):
 
 
 class BallotBody(_BallotFields):
-    """The ballot of a voter who has a code: made with that code on the voter's device, or the code and the answers."""
+    """The ballot of a voter who has a code: made with that code on the voter's device, or the code and the answers.
 
-    model_config = ConfigDict(json_schema_extra=one_of(*_CONTENTS) | any_of("code", *_CONTENTS[3:]))
+    Give exactly one of `choice`, `choices`, `answers`, `encrypted_vote` and `signed_vote`. The first three need `code`.
+    """
 
     code: str | None = Field(
         None,
@@ -332,7 +326,7 @@ class BallotBody(_BallotFields):
         return self
 
 
-_UncheckedVote = Annotated[Any, PlainValidator(lambda vote: vote, json_schema_input_type=VoteBody | Any)]
+_UncheckedVote = Annotated[Any, PlainValidator(lambda vote: vote, json_schema_input_type=VoteBody)]
 
 
 class VoteBatchBody(Body):
@@ -444,17 +438,8 @@ class QuestionBody(_Asked):
         return Question(**given)
 
 
+Texts = TypeAliasType("Texts", Annotated[dict[str, str], AfterValidator(check_texts), WithJsonSchema(TEXTS_SCHEMA)])
 _SHORT_FORM = ("min", "max", "blank")
-_FORMS: dict[str, Any] = one_of("options", "questions") | {
-    "allOf": [
-        {
-            "if": {"properties": {"kinds": {"const": "secret"}}, "required": ["kinds"]},
-            "then": {"properties": {"closes_at": {"type": "number", "minimum": 1}}, "required": ["closes_at"]},
-            "else": {"not": _has("ballots_min")},
-        },
-        {"if": _has("questions"), "then": {"not": {"anyOf": [{"required": [name]} for name in _SHORT_FORM]}}},
-    ]
-}
 
 
 class ElectionBody(_Asked):
@@ -467,7 +452,6 @@ class ElectionBody(_Asked):
     Otherwise `closes_at` must be in the future, and after `opens_at`.
     """
 
-    model_config = ConfigDict(json_schema_extra=_FORMS)
     bytes_max = 4 * DEFINITION_BYTES_MAX  # JSON's escapes can triple the size of a text
     values_max = 4_096
 
@@ -494,7 +478,10 @@ class ElectionBody(_Asked):
         description="the least fraction of the roll's weight that must vote (like `1/3`, at most 1); needs a roll",
     )
     ballots_min: OptionalInteger = Field(
-        None, ge=1, le=(1 << 32) - 1, description="minimum number of voters needed to count a secret election"
+        None,
+        ge=1,
+        le=(1 << 32) - 1,
+        description="minimum number of voters needed to count a secret election; only for those",
     )
     opens_at: _Moment | None = None
     closes_at: _Moment | None = None
@@ -510,7 +497,7 @@ class ElectionBody(_Asked):
         max_length=REGISTRARS_MAX,
         description="the accounts that cast ballots in the election and own it; by default, the gateways",
     )
-    texts: Annotated[dict[str, str], AfterValidator(check_texts), WithJsonSchema(TEXTS_SCHEMA)] = Field({})
+    texts: Texts = Field({})
     voter_key: Literal["shared", "random"] = Field(
         "shared",
         description="the key from which voters' nullifiers are derived. All gateways have the `shared` key. "
@@ -562,8 +549,6 @@ class ExtendBody(Body):
 class RevokedVoter(Body):
     """A voter: by public `credential` if the voters have codes, and by `voter_id` otherwise."""
 
-    model_config = ConfigDict(json_schema_extra=one_of("credential", "voter_id"))
-
     credential: str | None = Field(
         None, pattern="^[0-9a-f]{64}$", description="the public half of a code, in Belenios' format"
     )
@@ -577,7 +562,7 @@ class RevokedVoter(Body):
 
 
 class AddedVoter(RevokedVoter):
-    """A voter, and the weight of the voter's ballot."""
+    """A voter, by either `credential` or `voter_id`, and the weight of the voter's ballot."""
 
     weight: Integer = Field(1, ge=1, le=WEIGHT_MAX, description=f"a roll's weights are at most {WEIGHT_MAX:,} in all")
 

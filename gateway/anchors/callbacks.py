@@ -5,49 +5,39 @@ import hmac
 import json
 import logging
 import time
-from collections import Counter, defaultdict
-from dataclasses import dataclass
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from chain.errors import describe
+from gateway.anchors import callback_files as files
+from gateway.anchors.callback_files import Callback, Ended
+from gateway.answers import CallbackAnswer
 from gateway.config import CallbacksConfig
 from gateway.problems import Forbidden, Invalid, Problem, Unavailable
-from serving.files import make_folder, write_atomically
+from gateway.requests import show_batch_id
 from serving.keyfiles import read_or_make_secret
-from serving.tasks import cancel_and_wait, in_thread, spawn
+from serving.tasks import BackgroundTasks, in_thread
 
 if TYPE_CHECKING:
     import httpx
 
 log = logging.getLogger(__name__)
 
-WAITING_MAX = 10_000
+WAITING_MAX = 50_000  # about 2 kB of memory each. A further callback fails at once, and can be sent again later
 # Per-host quota: a host may occupy at most SHARE times the number of free slots in the queue. One host can therefore
 # fill about 90% of the queue, and an unreachable host always leaves some slots for other hosts.
 SHARE = 9
 URL_BYTES_MAX = 2_048
 BACKOFF_S_MAX = 3_600.0
 AT_ONCE = 8  # callbacks that are sent to one host at the same time
+REST_S = 0.1  # a sender's pause after a failure, so that a host which refuses connections costs little work
+HOLD_S = 1.25  # the caller has a second to store the answer to its anchor, and that answer has time to travel
+KEPT = {"delivered": 10_000, "failed": 100_000}  # the newest callbacks that have ended are remembered
 WRITERS = 16
 _PORTS = {"http": 80, "https": 443}
-
-
-@dataclass(eq=False, slots=True)
-class _Entry:
-    """The callback for one anchor batch. `body` is the message to send, and `ended` marks it as the last message."""
-
-    batch_id: bytes
-    url: str
-    body: dict[str, Any] | None = None
-    ended: bool = False
-    task: asyncio.Task[None] | None = None
-
-    @property
-    def host(self) -> str:
-        """The host of the callback's URL."""
-        return urlsplit(self.url).netloc.lower()
 
 
 def _make_client() -> "httpx.AsyncClient":
@@ -58,7 +48,7 @@ def _make_client() -> "httpx.AsyncClient":
 
 
 class Callbacks:
-    """Sends callbacks. Each is kept in a small file until it has been sent, so that a restart loses none."""
+    """Sends callbacks, and knows what became of them. Each host has its own queue and senders."""
 
     def __init__(self, config: CallbacksConfig) -> None:
         """If callbacks are enabled, load the signing secret or create it. Raises SecretError."""
@@ -66,18 +56,34 @@ class Callbacks:
         self._http = _make_client() if config.hosts else None
         self._hosts = frozenset(config.hosts)
         self._secret = read_or_make_secret(config.secret, "the callbacks' secret") if self._hosts else b""
-        self._entries: dict[bytes, _Entry] = {}  # callbacks that are still to be sent, by batch id
-        self._by_host: Counter[str] = Counter()  # number of callbacks to each host
-        self._at_once: defaultdict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(AT_ONCE))
-        self._writing = [asyncio.Lock() for _ in range(WRITERS)]  # one writer at a time for a batch's file
+        self._open: dict[bytes, Callback] = {}  # those that have not ended, by batch id
+        self._ended = {status: OrderedDict[bytes, Ended]() for status in KEPT}  # the oldest first
+        self._by_host: Counter[str] = Counter()  # number of open callbacks to each host
+        self._due: defaultdict[str, OrderedDict[Callback, None]] = defaultdict(OrderedDict)  # by host
+        self._senders: Counter[str] = Counter()
+        self._tasks = BackgroundTasks()
+        self._writing = [asyncio.Lock() for _ in range(WRITERS)]  # one writer at a time for a batch's files
+        self._is_stopped = False
 
     async def start(self) -> None:
-        for entry in await in_thread(self._load):
-            self._put(entry)
-            self._begin(entry)
+        callbacks, ended = await in_thread(files.load, self._config.folder)
+        for one in ended:
+            await self._remember(one)
+        for callback in callbacks:
+            await self._forget_ended(callback.batch_id)
+            self._put(callback)
+            try:
+                self.check(callback.url)
+            except Problem:
+                await self._give_up(callback, "its host is no longer in `callbacks.hosts`")
+            else:
+                self._schedule(callback, HOLD_S)
 
     async def stop(self) -> None:
-        await cancel_and_wait(*(entry.task for entry in self._entries.values()))
+        self._is_stopped = True
+        for callback in self._open.values():
+            self._unschedule(callback)
+        await self._tasks.stop()
         if self._http is not None:
             await self._http.aclose()
 
@@ -98,100 +104,167 @@ class Callbacks:
 
     def __len__(self) -> int:
         """The number of callbacks that are still to be sent."""
-        return len(self._entries)
+        return len(self._open)
+
+    def __contains__(self, batch_id: bytes) -> bool:
+        """Whether a batch has a callback that has not ended."""
+        return batch_id in self._open
+
+    def failed_count(self) -> int:
+        """The number of callbacks that were given up, and not sent again since."""
+        return len(self._ended["failed"]) + sum(one.status == "failed" for one in self._open.values())
+
+    def undelivered(self) -> list[bytes]:
+        """The ids of the batches whose callbacks have failed, or still may."""
+        return [*self._ended["failed"], *self._open]
 
     def waiting(self) -> list[bytes]:
         """Return the ids of batches that have no final outcome yet. This includes failed anchors, which are retried."""
-        return [entry.batch_id for entry in self._entries.values() if not entry.ended]
+        return [one.batch_id for one in self._open.values() if not one.ended]
+
+    def view(self, batch_id: bytes) -> CallbackAnswer | None:
+        """A batch's callback as callers see it; None if none is known."""
+        known = self._find(batch_id)
+        return None if known is None else {"status": known.status, "attempts": known.attempts}
+
+    async def failed_url(self, batch_id: bytes) -> str | None:
+        """The URL of a batch's callback, if that has failed."""
+        async with self._lock(batch_id):
+            if (known := self._find(batch_id)) is None or known.status != "failed":
+                return None
+            saved = await in_thread(files.read, self._path(known))
+        return None if saved is None else saved.url
 
     async def register(self, batch_id: bytes, url: str) -> None:
-        """Store the callback URL of a batch durably. Raises Unavailable if that is not possible."""
-        entry = _Entry(batch_id, url)
-        free = WAITING_MAX - len(self._entries)
-        if batch_id not in self._entries and (free <= 0 or self._by_host[entry.host] > SHARE * free):
-            raise Unavailable("too-many-callbacks", "Too many callbacks are pending; try again later.")
+        """Store a batch's callback durably, in place of an earlier one, and `hold` it. Raises Unavailable."""
         async with self._lock(batch_id):
-            await self._keep(entry)
-            old = self._put(entry)
-        if old is not None and old.task is not None:
-            old.task.cancel()
+            known = self._find(batch_id)
+            callback = Callback(batch_id, url, attempts=0 if known is None else known.attempts)
+            try:
+                await in_thread(files.write, self._config.folder, callback)
+            except OSError as error:
+                detail = f"The anchor is stored, but its callback cannot be: {error.strerror}. Send the request again."
+                raise Unavailable("not-durable", detail) from None
+            free = WAITING_MAX - len(self._open)
+            has_room = batch_id in self._open or (free > 0 and self._by_host[callback.host] <= SHARE * free)
+            self._put(callback)
+            await self._forget_ended(batch_id)
+            if not has_room:
+                await self._give_up(callback, "too many callbacks wait for its host")
+        self.hold(batch_id)
 
-    def _put(self, entry: _Entry) -> _Entry | None:
-        """Add an entry. Returns the entry that it replaces."""
-        old = self._entries.get(entry.batch_id)
-        if old is not None:
-            self._by_host[old.host] -= 1
-        self._entries[entry.batch_id] = entry
-        self._by_host[entry.host] += 1
-        return old
-
-    def url(self, batch_id: bytes) -> str | None:
-        """The callback URL of a batch; None if there is none."""
-        entry = self._entries.get(batch_id)
-        return None if entry is None else entry.url
-
-    async def restore(self, batch_id: bytes, url: str | None) -> None:
-        """Undo `register` after an anchor was refused. `url` is the batch's previous callback URL, if any."""
-        if url is not None:
-            await self.register(batch_id, url)
-        else:
-            await self.forget(batch_id)
+    def hold(self, batch_id: bytes) -> None:
+        """Send nothing about a batch for HOLD_S. Call this just before answering a request about it."""
+        if (callback := self._open.get(batch_id)) is not None:
+            callback.held_until_s = asyncio.get_running_loop().time() + HOLD_S
 
     async def forget(self, batch_id: bytes) -> None:
         """Drop the callback of a batch."""
-        if (entry := self._entries.get(batch_id)) is not None:
-            await self._drop(entry)
-
-    async def _drop(self, entry: _Entry) -> None:
-        """Delete an entry and its file, unless a newer entry has replaced it."""
-        async with self._lock(entry.batch_id):
-            if self._entries.get(entry.batch_id) is entry:
-                del self._entries[entry.batch_id]
-                self._by_host[entry.host] -= 1
-                try:
-                    await in_thread(self._path(entry).unlink, missing_ok=True)
-                except OSError as error:
-                    log.warning("a callback's file cannot be deleted, so a restart may repeat the callback: %s", error)
+        async with self._lock(batch_id):
+            if (callback := self._take_out(batch_id)) is not None:
+                await _change_file(self._path(callback).unlink)
 
     async def notify(self, batch_id: bytes, body: dict[str, Any], *, ended: bool) -> None:
         """Start to send a message about a batch. Set `ended` if this is the batch's last message."""
-        entry = self._entries.get(batch_id)
-        if entry is None or entry.ended:
-            return
-        entry.body, entry.ended = body, ended
-        try:
-            async with self._lock(batch_id):
-                if self._entries.get(batch_id) is not entry:
-                    return  # a newer callback has replaced it
-                await self._keep(entry)
-        except Problem as problem:
-            log.warning("could not save a callback's message to disk: %s", problem.detail)
-        self._begin(entry)
+        async with self._lock(batch_id):
+            callback = self._open.get(batch_id)
+            if callback is None or callback.ended or callback.body == body:
+                return
+            self._unschedule(callback)
+            callback.body, callback.ended, callback.status, callback.failures = body, ended, "pending", 0
+            await _change_file(files.write, self._config.folder, callback)
+            self._schedule(callback, 0)
 
-    def _begin(self, entry: _Entry) -> None:
-        if entry.body is None:
-            return
-        if entry.task is not None:
-            entry.task.cancel()
-        entry.task = spawn(self._deliver(entry, entry.body))
+    def _find(self, batch_id: bytes) -> Callback | Ended | None:
+        return self._open.get(batch_id) or self._ended["failed"].get(batch_id) or self._ended["delivered"].get(batch_id)
 
-    async def _deliver(self, entry: _Entry, body: dict[str, Any]) -> None:
-        pause_s = self._config.backoff_ms / 1000
-        for attempt in range(1, self._config.attempts_max + 1):
-            async with self._at_once[entry.host]:
-                fault = await self._post(entry.url, body)
-            if fault is None:
-                break
-            log.warning("callback of batch %s, attempt %d: %s", body["batch_id"], attempt, fault)
-            if attempt == self._config.attempts_max:
-                log.error("giving up on the callback of batch %s", body["batch_id"])
-                break
-            await asyncio.sleep(pause_s)
-            pause_s = min(pause_s * 2, BACKOFF_S_MAX)
-        if entry.ended:
-            await self._drop(entry)
+    def _put(self, callback: Callback) -> None:
+        self._take_out(callback.batch_id)
+        self._open[callback.batch_id] = callback
+        self._by_host[callback.host] += 1
+
+    def _take_out(self, batch_id: bytes) -> Callback | None:
+        if (callback := self._open.pop(batch_id, None)) is not None:
+            self._by_host[callback.host] -= 1
+            self._unschedule(callback)
+        return callback
+
+    async def _remember(self, ended: Ended) -> None:
+        await self._forget_ended(ended.batch_id)
+        kept = self._ended[ended.status]
+        kept[ended.batch_id] = ended
+        if len(kept) > KEPT[ended.status]:
+            await self._forget_ended(next(iter(kept)))
+
+    async def _forget_ended(self, batch_id: bytes) -> None:
+        for kept in self._ended.values():
+            if (ended := kept.pop(batch_id, None)) is not None:
+                await _change_file(self._path(ended).unlink)
+
+    def _schedule(self, callback: Callback, delay_s: float) -> None:
+        if callback.body is not None and not self._is_stopped:
+            callback.timer = asyncio.get_running_loop().call_later(delay_s, self._enqueue, callback)
+
+    def _unschedule(self, callback: Callback) -> None:
+        if callback.timer is not None:
+            callback.timer.cancel()
+            self._due[callback.host].pop(callback, None)
+
+    def _enqueue(self, callback: Callback) -> None:
+        host = callback.host
+        self._due[host][callback] = None
+        if self._senders[host] < AT_ONCE:
+            self._senders[host] += 1
+            self._tasks.spawn(self._send_due(host))
+
+    async def _send_due(self, host: str) -> None:
+        while self._due[host]:
+            callback, _ = self._due[host].popitem(last=False)
+            if (held_s := callback.held_until_s - asyncio.get_running_loop().time()) > 0:
+                self._schedule(callback, held_s)
+            elif (body := callback.body) is not None:
+                fault = await self._post(callback.url, body)
+                async with self._lock(callback.batch_id):
+                    if self._open.get(callback.batch_id) is callback and callback.body is body:
+                        await self._note_attempt(callback, fault)
+                if fault is not None:
+                    await asyncio.sleep(REST_S)
+        self._senders[host] -= 1
+
+    async def _note_attempt(self, callback: Callback, fault: str | None) -> None:
+        callback.attempts += 1
+        pause_s = None
+        if fault is not None:
+            callback.since_s = callback.since_s if callback.failures else time.time()
+            callback.failures += 1
+            log.warning(
+                "callback of batch %s, attempt %d: %s", show_batch_id(callback.batch_id), callback.attempts, fault
+            )
+            pause_s = next_pause_s(self._config, callback.failures, time.time() - callback.since_s)
+        if pause_s is None:
+            callback.body, callback.status = None, "delivered" if fault is None else "failed"
+        if pause_s is not None or not callback.ended:
+            await _change_file(files.write, self._config.folder, callback)
+            self._schedule(callback, pause_s or 0)
+        elif fault is None:
+            await self._end(callback)
         else:
-            entry.body = None
+            await self._give_up(callback, fault)
+
+    async def _give_up(self, callback: Callback, why: str) -> None:
+        batch = show_batch_id(callback.batch_id)
+        log.error(
+            "giving up on the callback of batch %s: %s. POST /v1/anchor/%s/retry sends it again", batch, why, batch
+        )
+        callback.status = "failed"
+        await self._end(callback)
+
+    async def _end(self, callback: Callback) -> None:
+        """The new name is not synced: after a power cut, the callback is at worst sent once more."""
+        ended = Ended(callback.batch_id, callback.attempts, callback.status)
+        await _change_file(self._path(callback).replace, self._path(ended))
+        self._take_out(callback.batch_id)
+        await self._remember(ended)
 
     async def _post(self, url: str, body: dict[str, Any]) -> str | None:
         """Send one POST. Returns an error message, or None on success."""
@@ -224,33 +297,22 @@ class Callbacks:
     def _lock(self, batch_id: bytes) -> asyncio.Lock:
         return self._writing[batch_id[0] % WRITERS]
 
-    def _path(self, entry: _Entry) -> Path:
-        return self._config.folder / f"{entry.batch_id.hex()}.json"
+    def _path(self, known: Callback | Ended) -> Path:
+        return files.path_of(self._config.folder, known)
 
-    async def _keep(self, entry: _Entry) -> None:
-        try:
-            await in_thread(self._write, entry)
-        except OSError as error:
-            raise Unavailable("not-durable", f"The callback cannot be stored: {error.strerror}.") from None
 
-    def _write(self, entry: _Entry) -> None:
-        path = self._path(entry)
-        make_folder(path.parent)
-        document = {"batch_id": entry.batch_id.hex(), "url": entry.url, "body": entry.body, "ended": entry.ended}
-        write_atomically(path, json.dumps(document))
+async def _change_file(change: Callable[..., object], *arguments: object) -> None:
+    try:
+        await in_thread(change, *arguments)
+    except OSError as error:
+        log.warning("a callback's file cannot be changed, so a restart may repeat the callback: %s", error)
 
-    def _load(self) -> list[_Entry]:
-        entries = []
-        for path in sorted(self._config.folder.glob("*.json"))[:WAITING_MAX]:
-            try:
-                found = json.loads(path.read_text(encoding="utf-8"))
-                entry = _Entry(bytes.fromhex(found["batch_id"]), found["url"], found["body"], found["ended"])
-                self.check(entry.url)  # the list of hosts may have changed
-            except (ValueError, KeyError, TypeError, OSError, Problem) as error:
-                log.warning("callback file %s is ignored: %s", path, error)
-            else:
-                entries.append(entry)
-        return entries
+
+def next_pause_s(config: CallbacksConfig, failures: int, failing_s: float) -> float | None:
+    """Seconds until the next attempt, after `failures` (at least 1) in `failing_s` seconds; None to give up."""
+    if failing_s >= config.give_up_s or (config.attempts_max is not None and failures >= config.attempts_max):
+        return None
+    return min(config.backoff_ms / 1000 * (1 << min(failures - 1, 32)), BACKOFF_S_MAX, config.give_up_s - failing_s)
 
 
 def sign(secret: bytes, body: bytes, timestamp: int) -> str:

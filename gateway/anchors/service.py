@@ -13,11 +13,11 @@ from gateway.anchors.callbacks import Callbacks
 from gateway.anchors.kind import AnchorKind, anchor_order
 from gateway.anchors.lookups import AnchorLookups
 from gateway.anchors.publications import Publications
-from gateway.answers import AnchorAnswer, AnchorStats, AnchorStatus
+from gateway.answers import AnchorAnswer, AnchorStats, AnchorStatus, CallbackAnswer
 from gateway.config import AnchorsConfig
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import Outbox
-from gateway.problems import Invalid, Problem, anchor_exists
+from gateway.problems import Invalid, anchor_exists
 from gateway.requests import show_batch_id
 from gateway.timestamps import format_time
 from light.identifiers import anchor_id, job_id
@@ -102,8 +102,8 @@ class AnchorService:
         self.kind = outbox.register(AnchorKind(chain, config, self._on_outcome))
 
     async def start(self) -> None:
-        for waiting in self.kind.off_chain():
-            self.remember(waiting.record.batch_id)
+        for batch_id in (*self._callbacks.undelivered(), *(one.key for one in self.kind.off_chain())):
+            self.remember(batch_id)
         self._tasks.spawn(self._retry_periodically(), forever=True)
         self._tasks.spawn(self._log_stats_periodically(), forever=True)
         for batch_id in self._callbacks.waiting():
@@ -139,13 +139,22 @@ class AnchorService:
 
         Set `is_reported` if `lookups` has found this batch on the chain.
         """
-        if is_reported and (existing := await self._read_from_chain(anchor)) is not None:
-            if callback_url is not None:
-                await self._callbacks.register(anchor.batch_id, callback_url)
-                await self._notify(anchor, "completed", existing, None)
-            return self.status(existing), False
-        entry, is_new = await self._store_with_callback(anchor, callback_url)
-        return "pending" if is_new else self.status(entry), is_new
+        known: Entry[Anchor] | ChainRecord | None = await self._read_from_chain(anchor) if is_reported else None
+        is_new = False
+        if known is None:
+            known, is_new = await self._store(anchor)
+        if callback_url is not None:  # only now, so that a refused request cannot touch the batch's callback
+            await self._call_back(anchor, known, callback_url)
+        self._callbacks.hold(anchor.batch_id)
+        return "pending" if is_new else self.status(known), is_new
+
+    async def retry_callback(self, anchor: Anchor, known: Entry[Anchor] | ChainRecord) -> bool:
+        """Send an anchor's callback anew if it has failed. Returns whether it had. Raises Forbidden or Unavailable."""
+        if (url := await self._callbacks.failed_url(anchor.batch_id)) is not None:
+            self._callbacks.check(url)
+            await self._call_back(anchor, known, url)
+        self._callbacks.hold(anchor.batch_id)
+        return url is not None
 
     async def _read_from_chain(self, anchor: Anchor) -> ChainRecord | None:
         """Fetch and verify the batch's anchor. Returns None if the chain has none, or if no validator answers.
@@ -167,20 +176,14 @@ class AnchorService:
             raise anchor_exists(entry.record, anchor, entry.proven)
         return entry, is_new
 
-    async def _store_with_callback(self, anchor: Anchor, callback_url: str | None) -> tuple[Entry[Anchor], bool]:
-        if callback_url is None:
-            return await self._store(anchor)
-        # Register the callback first, so that no outcome is missed. If the anchor is refused, restore the old callback.
-        before = self._callbacks.url(anchor.batch_id)
-        await self._callbacks.register(anchor.batch_id, callback_url)
-        try:
-            entry, is_new = await self._store(anchor)
-        except Problem:
-            await self._callbacks.restore(anchor.batch_id, before)
-            raise
-        if status_of(entry) in ("completed", "failed"):
-            self._on_outcome(entry)  # the outcome is known already
-        return entry, is_new
+    async def _call_back(self, anchor: Anchor, known: Entry[Anchor] | ChainRecord, url: str) -> None:
+        """Register a callback, and begin its message if the anchor's outcome is known already."""
+        self.remember(anchor.batch_id)
+        await self._callbacks.register(anchor.batch_id, url)
+        if isinstance(known, ChainRecord):
+            self._tasks.spawn(self._notify(anchor, "completed", known, None))
+        elif (status := status_of(known)) in ("completed", "failed"):
+            self._tasks.spawn(self._notify(anchor, status, known, _error_of(known)))
 
     def on_published(self) -> None:
         """Send callbacks for newly published anchors. Does nothing unless the setting `completed` is "published"."""
@@ -199,7 +202,7 @@ class AnchorService:
 
     def view(self, anchor: Anchor, entry: Entry[Anchor] | None, on_chain: ChainRecord | None) -> AnchorAnswer:
         """Format an anchor for the API, and add the fields from `_public_fields` if the anchor is final."""
-        shown = format_anchor(self._chain_id, anchor, entry, on_chain)
+        shown = format_anchor(self._chain_id, anchor, entry, on_chain, self._callbacks.view(anchor.batch_id))
         return shown if on_chain is None else {**shown, **self._public_fields(on_chain.location)}
 
     def _public_fields(self, location: Location | None) -> _PublicFields:
@@ -237,7 +240,7 @@ class AnchorService:
         if entry.location is not None:
             self._times_s.append(max(time.time() - entry.received_at_ms / 1000, 0.0))
             self._completions.append(time.monotonic())
-        if self._callbacks.url(entry.record.batch_id) is not None:
+        if entry.record.batch_id in self._callbacks:
             self._tasks.spawn(self._notify(entry.record, status_of(entry), entry, _error_of(entry)))
 
     async def _notify(self, anchor: Anchor, status: str, known: Entry[Anchor] | ChainRecord, error: str | None) -> None:
@@ -366,7 +369,11 @@ def _read_cursor(cursor: str | None) -> tuple[tuple[int, bytes] | None, int | No
 
 
 def format_anchor(
-    chain_id: int, anchor: Anchor, entry: Entry[Anchor] | None, on_chain: ChainRecord | None
+    chain_id: int,
+    anchor: Anchor,
+    entry: Entry[Anchor] | None,
+    on_chain: ChainRecord | None,
+    callback: CallbackAnswer | None,
 ) -> AnchorAnswer:
     """Format an anchor for the API.
 
@@ -398,4 +405,5 @@ def format_anchor(
         "anchored_by": "0x" + on_chain.sender.hex() if on_chain is not None else None,
         "job_id": job_id(batch_id),
         "algorithm": anchor.algorithm or UNSPECIFIED,
+        "callback": callback,
     }

@@ -118,20 +118,25 @@ async def show(request: web.Request) -> Json[answers.AnchorAnswer]:
     "POST /v1/anchor/{anchor_id}/retry", "anchor", "anchors", answers.AnchorRetried, _ANCHOR_PATH, problems=(404, 503)
 )
 async def retry(request: web.Request) -> Json[answers.AnchorRetried]:
-    """Retry a failed anchor now. The status is 400 if the anchor has not failed."""
+    """Retry a failed anchor, or its failed callback, now. The status is 400 if neither has failed."""
     gateway = request.app[GATEWAY]
     batch_id = batch_in(request, "anchor_id")
     entry = gateway.anchors.entry(batch_id)
     if entry is None or not entry.is_durable:
-        if await gateway.chain.anchor(batch_id, by_quorum=True) is not None:
+        on_chain = await gateway.chain.anchor(batch_id, by_quorum=True)
+        if on_chain is None or not isinstance(on_chain.record, Anchor):
+            raise Problem(404, "unknown-anchor", f"There is no anchor with the id {request.match_info['anchor_id']}.")
+        if not await gateway.anchors.retry_callback(on_chain.record, on_chain):
             raise Problem(400, "not-failed", "This anchor is completed.")
-        raise Problem(404, "unknown-anchor", f"There is no anchor with the id {request.match_info['anchor_id']}.")
-    if entry.failed is not None:
-        gateway.anchors.kind.retry(entry)
-    elif entry.refusal is not None:
-        await gateway.outbox.add(entry.record).durable()  # needs a new entry: the old one is marked as rejected
     else:
-        raise Problem(400, "not-failed", f"This anchor is {status_of(entry)}.")
+        status = status_of(entry)
+        if entry.failed is not None:
+            gateway.anchors.kind.retry(entry)
+        elif entry.refusal is not None:
+            entry = gateway.outbox.add(entry.record)  # needs a new entry: the old one is marked as rejected
+            await entry.durable()
+        if not await gateway.anchors.retry_callback(entry.record, entry) and status != "failed":
+            raise Problem(400, "not-failed", f"This anchor is {status}.")
     message = "Retry started. Processing in background."
     return answer({"message": message, "anchor_id": anchor_id(batch_id), "job_id": job_id(batch_id)})
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from aiohttp import web
 from pydantic import TypeAdapter
+from pydantic.json_schema import GenerateJsonSchema
 
 from gateway.answers import ProblemDocument
 from gateway.api.operations import Operation, Parameter, Reply, adapter_of, example_of, operation
@@ -70,6 +71,27 @@ _CODES = {
 }
 
 
+class _ForClients(GenerateJsonSchema):
+    """Writes schemas from which generators make good types."""
+
+    def field_title_should_be_set(self, schema: object) -> bool:
+        return False  # generators would name classes by these titles, and drop those whose names collide
+
+    def float_schema(self, schema: Any) -> dict[str, Any]:
+        return super().float_schema(schema) | {"format": "double"}  # else they take 32 bits, and round STV's votes
+
+
+def _describe_defaults(schema: dict[str, Any]) -> dict[str, Any]:
+    """Move each field's `default` into its description.
+
+    Generated clients demand a field that has one, or always send it, although `min` may not stand beside `questions`.
+    """
+    for field in schema.get("properties", {}).values():
+        if (default := field.pop("default", None)) is not None:
+            field["description"] = f"{field.get('description', '')} (default: `{json.dumps(default)}`)".lstrip()
+    return schema
+
+
 def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str, Any]:
     """The OpenAPI document."""
     replies = [reply for one in operations for reply in one.replies.values()]
@@ -78,6 +100,7 @@ def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str
     keys, components = TypeAdapter.json_schemas(
         [(model, "validation", adapter_of(model)) for model in dict.fromkeys([*models, ProblemDocument, *bodies])],
         ref_template=_REFERENCE,
+        schema_generator=_ForClients,
     )
     schemas: _Schemas = {model: schema for (model, _), schema in keys.items()}
     paths: dict[str, dict[str, Any]] = {}
@@ -98,7 +121,7 @@ def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str
         "tags": [{"name": name, "description": text} for name, text in _TAGS.items()],
         "paths": paths,
         "components": {
-            "schemas": components["$defs"],
+            "schemas": {name: _describe_defaults(one) for name, one in components["$defs"].items()},
             "securitySchemes": {
                 "bearer": {"type": "http", "scheme": "bearer"},
                 "apiKey": {"type": "apiKey", "in": "header", "name": "X-API-Key"},

@@ -8,7 +8,7 @@ from pydantic import Field
 
 from gateway import answers
 from gateway.api.common import GATEWAY, Json, answer, election_id_of, number_of, read_body, wait_s
-from gateway.api.operations import Reply, in_path, in_query, number, operation
+from gateway.api.operations import Reply, election_in, in_query, number, operation
 from gateway.bodies import Body
 from gateway.elections import changes
 from gateway.elections.contents import voter_key
@@ -17,12 +17,11 @@ from gateway.problems import Conflict, Invalid, key_mismatch, not_valid
 from gateway.requests import ElectionBody, ExtendBody, RollBody, TextId
 from gateway.service import Gateway
 from gateway.views import election_view, shown_election
-from light.identifiers import ELECTION_ID_PATTERN
 from light.pool import NoValidator
 
 _CURSOR = re.compile(r"\d{1,10}", re.ASCII)
 
-ELECTION_PARAMETER = in_path("election_id", ELECTION_ID_PATTERN, "1", "the election")
+ELECTION_PARAMETER = election_in("path")
 _LIMIT = number("limit", (1, 100), 20, "maximum number of elections to return")
 _CURSOR_PARAMETER = in_query("cursor", r"^[0-9]{1,10}$", "0", "`next_cursor` of the previous page")
 _WAITS = Reply(

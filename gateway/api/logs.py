@@ -12,7 +12,7 @@ from chain.hexes import data as hex_of
 from gateway import answers
 from gateway.api.anchors import BATCH_PATH, batch_in, unknown_anchor
 from gateway.api.common import GATEWAY, LOGS, Json, answer, election_id_of, hash_in, number_of
-from gateway.api.operations import Handler, Parameter, Reply, in_path, in_query, number, operation
+from gateway.api.operations import Handler, Parameter, Reply, in_query, number, number_or_name, operation
 from gateway.api.votes import ELECTION_QUERY, RECORD_QUERY
 from gateway.elections.ballots import UNLOGGED
 from gateway.elections.contents import chosen_marks
@@ -30,7 +30,7 @@ from light.records import Ballot
 # A special checkpoint value. It selects the first published block whose state includes the record.
 PUBLISHED = b"published"
 
-_LOG = in_path("log", f"^(anchors|{ELECTION_ID_FORM})$", "anchors", "`anchors`, or an election's id")
+_LOG = number_or_name("log", f"^(anchors|{ELECTION_ID_FORM})$", "anchors", "`anchors`, or an election's id")
 _BOUNDS = (0, 10**16 - 1)
 _INDEX = number("index", _BOUNDS, 0, "the entry's position in the log, from 0", required=True)
 _HEIGHT = number("height", (1, _BOUNDS[1]), 1, "the block's height", required=True)
@@ -64,7 +64,12 @@ _FIRST_FIELDS = {
     "chainId": {"type": "integer"},
     "genesisHash": {"type": "string"},
 }
-_DOCUMENT = {"type": "object", "properties": _FIRST_FIELDS, "required": list(_FIRST_FIELDS)}
+_DOCUMENT = {
+    "type": "object",
+    "properties": _FIRST_FIELDS,
+    "required": list(_FIRST_FIELDS),
+    "additionalProperties": True,
+}
 _SHORT = {
     "version": 1,
     "chainId": 7770,

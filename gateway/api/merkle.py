@@ -5,7 +5,7 @@ from functools import partial
 from typing import Annotated, Any, Literal, NamedTuple, TypeVar
 
 from aiohttp import web
-from pydantic import ConfigDict, Field, model_validator
+from pydantic import Field, model_validator
 
 from gateway.answers import ROOT, AnchorPlace, BuiltTree, ProofVerdict, TreeAlgorithm, TreeStep
 from gateway.api.common import GATEWAY, Json, answer, read_raw
@@ -21,8 +21,6 @@ from gateway.requests import (
     FirstVersion,
     Hash,
     Size,
-    any_of,
-    one_of,
     parse_batch_id,
     show_batch_id,
 )
@@ -44,32 +42,17 @@ BARE_HASH = "the given hash could belong to an interior node instead of a leaf: 
 INDEX_UNCHECKED = "'index' was not checked: give 'tree_size', too"
 Result = TypeVar("Result")
 _STEPS = Field(max_length=trees.STEPS_MAX)  # on a union, pydantic would check this only after all the items
-_LEAF = ("leaf", "leaf_hash", "product_id")
-_ROOT = ("root", "batch_id", "anchor_receipt")
 _BATCH = {"leaves": ["product-1", "product-2"], "algorithm": "rfc6962-sha256"}
 _LONE = {"product_id": "product-1", "index": 0, "tree_size": 1, "proof": [], "root": ROOT}
-_UNSAFE = [how.name for how in trees.ALGORITHMS.values() if not how.safe]
-_UNSAFE_NEEDS_ROOT: dict[str, Any] = {
-    "if": {"required": ["algorithm"], "properties": {"algorithm": {"enum": _UNSAFE}}},
-    "then": any_of("expected_root"),
-}
-_SIDES_ARE_KNOWN: dict[str, Any] = {
-    "anyOf": [
-        {"properties": {"proof": {"items": {"type": "object"}}}},
-        {"required": ["algorithm"], "properties": {"algorithm": {"const": trees.SORTED_PAIRS}}},
-        {"allOf": [any_of("index"), any_of("tree_size")]},
-        any_of("batch_id", "anchor_receipt"),  # the anchor has the size, and may name an algorithm without sides
-    ]
-}
 
 
 class BuildBody(Body):
     """The leaves of a batch, in order. A value that is not a string is hashed as canonical JSON (RFC 8785).
 
+    Give either `leaves` or `leaf_hashes`.
     Write a number as a string if it is beyond ±(2^53 - 1), or has more digits than a double can hold.
     """
 
-    model_config = ConfigDict(json_schema_extra=one_of("leaves", "leaf_hashes") | _UNSAFE_NEEDS_ROOT)
     bytes_max = BULK_BYTES_MAX
     values_max = BULK_VALUES_MAX
 
@@ -98,9 +81,12 @@ class StepBody(Body):
 
 
 class ProofBody(Body):
-    """A leaf, its proof, and the root or the anchor to check it against."""
+    """A leaf, its proof, and the root or the anchor to check it against.
 
-    model_config = ConfigDict(json_schema_extra={"allOf": [any_of(*_LEAF), any_of(*_ROOT), _SIDES_ARE_KNOWN]})
+    Give `leaf`, `leaf_hash` or `product_id`; and `root`, `batch_id` or `anchor_receipt`. Without an anchor, a proof
+    without positions needs `index` and `tree_size`, unless its algorithm sorts pairs.
+    """
+
     bytes_max = 2 << 20
     values_max = 20_000
 

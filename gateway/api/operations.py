@@ -35,9 +35,20 @@ def in_path(name: str, pattern: str, example: str, text: str) -> Parameter:
     return Parameter(name, {"type": "string", "pattern": pattern}, example, text, required=True, where="path")
 
 
+def number_or_name(name: str, pattern: str, example: str, text: str) -> Parameter:
+    """Declare a parameter in the path that may also be a number, since answers show it as one."""
+    forms = [{"type": "integer", "minimum": 0}, {"type": "string", "pattern": pattern}]
+    return Parameter(name, {"anyOf": forms}, example, text, required=True, where="path")
+
+
 def in_query(name: str, pattern: str, example: str, text: str, *, required: bool = False) -> Parameter:
     """Declare a string parameter in the query."""
     return Parameter(name, {"type": "string", "pattern": pattern}, example, text, required)
+
+
+def election_in(where: str, text: str = "the election", *, required: bool = True) -> Parameter:
+    """Declare the parameter `election_id` in the "path" or the "query", with the type that it has in bodies."""
+    return Parameter("election_id", {"$ref": "#/components/schemas/ElectionId"}, 1, text, required, where)
 
 
 def number(name: str, bounds: tuple[int, int], example: int, text: str, *, required: bool = False) -> Parameter:

@@ -36,7 +36,8 @@ def install(app: web.Application, gateway: Gateway) -> None:
 def _replies(text: str, example: str) -> dict[int, Reply]:
     texts = {200: text, 206: "The part that `Range` names.", 304: "The file has the ETag in `If-None-Match`."}
     schema = {"type": "string", "format": "binary"}
-    return {status: Reply(schema, one, media_type=_TAR, example=example) for status, one in texts.items()}
+    types = f"{_TAR}, application/octet-stream"  # some generators of clients know only the second as a file
+    return {status: Reply(schema, one, media_type=types, example=example) for status, one in texts.items()}
 
 
 @operation(

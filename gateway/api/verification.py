@@ -18,12 +18,12 @@ from gateway.api.common import (
     read_body,
     wait_s,
 )
-from gateway.api.operations import Parameter, Reply, in_path, in_query, operation
+from gateway.api.operations import Parameter, Reply, election_in, in_path, in_query, operation
 from gateway.problems import Problem
 from gateway.requests import VerifyChainBody, show_batch_id
 from gateway.timestamps import format_time
 from gateway.views import audit_view, confirmations
-from light.identifiers import ELECTION_ID_PATTERN, HASH_PATTERN, show_election_id
+from light.identifiers import HASH_PATTERN, show_election_id
 from light.proofs import receipt_at
 from light.records import Anchor, anchor_difference
 from light.recount import Audit, Busy
@@ -37,7 +37,7 @@ _JOB = Parameter(
     required=True,
     where="path",
 )
-_ELECTION = in_query("election_id", ELECTION_ID_PATTERN, "1", "the election; needed unless the body names it")
+_ELECTION = election_in("query", "the election; needed unless the body names it", required=False)
 _ROOT = in_query("merkle_root", HASH_PATTERN, answers.ROOT, "a root to compare with the one on the chain")
 _TRANSACTION = in_path("tx_id", HASH_PATTERN, answers.HASH, "the transaction's hash")
 _RUNNING: dict[str, Any] = {

@@ -10,7 +10,7 @@ from aiohttp import web
 from gateway import answers
 from gateway.api.common import GATEWAY, LOGS, Json, answer, election_id_of, hash_in, read_body, read_raw, wait_s
 from gateway.api.elections import ELECTION_PARAMETER
-from gateway.api.operations import Parameter, Reply, in_query, operation
+from gateway.api.operations import Parameter, Reply, election_in, in_query, operation
 from gateway.elections.casting import Cast, Casting, answer_for, cast_vote, cast_votes, rejection, repetition
 from gateway.elections.results import FinalResults
 from gateway.problems import Problem, not_valid, unknown_election
@@ -21,12 +21,12 @@ from gateway.views import (
     vote_status,
     vote_view,
 )
-from light.identifiers import ELECTION_ID_PATTERN, HASH_PATTERN, parse_hash, show_election_id
+from light.identifiers import HASH_PATTERN, parse_hash, show_election_id
 from light.pool import NoValidator
 from light.receipt import receipt_document
 
 _ID = "7d0c4b1e-6d0f-4a36-9a53-0b6f9b1f2f11"
-ELECTION_QUERY = in_query("election_id", ELECTION_ID_PATTERN, "1", "the election", required=True)
+ELECTION_QUERY = election_in("query")
 _TRANSACTION = Parameter(
     "transaction_id",
     {"type": "string", "minLength": 1, "maxLength": 256},

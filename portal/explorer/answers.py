@@ -198,7 +198,11 @@ class ShownTransaction(BlockTransaction):
     block: BlockSeals
 
 
-Role = Literal["validator", "gateway", "trustee", "client"]
+Role = Annotated[
+    Literal["validator", "gateway", "trustee", "client"],
+    # Without these names, a client that is generated for Go would have a constant and a type `Client`.
+    Field(json_schema_extra={"x-enum-varnames": ["RoleValidator", "RoleGateway", "RoleTrustee", "RoleClient"]}),
+]
 
 
 class ShownAddress(Answer):

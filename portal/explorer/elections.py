@@ -14,11 +14,10 @@ from chain.secret.group import point_text, read_point
 from gateway.answers import Answer
 from gateway.api.common import GATEWAY, Json, answer, election_id_of, number_of
 from gateway.api.elections import ELECTION_PARAMETER
-from gateway.api.operations import in_path, in_query, number, operation
+from gateway.api.operations import election_in, in_path, number, operation
 from gateway.problems import Problem, not_valid
 from gateway.service import Gateway
 from light.definitions import ProvenElection
-from light.identifiers import ELECTION_ID_PATTERN
 from light.records import Ballot
 from portal.explorer.lookups import EXPLORER
 from serving.hosts import is_loopback
@@ -27,7 +26,7 @@ ENTRIES_AT_ONCE = 5_000
 _POINT = "6666666666666666666666666666666666666666666666666666666666666658"
 _FIRST = number("from", (0, 9_999_999), 0, "the position of the first entry, from 0")
 _CREDENTIAL = in_path("credential", "^[0-9a-f]{64}$", _POINT, "the public credential of a code, in Belenios' format")
-_ELECTION = in_query("election_id", ELECTION_ID_PATTERN, "1", "the election")
+_ELECTION = election_in("query", required=False)
 
 
 class TrusteesAnswer(Answer):

@@ -10,7 +10,7 @@ from aiohttp import web
 from gateway.access import Rate
 from gateway.answers import ADDRESS, HASH
 from gateway.api.common import GATEWAY, LOGS, Json, answer, hash_of, may_read, number_of
-from gateway.api.operations import Parameter, in_path, number, operation
+from gateway.api.operations import Parameter, in_path, number, number_or_name, operation
 from gateway.problems import Problem, not_valid
 from light.identifiers import ADDRESS_PATTERN, HASH_PATTERN, number_of_text
 from light.logs import UnknownBlock
@@ -38,7 +38,9 @@ _LIMIT = number("limit", (1, 60), 25, "maximum number of blocks to return")
 _EMPTY = Parameter("empty", {"type": "string", "enum": ["show", "skip"]}, "skip", "`skip` leaves out empty blocks")
 _ADDRESS = in_path("address", ADDRESS_PATTERN, ADDRESS, "0x and 40 hex digits")
 _BLOCK_EXPECTED = "a block's height (decimal or 0x hex) or its hash"
-_BLOCK = in_path("block", f"^([0-9]{{1,9}}|0[xX][0-9a-fA-F]{{1,8}}|{HASH_PATTERN[1:-1]})$", "1207", _BLOCK_EXPECTED)
+_BLOCK = number_or_name(
+    "block", f"^([0-9]{{1,9}}|0[xX][0-9a-fA-F]{{1,8}}|{HASH_PATTERN[1:-1]})$", "1207", _BLOCK_EXPECTED
+)
 _FIRST = number("first", (0, HEIGHT_MAX), 0, "index of the first transaction to show")
 _HASH = in_path("hash", HASH_PATTERN, HASH, "the transaction's hash")
 _WANTED = Parameter(

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from gateway.anchors.callbacks import sign
+from gateway.anchors.callbacks import KEPT, next_pause_s, sign
 from gateway.config import CallbacksConfig
 from serving.keyfiles import SecretError, read_secret
 from tests.support.gateway_network import Network, until
@@ -79,6 +79,7 @@ def body(batch: uuid.UUID, url: str) -> dict[str, object]:
     return {"batch_id": str(batch), "merkle_root": "ab" * 32, "product_count": 3, "callback_url": url}
 
 
+@pytest.mark.slow
 async def test_callback_is_retried_until_the_backend_accepts_it(network: Network, backend: Backend) -> None:
     batch = uuid.uuid4()
     backend.refuse = 2
@@ -90,12 +91,16 @@ async def test_callback_is_retried_until_the_backend_accepts_it(network: Network
         assert (told["event"], told["status"], backend.calls) == ("anchor.completed", "completed", 3)
         for name in ("anchor_id", "batch_id", "merkle_root", "transaction_id", "block_number", "job_id"):
             assert told[name] == shown[name]
-        await until(lambda: not list((network.folder / "callbacks").glob("*.json")), "it is forgotten then", 10)
+        await until(lambda: not list((network.folder / "callbacks").glob("*.json")), "it has ended then", 10)
+        assert (await api.get(f"/v1/anchor/{batch}")).json()["callback"] == {"status": "delivered", "attempts": 3}
+        asked_s = time.monotonic()
         again = await api.post("/v1/anchor", body(batch, backend.url))
         assert (again.status_code, again.json()["status"]) == (200, "completed")
-        await until(lambda: len(backend.told) == 2, "of what has ended, one is told at once", 20)
+        await until(lambda: len(backend.told) == 2, "of what has ended, one is told again", 20)
+        assert time.monotonic() - asked_s >= 1, "but not before the answer is stored"
 
 
+@pytest.mark.slow
 async def test_a_restart_forgets_no_callback(network: Network, backend: Backend) -> None:
     batch, config = uuid.uuid4(), settings(network, f"127.0.0.1:{backend.port}")
     backend.refuse = 10_000
@@ -142,6 +147,7 @@ async def test_other_hosts_are_never_called(network: Network, url: str) -> None:
         gateway.callbacks.check("https://ALLOWED.test:443/x")
 
 
+@pytest.mark.slow
 async def test_conflicting_anchor_does_not_replace_the_first_callback(network: Network, backend: Backend) -> None:
     batch, config = uuid.uuid4(), settings(network, f"127.0.0.1:{backend.port}")
     async with network.gateway(callbacks=config) as (_, api):
@@ -173,6 +179,7 @@ def test_a_signature_covers_time_and_body() -> None:
     assert sign(KEY, b"{}", 1) == sign(KEY, b"{}", 1)
 
 
+@pytest.mark.slow
 async def test_failed_anchor_is_reported_as_completed_after_a_restart(network: Network, backend: Backend) -> None:
     """A retry completed the anchor just before the gateway stopped, but the last callback had reported a failure."""
     batch, folder = uuid.uuid4(), network.folder / "callbacks"
@@ -195,3 +202,57 @@ async def test_failed_anchor_is_reported_as_completed_after_a_restart(network: N
     async with network.gateway(callbacks=config):
         await until(lambda: "completed" in [one["status"] for one in backend.told], "it is told", 20)
         await until(lambda: not list(folder.glob("*.json")), "and that is the end of it")
+
+
+def test_attempts_go_on_for_three_days_unless_the_settings_shorten_that() -> None:
+    def last_attempt_s(config: CallbacksConfig) -> float:
+        failures, failing_s = 1, 0.0
+        while (pause_s := next_pause_s(config, failures, failing_s)) is not None:
+            assert 0 < pause_s <= 3600
+            failures, failing_s = failures + 1, failing_s + pause_s
+        return failing_s
+
+    assert last_attempt_s(CallbacksConfig()) == 3 * 24 * 3600
+    assert last_attempt_s(CallbacksConfig(attempts_max=10)) == 511
+    assert last_attempt_s(CallbacksConfig(give_up_s=60)) == 60
+
+
+@pytest.mark.slow
+async def test_a_callback_fails_after_three_days_of_restarts_and_can_be_sent_again(
+    network: Network, backend: Backend
+) -> None:
+    batch, backend.refuse = uuid.uuid4(), 2
+    key = batch.bytes + bytes(16)
+    config = settings(network, f"127.0.0.1:{backend.port}").model_copy(update={"backoff_ms": 600_000})
+    file = config.folder / f"{key.hex()}.json"
+    async with network.gateway(callbacks=config) as (gateway, api):
+        retry = f"/v1/anchor/{(await api.post('/v1/anchor', body(batch, backend.url))).json()['anchor_id']}/retry"
+        await until(lambda: json.loads(file.read_text())["attempts"], "it was tried", 30)
+        assert (await api.post("/v1/anchor", body(batch, backend.url) | {"product_count": 9})).status_code == 409
+        assert (await api.get(f"/v1/anchor/{batch}")).json()["callback"] == {"status": "pending", "attempts": 1}
+        assert (await api.post(retry)).json()["code"] == "not-failed"
+    saved = json.loads(file.read_text())
+    file.write_text(json.dumps(saved | {"since_s": saved["since_s"] - 3 * 24 * 3600}))
+    async with network.gateway(callbacks=config) as (gateway, _):
+        await until(lambda: not len(gateway.callbacks), "it is given up", 30)
+    async with network.gateway("whose-journal-has-forgotten-it", callbacks=config) as (gateway, api):
+        shown = await api.get(f"/v1/anchor/{batch}")
+        assert (shown.json()["callback"], gateway.callbacks.failed_count()) == ({"status": "failed", "attempts": 2}, 1)
+        assert backend.url not in shown.text
+        assert (await api.post(retry)).status_code == 200
+        await until(lambda: not len(gateway.callbacks), "it is delivered", 30)
+        assert ([one["status"] for one in backend.told], gateway.callbacks.failed_count()) == (["completed"], 0)
+    assert [one.name for one in config.folder.iterdir()] == [f"{key.hex()}.3.delivered"]
+
+
+@pytest.mark.slow
+async def test_only_the_newest_callbacks_are_remembered(
+    network: Network, backend: Backend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(KEPT, "delivered", 1)
+    config = settings(network, f"127.0.0.1:{backend.port}")
+    async with network.gateway(callbacks=config) as (gateway, api):
+        for _ in range(3):
+            await api.post("/v1/anchor", body(uuid.uuid4(), backend.url))
+        await until(lambda: not len(gateway.callbacks) and len(list(config.folder.iterdir())) == 1, "one is left", 30)
+        assert [one["callback"] for one in (await api.get("/v1/anchors")).json()["anchors"]].count(None) == 2

@@ -8,7 +8,6 @@ import pytest
 from gateway.access import hash_api_key
 from gateway.anchors import callbacks as library
 from gateway.config import ApiKeyConfig, CallbacksConfig, LimitsConfig
-from gateway.problems import Problem
 from tests.support.gateway_network import Network, until
 
 
@@ -62,11 +61,10 @@ async def test_a_dead_host_holds_up_no_other_callback(network: Network, monkeypa
             return (await api.post("/v1/anchor", body | {"callback_url": f"http://{host}/"})).status_code
 
         statuses = [await anchor(hosts[0]) for _ in range(45)]
-        assert (statuses[:36], statuses[-1]) == ([202] * 36, 503), "it has nine tenths at most"
+        assert statuses == [202] * 45, "no anchor is refused"
+        assert (len(gateway.callbacks), gateway.callbacks.failed_count()) == (37, 8), "it has about nine tenths"
         assert await anchor(hosts[1]) == 202
         async with asyncio.timeout(20):
             await told.wait()
-        with pytest.raises(Problem, match="Too many callbacks"):
-            await gateway.callbacks.register(bytes(32), f"http://{hosts[0]}/")
     for server in servers:
         server.close()

@@ -75,7 +75,7 @@ async def test_vote_accepted_in_an_outage_long_before_the_opening_is_rejected(ne
 async def test_a_wrong_clock_refuses_no_vote(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     async with network.gateway() as (gateway, api):
         await create(api, closes_at=int(time.time()) + 600)
-        await until(lambda: gateway.follower._offset_s is not None, "the validators' time is known")
+        await until(lambda: gateway.level() == 1, "the validators have told their time")
         wrong = SimpleNamespace(time=lambda: time.time() + 3600, monotonic=time.monotonic)
         monkeypatch.setattr("light.follower.time", wrong)  # only the gateway's clock: the validators keep theirs
         assert (await api.vote("ann", wait=20)).status_code == 200

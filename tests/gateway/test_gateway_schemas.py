@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 import jsonschema_rs
@@ -12,7 +13,6 @@ from hypothesis import strategies as st
 from pydantic import BaseModel, ValidationError
 
 from gateway.api.documentation import openapi
-from gateway.api.merkle import BuildBody, ProofBody
 from gateway.bodies import Body
 from gateway.requests import BallotBody, ElectionBody, VoteBody
 from tests.support.gateway_network import OPERATIONS
@@ -24,6 +24,7 @@ RULES_NOT_IN_SCHEMA = (  # JSON Schema cannot express these rules, so the field 
     "two that look alike",
     "is not after 'opens_at'",
     "from 0 to 2^256 - 1",
+    *("give ", "' is missing", "needs '", "only for secret elections"),  # these rules between fields confuse generators
 )
 ODD = st.sampled_from([None, True, 0, -1, 1.0, 5.5, 250.0, 1e300, "", "x", "1", [], {}, ["x"], {"hash": "x"}])
 
@@ -85,20 +86,18 @@ def test_body_is_accepted_if_and_only_if_its_schema_allows_it(model: type[Body],
         assert all(any(words in reason for words in RULES_NOT_IN_SCHEMA) for reason in refused), (document, refused)
     else:
         faults = list(allows.iter_errors(document))
-        is_only_the_choice = all(fault.instance_path[:1] in (["choice"], ["choices"], ["answers"]) for fault in faults)
-        assert refused or is_only_the_choice, (document, faults)  # the election refuses a choice, not the parser
-
-
-HASH = "00" * 32
+        # The election refuses a choice, not the parser; and each vote of a batch is parsed on its own.
+        later = (["choice"], ["choices"], ["answers"])
+        paths = [fault.instance_path for fault in faults]
+        assert refused or all(one[:1] in later or (one[:1] == ["votes"] and one[1:]) for one in paths), (
+            document,
+            faults,
+        )
 
 
 @pytest.mark.parametrize(
     ("model", "document"),
     [
-        (BuildBody, {"leaves": ["a"], "algorithm": "sha256-hex-pipe"}),
-        (ProofBody, {"leaf": "a", "proof": [HASH], "root": HASH}),
-        (ProofBody, {"leaf": "a", "proof": [HASH], "root": HASH, "index": 0}),
-        (BallotBody, {"choice": 0}),
         (BallotBody, {"code": "A", "choice": 128}),
         (VoteBody, {"voter_id": "a", "election_id": 1, "choice": -1}),
         (ElectionBody, {"election_id": 1, "title": "t", "options": ["a", "b"], "closes_at": 1_800_000_000_000}),
@@ -128,3 +127,23 @@ def test_schemas_use_only_json_schema_keywords() -> None:
         text = json.dumps(model.model_json_schema())
         for word in ("ge", "gt", "le", "lt", "min_length", "max_length"):
             assert f'"{word}":' not in text, model
+
+
+def test_the_document_has_nothing_that_confuses_generators() -> None:
+    """`make test-clients` runs the generators themselves."""
+    document = openapi(OPERATIONS, body_bytes_max=1)
+    for name, schema in document["components"]["schemas"].items():
+        for field, one in schema.get("properties", {}).items():
+            assert not {"oneOf", "anyOf", "allOf", "if", "not"} & set(schema), name
+            assert not {"default", "title"} & set(one), (name, field)
+            assert field != "election_id" or "/ElectionId" in json.dumps(one), name
+    for path, methods in document["paths"].items():
+        for one in (one for call in methods.values() for one in call.get("parameters", ())):
+            assert one["name"] != "election_id" or "/ElectionId" in one["schema"]["$ref"], path
+
+
+def test_the_guide_begins_with_calls_that_exist_under_these_names() -> None:
+    beginning = (Path(__file__).parents[2] / "docs" / "INTEGRATION.md").read_text().partition("\n## ")[0]
+    calls = set(re.findall(r"\| `(GET|POST) (\S+)` \|.*\| `(\w+)` \|", beginning))
+    assert len(calls) == 12
+    assert calls <= {(one.method, one.path, one.name) for one in OPERATIONS}

@@ -106,9 +106,8 @@ class OpenApiChecker:
 
     def __init__(self) -> None:
         self._document = documentation.openapi(OPERATIONS, body_bytes_max=1)
-        for name, schema in self._document["components"]["schemas"].items():
-            if name != "ProblemDocument":  # the document lets later versions add fields; this version must declare them
-                schema.setdefault("additionalProperties", False)
+        for schema in self._document["components"]["schemas"].values():
+            schema.setdefault("additionalProperties", False)  # later versions may add fields; this one declares them
         self._paths = [
             (re.compile(re.sub(r"\{\w+\}", "[^/]+", path) + "$"), path)
             for path in sorted(self._document["paths"], key=lambda path: path.count("{"))
@@ -188,7 +187,8 @@ class Network:
 
     async def start(self) -> None:
         host, port = await self._server.start()
-        self.proxies = [ValidatorProxy(number, f"http://{host}:{port}", self.client) for number in range(3)]
+        self.rpc_url = f"http://{host}:{port}"
+        self.proxies = [ValidatorProxy(number, self.rpc_url, self.client) for number in range(3)]
         for proxy in self.proxies:
             await proxy.start()
         self._miner = asyncio.create_task(self._mine())

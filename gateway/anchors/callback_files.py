@@ -1,0 +1,84 @@
+"""Keeps each callback in a small file, so that a restart loses none.
+
+`BATCH.json` is a callback that has not ended. At its end it is renamed to `BATCH.ATTEMPTS.delivered` or
+`BATCH.ATTEMPTS.failed`, so a start reads only the names of those. All functions block.
+"""
+
+import asyncio
+import json
+import logging
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+from gateway.answers import CallbackStatus
+from serving.files import make_folder, write_atomically
+
+log = logging.getLogger(__name__)
+
+_ENDED = re.compile(r"([0-9a-f]{64})\.([0-9]+)\.(delivered|failed)")
+_SAVED = ("url", "body", "ended", "status", "attempts", "failures", "since_s")  # release 1.0.0 wrote the first three
+
+
+@dataclass(eq=False, slots=True)
+class Callback:
+    """The callback for one batch. `body` is the message to send, and `ended` marks it as the last message."""
+
+    batch_id: bytes
+    url: str
+    body: dict[str, Any] | None = None
+    ended: bool = False
+    status: CallbackStatus = "pending"  # of the newest message
+    attempts: int = 0  # for all messages about this batch
+    failures: int = 0  # of the newest message
+    since_s: float = 0.0  # the Unix time of the first of these failures
+    held_until_s: float = 0.0  # on the event loop's clock
+    timer: asyncio.TimerHandle | None = None
+
+    @property
+    def host(self) -> str:
+        """The host of the callback's URL."""
+        return urlsplit(self.url).netloc.lower()
+
+
+class Ended(NamedTuple):
+    """What is remembered of a callback whose last message was delivered or given up."""
+
+    batch_id: bytes
+    attempts: int
+    status: CallbackStatus
+
+
+def path_of(folder: Path, known: Callback | Ended) -> Path:
+    ending = "json" if isinstance(known, Callback) else f"{known.attempts}.{known.status}"
+    return folder / f"{known.batch_id.hex()}.{ending}"
+
+
+def write(folder: Path, callback: Callback) -> None:
+    """Store a callback durably. Raises OSError."""
+    make_folder(folder)
+    document = {"batch_id": callback.batch_id.hex()} | {name: getattr(callback, name) for name in _SAVED}
+    write_atomically(path_of(folder, callback), json.dumps(document))
+
+
+def read(path: Path) -> Callback | None:
+    """The callback in a file; None, with a warning, if the file is missing or damaged."""
+    try:
+        found = json.loads(path.read_bytes())
+        return Callback(bytes.fromhex(found["batch_id"]), **{name: found[name] for name in _SAVED if name in found})
+    except (ValueError, KeyError, TypeError, OSError) as error:
+        log.warning("callback file %s is ignored: %s", path, error)
+        return None
+
+
+def load(folder: Path) -> tuple[list[Callback], list[Ended]]:
+    """The callbacks that have not ended, and the others, the oldest first. A crash may leave a batch in both."""
+    paths = sorted(folder.glob("[0-9a-f]*"), key=lambda path: path.lstat().st_mtime_ns)
+    callbacks = [one for path in paths if path.suffix == ".json" and (one := read(path))]
+    return callbacks, [
+        Ended(bytes.fromhex(name[1]), int(name[2]), "failed" if name[3] == "failed" else "delivered")
+        for path in paths
+        if (name := _ENDED.fullmatch(path.name))
+    ]
