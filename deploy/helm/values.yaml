@@ -37,3 +37,7 @@ gateway:
 # Set `operator: true` if the cluster runs the Prometheus operator. The chart then creates a PodMonitor, the alerts,
 # and a dashboard for Grafana's sidecar. Otherwise, Prometheus can use the pods' prometheus.io/ annotations.
 monitoring: {operator: false}
+
+# JSON-RPC asks for no key, so only this namespace and the gateways of other namespaces may connect to it.
+# `rpcFrom` admits more, in the form of a NetworkPolicy's `from`: [{ipBlock: {cidr: 192.0.2.0/24}}].
+networkPolicy: {enabled: true, rpcFrom: []}

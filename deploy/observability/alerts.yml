@@ -66,6 +66,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is a trustee without its share: it cannot help to count secret elections"
+      - alert: PsephosKeyUsedTwice
+        expr: psephos_keys_used_twice > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sees two processes with the same key, which can fork the chain"
+      - alert: PsephosClockWrong
+        expr: psephos_clock_error_seconds != 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the clock of {{ $labels.instance }} differs by {{ $value }} s from those of most validators"
       - alert: PsephosMempoolFills
         expr: sum by (instance) (psephos_mempool_transactions) > 25000 or psephos_mempool_bytes > 67108864
         for: 1m
@@ -130,6 +141,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the mirror's newest block is {{ $value | humanizeDuration }} older than the network's"
+      - alert: PsephosCallbacksFailed
+        expr: psephos_gateway_callbacks_failed > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has given up {{ $value }} callbacks"
       - alert: PsephosGatewayErrors
         expr: sum by (instance) (rate(psephos_gateway_http_failed_total[5m])) > 0.1
         for: 2m

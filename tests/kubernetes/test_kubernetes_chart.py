@@ -188,3 +188,19 @@ def test_guards_are_resumed_only_on_request_and_on_the_validators_own_volume(net
     assert resume["env"] == validator["env"][:1], "the pod's name selects its key"
     above = render(network, "validators.resumeGuards=true,validators.resumeAbove=12345678")["StatefulSet", "validator"]
     assert "--yes --above 12345678 ||" in pod_of(above)["spec"]["initContainers"][0]["command"][-1]
+
+
+def test_network_policies_open_the_pods_ports_and_keep_strangers_from_json_rpc(network: Path) -> None:
+    objects = render(network, "networkPolicy.rpcFrom[0].ipBlock.cidr=192.0.2.0/24")
+    policies = [found["spec"] for (kind, _), found in objects.items() if kind == "NetworkPolicy"]
+    sources = {}
+    for pod in (pod_of(found) for (kind, _), found in objects.items() if kind in ("StatefulSet", "Deployment")):
+        (policy,) = (one for one in policies if one["podSelector"]["matchLabels"] == pod["metadata"]["labels"])
+        opened = {port["port"]: rule.get("from") for rule in policy["ingress"] for port in rule["ports"]}
+        assert set(opened) == {port["containerPort"] for port in pod["spec"]["containers"][0]["ports"]}
+        sources |= opened
+    assert {port for port, allowed in sources.items() if not allowed} == {8000, 30300, 30303}
+    gateways = {"namespaceSelector": {}, "podSelector": objects["StatefulSet", "gateway"]["spec"]["selector"]}
+    assert sources[8001] == [{"podSelector": {}}, gateways, {"ipBlock": {"cidr": "192.0.2.0/24"}}]
+    for off in ("networkPolicy.enabled=false", "networkPolicy=null"):  # null: `--reuse-values` of release 1.0.0
+        assert "NetworkPolicy" not in {kind for kind, _ in render(network, off)}

@@ -1,0 +1,127 @@
+"""The units in deploy/systemd, and the recipe for HTTPS in docs/OPERATIONS.md, with the real tools."""
+
+import contextlib
+import re
+import shlex
+import shutil
+import ssl
+import subprocess
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import aiohttp
+import pytest
+
+from psephos.cli import build_parser
+from serving.connections import ConnectionGuard, GuardedConnection
+from tests.support.gateway_fixtures import network, patient  # noqa: F401
+from tests.support.gateway_network import Network, key_for
+from tests.support.processes import ROOT, free_ports, until
+
+UNITS = sorted((ROOT / "deploy" / "systemd").glob("*.service"))
+RECIPE = (ROOT / "docs" / "OPERATIONS.md").read_text().partition("\n## HTTPS\n")[2].partition("\n## ")[0]
+
+
+def tool(name: str) -> str:
+    return (
+        shutil.which(name) or shutil.which(name, path="/usr/sbin") or pytest.skip(f"NOT RUN: {name} is not installed")
+    )
+
+
+def test_every_process_has_a_unit_that_restarts_it_after_any_end() -> None:
+    commands, sandboxes = set(), set()
+    for text in map(Path.read_text, UNITS):
+        assert {"Restart=always", "StartLimitIntervalSec=0"} <= set(text.splitlines())
+        (line,) = re.findall(r"(?m)^ExecStart=/usr/bin/env psephos (.*)", text)
+        words = shlex.split(line)
+        build_parser(words).parse_args(words)
+        commands.add(words[0])
+        sandboxes.add(text[text.index("Restart=always") :])
+    assert commands == {"node", "gateway", "bootnode", "mirror", "publish", "monitor"}
+    assert len(sandboxes) == 1, "all units end alike"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("check", ["verify", "security --offline=true --threshold=30"])
+def test_systemd_finds_the_units_correct_and_hardened(check: str) -> None:
+    done = subprocess.run(
+        [tool("systemd-analyze"), *check.split(), *UNITS], capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, "psephos" in done.stderr) == (0, False), done.stdout + done.stderr
+
+
+def block(language: str) -> str:
+    return "".join(re.findall(rf"(?ms)^```{language}\n(.*?)^```", RECIPE))
+
+
+@contextlib.contextmanager
+def nginx(folder: Path, gateway_url: str, rpc_url: str) -> Iterator[int]:
+    """Run the recipe with other ports, and a new certificate in `folder`. Yields the port of HTTPS."""
+    request = "req -x509 -newkey ed25519 -nodes -keyout key.pem -out chain.pem -subj /CN=test -addext"
+    names = "subjectAltName=DNS:vote.example,DNS:rpc.example"
+    subprocess.run([tool("openssl"), *request.split(), names], cwd=folder, check=True, capture_output=True)
+    port = free_ports(1)
+    site = block("nginx").replace("listen 443", f"listen 127.0.0.1:{port}").replace("/etc/ssl/psephos", str(folder))
+    site = site.replace("127.0.0.1:8000", urlsplit(gateway_url).netloc).replace(
+        "127.0.0.1:8001", urlsplit(rpc_url).netloc
+    )
+    paths = "".join(f"{one}_temp_path {one};" for one in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    main = "daemon off; master_process off; pid nginx.pid; events {}"
+    (folder / "nginx.conf").write_text(f"{main} http {{ access_log off; {paths}\n{site} }}")
+    with subprocess.Popen([tool("nginx"), "-p", folder, "-c", "nginx.conf", "-e", "stderr"]) as process:
+        try:
+            until(lambda: (folder / "nginx.pid").exists() or process.poll() is not None, 30, "nginx listens")
+            yield port
+        finally:
+            process.kill()
+
+
+def visitor(folder: Path, port: int, name: str, address: str) -> aiohttp.ClientSession:
+    """A client at the loopback address `address` that calls the site `name`, and lies about its address."""
+    tls = ssl.create_default_context(cafile=folder / "chain.pem")
+    tls.check_hostname = False
+    connector = aiohttp.TCPConnector(ssl=tls, local_addr=(address, 0))
+    headers = {"Host": name, "X-Forwarded-For": "192.0.2.1"}
+    return aiohttp.ClientSession(f"https://127.0.0.1:{port}", connector=connector, headers=headers)
+
+
+@pytest.mark.slow
+async def test_the_recipe_for_https(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
+    at_node, admit = set[str](), ConnectionGuard.admit
+
+    def noting(guard: ConnectionGuard, connection: GuardedConnection) -> bool:
+        if (
+            connection.transport
+            and connection.transport.get_extra_info("sockname")[1] == urlsplit(network.rpc_url).port
+        ):
+            at_node.add(connection.address)
+        return admit(guard, connection)
+
+    monkeypatch.setattr(ConnectionGuard, "admit", noting)
+    key, listed = key_for("vote")
+    settings = tomllib.loads(block("toml")) | {
+        "api_keys": [listed],
+        "rates": {"client_per_s": 0.001, "client_burst": 2},
+    }
+    async with network.gateway(**settings) as (_, api), contextlib.AsyncExitStack() as stack:
+        port = stack.enter_context(nginx(tmp_path, api.url, network.rpc_url))
+        flooder, voter, researcher = [
+            await stack.enter_async_context(visitor(tmp_path, port, name, f"127.0.0.{number}"))
+            for number, name in enumerate(("vote.example", "vote.example", "rpc.example"), 7)
+        ]
+        assert [(await flooder.head("/api/network")).status for _ in range(3)] == [200, 200, 429]
+        async with voter.ws_connect("/api/live", origin="https://vote.example") as live:
+            assert "network" in await live.receive_json(timeout=30)
+        assert at_node == {"127.0.0.1"}
+        call = {"jsonrpc": "2.0", "id": 1, "method": "eth_chainId"}
+        assert "result" in await (await researcher.post("/", json=call)).json()
+        async with researcher.ws_connect("/") as heads:
+            await heads.send_json(call | {"method": "eth_subscribe", "params": ["newHeads"]})
+            assert "result" in await heads.receive_json(timeout=30)
+            vote = {"voter_id": "ann", "election_id": 1, "choice": 0}
+            cast = await voter.post("/api/votes/submit", json=vote, headers={"X-API-Key": key, "Prefer": "wait=30"})
+            assert (await cast.json())["status"] == "confirmed"
+            assert (await heads.receive_json(timeout=30))["method"] == "eth_subscription"
+        assert at_node == {"127.0.0.1", "127.0.0.2"}, "strangers do not come from the gateway's address"
