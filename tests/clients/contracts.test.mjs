@@ -1,7 +1,7 @@
 // Deploys and uses Solidity contracts with each tool, following that tool's tutorial. Needs a network with `--evm`.
 import assert from "node:assert/strict";
 import { execFile, execFileSync } from "node:child_process";
-import { mkdtempSync } from "node:fs";
+import { mkdtempSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -97,6 +97,27 @@ test("forge script, with a contract at an address that its salt decides", async 
   const key = ["--rpc-url", url, "--private-key", account(46).privateKey, "--broadcast"];
   await start("forge", ["script", script, ...forge, ...remapped, ...key, "--sig", "run(bytes32)", word(Date.now())]);
   assert.equal(BigInt(await call("eth_getTransactionCount", account(46).address, "latest")), BigInt(before) + 3n);
+});
+
+test("Foundry cannot run a native contract, but the stand-in of CONTRACTS.md can", async () => {
+  const file = `${here}script/Tally.s.sol`;
+  const words = (text) => text.replace(/\s+/g, " ").trim();
+  const section = readFileSync(`${here}../../docs/CONTRACTS.md`, "utf8").split("## Tools with an EVM")[1];
+  const shown = [...section.matchAll(/```solidity\n(?:import.*?\n)?(.*?)```/gs)].map(([, code]) => words(code));
+  assert.deepEqual(shown.map((code) => words(readFileSync(file, "utf8")).includes(code)), [true, true]);
+
+  const answer = await fetch(`${process.env.PSEPHOS_GATEWAY_URL}/api/votes/submit`, {
+    method: "POST",
+    headers: { "content-type": "application/json", prefer: "wait=30" },
+    body: JSON.stringify({ voter_id: "ann", election_id: 1, choice: 0 }),
+  });
+  assert.equal(answer.status, 200);
+  const key = ["--rpc-url", url, "--private-key", account(46).privateKey, "--broadcast", "--skip-simulation"];
+  const script = (etch) => start("forge", ["script", `${file}:Tally`, ...forge, ...remapped, ...key, "--sig", "run(bool)", etch]);
+  await assert.rejects(script("false"), ({ stdout }) => stdout.includes("InvalidFEOpcode"));
+  const { stdout } = await script("true");
+  assert.match(stdout, /total: uint256 1\nelections: uint256 [1-9]\n/);
+  assert.match(stdout, /ONCHAIN EXECUTION COMPLETE & SUCCESSFUL/);
 });
 
 test("web3.py", () => {

@@ -7,7 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.clients import answers
+from tests.clients import answers, generated
 from tests.support.processes import Cluster
 
 FOLDER = Path(__file__).resolve().parent
@@ -56,6 +56,7 @@ def test(script: str, *options: str) -> int:
             environment = {
                 **os.environ,
                 "PSEPHOS_RPC_URL": cluster.rpc_url(1),
+                "PSEPHOS_GATEWAY_URL": cluster.gateway_url,
                 "PSEPHOS_OPERATORS_URL": (node / "operators.url").read_text().strip(),
                 "PSEPHOS_JWT_SECRET": (node / "jwt.hex").read_text().strip(),
                 "PSEPHOS_TRANSACTIONS_MIN": "20",
@@ -64,6 +65,8 @@ def test(script: str, *options: str) -> int:
             done = subprocess.run(command, cwd=FOLDER, env=environment, check=False, timeout=TESTS_WITHIN_S)
             if done.returncode:
                 say(cluster.logs())
+            elif not options:  # the ordinary network serves the generated clients, too
+                generated.test(cluster.gateway_url)
             return done.returncode
         finally:
             cluster.destroy()

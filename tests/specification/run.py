@@ -2,28 +2,16 @@
 
 import argparse
 import json
-import shutil
 import subprocess
 import sys
 from collections import Counter
 from pathlib import Path
 
 from tests.specification.programs import draw_case
+from tests.support.environments import install
 from tests.support.state_tests import Case, check
 
 FOLDER = Path(__file__).resolve().parent
-PLACE = FOLDER.parents[1] / "build" / "specification"
-
-
-def install() -> str:
-    """Install exactly the packages of requirements.txt, once; return the environment's Python interpreter."""
-    wanted, stamp, python = FOLDER / "requirements.txt", PLACE / "installed.txt", str(PLACE / "bin" / "python")
-    if not stamp.is_file() or stamp.read_bytes() != wanted.read_bytes():
-        subprocess.run([sys.executable, "-m", "venv", "--clear", str(PLACE)], check=True)
-        pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:"]
-        subprocess.run([*pip, "--require-hashes", "-r", str(wanted)], check=True)
-        shutil.copyfile(wanted, stamp)
-    return python
 
 
 def main() -> int:
@@ -34,7 +22,7 @@ def main() -> int:
     options = parser.parse_args()
     tests = [draw_case(seed) for seed in range(options.first, options.first + options.seeds)]
     lines = "".join(json.dumps(test) + "\n" for test in tests)
-    command = [install(), str(FOLDER / "specified.py")]
+    command = [str(install(FOLDER / "requirements.txt", "specification")), str(FOLDER / "specified.py")]
     said = subprocess.run(command, input=lines, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
     outcomes: Counter[str] = Counter()
     for test, line in zip(tests, said, strict=True):
