@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 
 from chain.genesis import domain_of
+from gateway.anchors.callback_files import drop_messages
 from gateway.anchors.kind import AnchorKind
 from gateway.config import GatewayConfig
 from gateway.elections.ballots import BallotKind
@@ -75,6 +76,7 @@ async def rewind_gateway(config: GatewayConfig, *, apply: bool) -> Report:
                 if cache.exists():
                     shutil.rmtree(cache)
                     sync_folder(cache.parent)
+            drop_messages(config.callbacks.folder)  # they may name lost blocks
             journal.rewind(records, _is_delivered)
             set_aside(item for item in files.items() if item[1] in loss.blocks)
             state = genesis_state(config.state, domain, genesis, overrides)

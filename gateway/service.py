@@ -126,7 +126,7 @@ class Gateway:
         )
         self.outbox = Outbox(journal, self.sender, self.chain, config.limits)
         self.outbox.register(CallKind())
-        self.callbacks = Callbacks(config.callbacks)
+        self.callbacks = Callbacks(config.callbacks, lambda: bool(self.pool.doubt))
         self.publications = Publications(config.publications, self.domain)
         self.anchors = AnchorService(
             self.outbox, self.pool, self.chain, self.domain, config.anchors, self.callbacks, self.publications

@@ -82,3 +82,10 @@ def load(folder: Path) -> tuple[list[Callback], list[Ended]]:
         for path in paths
         if (name := _ENDED.fullmatch(path.name))
     ]
+
+
+def drop_messages(folder: Path) -> None:
+    """Make the next start look up each completed anchor again before it calls back. Raises OSError."""
+    for callback in load(folder)[0]:
+        if callback.body is not None and callback.body["status"] == "completed":
+            write(folder, Callback(callback.batch_id, callback.url, attempts=callback.attempts))

@@ -50,9 +50,12 @@ def _make_client() -> "httpx.AsyncClient":
 class Callbacks:
     """Sends callbacks, and knows what became of them. Each host has its own queue and senders."""
 
-    def __init__(self, config: CallbacksConfig) -> None:
-        """If callbacks are enabled, load the signing secret or create it. Raises SecretError."""
-        self._config = config
+    def __init__(self, config: CallbacksConfig, is_in_doubt: Callable[[], bool]) -> None:
+        """If callbacks are enabled, load the signing secret or create it. Raises SecretError.
+
+        Nothing is sent while `is_in_doubt` returns True: a message may name a block that the validators have lost.
+        """
+        self._config, self._is_in_doubt = config, is_in_doubt
         self._http = _make_client() if config.hosts else None
         self._hosts = frozenset(config.hosts)
         self._secret = read_or_make_secret(config.secret, "the callbacks' secret") if self._hosts else b""
@@ -219,6 +222,9 @@ class Callbacks:
 
     async def _send_due(self, host: str) -> None:
         while self._due[host]:
+            if self._is_in_doubt():
+                await asyncio.sleep(REST_S)
+                continue
             callback, _ = self._due[host].popitem(last=False)
             if (held_s := callback.held_until_s - asyncio.get_running_loop().time()) > 0:
                 self._schedule(callback, held_s)

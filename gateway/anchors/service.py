@@ -180,10 +180,7 @@ class AnchorService:
         """Register a callback, and begin its message if the anchor's outcome is known already."""
         self.remember(anchor.batch_id)
         await self._callbacks.register(anchor.batch_id, url)
-        if isinstance(known, ChainRecord):
-            self._tasks.spawn(self._notify(anchor, "completed", known, None))
-        elif (status := status_of(known)) in ("completed", "failed"):
-            self._tasks.spawn(self._notify(anchor, status, known, _error_of(known)))
+        self._tasks.spawn(self._notify(anchor, known))
 
     def on_published(self) -> None:
         """Send callbacks for newly published anchors. Does nothing unless the setting `completed` is "published"."""
@@ -193,7 +190,7 @@ class AnchorService:
                 if entry is None:
                     self._tasks.spawn(self._notify_from_chain(batch_id))
                 elif entry.location is not None:
-                    self._tasks.spawn(self._notify(entry.record, "completed", entry, None))
+                    self._tasks.spawn(self._notify(entry.record, entry))
 
     def status(self, known: Entry[Anchor] | ChainRecord) -> AnchorStatus:
         """The anchor's status: one of STATUSES. The setting `completed` says when an anchor counts as completed."""
@@ -241,11 +238,15 @@ class AnchorService:
             self._times_s.append(max(time.time() - entry.received_at_ms / 1000, 0.0))
             self._completions.append(time.monotonic())
         if entry.record.batch_id in self._callbacks:
-            self._tasks.spawn(self._notify(entry.record, status_of(entry), entry, _error_of(entry)))
+            self._tasks.spawn(self._notify(entry.record, entry))
 
-    async def _notify(self, anchor: Anchor, status: str, known: Entry[Anchor] | ChainRecord, error: str | None) -> None:
+    async def _notify(self, anchor: Anchor, known: Entry[Anchor] | ChainRecord) -> None:
+        """Give an anchor's callback its message, if the anchor has an outcome."""
         batch_id, location = anchor.batch_id, known.location
-        public = self._public_fields(location) if status == "completed" else {}
+        error = _error_of(known) if isinstance(known, Entry) and location is None else None
+        if location is None and error is None:
+            return
+        status, public = "failed" if location is None else "completed", self._public_fields(location)
         if public == _UNPUBLISHED:
             return  # `on_published` sends the callback once the anchor is published
         body: dict[str, object] = {
@@ -275,7 +276,7 @@ class AnchorService:
             except NoValidator:
                 on_chain = None
             if on_chain is not None and isinstance(on_chain.record, Anchor):
-                await self._notify(on_chain.record, "completed", on_chain, None)
+                await self._notify(on_chain.record, on_chain)
                 return
             await asyncio.sleep(ASK_AGAIN_S)
         # Neither the journal nor the chain has the anchor, so it was never acknowledged.

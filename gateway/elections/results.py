@@ -79,13 +79,13 @@ class FinalResults:
                 self._watches.pop(id_).cancel()
 
     async def _watch(self, id_: int) -> None:
-        """Return when the results are settled. Raises NotFound."""
+        """Return when the results are settled, which they never are while blocks may be lost. Raises NotFound."""
         gateway = self._gateway
         while True:
             height = gateway.follower.head.header.number
             with contextlib.suppress(NoValidator, Unavailable):
                 has_ended = (await gateway.elections.require(id_)).state >= ElectionState.CLOSED
-                if has_ended and is_settled(await read_results(gateway, id_)):
+                if has_ended and is_settled(await read_results(gateway, id_)) and not gateway.pool.doubt:
                     return
             await asyncio.sleep(PAUSE_S)
             await gateway.follower.wait_for(height + 1, AGAIN_S)

@@ -11,7 +11,7 @@ from aiohttp import web
 from chain.hexes import data
 from gateway.access import Rate
 from gateway.api.common import GATEWAY, Json
-from gateway.api.operations import in_path, operation
+from gateway.api.operations import number_or_name, operation
 from gateway.problems import Problem, not_valid
 from gateway.service import Gateway
 from light.pool import Validator
@@ -28,7 +28,7 @@ DRAWING_PRICE = 50  # for the caller who causes a new drawing
 DRAWINGS_PER_S, DRAWINGS_BURST = 4.0, 80
 
 _PATTERN = "^([0-9]{1,9}|pending)$"
-_HEIGHT = in_path("height", _PATTERN, "pending", "a block's height, or `pending` for the height in progress")
+_HEIGHT = number_or_name("height", _PATTERN, "pending", "a block's height, or `pending` for the height in progress")
 
 
 class Drawings:

@@ -13,8 +13,9 @@ from aiohttp import web
 
 from gateway.anchors.callbacks import KEPT, next_pause_s, sign
 from gateway.config import CallbacksConfig
+from gateway.rewind import rewind_gateway
 from serving.keyfiles import SecretError, read_secret
-from tests.support.gateway_network import Network, until
+from tests.support.gateway_network import Network, client_settings, until
 
 KEY = bytes([3] * 32)
 
@@ -256,3 +257,25 @@ async def test_only_the_newest_callbacks_are_remembered(
             await api.post("/v1/anchor", body(uuid.uuid4(), backend.url))
         await until(lambda: not len(gateway.callbacks) and len(list(config.folder.iterdir())) == 1, "one is left", 30)
         assert [one["callback"] for one in (await api.get("/v1/anchors")).json()["anchors"]].count(None) == 2
+
+
+@pytest.mark.slow
+async def test_no_callback_and_no_awaited_result_rests_on_a_lost_block(network: Network, backend: Backend) -> None:
+    batch, config = uuid.uuid4(), settings(network, f"127.0.0.1:{backend.port}")
+    async with network.gateway(callbacks=config) as (gateway, api):
+        shared = (await api.vote("ann", wait=30)).json()["block_number"]
+        await api.post("/v1/anchor", body(batch, backend.url) | {"callback_url": None})
+        await api.post("/api/elections/1/cancel", Prefer="wait=30")
+        assert (await api.get("/api/votes/results", election_id=1)).json()["state"] == "cancelled"
+        await network.lose_blocks(shared)
+        network.go_on(8)
+        await until(lambda: gateway.history.status == "forked", "it has seen the fork", 30)
+        await api.post("/v1/anchor", body(batch, backend.url))
+        asked_s = time.monotonic()
+        results = await api.get("/api/votes/results", election_id=1, final=True, headers={"Prefer": "wait=2"})
+        assert (time.monotonic() - asked_s > 1.9, results.json()["verified"], backend.calls) == (True, False, 0)
+    files = client_settings(network)
+    await rewind_gateway(network.config("gateway", genesis=files.genesis, key=files.key, callbacks=config), apply=True)
+    async with network.gateway(callbacks=config) as (_, api):
+        await until(lambda: backend.told, "it is told of the new block", 60)
+        assert backend.told[0]["block_number"] == (await api.get(f"/v1/anchor/{batch}")).json()["block_number"]
