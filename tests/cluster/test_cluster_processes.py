@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from chain.errors import CommandError
+from cluster.control import State
 from cluster.ports import port_is_free
 from cluster.processes import (
     ProcessIdentity,
     ProcessTable,
-    State,
     _stat,
     _stat_by_ps,
     identify,
