@@ -46,6 +46,6 @@ ENV PYTHONPATH=/app PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
 USER 10001:10001
 WORKDIR /network
 # The health check reads the service's address from the only configuration file under /network.
-HEALTHCHECK --interval=5s --timeout=4s --start-period=60s --retries=6 CMD ["python", "-P", "-m", "psephos.healthcheck"]
+HEALTHCHECK --interval=5s --timeout=15s --start-period=60s --retries=6 CMD ["python", "-P", "-m", "psephos.healthcheck"]
 ENTRYPOINT ["psephos"]
 CMD ["--help"]

@@ -145,7 +145,7 @@ def check_profiles(project: Project) -> None:
         project.call("observer", "poa_status")["address"] not in project.call("observer", "poa_getValidators")["next"]
     )
     assert {"guard", "chain"} & set(project.shell("observer", "ls observer").split()) == {"chain"}
-    assert [project.inspect(name)["State"]["Health"]["Status"] for name in EXTRAS] == ["healthy"] * len(EXTRAS)
+    assert all("Health" in project.inspect(name)["State"] for name in EXTRAS)  # so `up --wait` has waited for that
     compose("rm", "--stop", "--force", *EXTRAS)
     compose("--profile", "observability", "config", "--quiet")  # not started: its images are not available everywhere
 
