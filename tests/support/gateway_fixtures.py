@@ -24,7 +24,7 @@ from tests.support.peers import DOMAIN
 @pytest.fixture
 async def network(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Network]:
     """Validators with a chain, and a way to start gateways in front of them. A parameter sets the version of rules."""
-    async with httpx.AsyncClient(trust_env=False, timeout=60) as client:
+    async with httpx.AsyncClient(trust_env=False, timeout=60, verify=False) as client:  # loads no certificates
         one = Network(tmp_path, client, rules=getattr(request, "param", NEWEST))
         await one.start()
         yield one

@@ -17,7 +17,7 @@ from typing import Any
 import httpx
 import jsonschema_rs
 import orjson
-from aiohttp import web
+from aiohttp import ClientSession, web
 
 from chain.evm.settings import EvmSettings
 from chain.genesis import domain_of, genesis_document
@@ -48,9 +48,9 @@ Tamper = Callable[[str, Any], Any]  # (method, real result) → the result that 
 class ValidatorProxy:
     """A proxy that acts as one validator's JSON-RPC endpoint, and can inject faults."""
 
-    def __init__(self, number: int, behind: str, client: httpx.AsyncClient) -> None:
+    def __init__(self, number: int, behind: str) -> None:
         self.address = "0x" + VALIDATOR_KEYS[number].address.hex()
-        self.behind, self._client = behind, client
+        self.behind = behind
         self._runner: web.AppRunner | None = None
         self._server: asyncio.Server | None = None
         self.port = 0
@@ -61,6 +61,8 @@ class ValidatorProxy:
         self.junk: bytes | None = None  # the answer to every call, if set
 
     async def start(self) -> None:
+        # Not httpx: a request that is cancelled while its pool closes old connections leaves the rest of them open.
+        self._client = ClientSession()
         app = web.Application(client_max_size=32 << 20)
         app.add_routes([web.post("/", self._post)])
         self._runner = web.AppRunner(app, shutdown_timeout=0.1, handler_cancellation=True)
@@ -74,6 +76,7 @@ class ValidatorProxy:
         assert self._server is not None
         await stop_listening(self._server)
         await self._runner.cleanup()
+        await self._client.close()
 
     async def _post(self, request: web.Request) -> web.Response:
         if not self.alive:
@@ -90,8 +93,8 @@ class ValidatorProxy:
             answers: Any = [{"jsonrpc": "2.0", "id": call["id"], "result": "0x" + "00" * 32} for call in calls]
         else:
             headers = {"X-Request-Id": request.headers.get("X-Request-Id", "")}
-            response = await self._client.post(self.behind, json=document, timeout=40, headers=headers)
-            answers = response.json() if isinstance(document, list) else [response.json()]
+            async with self._client.post(self.behind, json=document, headers=headers) as response:
+                answers = await response.json() if isinstance(document, list) else [await response.json()]
         for call, answer in zip(calls, answers, strict=True):
             if call["method"] == "poa_status":
                 assert "result" in answer, answer
@@ -188,7 +191,7 @@ class Network:
     async def start(self) -> None:
         host, port = await self._server.start()
         self.rpc_url = f"http://{host}:{port}"
-        self.proxies = [ValidatorProxy(number, self.rpc_url, self.client) for number in range(3)]
+        self.proxies = [ValidatorProxy(number, self.rpc_url) for number in range(3)]
         for proxy in self.proxies:
             await proxy.start()
         self._miner = asyncio.create_task(self._mine())
