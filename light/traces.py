@@ -43,7 +43,7 @@ class Arrival(NamedTuple):
 
 
 class Wait(NamedTuple):
-    """What a validator lacks: it has `present` of the `needed` messages of a kind, and none from those in `missing`."""
+    """A validator has `present` of the `needed` messages of a kind, and none from those in `missing`."""
 
     kind: str
     round: int
@@ -86,7 +86,7 @@ class MergedTrace:
 
     @cached_property
     def acts(self) -> list[Event]:
-        """What each validator did itself, in the order of time: all events but the arrivals."""
+        """Each validator's own acts, in the order of time: all events but the arrivals."""
         own = [event for address, lane in self.lanes.items() for event in lane if event.validator == address]
         return sorted(own, key=lambda event: event.time_ms)
 
@@ -142,7 +142,7 @@ class MergedTrace:
         return max(0, median_low(event.time_ms for event in ends) - self.began_ms) if ends else 0
 
     def wait(self, address: str) -> Wait | None:
-        """What a validator waits for in its newest round. None if it has the final block, or gave no trace."""
+        """The messages that a validator waits for in its newest round. None if it has the block, or gave no trace."""
         if address in self.finals or address not in self.lanes:
             return None
         lane = self.lanes[address]
@@ -215,7 +215,7 @@ def _parse(answer: Any, height: int, owner: str, names: Mapping[str, str]) -> tu
 
 
 def _shifts_ms(trace: MergedTrace) -> dict[str, int]:
-    """What to add to each lane's times, to bring it to the median clock. So a few liars cannot move the others.
+    """The shift of each lane that brings it to the median clock. So a few liars cannot move the others.
 
     Two clocks count as equal unless a message has arrived before it was sent. Then the quickest messages in both
     directions are taken to be equally quick, as NTP does (RFC 5905, section 8). But one of them may have been held

@@ -1,4 +1,4 @@
-"""What this node saw of consensus at its last heights, in memory. The runtime records it, and JSON-RPC shows it.
+"""Keeps in memory what this node saw of consensus at its last heights. The runtime records, and JSON-RPC reads.
 
 Only validators can add to a trace, and each only to its own bounded part. So a flood hides nobody else's messages.
 """

@@ -269,7 +269,7 @@ class _Diagram:
             yield _stroke("".join(crosses), COLOURS["timeout"], "has not arrived", stroke_width=2)
 
     def marks(self) -> Iterator[Shape]:
-        """What each validator did. Acts of the same moment stand side by side, in their order."""
+        """A mark for each act. Acts of the same moment stand side by side, in their order."""
         free: dict[str, float] = {}
         for event in self._trace.acts:
             x = self._axis.x(event.time_ms)
@@ -294,7 +294,7 @@ class _Diagram:
                     yield _text(x, y, label, fill=COLOURS["timeout"], font_weight="bold")
 
     def legend(self) -> Iterator[Shape]:
-        """What the signs mean, and whose word this is."""
+        """The meaning of the signs, and whose word this is."""
         trace, x, y = self._trace, float(LEFT), self.bottom + 64
         yield _text(LEFT - 8, 16, "height", text_anchor="end")
         yield _text(LEFT - 8, 32, str(trace.height), text_anchor="end", font_weight="bold")

@@ -20,6 +20,7 @@ from light.traces import HEIGHTS_KEPT, OWN_WORD, explain, merge
 from portal.diagram import drawing
 from portal.explorer import answers
 from portal.explorer.lookups import EXPLORER, TRANSACTION_PRICE
+from serving.tasks import in_thread
 
 FRESH_S = 1.0  # for so long, all callers get the same drawing of a height
 ANSWER_WITHIN_S = 3.0
@@ -89,7 +90,7 @@ async def _collect(gateway: Gateway, height: int) -> bytes:
     names = {address: known[address].node.node_id if address in known else "" for address in addresses}
     asked = [address for address in names if address in known and known[address].reachable]
     traces = await asyncio.gather(*(ask(known[address]) for address in asked))
-    return await asyncio.to_thread(_encode, height, names, dict(zip(asked, traces, strict=True)))
+    return await in_thread(_encode, height, names, dict(zip(asked, traces, strict=True)))
 
 
 def _encode(height: int, names: dict[str, str], traces: dict[str, object]) -> bytes:

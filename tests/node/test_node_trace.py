@@ -1,4 +1,4 @@
-"""What real runtimes trace, and that nobody can make a trace grow beyond its bounds."""
+"""Real runtimes trace every step, and nobody can make a trace grow beyond its bounds."""
 
 from typing import Any
 
