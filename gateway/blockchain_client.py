@@ -40,7 +40,7 @@ from gateway.views import audit_view, shown_election, validators_view, vote_stat
 from light.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
 from light.records import Ballot
 from serving.fallbacks import report_fallbacks
-from serving.keyfiles import SecretError, load_key, read_secret
+from serving.keyfiles import SecretError, load_key, read_master_secret
 from serving.settings import ConfigError, load_genesis
 
 __all__ = [
@@ -185,7 +185,7 @@ class BlockchainClient:
             limits=LimitsConfig(pending_max=PENDING_MAX, pending_bytes_max=PENDING_BYTES_MAX),
         )
         key = load_key(settings.key, settings.key_password_file, what="the client's key")
-        secret = read_secret(settings.master_secret, "the master secret")
+        secret = read_master_secret(settings.master_secret)
         self._new_gateway = partial(Gateway, gateway_config, genesis, key, secret, journal=None)
         self._runtime: _ClientRuntime | None = None
         self._parent_runtime: _ClientRuntime | None = None

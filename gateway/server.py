@@ -51,7 +51,7 @@ from serving.histogram import Calls
 from serving.hosts import Hosts
 from serving.http_server import HttpServer
 from serving.interpreter import collect_garbage_on_growth, tune_interpreter
-from serving.keyfiles import load_key, read_secret
+from serving.keyfiles import load_key, read_master_secret
 from serving.logs import Format, configure
 from serving.metrics import MetricsServer
 from serving.settings import ConfigError, load_genesis, make_folders
@@ -142,7 +142,7 @@ def open_gateway(config: GatewayConfig) -> Gateway:
     genesis = load_genesis(config.genesis)
     key = load_key(config.key, config.key_password_file, what="the gateway's key")
     lock = FileLock(config.key, "a key")  # two processes would compete for the same nonces
-    secret = read_secret(config.master_secret, "the master secret")
+    secret = read_master_secret(config.master_secret)
     gateway = Gateway(config, genesis, key, secret, open_journal(config.journal, config.spool, domain_of(genesis)))
     gateway.hold(lock)
     return gateway

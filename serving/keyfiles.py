@@ -36,7 +36,7 @@ class SecretError(OperatorError):
     """A key or secret file is missing, not private, or malformed. The message never shows its content."""
 
 
-def read_private(path: Path, what: str, hint: str = "; `psephos init` makes it", *, whole: bool = False) -> bytes:
+def read_private(path: Path, what: str, hint: str = "", *, whole: bool = False) -> bytes:
     """Read a private file. Raises SecretError if the file is missing, or if other users have access to it.
 
     `what` describes the file in error messages. `hint` is appended to the message if the file is missing.
@@ -81,6 +81,16 @@ def read_secret(path: Path, what: str) -> bytes:
     return _parse_secret(read_private(path, what), path, what)
 
 
+def read_master_secret(path: Path) -> bytes:
+    """Like `read_secret`, for the secret that a network's gateways share. Raises SecretError."""
+    what = "the master secret"
+    hint = (
+        ": restore it from a backup, or copy it from another gateway of this network. With a new one, no ballot can be "
+        "cast in existing elections (docs/OPERATIONS.md, Restoring a gateway)"
+    )
+    return _parse_secret(read_private(path, what, hint), path, what)
+
+
 def read_or_make_secret(path: Path, what: str) -> bytes:
     """Like `read_secret`, but a missing file is created first, with mode 0600. Raises SecretError."""
     try:
@@ -112,7 +122,7 @@ def _parse_secret(content: bytes, path: Path, what: str) -> bytes:
 def read_password(path: Path) -> bytes:
     """The first line of a password file. Raises SecretError."""
     try:
-        return parse_password(read_private(path, "the password file", ""))
+        return parse_password(read_private(path, "the password file"))
     except KeystoreError as error:
         raise SecretError(f"the password file {path}: {error}") from None
 

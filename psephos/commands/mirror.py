@@ -49,7 +49,7 @@ def run(options: argparse.Namespace) -> int:
     publications = None
     if options.gateway is not None:
         file = options.api_key_file
-        api_key = None if file is None else api_key_in(file, read_private(file, "the API key", ""))
+        api_key = None if file is None else api_key_in(file, read_private(file, "the API key"))
         publications = PublicationReader(options.gateway, source.domain, api_key)
     with as_command_error(MirrorError, StoreUnavailable, prefix="the mirror stopped: "):
         mirror = Mirror(source, store, until=options.until, publications=publications)

@@ -50,7 +50,7 @@ def run(options: argparse.Namespace) -> int:
                 document |= asyncio.run(_check(config, "0x" + key.address.hex()))
                 return 0 if document["valid"] else 1
         lock = FileLock(config.key, "a key")
-        api_key = None if config.api_key is None else read_private(config.api_key, "the API key", "").decode().strip()
+        api_key = None if config.api_key is None else read_private(config.api_key, "the API key").decode().strip()
         source = open_source(options)
         configure("publisher", config.log.level, options.log_format or config.log.format)
         uvloop.run(run_until_stopped(publish(config, key, source, api_key, source_words(options))))

@@ -312,6 +312,7 @@ def test_every_section_with_commands_is_covered_by_a_test() -> None:
     titles = re.findall(r"^## (.*)$", TEXT, re.MULTILINE)
     prompted = {title for title in titles[:-1] if title != "Compose" and commands(title)}
     assert prompted == {
+        "Restoring a gateway",  # in test_e2e_files.py
         "Several hosts", "Backup and restore", "Backing up the chain", "Restoring a whole network", "Rotating a key",
         "Upgrading without losing the quorum",
         "When the newest blocks are lost",  # in test_e2e_disaster.py
