@@ -162,10 +162,13 @@ class FileSystem(pyfuse3.Operations):  # type: ignore[misc]
         self._entries[folder].change({name.decode(): None})
 
     async def rename(self, source: int, old: bytes, target: int, new: bytes, *_: object) -> None:
-        if source != target:  # we never do that: it would need two syncs
-            raise pyfuse3.FUSEError(errno.EXDEV)
         folder = self._entries[source]
-        folder.change({old.decode(): None, new.decode(): folder.names[old.decode()]})
+        entry = folder.names[old.decode()]
+        if source == target:
+            folder.change({old.decode(): None, new.decode(): entry})
+        else:  # each folder needs its own sync
+            folder.change({old.decode(): None})
+            self._add(target, new, entry)
 
     async def open(self, number: int, flags: int, _: object) -> Any:
         if flags & os.O_TRUNC:

@@ -24,9 +24,9 @@ def run(disk: Disk) -> Iterator[Run]:
     def contents() -> dict[Path, bytes]:
         return {path: path.read_bytes() for path in disk.root.rglob("*") if path.is_file()}
 
-    def run_(line: str, cluster: Cluster | None = None, code: int = 0) -> str:
+    def run_(line: str, cluster: Cluster | None = None) -> str:
         disk.ask("settle")
-        before, said = contents(), in_process(cluster, *line.split(), code=code)
+        before, said = contents(), in_process(cluster, *line.split())
         assert [path for path in disk.ask("unsafe") if not UNPROMISED.search(path)] == [], line
         assert contents() != before, line
         return said
@@ -75,3 +75,11 @@ def test_commands_on_a_network(run: Run, cluster: Cluster) -> None:
     run("guard resume stick --yes")
     run(f"override make stick --validator {run('keys new --folder heir')}")
     run("override sign override.json --key heir/node.key")
+
+
+@pytest.mark.long
+def test_commands_that_write_reports(run: Run, disk: Disk, cluster: Cluster) -> None:
+    run("sim --plan dead-proposer --out reports/simulated")
+    out = disk.root / "reports" / "real"  # `chaos` leaves children behind, so it gets a process of its own
+    cluster.verb("chaos", "--duration", "10", "--faults", "bootnode", "--out", str(out))
+    assert (any(out.iterdir()), disk.ask("unsafe")) == (True, [])

@@ -1,9 +1,10 @@
-"""Cuts the power at each sync of `init` and of each process's first start. What is left must start by itself."""
+"""Cuts the power at each sync of `init`, of `rewind`, and of a first start. What is left must work."""
 
 import itertools
 import multiprocessing
+import shutil
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
 import httpx
@@ -96,3 +97,29 @@ def test_a_gateway_starts_again(disk: Disk, cluster: Cluster, loss: Loss) -> Non
     voters = itertools.count()
     with running("node", cluster.data_dir / "validator-1", lambda: has_made_a_key(cluster)):
         check_first_start(disk, loss, "gateway", "gateway", confirms)
+
+
+@pytest.mark.long
+def test_a_rewind_can_be_run_again(disk: Disk, cluster: Cluster, tmp_path: Path, loss: Loss) -> None:
+    def node_from(backup: Path, copy: str) -> AbstractContextManager[None]:
+        return running("node", shutil.copytree(backup, tmp_path / copy), lambda: has_made_a_key(cluster))
+
+    in_process(None, "init", "--dev", *cluster.up_arguments[1:])
+    gateway, election = cluster.data_dir / "gateway", Organiser(cluster, 1)
+    with node_from(cluster.data_dir / "validator-1", "backup"):
+        backup = tmp_path / "backup"
+    with node_from(backup, "lost"), running("gateway", gateway, lambda: election.get("/ready").is_success):
+        for voter in range(20):
+            assert election.vote(voter_id=str(voter), choice=0).status_code == 200
+    with node_from(backup, "restored"):
+        disk.ask("settle")
+        disk.ask("record", "data/gateway", [loss])
+        assert "✓ rewound" in in_process(None, "rewind", str(gateway), "--yes")
+        assert disk.ask("unsafe") == []
+    for image in map(Path, disk.ask("images", tmp_path / "images")):
+        with node_from(backup, image.name):
+            in_process(None, "rewind", str(image), "--yes")
+            with running(
+                "gateway", image, lambda: election.results().get("total") == 20 and not election.results()["stale"]
+            ):
+                pass
