@@ -382,17 +382,17 @@ class Injector:
             victim.storage.replace_guard(None)
             if fault.amount % 3 == 0 and victim is not newest and "set-change" not in world.plan.kinds:
                 victim.storage.database = SimDatabase(world.foundation.image)
-        self._until(fault, lambda: self._resume_guards(victims))
+        self._until(fault, lambda: self.resume_guards(victims))
 
-    def _resume_guards(self, victims: list[Machine]) -> None:
-        """Do what `psephos guard resume FOLDER --yes` does, on each of these machines."""
+    def resume_guards(self, victims: list[Machine], above: int | None = None) -> None:
+        """Do what `psephos guard resume FOLDER [--above HEIGHT] --yes` does, on each of these machines."""
         domain = self._world.foundation.domain
         for victim in victims:
             victim.kill()
             records = victim.storage.guard or create_records(domain, victim.key.address, lost=True)
             guard, _ = replay(records, domain, victim.key.address)
             if not guard.has_recovered:
-                guard.note_resumption()
+                guard.note_resumption(above)
                 victim.storage.replace_guard(guard.snapshot_records())
                 self._world.referee.resumes(victim.key.address)
                 self.resumed_count += 1

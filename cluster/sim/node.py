@@ -63,6 +63,7 @@ class WorldView(Protocol):
     foundation: Foundation
     senders: dict[bytes, bytes]
     recover: Recover
+    faults_ended: bool
 
     def honest_processes(self) -> "list[Process]": ...
 
@@ -158,6 +159,7 @@ class Process:
         self._filter_rebuild = self.ledger.rebuild_index_filters()
         self._rebuild_every = (1, SLOW_WARM_EVENTS)[machine.starts % 2]  # events between rebuild steps
         self._events_count = 0
+        world.referee.forks.add(self.ledger.head)
         if machine.honest:
             world.referee.booted(machine.name, self.ledger, database.head_height)
         guard = self._open_guard()
@@ -192,6 +194,7 @@ class Process:
             on_final=self._on_final,
             on_added=self._on_added,
             on_evidence=self._on_evidence,
+            on_fork=lambda fork: world.referee.names(machine.name, self.ledger.head.hash, fork),
             trace=world.recorder.started(machine.name, self.address, self.ledger),
         )
         runtime = self.runtime
@@ -297,6 +300,9 @@ class Process:
         self._is_busy = True
         if isinstance(event, FrameReceived) and event.kind is FrameKind.CONSENSUS and self.machine.honest:
             self._note_early(event)
+        if isinstance(event, FrameReceived) and event.kind is FrameKind.STATUS and self._world.faults_ended:
+            heads = self.ledger.head.hash, payloads.unpack_status(event.payload)[1]
+            self._world.referee.shown(self.machine.name, *heads, self._world.scheduler.now_us)
         height = self.runtime.engine.height
         self._spawn(self.runtime.handle(event), lambda _result: self._handled(height))
 
@@ -311,6 +317,8 @@ class Process:
 
     def _note_early(self, event: FrameReceived) -> None:
         """Record a statement that an honest peer sent for a future height, so that `_check_early` can look for it."""
+        if self.runtime.histories.is_apart(event.peer):
+            return
         ahead = read_height(event.payload) - self.runtime.engine.height
         if 0 < ahead <= self.machine.policy.future_heights_max and event.peer not in self._world.referee.faulty:
             message = decode_message(event.payload)
@@ -446,6 +454,7 @@ class Process:
         return self._noted
 
     def _on_final(self, executed: Executed, certificate: Certificate) -> None:
+        self._world.referee.forks.add(executed.block.header)
         self._world.recorder.final(self.machine.name, self.ledger, executed.block.number)
         if self.machine.honest:
             self._world.announce_block()

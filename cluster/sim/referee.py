@@ -12,9 +12,11 @@ from chain.contracts.elections.storage import LOG_ROOT, read_sums, require_elect
 from chain.domain import Domain
 from chain.errors import InvalidSignature
 from chain.finality import Certificate, MessageKind, Recover, Statement
+from chain.fork import Fork
 from chain.receipt import TransactionReceipt
 from chain.state import State
 from chain.transaction import Transaction
+from cluster.sim.forks import ForkModel
 from cluster.sim.foundation import CAST_BATCH, ELECTION, OPTIONS
 from cluster.sim.model import ElectionModel, ValidatorSetModel
 from merkle import rlp
@@ -26,6 +28,7 @@ from node.consensus.messages import SignedStatement
 from node.storage.ledger import Ledger
 
 NODE_SPECIFIC = (keyspace.CERTIFICATE, keyspace.EVIDENCE)  # prefixes of entries that may differ between nodes
+NAMED_WITHIN_US = 2_000_000  # the time in which a node must name a fork, if its links are sound
 
 
 class Violation(AssertionError):
@@ -54,6 +57,9 @@ class Referee:
         self.domain = domain
         self._recover = recover
         self.blocks = list(first)
+        self._receipts: list[tuple[TransactionReceipt, ...]] = []  # of the blocks after `first`
+        self.forks = ForkModel(block.header for block in first)
+        self._shown_us: dict[tuple[str, Fork], int] = {}  # when each machine was first shown each fork
         self.set_model = ValidatorSetModel(validators, len(first) + 1)
         self.election_model = ElectionModel(domain, ELECTION, OPTIONS)
         self.acknowledged: dict[bytes, bytes] = {}  # nullifier → content
@@ -167,6 +173,7 @@ class Referee:
         if block.number in self.set_model.overridden and block.transactions:
             raise Violation("override", f"{name}: block {block.number} applies an override, but is not empty")
         self.blocks.append(block)
+        self._receipts.append(receipts)
         wrong = self.set_model.grow(block, receipts)
         if wrong or block.header.extra_data != self.set_model.committed(block.number + 1):
             raise Violation("set changes", f"{name}, block {block.number}: {wrong or 'it names other validators'}")
@@ -202,6 +209,35 @@ class Referee:
             raise Violation("set changes", f"{name} has wrong validators for height {height} or {height + 1}")
         if ledger.validators(height + 1) not in (here[1], self.set_model.at(height + 1)):
             raise Violation("set changes", f"{name} expects validators at height {height + 1} that were not elected")
+
+    # -- forks ---------------------------------------------------------------------------------------------------
+
+    def roll_back(self, height: int) -> None:
+        """Record that an operator gives up the blocks above `height`, on a chain without overrides.
+
+        Their acknowledged ballots must still be on the chain in the end.
+        """
+        first = len(self.blocks) - len(self._receipts)
+        kept = list(zip(self.blocks[first : height + 1], self._receipts, strict=False))
+        self.blocks, self._receipts, self._transactions = self.blocks[:first], [], set()
+        self.set_model = ValidatorSetModel(self.set_model.at(0), first + 1)
+        self.election_model = ElectionModel(self.domain, ELECTION, OPTIONS)
+        for block, receipts in kept:
+            self._append_block("the restored chain", block, receipts)
+
+    def shown(self, name: str, head: bytes, peers_head: bytes, now_us: int) -> None:
+        """Check a node that gets a STATUS after the faults: if that shows a fork, it must name it in time."""
+        fork = self.forks.between(head, peers_head)
+        if fork is None or fork in self.forks.named[name]:
+            return
+        if now_us - self._shown_us.setdefault((name, fork), now_us) > NAMED_WITHIN_US:
+            raise Violation("a fork is named", f"{name} is silent about the {fork}", fork.height)
+
+    def names(self, name: str, head: bytes, fork: Fork) -> None:
+        """Check that a fork which a node names is where its chain parts from one that was final elsewhere."""
+        if self.forks.between(head, fork.theirs) != fork:
+            raise Violation("no fork is named without cause", f"{name} tells of a {fork}", fork.height)
+        self.forks.named[name].add(fork)
 
     # -- signatures ----------------------------------------------------------------------------------------------
 

@@ -63,6 +63,7 @@ async def test_both_sides_name_the_fork_and_keep_their_chains(shared: int, won: 
     assert not net.drops
 
 
+@pytest.mark.slow
 async def test_a_node_that_catches_up_from_both_sides_names_the_fork_and_drops_nobody() -> None:
     net = network(3)
     net.policy = replace(POLICY, block_interval_empty_ms=60_000)

@@ -1,28 +1,21 @@
 """The search finds the two forks of release 1.0.0 and other planted bugs, and reports only what it can replay."""
 
-import inspect
-
 import pytest
 
 from tests.search.explorer import Explorer
 from tests.search.run import SHORT
 from tests.search.scenario import FORK, UNSEALED, Scenario
-from tests.sim.mutants import ENGINE, MUTANTS
+from tests.sim.mutants import MUTANTS
 from tests.sim.mutation import Change
 
-_WAITS = "guard.resumption == Resumption(above=None)"
 BUGS = MUTANTS | {
-    "a resumed guard goes on without an absent validator": (
-        Change(f"{ENGINE}._resume_guard", _WAITS, f"{_WAITS} and not any(each.may_sign for each in reports)"),
-    ),
     "every peer at height 0 is new": (Change("node.consensus.peers:PeerTable.note_status", "status.is_new", "True"),),
 }
 
 
 def plant(monkeypatch: pytest.MonkeyPatch, bug: str) -> None:
     for change in BUGS[bug]:
-        module, holder, name = change.place()
-        monkeypatch.setattr(holder, name, change.changed(module, inspect.getattr_static(holder, name)))
+        change.apply_in(monkeypatch)
 
 
 @pytest.mark.slow

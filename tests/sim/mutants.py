@@ -2,17 +2,19 @@
 
 import argparse
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import count, islice
 
 from rich.console import Console
 
+from cluster.lab.plan import Plan
 from cluster.sim.faults import ISOLATED_PROPOSERS, draw_plan
 from cluster.sim.run import Result, run_plan
 from cluster.sim.workers import workers
 from tests.sim.meeting import Meeting
 from tests.sim.mutation import Change
+from tests.sim.rollback import Rollback, draw_rollback
 from tests.sim.tellers import SecretElection
 
 SEEDS_MAX = 500
@@ -271,7 +273,17 @@ MEETING: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a run
         Change("chain.contracts.flatlog:stored_ids", "get(key(log, _UNINDEXED))", "False"),
     ),
 }
-MUTANTS |= SECRET | MEETING
+_WAITS = "guard.resumption == Resumption(above=None)"
+ROLLBACK: dict[str, tuple[Change, ...]] = {  # catching these bugs requires a run with `tests.sim.rollback`
+    "a resumed guard goes on without an absent validator": (
+        Change(f"{ENGINE}._resume_guard", _WAITS, f"{_WAITS} and not any(each.may_sign for each in reports)"),
+    ),
+    "a fork is not named": (Change(f"{RUNTIME}._receive_blocks", "self._on_fork(parting.fork)", "pass"),),
+    "a fork is named with a block that nobody sealed": (
+        Change("node.histories:Histories._prove", "theirs.hash,", "theirs.state_root,"),
+    ),
+}
+MUTANTS |= SECRET | MEETING | ROLLBACK
 
 
 # The fault or lie that exposes each of these mutants. Seeds without it are skipped, because they rarely catch the bug.
@@ -301,10 +313,11 @@ def hunt(mutant: str, seeds_max: int = SEEDS_MAX) -> Verdict:
     for change in MUTANTS[mutant]:
         change.apply()
     needed = NEEDS.get(mutant)
-    plans = (plan for plan in map(draw_plan, count()) if not needed or needed in plan.kinds)
+    draw: Callable[[int], Plan] = draw_rollback if mutant in ROLLBACK else draw_plan
+    plans = (plan for plan in map(draw, count()) if not needed or needed in plan.kinds)
     guest = SecretElection if mutant in SECRET else Meeting if mutant in MEETING else None
     for played, plan in enumerate(islice(plans, seeds_max), 1):
-        result = run_plan(plan, guest)
+        result = run_plan(plan, Rollback if mutant in ROLLBACK else guest)
         if result.invariant:
             return Verdict(mutant, result, played)
     return Verdict(mutant, None, seeds_max)

@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from types import ModuleType
 from typing import Any
 
+import pytest
+
 
 class StaleMutant(RuntimeError):
     """The code that a mutant changes no longer exists, so the mutant must be adapted."""
@@ -38,6 +40,12 @@ class Change:
             _replace_everywhere(original, changed)
         else:
             setattr(holder, attribute, changed)
+
+    def apply_in(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        """Replace a method with its mutant for one test. Raises StaleMutant."""
+        module, holder, attribute = self.place()
+        assert holder is not module, "other modules may have imported this function"
+        monkeypatch.setattr(holder, attribute, self.changed(module, inspect.getattr_static(holder, attribute)))
 
     def changed(self, module: ModuleType, original: Any) -> Any:
         """The function with the bug in it. Raises StaleMutant."""
