@@ -19,6 +19,7 @@ from chain.finality import Certificate, InvalidCertificate, verify_certificate
 from chain.fork import Fork
 from chain.genesis import validators_hash
 from chain.state import State
+from node.consensus.events import MessageReceived, PeerStatus
 from node.storage.ledger import Ledger
 
 ASK_AGAIN_MS = 1_000  # a request or its answer may be lost in a full queue
@@ -26,12 +27,14 @@ ASK_AGAIN_MS = 1_000  # a request or its answer may be lost in a full queue
 
 @dataclass(slots=True)
 class _History:
-    """What a peer has told of its chain on one connection."""
+    """The things that a peer has told of its chain on one connection."""
 
     head: int | None = None  # from its latest STATUS
     shared: int = 0  # the highest height at which it has our block
     differs: int | None = None  # the lowest height at which it has another
     is_settled: bool = False  # its first other block has been judged
+    held: tuple[MessageReceived | PeerStatus, ...] = ()  # see `hold`: our forgotten statement, and the latest STATUS
+    held_at: int = 0  # our head at that time
     asked: int = 0
     asked_ms: int = 0
 
@@ -51,9 +54,35 @@ class Histories:
         self._ledger = ledger
         self._peers = defaultdict[bytes, _History](_History)
 
-    def forget(self, peer: bytes) -> None:
-        """Call this when a connection begins or ends: the peer may come back with another chain."""
-        self._peers.pop(peer, None)
+    def forget(self, peer: bytes) -> tuple[MessageReceived | PeerStatus, ...]:
+        """Call this when a connection begins or ends: the peer may come back with another chain.
+
+        Returns what was still held, since in doubt a guard is stale.
+        """
+        return self._peers.pop(peer, _History()).held
+
+    def hold(self, peer: bytes, echo: MessageReceived) -> None:
+        """Keep a statement of ours that the sign guard lacks, until we know on which chain its peer is.
+
+        On ours, it shows that the guard is stale. On another, it is from before a recovery, and must not stop this
+        validator. The engine hears nothing of the peer meanwhile, which is as safe as a slower link.
+        """
+        self._peers[peer].held, self._peers[peer].held_at = (echo,), self._ledger.head.number
+
+    def release(self, peer: bytes, *status: PeerStatus) -> tuple[MessageReceived | PeerStatus, ...]:
+        """The events of this peer that the engine may hear now, given its new STATUS, if any."""
+        known = self._peers[peer]
+        if known.differs is not None:  # however long the other chain is, this node is not behind it
+            return (PeerStatus(peer, known.shared, may_sign=False),)
+        events = (*known.held[:1], *(status or known.held[1:]))
+        is_in_doubt = known.held and (known.head is None or known.shared < min(known.head, known.held_at))
+        known.held = events if is_in_doubt else ()
+        return () if is_in_doubt else events
+
+    def is_heard(self, peer: bytes) -> bool:
+        """Whether the peer's consensus messages count."""
+        known = self._peers[peer]
+        return known.differs is None and not known.held
 
     def is_apart(self, peer: bytes) -> bool:
         """Whether the peer says that it has another chain, with proof or without."""
@@ -62,10 +91,6 @@ class Histories:
     def is_with_us(self, peer: bytes) -> bool:
         """Whether the peer has told its head, and nothing that contradicts our chain."""
         return self._peers[peer].head is not None and not self.is_apart(peer)
-
-    def shared_height(self, peer: bytes) -> int:
-        """The highest height at which the peer is known to have our block."""
-        return self._peers[peer].shared
 
     def may_serve(self, peer: bytes, height: int) -> bool:
         """False for a block that would make a peer of release 1.0.0 hang up before the comparison is over."""
@@ -94,9 +119,9 @@ class Histories:
     def next_request(self, peer: bytes, *, now_ms: int) -> int | None:
         """The height of the block to request from the peer now, if any."""
         known = self._peers[peer]
-        if known.differs is None or known.is_settled:
+        if known.is_settled or self.is_heard(peer):
             return None
-        height = (known.shared + known.differs + 1) // 2
+        height = known.held_at if known.differs is None else (known.shared + known.differs + 1) // 2
         if height == known.asked and now_ms < known.asked_ms + ASK_AGAIN_MS:
             return None
         known.asked, known.asked_ms = height, now_ms
@@ -109,7 +134,7 @@ class Histories:
         if (height, block_hash) == (head.number, head.hash) or self._ledger.height_of(block_hash) == height:
             known.shared = max(known.shared, height)
         elif known.differs is None or height < known.differs:
-            known.differs = height
+            known.differs, known.held = height, ()
         if known.differs is not None and known.differs <= known.shared:
             raise PeerError(f"it has our block {known.shared}, but tells of another block {known.differs}")
 
@@ -125,7 +150,7 @@ class Histories:
         return None
 
     def _validators_after(self, parent: Header) -> Iterator[tuple[bytes, ...]]:
-        """Who could certify a child of `parent`: our block's validators, and those whom our override has replaced."""
+        """The sets that could certify a child of `parent`: our block's, and one that our override has replaced."""
         ledger = self._ledger
         yield (ours := ledger.validators(parent.number + 1))
         if validators_hash(ours) == parent.extra_data:

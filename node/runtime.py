@@ -169,14 +169,14 @@ class Runtime:
             case Woken():
                 await self._handle_wakeup()
             case Connected(peer=peer, info=info):
-                self.histories.forget(peer)
+                await self._step(*self.histories.forget(peer))
                 self._newest_rules[peer] = info.newest_rules
                 await self._step(consensus.PeerConnected(peer), *self._work_changes())
                 self._greeted[peer] = None  # send STATUS only after `_step` has sent the peer its own newest statement
                 self._peers.send(peer, FrameKind.STATUS, self._status())
                 self._announce_mempool(peer)
             case Disconnected(peer=peer):
-                self.histories.forget(peer)
+                await self._step(*self.histories.forget(peer))
                 self._greeted.pop(peer, None)
                 self._newest_rules.pop(peer, None)  # the peer may come back with other software
                 self._awaited.pop(peer, None)
@@ -219,13 +219,10 @@ class Runtime:
         if time_s and peer in self._ledger.next_validators:
             self._clocks.observe(peer, time_s, now_ms=self._now_ms())
         self.histories.note_head(peer, height, block_hash)
-        if self.histories.is_apart(peer):
-            await self._set_apart(peer)
-            return
         self._awaited[peer] = awaited
         status = consensus.PeerStatus(peer, height, may_sign, round_, payloads.says_new(may_sign, awaited))
-        await self._step(status, *(self._work_changes() if awaited else ()))
-        await self._sync(status)
+        await self._step(*self.histories.release(peer, status), *(self._work_changes() if awaited else ()))
+        await self._compare_or_sync(status)
 
     async def _receive_blocks(self, peer: bytes, payload: bytes) -> None:
         pairs = payloads.unpack_blocks(payload, self.intake.known.decode)
@@ -238,18 +235,18 @@ class Runtime:
                     "ignoring peer 0x%s: it has another block %d, without a valid certificate. It lies, or follows an "
                     "override that this node lacks", peer.hex(), parting.height,
                 )  # fmt: skip
-        await (self._set_apart(peer) if self.histories.is_apart(peer) else self._sync(Fetched(peer, pairs)))
+        await self._step(*self.histories.release(peer))
+        await self._compare_or_sync(Fetched(peer, pairs))
 
-    async def _set_apart(self, peer: bytes) -> None:
-        """Go on comparing with a peer that has another chain. However long that is, this node is not behind it."""
-        if (height := self.histories.next_request(peer, now_ms=self._now_ms())) is not None:
-            self._peers.send(peer, FrameKind.GET_BLOCKS, payloads.pack_get_blocks(height, 1))
-        await self._step(consensus.PeerStatus(peer, self.histories.shared_height(peer), may_sign=False))
-        await self._sync(consensus.PeerGone(peer))
+    async def _compare_or_sync(self, event: consensus.PeerStatus | Fetched) -> None:
+        """Go on comparing a peer's chain with ours, if needed. The syncer knows only peers that may have ours."""
+        if (height := self.histories.next_request(event.peer, now_ms=self._now_ms())) is not None:
+            self._peers.send(event.peer, FrameKind.GET_BLOCKS, payloads.pack_get_blocks(height, 1))
+        await self._sync(consensus.PeerGone(event.peer) if self.histories.is_apart(event.peer) else event)
 
     def _statements_of(self, event: FrameReceived) -> Iterator[consensus.MessageReceived]:
         """Decode and authenticate a message. Yields nothing if it is outdated or of another chain. Raises PeerError."""
-        if self.histories.is_apart(event.peer):
+        if not self.histories.is_heard(event.peer):
             return
         message = decode_message(event.payload, self.intake.known.decode)
         if self.engine.can_skip_verification(message.statement, event.peer, now_ms=self._now_ms()):
@@ -259,7 +256,11 @@ class Runtime:
         if sender not in (event.peer, self._key.address):  # no relaying: a relay could alter the unsigned attachments
             raise payloads.BadPayload(f"a statement signed by 0x{sender.hex()}, not by this peer")
         self.trace.received(message.signed, sender)
-        yield consensus.MessageReceived(message, sender)
+        guard = self.engine.guard if sender == self._key.address else None
+        if guard is None or guard.needs_floor or guard.covers(message.statement):
+            yield consensus.MessageReceived(message, sender)
+        else:
+            self.histories.hold(event.peer, consensus.MessageReceived(message, sender))
 
     def _queued_statements(self) -> Iterator[consensus.MessageReceived]:
         """Yield up to QUEUED_MAX consensus messages that are already in the queue."""

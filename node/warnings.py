@@ -73,7 +73,7 @@ def describe_guards(status: EngineStatus, own: bytes, folder: Path) -> str:
 
 
 def fork_advice(folder: Path) -> str:
-    """What to do about a fork that the node in `folder` has seen."""
+    """Say what to do about a fork that the node in `folder` has seen."""
     return (
         f"This node keeps its chain. Stop it, and acknowledge the fork with `psephos rewind {folder} --yes`. If a "
         f"quorum has the other block, first save this chain with `psephos export --data-dir {folder} --out "

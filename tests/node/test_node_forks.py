@@ -10,6 +10,7 @@ from chain.fork import Fork
 from chain.override import Override
 from chain.signing import SigningKey
 from node import payloads
+from node.consensus.guard import create_records, replay
 from node.p2p.events import FrameReceived
 from node.p2p.kinds import FrameKind
 from node.storage.ledger import Ledger
@@ -75,6 +76,34 @@ async def test_a_node_that_catches_up_from_both_sides_names_the_fork_and_drops_n
     assert await net.run(lambda: bool(late.forks) and late.height == 70)
     assert late.forks[0].is_same(fork_at(1, first, loser))
     assert not net.drops
+
+
+@pytest.mark.parametrize("is_forked", [True, False])
+async def test_a_forgotten_signature_stops_a_validator_only_if_it_is_of_its_own_chain(is_forked: bool) -> None:
+    """The observer is left running while two validators are rolled back, so it remembers what they have signed."""
+    net = network(2)
+    *validators, observer = net.nodes.values()
+    grow([*validators, observer], 2)
+    backup = dict(observer.database.values)
+    net.start()
+    assert await net.run(net.all_reach(9))
+    for node in validators:
+        node.stop()
+        node.database.values, node.guard_file = dict(backup), create_records(net.domain, node.address)
+        node.signed.clear()
+    grow(validators, is_forked, step_s=3)
+
+    def delivers(_sender: Node, _to: Node, kind: FrameKind, payload: bytes) -> bool:
+        """Nobody catches up, since their own seals would show them as much."""
+        return is_forked or kind is not FrameKind.BLOCKS or payloads.unpack_blocks(payload)[0][0].number <= 2
+
+    net.delivers = delivers
+    for node in validators:
+        node.start()
+    assert await net.run(lambda: validators[0].height > 4, within_ms=2_000) is is_forked
+    for node in validators:
+        assert bool(node.forks) is bool(node.signed) is is_forked
+        assert replay(node.guard_file, net.domain, node.address)[0].lost is not is_forked
 
 
 async def test_a_lost_request_is_repeated() -> None:
