@@ -214,7 +214,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
     ),
     "a nonce that is used up counts as success": (
         Change("cluster.sim.client:Client._look", "process.ledger.locate(sent.transaction.hash) is None", "False"),
-        Change("cluster.sim.client:Client._acknowledge", "standing is None or ", "standing is None or True or "),
+        Change("cluster.sim.client:Client._acknowledge", "standing.content == ballot.content", "True"),
     ),
 }
 
