@@ -193,7 +193,7 @@ def test_guards_are_resumed_only_on_request_and_on_the_validators_own_volume(net
 def test_network_policies_open_the_pods_ports_and_keep_strangers_from_json_rpc(network: Path) -> None:
     objects = render(network, "networkPolicy.rpcFrom[0].ipBlock.cidr=192.0.2.0/24")
     policies = [found["spec"] for (kind, _), found in objects.items() if kind == "NetworkPolicy"]
-    sources = {}
+    sources: dict[int, object] = {}
     for pod in (pod_of(found) for (kind, _), found in objects.items() if kind in ("StatefulSet", "Deployment")):
         (policy,) = (one for one in policies if one["podSelector"]["matchLabels"] == pod["metadata"]["labels"])
         opened = {port["port"]: rule.get("from") for rule in policy["ingress"] for port in rule["ports"]}

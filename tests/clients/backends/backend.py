@@ -3,14 +3,16 @@
 import sys
 import uuid
 
-from psephos_gateway_client import Client, models
+from psephos_gateway_client import AuthenticatedClient, models
 from psephos_gateway_client.api.anchors import anchors_show, anchors_submit
 from psephos_gateway_client.api.elections import elections_close, elections_create, records_record
 from psephos_gateway_client.api.votes import votes_batch, votes_results, votes_submit
 from psephos_gateway_client.types import File
 
 WAIT = "wait=30"
-client = Client(sys.argv[1], raise_on_unexpected_status=True, httpx_args={"trust_env": False})
+client = AuthenticatedClient(
+    sys.argv[1], token="unused", raise_on_unexpected_status=True, httpx_args={"trust_env": False}
+)
 
 question = models.QuestionBody(title="Chair", options=["Ada", models.OptionBody(name="Grace")])
 definition = models.ElectionBody(election_id=str(uuid.uuid4()), title="Board", questions=[question])
