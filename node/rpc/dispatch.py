@@ -4,8 +4,7 @@ import asyncio
 import inspect
 import logging
 import time
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator, Mapping, Sequence
-from typing import Any, TypeVar
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from chain.errors import InvalidTransaction, NotAdmitted
 from chain.hexes import parse_data
@@ -14,6 +13,7 @@ from node.rpc.jsonrpc import Invalid, Request, RpcError, setting
 from node.rpc.limits import Limits
 from node.rpc.methods import Method
 from node.rpc.pacing import READ_SLICE_S, Turns
+from node.rpc.stepping import run_until
 from node.rpc.strangers import Strangers
 from serving.documents import count_values, too_many_values
 from serving.fairness import ANSWER_STARTED, Allowance
@@ -22,7 +22,6 @@ from serving.logs import REQUEST_ID
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 # Messages above this size are queued like long reads, because parsing 16 MiB of JSON stalls the event loop for 0.1 s.
 LARGE_BYTES = 256 << 10
@@ -264,40 +263,3 @@ def _as_rpc_error(error: Exception, method: str) -> RpcError:
         return RpcError(jsonrpc.TIMED_OUT, "request timed out" + setting("call_timeout_s"))
     logger.error("JSON-RPC method %s failed", method, exc_info=error)
     return RpcError(jsonrpc.INTERNAL_ERROR, "internal error")
-
-
-async def run_until(deadline_s: float, work: Coroutine[Any, Any, T]) -> T:
-    """Run `work` and return its result. Raises TimeoutError if it is still suspended at `deadline_s` (loop time).
-
-    `work` runs within the caller's task. Setting a timer costs 3 µs and most calls never suspend, so the timer is set
-    only when `work` first suspends.
-    """
-    try:
-        awaited = work.send(None)
-    except StopIteration as end:
-        result: T = end.value
-        return result
-    async with asyncio.timeout_at(deadline_s):
-        return await _Remainder(work, awaited)
-
-
-class _Remainder(Awaitable[T]):
-    """Makes an already started coroutine awaitable. `awaited` is the value that the coroutine last yielded."""
-
-    def __init__(self, work: Coroutine[Any, Any, T], awaited: object) -> None:
-        self._work = work
-        self._awaited = awaited
-
-    def __await__(self) -> Generator[Any, Any, T]:
-        awaited = self._awaited
-        try:
-            while True:
-                try:
-                    answer = yield awaited
-                except BaseException as error:  # for example a cancellation, which the coroutine must handle
-                    awaited = self._work.throw(error)
-                else:
-                    awaited = self._work.send(answer)
-        except StopIteration as end:
-            result: T = end.value
-            return result

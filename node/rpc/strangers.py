@@ -4,12 +4,11 @@ Each kind of call has limits of its own, but many kinds at once would still add 
 consensus would then wait for a long pass of the event loop.
 """
 
-import time
-import types
-from collections.abc import Coroutine, Generator
+from collections.abc import Coroutine
 from typing import Any, TypeVar
 
 from node.mempool import Mempool
+from node.rpc.stepping import Started
 from serving.fairness import CLIENT, Budget
 
 BURST_S = 0.02
@@ -55,21 +54,6 @@ class Strangers:
             async with self._budget:
                 pass
 
-    @types.coroutine
-    def charge(self, work: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
-        """Await `work`, and charge the time that it spends on the event loop."""
-        thrown: BaseException | None = None
-        while True:
-            began_s = time.monotonic()
-            try:
-                awaited = work.send(None) if thrown is None else work.throw(thrown)
-            except StopIteration as end:
-                result: T = end.value
-                return result
-            finally:
-                self._budget.spend(time.monotonic() - began_s)
-            try:
-                thrown = None
-                yield awaited
-            except BaseException as error:  # for example a cancellation, which `work` must handle
-                thrown = error
+    def charge(self, work: Coroutine[Any, Any, T]) -> Started[T]:
+        """Start `work`, and charge the time that it spends on the event loop. The caller must await it at once."""
+        return Started(work, self._budget.spend)

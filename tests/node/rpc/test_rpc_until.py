@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from node.rpc.dispatch import run_until
+from node.rpc.stepping import run_until
 
 
 def soon(seconds: float) -> float:
