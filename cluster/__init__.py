@@ -1,7 +1,8 @@
 """Runs all processes of a network on one machine: `psephos up`, `down`, `status`, `kill` and their kin are built on it.
 
 A network is a data directory with a folder for each process. Validators, gateways and the bootnode run as ordinary
-`psephos` commands, exactly as they do on hosts of their own, so nothing here is needed in production.
+`psephos` commands, exactly as they do on hosts of their own. They import nothing of this package, but production
+needs it too: `psephos init`, `genesis` and `trustee` write their folders with it.
 
     network = create(data_dir, local_network(3, Ports(), chain_id=7770, dev=True, block_interval_ms=100))
     table = ProcessTable(data_dir)

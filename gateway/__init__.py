@@ -1,4 +1,4 @@
-"""The gateway: takes votes, takes anchors, fails over between validators, and reports tallies.
+"""The gateway: a durable outbox and a light client behind HTTP. It takes votes and anchors, and reports tallies.
 
 Backends call it over HTTP (`psephos gateway`, see `server`), or run it in their own process (`blockchain_client`). It
 trusts no single validator: it reads the chain through `light/`, and says `confirmed` only of what it has verified.

@@ -1,4 +1,4 @@
-"""The kinds of a ballot's content: how each is encoded and checked. No other module needs to tell them apart."""
+"""The kinds of a ballot's content: how each is encoded and checked."""
 
 import base64
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,7 @@
 """Turns votes and changes of elections into records for the outbox, and reads elections and their results.
 
 - `casting` accepts a vote: it checks that the election takes it now, and tells a retry from another vote.
-- `contents` finds a vote's voter and makes or checks its content. Only this module tells the kinds of ballots apart.
+- `contents` finds a vote's voter and makes or checks its content: open, sealed, signed or secret.
 - `nullifier` derives what stands on the chain in place of a voter id and a transaction id. `keys` stores its keys.
 - `ballots` and `calls` are this package's two kinds of record. `secret_pace` sizes the batches of secret ballots.
 - `changes` creates, extends, closes and cancels elections, and changes their rolls. `texts` checks translations.
