@@ -151,9 +151,6 @@ def without_pauses(in_steps: Callable[_P, Steps]) -> Callable[_P, Executed]:
     return run
 
 
-apply_block = without_pauses(apply_in_steps)
-
-
 def build_block(
     reader: Reader,
     parent: Header,
@@ -172,7 +169,8 @@ def build_block(
 
     The block takes the `transactions` in the given order, and leaves out those that are invalid or do not fit.
     `timestamp` is in seconds, and is raised to the parent's timestamp if necessary.
-    `override` and `known` are as in `apply_block`. With an override, the block is empty and `transactions` is ignored.
+    `override` and `known` are as in `apply_in_steps`. With an override, the block is empty and `transactions` is
+    ignored.
     `upgrade_ready` says whether a quorum supports a rules version. If an upgrade is due and supported, the result is an
     empty block that activates the upgrade.
     `on_tick` is called several times per millisecond while EVM code runs. It may raise InvalidTransaction to drop the

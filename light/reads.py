@@ -215,13 +215,6 @@ class ChainReader:
         verify = partial(_verify_found, ELECTIONS_ABI, _BY_NULLIFIER, find)
         return await self._first_verified("record", answers, verify, by_quorum)
 
-    async def is_replaced(self, election: ProvenElection, found: ChainRecord) -> bool:
-        """Whether a later ballot of the same voter counts instead of a ballot in the log. See `current_ballot`."""
-        if not election.definition.revote or not isinstance(found.record, Ballot):
-            return False
-        current = await self.current_ballot(election, found.record.nullifier)
-        return current is not None and current.index > found.index
-
     async def anchor(self, batch_id: bytes, *, by_quorum: bool = False) -> ChainRecord | None:
         """Look up a batch's anchor, and verify it. Returns None if no responding validator has it.
 

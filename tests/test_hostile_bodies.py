@@ -29,7 +29,6 @@ from cluster.chaos.attacks.hostile import (
     Hostile,
     compressed,
     frame,
-    long_values,
     many_values,
     tiny_chunks,
     tiny_frames,
@@ -53,6 +52,21 @@ TRIFLE = 0.3  # so small a share of the honest CPU time cannot fill the memory, 
 SIZE = 1 << 20
 HONEST = b"[" + b",".join(call(id_=number) for number in range(2_000)) + b"]"  # smaller requests have this one's budget
 UNPACED = Limits(reading_share=1.0, strangers_share=1.0)  # pauses cost no CPU time, and would only make this slow
+
+
+def long_values(size: int) -> dict[str, bytes]:
+    """Texts by name, each of about `size` bytes. Most are one JSON value."""
+    return {
+        "digits": b"9" * size,
+        "decimals": b"0." + b"1" * size,
+        "digits as text": b'"' + b"9" * size + b'"',
+        "hex": b'"0x' + b"c0" * (size // 2) + b'"',
+        "escapes": b'"' + b'\\\\\\",' * (size // 5) + b'"',
+        "combining marks": b'"a' + "\u0315\u0300".encode() * (size // 4) + b'"',  # Unicode's normalisation sorts them
+        "a long name": b'{"' + b"a" * size + b'":0}',
+        "brackets": b"[" * (size // 2) + b"]" * (size // 2),
+    }
+
 
 values_of, texts_of, bombs_of = cache(many_values), cache(long_values), cache(compressed)
 

@@ -55,16 +55,6 @@ def write_bytes(state: Slots, contract: bytes, slot: int, data: bytes) -> None:
         state.set_storage(contract, first + i // 32, int.from_bytes(data[i : i + 32].ljust(32, b"\0"), "big"))
 
 
-def read_string(state: StorageReader, contract: bytes, slot: int) -> str:
-    """The UTF-8 string that `write_string` stored at `slot`."""
-    return read_bytes(state, contract, slot).decode()
-
-
-def write_string(state: Slots, contract: bytes, slot: int, text: str) -> None:
-    """Store a string in unused slots, as `write_bytes` does."""
-    write_bytes(state, contract, slot, text.encode())
-
-
 def read_array(state: StorageReader, contract: bytes, slot: int) -> list[int]:
     """The dynamic array at `slot`. Each item has a slot of its own."""
     count, first = state.storage(contract, slot), data_slot(slot)

@@ -11,7 +11,7 @@ from web3 import Web3
 
 from chain.contracts import registry
 from chain.contracts.contract import Abi, NativeContract
-from chain.contracts.layout import read_addresses, read_string, write_addresses, write_string
+from chain.contracts.layout import read_addresses, read_bytes, write_addresses, write_bytes
 from chain.receipt import EventLog
 from tests.support.chain import ABIS, ANCHORS, ELECTIONS, GATEWAY, Chain, create_election, pack, word
 from tests.support.elections import document, one_of
@@ -100,8 +100,8 @@ class Slots:
 @given(st.text(max_size=100))
 def test_strings_are_kept_in_solidity_s_layout(text: str) -> None:
     slots = Slots()
-    write_string(slots, b"", 7, text)
-    assert read_string(slots, b"", 7) == text
+    write_bytes(slots, b"", 7, text.encode())
+    assert read_bytes(slots, b"", 7) == text.encode()
     data = text.encode()
     assert slots.slots[7] & 1 == (len(data) > 31)
     begin = int.from_bytes(Web3.keccak(word(7)), "big")

@@ -10,11 +10,21 @@ from hypothesis import strategies as st
 from chain.contracts import members
 from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.errors import InvalidBlock, InvalidTransaction
-from chain.execution import apply_block
 from chain.genesis import GenesisError, build_genesis, genesis_document, parse_genesis
 from chain.signing import SigningKey
 from node.mempool import Mempool, MempoolLimits
-from tests.support.chain import GATEWAY, GENESIS, KEYS, OTHER_GATEWAY, POOR, RICH, STRANGER, VALIDATORS_CONTRACT, Chain
+from tests.support.chain import (
+    GATEWAY,
+    GENESIS,
+    KEYS,
+    OTHER_GATEWAY,
+    POOR,
+    RICH,
+    STRANGER,
+    VALIDATORS_CONTRACT,
+    Chain,
+    apply_block,
+)
 
 NOT_AUTHORIZED = "sender account not authorized to send transactions"
 CLOSED = replace(GENESIS, accounts=(RICH.address,))

@@ -15,7 +15,6 @@ from chain.calls import CallMessage, CallRefused, call, estimate_gas
 from chain.contracts import anchors, registry
 from chain.contracts.elections.roll import pack_entries
 from chain.errors import InvalidBlock, InvalidTransaction
-from chain.execution import apply_block
 from chain.receipt import TransactionReceipt, logs_bloom
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
@@ -34,6 +33,7 @@ from tests.support.chain import (
     VALIDATORS,
     VALIDATORS_CONTRACT,
     Chain,
+    apply_block,
     create_election,
     pack,
     word,

@@ -12,10 +12,10 @@ from chain.contracts.addresses import ELECTIONS, TRUSTEES
 from chain.contracts.members import Role
 from chain.contracts.proposals import LIFETIME_S, NOBODY, ProposalKind
 from chain.errors import InvalidBlock
-from chain.execution import apply_block, build_block
+from chain.execution import build_block
 from chain.genesis import validators_hash
 from chain.signing import SigningKey
-from tests.support.chain import GENESIS, KEYS, STRANGER, VALIDATORS_CONTRACT, Chain
+from tests.support.chain import GENESIS, KEYS, STRANGER, VALIDATORS_CONTRACT, Chain, apply_block
 
 CONTRACT = VALIDATORS_CONTRACT
 ABI = validators.ABI

@@ -51,7 +51,9 @@ async def test_sums_roll_and_last_ballots_are_proven_and_recounted(kind: str) ->
         assert (current.index, current.record) == (3, log[3])  # the second of two in one transaction
         assert await chain.current_ballot(election, meeting.key(3)) is None
         found = [await chain.ballot(1, record_id=ballot.record_id) for ballot in log]
-        assert [one and await chain.is_replaced(election, one) for one in found] == [True, False, True, False, False]
+        assert [one and one.index for one in found] == [0, 1, 2, 3, 4]
+        counting = [await chain.current_ballot(election, ballot.nullifier) for ballot in log]
+        assert [one and one.index for one in counting] == [3, 1, 3, 3, 4]
 
         auditor = Auditor(source.pool, source.follower, source.domain)
         lies = {

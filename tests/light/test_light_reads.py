@@ -84,7 +84,9 @@ async def test_one_honest_validator_shows_that_a_ballot_was_replaced(monkeypatch
 
         assert await source.follower.wait_for(node.mine().block.header.number, 30)
         monkeypatch.setattr(source.pool, "ask_all", ask_all)
-        assert await chain.is_replaced(election, first)
+        current = await chain.current_ballot(election, log[0].nullifier)
+        assert current is not None
+        assert current.index > first.index
 
 
 async def test_no_validator_can_change_the_trustees(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from chain.contracts.elections.records import pack_record
 from chain.contracts.registry import contracts_of
 from chain.domain import Domain
 from chain.errors import InvalidTransaction
-from chain.execution import apply_block, build_block
+from chain.execution import apply_in_steps, build_block, without_pauses
 from chain.genesis import Genesis, build_genesis
 from chain.outcome import CallResult, Executed
 from chain.receipt import TransactionReceipt
@@ -38,6 +38,7 @@ ABIS: dict[bytes, Abi] = {address: contract.abi for address, contract in contrac
 ELECTIONS, ANCHORS, VALIDATORS_CONTRACT, TRUSTEES = ABIS
 # The key prefixes that executing a block may write to.
 WRITTEN = {keyspace.TRIE_NODE, keyspace.CODE, keyspace.RECORD, keyspace.BLOCK, keyspace.DUE, keyspace.HASH}
+apply_block = without_pauses(apply_in_steps)
 
 
 class Chain:

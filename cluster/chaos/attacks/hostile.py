@@ -44,20 +44,6 @@ def many_values(count: int) -> dict[str, bytes]:
     }
 
 
-def long_values(size: int) -> dict[str, bytes]:
-    """Texts by name, each of about `size` bytes. Most are one JSON value."""
-    return {
-        "digits": b"9" * size,
-        "decimals": b"0." + b"1" * size,
-        "digits as text": b'"' + b"9" * size + b'"',
-        "hex": b'"0x' + b"c0" * (size // 2) + b'"',
-        "escapes": b'"' + b'\\\\\\",' * (size // 5) + b'"',
-        "combining marks": b'"a' + "\u0315\u0300".encode() * (size // 4) + b'"',  # Unicode's normalisation sorts them
-        "a long name": b'{"' + b"a" * size + b'":0}',
-        "brackets": b"[" * (size // 2) + b"]" * (size // 2),
-    }
-
-
 def compressed(size: int) -> dict[str, Hostile]:
     """Compressed bodies by name, each of up to about `size` bytes."""
     empty = gzip.compress(b"", mtime=0)

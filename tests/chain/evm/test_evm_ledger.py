@@ -13,7 +13,7 @@ from chain.evm.calls import created_address
 from chain.evm.machine import destinations_key
 from chain.evm.settings import EvmSettings
 from chain.evm.transaction import GAS_LIMIT_MAX
-from chain.execution import apply_block, build_block
+from chain.execution import build_block
 from chain.genesis import GenesisError, build_genesis, genesis_document, parse_genesis
 from chain.receipt import TransactionReceipt
 from chain.signing import SigningKey
@@ -30,6 +30,7 @@ from tests.support.chain import (
     STRANGER,
     VALIDATORS_CONTRACT,
     Chain,
+    apply_block,
     word,
 )
 
