@@ -8,6 +8,7 @@ from typing import Any, Literal
 
 from chain.errors import CommandError
 from chain.formats import FORMAT, check_format
+from serving.files import exists
 
 FILE = "cluster.json"
 VALIDATORS_MAX = 7
@@ -223,7 +224,7 @@ def load(data_dir: Path) -> Network | None:
     Raises CommandError if the folder holds other files, since a network must not be written among them.
     """
     source = data_dir / FILE
-    if source.is_file():
+    if exists(source):
         return parse(source.read_text(), source)
     if not data_dir.exists():
         return None

@@ -124,3 +124,16 @@ def writing_output(path: Path) -> Iterator[BinaryIO]:
             sync_file(file.fileno())
     if is_new:
         sync_folder(path.resolve().parent)
+
+
+def exists(path: Path) -> bool:
+    """Whether something is at `path`. Raises OSError if that cannot be told.
+
+    Use it wherever a missing file means a fresh start: since Python 3.14, `Path.exists` also says no after an I/O error
+    or without permission.
+    """
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True

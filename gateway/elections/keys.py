@@ -11,7 +11,7 @@ from pathlib import Path
 from chain.domain import Domain
 from gateway.elections.nullifier import MASTER_SECRET_BYTES, ElectionKey, election_key
 from gateway.problems import Unavailable
-from serving.files import delete, make_folder, write_atomically
+from serving.files import delete, exists, make_folder, write_atomically
 from serving.keyfiles import read_secret
 from serving.tasks import in_thread
 
@@ -35,7 +35,7 @@ class ElectionKeys:
         self.derived = lru_cache(KEPT)(self._derive)  # the public method: `_derive` with a cache
         self._random: OrderedDict[int, ElectionKey] = OrderedDict()
         self._making = asyncio.Lock()
-        if folder is not None and folder.is_dir():
+        if folder is not None and exists(folder) and folder.is_dir():
             for path in folder.iterdir():
                 if (match := _NAME.fullmatch(path.name)) is not None:
                     id_ = int(match[1])

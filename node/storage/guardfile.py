@@ -14,7 +14,7 @@ from chain.domain import Domain
 from chain.errors import OperatorError
 from chain.formats import check_format
 from node.consensus.guard import GuardCorrupt, create_records, format_of, replay
-from serving.files import sync_file, sync_folder, write_atomically
+from serving.files import exists, sync_file, sync_folder, write_atomically
 
 log = logging.getLogger(__name__)
 
@@ -52,7 +52,7 @@ class GuardFile:
         Raises GuardError if the file is damaged in the middle, belongs to another validator, or is in use.
         """
         self._path = path
-        if not path.exists():
+        if not exists(path):
             create(path, domain, address, lost=True)
         self._descriptor = os.open(path, os.O_RDWR | os.O_APPEND)
         try:

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.storage.leveldb import DatabaseError
-from serving.files import rename
+from serving.files import exists, rename
 
 
 def beside(data: Path, suffix: str) -> Path:
@@ -23,7 +23,7 @@ def beside(data: Path, suffix: str) -> Path:
 @contextmanager
 def unused(data: Path) -> Iterator[None]:
     """Hold LevelDB's lock without opening the database, which may be damaged. Raises DatabaseError if it is in use."""
-    if not (data / "LOCK").is_file():
+    if not exists(data / "LOCK"):
         yield
         return
     with (data / "LOCK").open("r+b") as lock:
@@ -41,7 +41,7 @@ def finish_restore(data: Path) -> Path | None:
     Raises OSError, or DatabaseError if the database is in use.
     """
     restored, real, replaced = beside(data, "restored"), data.resolve(), None
-    if not restored.is_dir():
+    if not (exists(restored) and restored.is_dir()):
         return None
     with unused(real):
         if real.exists() and any(real.iterdir()):

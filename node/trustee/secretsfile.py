@@ -7,13 +7,13 @@ from typing import Any
 from chain.secret.ceremony import Secrets
 from chain.secret.group import ORDER
 from node.trustee.duties import TrusteeSecrets
-from serving.files import write_atomically
+from serving.files import exists, write_atomically
 from serving.keyfiles import SecretError, read_private
 
 
 def read_trustee_secrets(path: Path) -> TrusteeSecrets:
     """Read the secrets. A missing file means no secrets. Raises SecretError, whose message never contains a secret."""
-    if not path.exists():
+    if not exists(path):
         return TrusteeSecrets()
     content = read_private(path, "the trustee's secrets", whole=True)
     try:

@@ -9,7 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from serving.files import sync_file, write_atomically, writing_output
+from node.trustee.secretsfile import read_trustee_secrets
+from serving.files import exists, sync_file, write_atomically, writing_output
 from tests.support.processes import ROOT
 
 F_FULLFSYNC = 51  # its number on macOS
@@ -96,3 +97,10 @@ def test_an_output_keeps_its_mode_and_links_and_may_be_a_pipe(tmp_path: Path) ->
     with pytest.raises(KeyboardInterrupt), writing_output(out):
         raise KeyboardInterrupt
     assert (out.read_text(), out.stat().st_mode & 0o777, set(tmp_path.iterdir())) == ("link", 0o600, {out, link})
+
+
+def test_a_file_that_cannot_be_examined_does_not_count_as_missing(tmp_path: Path) -> None:
+    assert (exists(tmp_path), exists(tmp_path / "missing")) == (True, False)
+    (tmp_path / "loop").symlink_to("loop")  # an error that even root gets
+    with pytest.raises(OSError, match="symbolic links"):
+        read_trustee_secrets(tmp_path / "loop")
