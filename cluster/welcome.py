@@ -1,4 +1,4 @@
-"""What `psephos up` prints once the network runs: addresses, funded accounts, and commands to try."""
+"""Prints the welcome of `psephos up`: addresses, funded accounts, and commands to try."""
 
 import hashlib
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""What commands print: with --json, one JSON object instead of text; and other people's texts, made harmless."""
+"""The output of commands: with --json, one JSON object instead of text; and other people's texts, made harmless."""
 
 import argparse
 import io
