@@ -9,7 +9,7 @@ from pydantic_settings import SettingsConfigDict
 
 from chain.contracts.elections.records import RECORDS_MAX
 from chain.transaction import TRANSACTION_BYTES_MAX
-from gateway.outbox.segments import check_journal_format
+from gateway.outbox.disk import check_journal_format
 from serving.endpoint import parse_bind, parse_endpoint
 from serving.hosts import is_loopback
 from serving.settings import (

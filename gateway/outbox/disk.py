@@ -2,8 +2,10 @@
 
 import fcntl
 import os
+from contextlib import suppress
 from pathlib import Path
 
+from gateway.outbox.format import MAGIC, check_segment_format
 from serving.files import make_folder, sync_file, sync_folder
 
 
@@ -77,3 +79,11 @@ def lock_folder(folder: Path) -> FileLock:
     """Lock a folder against other processes. Creates the folder if it is missing. Raises InUse, OSError."""
     make_folder(folder)
     return FileLock(folder / "LOCK", "a folder")
+
+
+def check_journal_format(folder: Path) -> None:
+    """Raise FormatError if a segment has another format. It only reads, and leaves a failing disk to the journal."""
+    with suppress(OSError):
+        for path in sorted(folder.glob("*.journal")):  # not `segment_numbers`, which creates a missing folder
+            with path.open("rb") as file:
+                check_segment_format(file.read(len(MAGIC)), str(path))

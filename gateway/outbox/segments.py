@@ -4,7 +4,6 @@ import re
 import secrets
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -12,14 +11,12 @@ from chain.domain import Domain
 from gateway.outbox.disk import Disk
 from gateway.outbox.format import (
     FIRST_LINK,
-    MAGIC,
     Accepted,
     JournalCorrupt,
     Rejected,
     Scan,
     Settled,
     Start,
-    check_segment_format,
     decode_body,
     encode_accepted,
     encode_rejected,
@@ -304,14 +301,6 @@ def segment_name(number: int) -> str:
 def segment_numbers(folder: Path, disk: Disk) -> list[int]:
     """The numbers of a folder's segments, in ascending order."""
     return sorted(int(match[1]) for name in disk.names(folder) if (match := _NAME.match(name)))
-
-
-def check_journal_format(folder: Path) -> None:
-    """Raise FormatError if a segment has another format. It only reads, and leaves a failing disk to the journal."""
-    with suppress(OSError):
-        for path in sorted(folder.glob("*.journal")):  # not `segment_numbers`, which creates a missing folder
-            with path.open("rb") as file:
-                check_segment_format(file.read(len(MAGIC)), str(path))
 
 
 def replay_folder(folder: Path, domain: Domain, disk: Disk) -> Replay:
