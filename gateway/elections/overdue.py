@@ -70,7 +70,7 @@ class OverdueTrustees:
 
 def _read_step(state: StorageReader, id_: int) -> _Step:
     election = storage.read_election(state, id_)
-    key = election and trustees.read_ceremony(state, election.ceremony)
+    key = None if election is None else trustees.read_ceremony(state, election.ceremony)
     if election is None or key is None or Flag.COUNTED in election.flags:
         return _Step()
     if election.is_shuffled:

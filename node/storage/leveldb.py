@@ -49,6 +49,7 @@ class LevelDB:
         # Called when the database fails, before the error is raised. The call may come from any thread.
         self.on_failure: Callable[[DatabaseError], object] | None = None
         self._writing = threading.Lock()
+        self._log_bytes = 0  # the size of the newest log, after the last batch
         try:
             if not check_database_format(path):
                 make_folder(path, mode=SHARED)
