@@ -30,6 +30,7 @@ gateway:
   first: 1
   count: 2              # with two gateways, a restart causes no downtime
   keys: gateway-keys    # a Secret with gateway-1.key, gateway-2.key … and the master.secret that they share
+  rewind: false         # only after blocks were lost: see docs/KUBERNETES.md
   env: {}
   storage: {size: 10Gi, class: ""}
   resources: {requests: {cpu: 250m, memory: 256Mi}, limits: {memory: 1Gi}}

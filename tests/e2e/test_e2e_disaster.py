@@ -129,7 +129,7 @@ def disaster(cluster: Cluster, tmp_path: Path, public_url: str) -> Iterator[Disa
 def before_the_loss(disaster: Disaster, publish: Line) -> list[str]:
     """Use the network, back it up, and go on. Returns the records that the backup lacks."""
     api, cluster = disaster.api, disaster.cluster
-    ranking = {"text": "Which?", "options": TREES, "rule": {"type": "rank", "method": "schulze"}}
+    ranking = {"title": "Which?", "options": TREES, "type": "rank", "method": "schulze"}
     api.post("/api/elections", election_id=OPEN, title="Open", options=TREES).raise_for_status()
     api.post("/api/elections", election_id=RANKED, title="Ranked", questions=[ranking]).raise_for_status()
     secret = Organiser(cluster, SECRET).create()

@@ -204,3 +204,12 @@ def test_network_policies_open_the_pods_ports_and_keep_strangers_from_json_rpc(n
     assert sources[8001] == [{"podSelector": {}}, gateways, {"ipBlock": {"cidr": "192.0.2.0/24"}}]
     for off in ("networkPolicy.enabled=false", "networkPolicy=null"):  # null: `--reuse-values` of release 1.0.0
         assert "NetworkPolicy" not in {kind for kind, _ in render(network, off)}
+
+
+def test_gateways_are_rewound_only_on_request_and_on_their_own_volume(network: Path) -> None:
+    assert "initContainers" not in pod_of(render(network)["StatefulSet", "gateway"])["spec"]
+    pod = pod_of(render(network, "gateway.rewind=true")["StatefulSet", "gateway"])["spec"]
+    (rewind,), (gateway,) = pod["initContainers"], pod["containers"]
+    assert rewind["args"] == ["rewind", str(Path(gateway["args"][-1]).parent), "--yes"]
+    for field in ("image", "securityContext", "volumeMounts", "env"):
+        assert rewind[field] == gateway[field]

@@ -1,3 +1,17 @@
+{{- define "gateway folder" -}}
+resources: {{ .resources | toJson }}
+env:
+  - {name: PSEPHOS_GATEWAY_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  {{- include "env" (list .env (dict "PSEPHOS_GATEWAY_METRICS__BIND" "0.0.0.0:9700" "PSEPHOS_GATEWAY_STARTED_BY" "kubernetes")) | trim | nindent 2 }}
+volumeMounts:
+  - {name: data, mountPath: /network/gateway}
+  - {name: tmp, mountPath: /tmp}
+  - {name: configuration, mountPath: /network/gateway/gateway.toml, subPath: gateway.toml}
+  - {name: configuration, mountPath: /network/gateway/genesis.json, subPath: genesis.json}
+  - {name: keys, mountPath: /network/gateway/gateway.key, subPathExpr: $(PSEPHOS_GATEWAY_NAME).key, readOnly: true}
+  - {name: keys, mountPath: /network/gateway/master.secret, subPath: master.secret, readOnly: true}
+{{- end }}
+
 {{- with .Values.gateway }}
 {{- if .count }}
 apiVersion: apps/v1
@@ -20,22 +34,20 @@ spec:
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {matchLabels: {{ include "labels" "gateway" }}}
+      {{- if .rewind }}
+      initContainers:
+        - name: rewind
+          # It fails, and is started again, until a quorum of validators answers.
+          args: [rewind, /network/gateway, "--yes"]
+          {{- include "image" $ | nindent 10 }}
+          {{- include "gateway folder" . | nindent 10 }}
+      {{- end }}
       containers:
         - name: gateway
           args: [gateway, --config, /network/gateway/gateway.toml]
           {{- include "container" $ | nindent 10 }}
-          resources: {{ .resources | toJson }}
-          env:
-            - {name: PSEPHOS_GATEWAY_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            {{- include "env" (list .env (dict "PSEPHOS_GATEWAY_METRICS__BIND" "0.0.0.0:9700" "PSEPHOS_GATEWAY_STARTED_BY" "kubernetes")) | trim | nindent 12 }}
           ports: [{name: http, containerPort: 8000}, {name: metrics, containerPort: 9700}]
-          volumeMounts:
-            - {name: data, mountPath: /network/gateway}
-            - {name: tmp, mountPath: /tmp}
-            - {name: configuration, mountPath: /network/gateway/gateway.toml, subPath: gateway.toml}
-            - {name: configuration, mountPath: /network/gateway/genesis.json, subPath: genesis.json}
-            - {name: keys, mountPath: /network/gateway/gateway.key, subPathExpr: $(PSEPHOS_GATEWAY_NAME).key, readOnly: true}
-            - {name: keys, mountPath: /network/gateway/master.secret, subPath: master.secret, readOnly: true}
+          {{- include "gateway folder" . | nindent 10 }}
       volumes:
         {{- include "volumes" $ | nindent 8 }}
         - {name: keys, secret: {secretName: {{ .keys }}, defaultMode: 0400}}
