@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 from chain.errors import PeerError, describe
 from chain.finality import quorum
 from chain.fork import Fork
-from chain.genesis import validators_hash
 from chain.override import OverrideError
 from light.follower import Follower
 from light.history import BlockId, Trail, count_shared
@@ -122,8 +121,6 @@ async def _head_of(follower: Follower, validator: Validator) -> tuple[VerifiedHe
     if validator.height == 0:
         return follower.head, follower.sets
     block, sets = await follower.certified(validator, validator.height)
-    if validators_hash(sets.latest) != block.header.extra_data:
-        sets.record_next(block.header, await follower.next_validators(validator, block.header.number))
-    sets.apply_override_after(block.header)
+    await follower.learn_next(sets, block.header, validator)
     sets.check_overrides_fit(block.header)
     return VerifiedHead(block.header, sets.latest), sets

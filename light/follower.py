@@ -11,6 +11,7 @@ from chain.domain import Domain
 from chain.errors import PeerError
 from chain.finality import Certificate, verify_certificate
 from chain.genesis import validators_hash
+from chain.override import override_after
 from light.pool import Pool, Validator
 from light.proofs import FinalBlock, NotProven, VerifiedHead, check_final, check_next
 from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
@@ -167,7 +168,16 @@ class Follower:
         answer = await self._pool.call(validator, "poa_getValidatorChanges", (hex(first), hex(last)))
         if not isinstance(answer, list) or len(answer) > CHANGES_MAX:
             raise NotProven(f"did not answer poa_getValidatorChanges with a list of at most {CHANGES_MAX} changes")
-        return [_change(item) for item in answer]
+        # Nodes also list the block before an override, with validators that its header does not name.
+        return [one for one in map(_change, answer) if override_after(one[0], self.sets.overrides) is None]
+
+    async def learn_next(self, sets: ValidatorSets, header: Header, validator: Validator) -> None:
+        """Add to `sets` the validators that decide the height after a verified header. Raises like `blocks`."""
+        if override_after(header, sets.overrides) is None and validators_hash(sets.latest) != header.extra_data:
+            # The validator set changes at the next height. The header has only the new set's hash: fetch its members.
+            sets.record_next(header, await self.next_validators(validator, header.number))
+            log.info("%d validators are active, starting at height %d", len(sets.latest), header.number + 1)
+        sets.apply_override_after(header)
 
     async def _run(self) -> None:
         while True:
@@ -320,13 +330,7 @@ class Follower:
                 height = header.number + 1
 
     async def _advance(self, block: FinalBlock, validator: Validator) -> None:
-        validators = self.sets.latest
-        if validators_hash(validators) != block.header.extra_data:
-            # The validator set changes at the next height. The header has only the new set's hash: fetch its members.
-            validators = await self.next_validators(validator, block.header.number)
-            self.sets.record_next(block.header, validators)
-            log.info("%d validators are active, starting at height %d", len(validators), block.header.number + 1)
-        self.sets.apply_override_after(block.header)
+        await self.learn_next(self.sets, block.header, validator)
         self.head = VerifiedHead(block.header, self.sets.latest)
         self._pool.note_head(block.header.number, self.sets.latest)
         self._advanced.set()

@@ -92,12 +92,12 @@ def next_validators(state: Slots) -> tuple[bytes, ...]:
     return members(state, Role.VALIDATOR)
 
 
-def gateways(state: Slots) -> tuple[bytes, ...]:
+def gateways(state: StorageReader) -> tuple[bytes, ...]:
     """The gateways, in ascending order."""
     return members(state, Role.GATEWAY)
 
 
-def members(state: Slots, role: Role) -> tuple[bytes, ...]:
+def members(state: StorageReader, role: Role) -> tuple[bytes, ...]:
     """The validators or the gateways, in ascending order. The result reflects all changes decided so far."""
     return read_addresses(state, VALIDATORS, _SET[role])
 

@@ -68,8 +68,7 @@ class Prerequisites:
         """Whether another gateway has a journal, and the chain has not just refused this one's own call."""
 
         def has_others(slots: ProvenSlots) -> bool:
-            gateways = members.members(slots, members.Role.GATEWAY)
-            return any(one != self._address and not storage.is_client(slots, one) for one in gateways)
+            return any(one != self._address and not storage.is_client(slots, one) for one in members.gateways(slots))
 
         refused = (one for one in self._outbox.kind(CallRecord).entries.values() if one.is_rewound and one.refusal)
         if any(election_of(one.record, "create", "changeRoll") == id_ for one in refused):

@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import logging
 import re
 from pathlib import Path
 
@@ -48,6 +49,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Report what is lost, and with --yes accept it."""
     kind, path = _configuration(options.folder)
+    logging.getLogger("light.pool").addHandler(logging.NullHandler())  # the error says who is missing, if it matters
     with result(options, has_progress=kind == "node") as document:
         try:
             report = {"gateway": _gateway, "publish": _publisher, "node": _node}[kind](path, options)

@@ -12,6 +12,7 @@ import pytest
 
 from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.genesis import genesis_document
+from chain.override import Override, override_document
 from gateway import rewind as rewinding
 from gateway.blockchain_client import BlockchainClient, ClientError
 from gateway.outbox.disk import InUse
@@ -55,9 +56,9 @@ async def delivers(gateway: Gateway) -> None:
     await until(lambda: not gateway.outbox.pending_count, "nothing is pending", 60)
 
 
-async def rewind(network: Network, name: str = "gateway", *, apply: bool = True) -> Report:
+async def rewind(network: Network, name: str = "gateway", *, apply: bool = True, **settings: Any) -> Report:
     files = client_settings(network, (GATEWAY_KEY if name == "gateway" else BOB).secret)
-    return await rewind_gateway(network.config(name, genesis=files.genesis, key=files.key), apply=apply)
+    return await rewind_gateway(network.config(name, genesis=files.genesis, key=files.key, **settings), apply=apply)
 
 
 async def two_votes(network: Network) -> int:
@@ -276,6 +277,25 @@ async def test_one_validator_with_another_history_stops_nobody(network: Network)
         assert (await vote(api, "lost"))["status"] == "confirmed"
         await until(lambda: gateway.pool.validators[0].is_forked, "the loser is left out")
         assert gateway.history.forks.open == (), "this one has accepted the fork"
+
+
+async def test_rewind_and_receipts_obey_an_override(network: Network, tmp_path: Path) -> None:
+    await network.lose_blocks(await two_votes(network))
+    chain, (first, second, _) = network.node.chain, VALIDATOR_KEYS
+    override = Override(chain.domain, chain.head.number, chain.head.hash, (first.address, second.address))
+    (file := tmp_path / "override.json").write_text(
+        json.dumps(override_document(override.signed(first).signed(second)))
+    )
+    chain._overrides = (override,)
+    chain._choose_next(chain.next_validators)
+    network.node.mine()
+    network.go_on(2)
+    with pytest.raises(NoValidator):
+        await rewind(network)
+    assert len((await rewind(network, overrides=(file,))).records) == 1
+    async with network.gateway(overrides=(file,)) as (gateway, api):
+        await delivers(gateway)
+        assert (await api.get("/api/votes/receipt", election_id=1, transaction_id="lost")).status_code == 200
 
 
 async def test_a_claim_without_a_certificate_is_no_fork(network: Network) -> None:
