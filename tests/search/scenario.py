@@ -113,7 +113,7 @@ class Scenario:
                         validators[index] = self.start_after_loss(index, None if index in victims else each.disk)
                 case Delivery(index, heard, waits):
                     at_hand = {gist(each, self.signers.quorum): each for each in (*said, *self.lies(said))}
-                    found = filter(None, (at_hand.get(gist(each, self.signers.quorum)) for each in heard))
+                    found = [at_hand[key] for each in heard if (key := gist(each, self.signers.quorum)) in at_hand]
                     said += validators[index].take(list(map(self._over_the_wire, found)), waits=waits)
             said += [each.status for each in validators.values()]
         return self.judge(said, finals_of(validators.values()), before_loss)

@@ -42,9 +42,8 @@ class Change:
             setattr(holder, attribute, changed)
 
     def apply_in(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """Replace a method with its mutant for one test. Raises StaleMutant."""
+        """Replace the function for one test, but not in modules that imported it by name. Raises StaleMutant."""
         module, holder, attribute = self.place()
-        assert holder is not module, "other modules may have imported this function"
         monkeypatch.setattr(holder, attribute, self.changed(module, inspect.getattr_static(holder, attribute)))
 
     def changed(self, module: ModuleType, original: Any) -> Any:

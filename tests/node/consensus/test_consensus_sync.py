@@ -121,6 +121,16 @@ def test_forged_certificate_or_failed_execution_drops_the_peer_and_its_blocks() 
     assert follower.syncer.next_to_apply(follower.head) is None
 
 
+def test_a_block_of_another_parent_is_not_applied_but_its_peer_is_kept() -> None:
+    """It may be evidence of a fork, which only that peer can prove."""
+    signers = Signers(4)
+    chain = make_chain(signers, 2)
+    follower = Follower(signers, POLICY)
+    follower.step(Fetched(b"forked", chain[1:]))
+    assert follower.syncer.next_to_apply(Head(signers.block(salt=1).header, signers.validators)) is None
+    assert follower.step(Tick()).drop == ()
+
+
 def test_waits_a_little_for_consensus_to_bring_the_newest_block() -> None:
     signers = Signers(4)
     chain = make_chain(signers, 2)
