@@ -85,7 +85,7 @@ test-kubernetes: environment-dev
 test-long: environment-dev
 	.venv/bin/pytest -m long tests/e2e
 
-sim: environment-dev
+sim: environment
 	.venv/bin/psephos sim --from $(strip $(shell od -An -N4 -tu4 /dev/urandom)) $(ARGS)
 
 search: environment-dev

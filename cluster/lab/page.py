@@ -14,7 +14,7 @@ from cluster.lab.report import OUTCOMES, SHOWN_MAX, Report, findings
 from light.traces import OWN_WORD, explain
 from portal import diagram
 
-_VERDICTS = {"kept": ("✓", "kept"), "broken": ("✗", "broken"), "open": ("–", "not checked to the end")}
+_VERDICTS = {"kept": ("✓", "kept"), "broken": ("✗", "broken"), "open": ("–", "open")}
 
 
 def render(record: Record, report: Report) -> str:
@@ -52,7 +52,7 @@ def _words(text: object) -> str:
 def _table(heads: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     head = "".join(f"<th>{_words(cell)}</th>" for cell in heads)
     body = "".join("<tr>" + "".join(f"<td>{_words(cell)}</td>" for cell in row) + "</tr>" for row in rows)
-    return f'<div class="wide"><table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table></div>'
+    return f'<div class="wide" tabindex="0"><table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table></div>'
 
 
 def _promises(report: Report) -> Iterator[str]:
@@ -75,14 +75,14 @@ def _course(record: Record) -> Iterator[str]:
     def second(at_s: float | None) -> str:
         return "" if at_s is None else f"{at_s:.2f}\u00a0s"
 
-    yield f'<h2>What happened</h2><div class="wide">{timeline.draw(record)}</div>'
+    yield f'<h2>What happened</h2><div class="wide" tabindex="0">{timeline.draw(record)}</div>'
     if record.injected:
         yield """<p class="aside">Lines that agree hide each other. A bar is pale until its processes answer again.
 A chain that stands while it has no quorum breaks no promise.</p>"""
         rows = [
             (
                 f"`{one.fault.kind}`",
-                ", ".join(one.fault.nodes),
+                ", ".join(f"`{name}`" for name in one.fault.nodes),
                 *map(second, (one.began_s, one.ended_s, one.back_s)),
                 KINDS[one.fault.kind].meaning,
             )
@@ -121,13 +121,13 @@ def _heights(record: Record) -> Iterator[str]:
         at_s = next((one.at_s for one in record.heights if one.height >= trace.height), record.ended_s)
         end = f"final after {trace.duration_ms:,} ms, at second {at_s:.1f}" if trace.is_final else "never final"
         yield f'<figure><h3>Height {trace.height}: {_words(why)} <span class="aside">{end}</span></h3>'
-        yield f'<div class="wide">{diagram.draw(trace)}</div><figcaption>'
+        yield f'<div class="wide" tabindex="0">{diagram.draw(trace)}</div><figcaption>'
         yield from (f"<p>{_words(sentence)}</p>" for sentence in explain(trace))
         yield "</figcaption></figure>"
 
 
 def _counts(report: Report) -> Iterator[str]:
-    yield f"<h2>In figures</h2><p>Clients made {report['requests']:,} requests about ballots.</p>"
+    yield f"<h2>In figures</h2><p>Requests that sent a ballot, or asked about one: {report['requests']:,}.</p>"
     rows = [(f"`{outcome}`", f"{count:,}", OUTCOMES[outcome]) for outcome, count in report["outcomes"].items()]
     yield _table(("answer", "requests", "which means"), rows)
     yield _table(("about", "measured"), findings(report))
@@ -135,4 +135,4 @@ def _counts(report: Report) -> Iterator[str]:
 
 def _plan(record: Record) -> Iterator[str]:
     yield f"<h2>The plan</h2><p>Edit it, and play it again: <code>psephos {record.runner} --plan plan.toml</code></p>"
-    yield f"<pre>{escape(dump_plan(record.plan))}</pre>"
+    yield f'<pre tabindex="0">{escape(dump_plan(record.plan))}</pre>'

@@ -172,7 +172,7 @@ def findings(report: Report) -> list[tuple[str, str]]:
         alike.setdefault((report["ballots"][name], height), []).append(name)
     for (ballots, height), names in alike.items():
         where = f"{len(names)} nodes" if len(names) > 3 else ", ".join(names)
-        found.append(("on disk", f"{ballots} ballots in {height} blocks at {where}"))
+        found.append(("on disk", f"{where}: height {height}, ballots {ballots}"))
     for liar, first in {one["validator"]: one for one in reversed(report["evidence"])}.items():
         proof = "signed two different {step}s at height {height}, round {round}; {held_by} holds the evidence"
         found.append(("caught", f"{liar} {proof.format(**first)}"))

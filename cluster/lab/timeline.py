@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from html import escape
 
+from cluster.lab.history import ACKNOWLEDGED
 from cluster.lab.plan import KINDS
 from cluster.lab.record import InjectedFault, Record
 from cluster.lab.report import OUTCOMES, without_quorum
@@ -120,13 +121,16 @@ class _Chart:
                 yield _text(self._x((from_s + to_s) / 2), self.bottom - PANEL + 18, "no quorum", "middle stalled")
 
     def ballots(self) -> Iterator[str]:
-        refused = {one.record_id for one in self._record.requests if one.outcome == "refused"}
+        promised = {one.record_id for one in self._record.requests if one.outcome in ACKNOWLEDGED}
         first_s: dict[bytes, float] = {}
         for one in self._record.requests:
-            if one.record_id not in refused:
+            if one.record_id in promised:
                 first_s[one.nullifier] = min(one.started_s, first_s.get(one.nullifier, math.inf))
         sent = [(at_s, count) for count, at_s in enumerate([0.0, *sorted(first_s.values())])]
-        curves = {("voters who have sent one", "other"): sent, ("in the tally", "ok"): self._record.counted}
+        curves = {
+            ("sent, and acknowledged sooner or later", "other"): sent,
+            ("in the tally", "ok"): self._record.counted,
+        }
         yield from self._curves("Ballots", curves)
 
     def _curves(self, title: str, curves: Mapping[tuple[str, str], Points]) -> Iterator[str]:

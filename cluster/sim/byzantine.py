@@ -133,6 +133,7 @@ class Liar:
         self._random.shuffle(peers)
         for position, peer in enumerate(peers):
             for payload in first if position % 2 else second:
+                self._process.runtime.trace.sent(decode_message(payload).signed)  # so that the diagram shows it
                 self._peers.send(peer, FrameKind.CONSENSUS, payload)
 
     def _justify_badly(self, message: Message, payload: bytes) -> None:

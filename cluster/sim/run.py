@@ -52,6 +52,8 @@ def record_plan(plan: Plan, on_progress: Callable[[float], None] = lambda _: Non
         client.kill()  # so that the history has the requests that still wait
     record = world.recorder.finish()
     record.settled_s = record.ended_s - plan.duration_s if world.has_recovered else None
+    if result.invariant:
+        record.notes.insert(0, f"The run stopped at second {record.ended_s:.2f}, so the other promises stay open.")
     return result, record
 
 

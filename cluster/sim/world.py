@@ -152,7 +152,7 @@ class World:
     def _make_liar(self, machine: Machine, lie: str) -> None:
         machine.honest = False
         self.referee.faulty.add(machine.key.address)
-        if "twin" in lie:
+        if lie == "twin":
             twin = self._machine(len(self.machines), of=machine.index, name=f"twin of {machine.name}")
             twin.honest = False
             self.machines.append(twin)
@@ -178,7 +178,7 @@ class World:
     def wrap_peers(self, process: Process, peers: Peers) -> Peers:
         """Return the `Peers` object that a process sends messages through. A liar gets a wrapper that alters them."""
         lie = self.lies.get(process.machine.index)
-        return peers if lie is None or "twin" in lie else Liar(self, process, peers, lie)
+        return peers if lie is None or lie == "twin" else Liar(self, process, peers, lie)
 
     def overhear(self, payload: bytes, signer: bytes, message: Message) -> None:
         """Save a consensus message for liars to reuse.

@@ -5,6 +5,7 @@ import json
 import random
 from collections import defaultdict
 from collections.abc import Sequence
+from pathlib import Path
 
 import pytest
 from rich.console import Console
@@ -19,6 +20,7 @@ from cluster.lab.plan import Fault
 from cluster.lab.planfile import read_plan
 from cluster.network import require
 from cluster.processes import ProcessTable, stop_all
+from tests.support.laboratory import check_split, commands
 from tests.support.processes import Cluster
 
 KILLS = 200
@@ -43,6 +45,27 @@ def test_short_chaos_run_violates_no_guarantee(cluster: Cluster) -> None:
     assert len(read_plan(str(folder / "plan.toml"), "chaos").faults) == sum(report["faults"].values())
     # Every process is running again after the faults.
     assert {row["state"] for row in cluster.status().values()} == {"running"}
+
+
+@pytest.mark.e2e
+def test_real_processes_play_the_split_of_the_tour(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path / "four", validators=4)
+    ports = [f"--{name}-port={port}" for name, port in cluster.ports.items()]
+
+    def run(verb: str, *more: str) -> None:
+        (words,) = commands(verb)
+        cluster.psephos(
+            *(str(tmp_path / one) if one in ("four", "split-real") else one for one in words), *more, timeout_s=280
+        )
+
+    try:
+        run("up", *ports)
+        run("chaos")
+        assert ProcessTable(cluster.data_dir).link_faults() == []
+        run("down")
+    finally:
+        cluster.destroy()
+    check_split(tmp_path / "split-real")
 
 
 @pytest.mark.e2e

@@ -1,0 +1,66 @@
+"""Measures the table of docs/LABORATORY.md, and writes it there: `python -m bench.laboratory [sim] [real]`.
+
+The simulated rows are the same on every machine. The real row takes a minute and a half, and needs a quiet one.
+"""
+
+import re
+import sys
+from pathlib import Path
+
+import uvloop
+from rich.console import Console
+
+from cluster.bench.testbed import fresh_network
+from cluster.chaos.chaos import Chaos
+from cluster.chaos.result import record_of
+from cluster.lab import report
+from cluster.lab.plan import Plan
+from cluster.lab.record import Record
+from cluster.sim.run import record_plan
+
+DOCUMENT = Path(__file__).resolve().parent.parent / "docs" / "LABORATORY.md"
+SIZES, DELAYS_MS = (4, 7, 16, 31), (1, 50, 150)
+
+
+def simulated_row(validators: int) -> str:
+    """The table's row for so many simulated validators."""
+    plans = [Plan(validators, duration_s=8, delay_ms=delay_ms, rate=1) for delay_ms in DELAYS_MS]
+    return _row(f"{validators}, simulated", [record_plan(plan)[1] for plan in plans])
+
+
+async def real_row() -> str:
+    """The table's row for four validators in processes of their own."""
+    async with fresh_network(validators=4) as bed:
+        chaos = Chaos(*bed.own, Console(quiet=True))
+        return _row("4, real", [await _play(chaos, Plan(duration_s=20, delay_ms=ms)) for ms in DELAYS_MS])
+
+
+async def _play(chaos: Chaos, plan: Plan) -> Record:
+    result = await chaos.run(
+        lambda injector, _: injector.play(plan), seed=0, duration_s=plan.duration_s, rate=1, clients=1, waits_s=(10,)
+    )
+    return record_of(result, chaos.network, plan)
+
+
+def _row(name: str, records: list[Record]) -> str:
+    if violations := [one for record in records for one in record.violations]:
+        raise SystemExit(f"{name}: {violations[0]}")
+    reports = [report.make(record) for record in records]
+    times = [f"{one['final_ms']['p50']:,} ms" for one in reports]
+    return f"| {' | '.join([name, *times, *(format(one['messages_a_block']['p50'], ',') for one in reports)])} |"
+
+
+def _write(row: str) -> None:
+    print(row, flush=True)
+    beginning = re.escape(row[: row.index(" | ")])
+    DOCUMENT.write_text(re.sub(rf"(?m)^{beginning} .*", row, DOCUMENT.read_text()))
+
+
+if __name__ == "__main__":
+    parts = set(sys.argv[1:]) or {"sim", "real"}
+    if parts - {"sim", "real"}:
+        raise SystemExit(__doc__)
+    for size in SIZES if "sim" in parts else ():
+        _write(simulated_row(size))
+    if "real" in parts:
+        _write(uvloop.run(real_row()))

@@ -1,0 +1,38 @@
+"""The commands of docs/LABORATORY.md, and the files that they write."""
+
+import json
+import re
+import shlex
+from pathlib import Path
+from typing import Any
+
+TOUR = (Path(__file__).resolve().parents[2] / "docs" / "LABORATORY.md").read_text()
+
+
+def commands(verb: str) -> list[list[str]]:
+    """The arguments of each `psephos VERB` in the tour."""
+    return [shlex.split(line, comments=True) for line in re.findall(rf"(?m)^psephos ({verb} .*)", TOUR)]
+
+
+def read_run(folder: Path) -> tuple[dict[str, Any], list[dict[str, Any]]]:
+    """A run's report, and the lines of its history."""
+    history = [json.loads(line) for line in (folder / "history.jsonl").read_text().splitlines()]
+    return json.loads((folder / "report.json").read_text()), history
+
+
+def fault_times(history: list[dict[str, Any]]) -> dict[tuple[str, str], float]:
+    """The time of each (kind of fault, event)."""
+    return {(line["fault"], line["event"]): line["at_s"] for line in history if "fault" in line}
+
+
+def check_split(folder: Path) -> None:
+    """Check a run of the plan `split`, whichever runner played it."""
+    report, history = read_run(folder)
+    assert (report["violations"], report["beyond_tolerance"], report["validators"]) == ([], False, 4)
+    assert history == sorted(history, key=lambda line: line["at_s"])
+    at = fault_times(history)
+    assert at["partition", "begin"] < at["kill", "begin"] < at["kill", "end"] <= at["kill", "back"]
+    assert report["longest_wait_for_a_block_s"] > 4
+    assert report["slowest_heights"][0]["duration_ms"] > 4_000
+    assert any(line.get("outcome") == "ok" and line["at_s"] > at["partition", "end"] for line in history)
+    assert f'height {report["slowest_heights"][0]["height"]}"' in (folder / "report.html").read_text()
