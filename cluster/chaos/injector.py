@@ -91,8 +91,7 @@ class Injector:
             await asyncio.sleep(min(until_s, injected.began_s + fault.for_s) - self._now_s())
             injected.ended_s = self._now_s()
             await self._end(fault)
-        if stopped and all(await asyncio.gather(*map(self._comes_back, stopped))):
-            injected.back_s = self._now_s()
+        await asyncio.gather(*(self._await_back(injected, name) for name in stopped))
 
     async def _begin(self, fault: Fault) -> None:
         self._active.append(fault)
@@ -134,7 +133,7 @@ class Injector:
         change = partial(self._table.set_link_faults, self._network, _link_faults(self._active))
         await asyncio.get_running_loop().run_in_executor(self._links_thread, change)
 
-    async def _comes_back(self, name: str) -> bool:
+    async def _await_back(self, injected: InjectedFault, name: str) -> None:
         """Wait until a process answers. Gives up BACK_WITHIN_S after the last fault that stops it."""
         url, free_s = f"{self._network.named(name).url}/health", self._now_s()
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=2)) as session:
@@ -144,9 +143,9 @@ class Injector:
                 else:
                     with contextlib.suppress(aiohttp.ClientError, TimeoutError):
                         async with session.get(url):
-                            return True
+                            injected.answered_s[name] = self._now_s()
+                            return
                 await asyncio.sleep(BACK_POLL_S)
-        return False
 
     def _signal(self, name: str, number: signal.Signals) -> None:
         with contextlib.suppress(CommandError):  # the process may have exited already; `watch` reports such exits

@@ -64,7 +64,7 @@ class TracedHeights:
         return self._measure()[:SLOWEST]
 
     def shown(self) -> list[tuple[str, MergedTrace]]:
-        """The marked heights, the slowest, and an ordinary one, each with why it is shown."""
+        """The marked heights, the slowest, one with a round change and an ordinary one, each with the reason."""
         return [(why, self._merged(height)) for height, why in self._chosen().items()]
 
     def _chosen(self) -> dict[int, str]:
@@ -72,6 +72,9 @@ class TracedHeights:
         chosen = {height: why for height, why in self.marked.items() if height in self._events}
         for place, one in enumerate(ranked[:SLOWEST]):
             chosen.setdefault(one.height, "among the slowest" if place else "the slowest")
+        # A trace begins with the timeout if no PROPOSAL came, so such a height may look quick.
+        if changed := [one for one in ranked if one.round]:
+            chosen.setdefault(changed[0].height, "the slowest with a round change")
         if smooth := [one for one in ranked if one.round == 0]:
             chosen.setdefault(smooth[len(smooth) // 2].height, "an ordinary one, to compare")
         return chosen

@@ -77,7 +77,7 @@ def _course(record: Record) -> Iterator[str]:
 
     yield f'<h2>What happened</h2><div class="wide" tabindex="0">{timeline.draw(record)}</div>'
     if record.injected:
-        yield """<p class="aside">Lines that agree hide each other. A bar is pale until its processes answer again.
+        yield """<p class="aside">Lines that agree hide each other. A bar is pale until its process answers again.
 A chain that stands while it has no quorum breaks no promise.</p>"""
         rows = [
             (

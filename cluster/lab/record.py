@@ -10,16 +10,21 @@ from cluster.lab.plan import KINDS, Fault, Plan, Runner
 
 @dataclass(slots=True, eq=False)
 class InjectedFault:
-    """A fault that was carried out: when it began, when it was undone, and when all its processes answered again."""
+    """A fault that was carried out: when it began, when it was undone, and when each process answered again."""
 
     fault: Fault
     began_s: float
     ended_s: float | None = None
-    back_s: float | None = None
+    answered_s: dict[str, float] = field(default_factory=dict)
 
-    def over_s(self, end_s: float) -> float:
-        """When the fault's effect was over, in a run that ended at `end_s`."""
-        over_s = self.back_s if KINDS[self.fault.kind].stops else self.ended_s
+    @property
+    def back_s(self) -> float | None:
+        """When the last of its processes answered again; None if one has not, or if it stopped none."""
+        return max(self.answered_s.values()) if len(self.answered_s) == len(self.fault.nodes) else None
+
+    def over_s(self, name: str, end_s: float) -> float:
+        """When its effect on one process was over, in a run that ended at `end_s`."""
+        over_s = self.answered_s.get(name) if KINDS[self.fault.kind].stops else self.ended_s
         return end_s if over_s is None else over_s
 
 

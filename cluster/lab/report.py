@@ -64,7 +64,9 @@ def make(record: Record) -> Report:
     others = "open" if broken and record.runner == "sim" else "kept"
     promises = [*PROMISES, BEHAVES, *([WITHIN_LIMITS] if record.further.get("attacks") else [])]
     confirmed = [one for one in record.requests if one.kind == "submit" and one.outcome == "ok"]
-    final = [one for one in figures if one.round is not None]
+    # Heights that began after the plan's end had neither its faults nor its delays.
+    last = 1 + max((one.height for one in record.heights if one.at_s <= plan.duration_s), default=0)
+    final = [one for one in figures if one.round is not None and one.height <= last]
     longest_s, at_s = _longest_wait(record)
     return {
         "runner": record.runner,
@@ -132,13 +134,17 @@ def without_quorum(record: Record) -> list[tuple[float, float]]:
     """The periods in which stopped processes and cuts left no quorum together. Empty if the validators may change."""
     if record.plan.kinds & {"set-change", "quorum-lost"}:
         return []
-    spans = [(one.began_s, one.over_s(record.ended_s), one.fault) for one in record.injected]
+    spans = [
+        (one.began_s, one.over_s(name, record.ended_s), one.fault, name)
+        for one in record.injected
+        for name in one.fault.nodes
+    ]
     periods: list[tuple[float, float]] = []
     for begin, end in pairwise(sorted({moment for span in spans for moment in span[:2]})):
-        active = [fault for began_s, over_s, fault in spans if began_s <= begin < over_s]
-        away = {name for fault in active if KINDS[fault.kind].stops for name in fault.nodes}
-        cuts = [fault.nodes for fault in active if fault.kind == "partition"]
-        cuts += [(name,) for fault in active if fault.kind == "shatter" for name in fault.nodes]
+        active = [(fault, name) for began_s, over_s, fault, name in spans if began_s <= begin < over_s]
+        away = {name for fault, name in active if KINDS[fault.kind].stops}
+        cuts = [fault.nodes for fault, _ in active if fault.kind == "partition"]
+        cuts += [(name,) for fault, name in active if fault.kind == "shatter"]
         sides = Counter(tuple(name in cut for cut in cuts) for name in record.validators if name not in away)
         if max(sides.values(), default=0) < quorum(len(record.validators)):
             periods.append((periods.pop()[0] if periods and periods[-1][1] == begin else begin, end))

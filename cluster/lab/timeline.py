@@ -80,7 +80,7 @@ class _Chart:
         for one in record.injected:
             for name in one.fault.nodes:
                 depth = 0
-                while (row := rows.setdefault((name, depth), [])) and row[-1].over_s(self._end_s) > one.began_s:
+                while (row := rows.setdefault((name, depth), [])) and row[-1].over_s(name, self._end_s) > one.began_s:
                     depth += 1
                 row.append(one)
         others = {name: [(0.0, record.plan.duration_s, f"lies: {lie}")] for name, lie in record.plan.liars.items()}
@@ -100,7 +100,9 @@ class _Chart:
             for one in rows[name, depth]:
                 kind, ended_s = one.fault.kind, self._end_s if one.ended_s is None else one.ended_s
                 colour = kind if kind in ("pause", "partition", "delay") else "kill" if KINDS[kind].stops else "other"
-                yield self._box(one.began_s, one.over_s(self._end_s), y, ROW - 4, f"bar pale {colour}", "not yet back")
+                yield self._box(
+                    one.began_s, one.over_s(name, self._end_s), y, ROW - 4, f"bar pale {colour}", "not yet back"
+                )
                 label = f"{kind} {one.fault.ms:g} ms" if one.fault.ms else kind
                 yield self._bar(one.began_s, ended_s, label, y, colour)
             y += ROW

@@ -138,14 +138,14 @@ class Injector:
 
     def _note_end(self, injected: InjectedFault) -> None:
         injected.ended_s = self._world.recorder.now_s()
-        if KINDS[injected.fault.kind].stops:
-            self._world.scheduler.after(0, partial(self._await_back, injected, injected.fault.nodes))
+        for name in injected.fault.nodes if KINDS[injected.fault.kind].stops else ():
+            self._world.scheduler.after(0, partial(self._await_back, injected, name))
 
-    def _await_back(self, injected: InjectedFault, names: tuple[str, ...]) -> None:
-        if away := tuple(name for name in names if not (self._clients.get(name) or self._machines[name]).is_up):
-            self._world.scheduler.after(BACK_POLL_US, partial(self._await_back, injected, away))
+    def _await_back(self, injected: InjectedFault, name: str) -> None:
+        if (self._clients.get(name) or self._machines[name]).is_up:
+            injected.answered_s[name] = self._world.recorder.now_s()
         else:
-            injected.back_s = self._world.recorder.now_s()
+            self._world.scheduler.after(BACK_POLL_US, partial(self._await_back, injected, name))
 
     def _until(self, fault: Fault, undo: Callable[[], None], effect: object = None) -> None:
         """Call `undo` when the fault ends, or when all faults end.

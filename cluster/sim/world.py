@@ -280,7 +280,8 @@ class World:
             self.reconnected_us, self._reconnected_height = now_us, height
             self._all_sign = self._do_all_sign(processes)
             self.clients[0].cast_another()
-        if not self.plan.erratic_ballots and self.clients[0].is_done and not self._has_gone_on(processes):
+        is_idle = self.reconnected_us is not None and self.clients[0].is_done
+        if is_idle and not self.plan.erratic_ballots and not self._has_gone_on(processes):
             self.clients[0].cast_another()  # or the recovery would wait for empty blocks
         self._check_work(processes, now_us, height)
         waited_us = (

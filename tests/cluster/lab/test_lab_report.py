@@ -42,8 +42,8 @@ def test_a_cut_and_a_kill_take_the_quorum_only_together() -> None:
     record = record_of("chaos")
     record.injected = [
         InjectedFault(Fault("partition", ("validator-1",)), 1, 20),
-        InjectedFault(Fault("kill", ("validator-1", "gateway")), 2, 3, 4),
-        InjectedFault(Fault("kill", ("validator-2",)), 6, 8, 9),
+        InjectedFault(Fault("kill", ("validator-1", "gateway")), 2, 3, {"validator-1": 4, "gateway": 4}),
+        InjectedFault(Fault("kill", ("validator-2", "gateway")), 6, 8, {"validator-2": 9, "gateway": 15}),
         InjectedFault(Fault("delay", ("validator-3",)), 7, 12),
     ]
     assert report.without_quorum(record) == [(6, 9)]
