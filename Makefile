@@ -52,7 +52,8 @@ check: environment-dev
 	.venv/bin/ruff check .
 	.venv/bin/mypy
 	.venv/bin/lint-imports
-	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive merkle chain serving light bootnode node gateway portal connectors cluster psephos bench scripts
+	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive merkle chain serving light bootnode node gateway portal connectors cluster psephos bench scripts --exclude cluster/sim
+	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive cluster/sim --skip B311  # its chance must repeat
 	.venv/bin/pytest -q tests/test_architecture.py
 
 test: environment-dev
