@@ -37,7 +37,7 @@ VERBS = {"up": "up --wait", "resume": "unpause"} | {same: same for same in ("dow
 def docker(*words: str, given: bytes = b"", check: bool = True) -> bytes:
     """Run `docker WORDS` with the input `given`, and return its output. Raises CommandError."""
     try:
-        done = subprocess.run(  # nosec B603 B607 # the user's own docker, no shell
+        done = subprocess.run(  # nosec B603, B607 # the user's own docker, no shell
             ["docker", *words],
             input=given,
             capture_output=True,

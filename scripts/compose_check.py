@@ -29,7 +29,7 @@ UP = ("up", "--wait", "--no-build")
 WITHIN_S = 90.0
 ELECTION = 1  # the demonstration
 SECRET_ELECTION = 5152
-SECRET_BALLOTS = 3_000  # their archive is larger than a container's /tmp
+SECRET_BALLOTS = 3_000  # their record and archive do not fit into a container's /tmp
 VOTES_AT_ONCE = 100
 HTTP = httpx.Client(timeout=WITHIN_S, trust_env=False, headers={"prefer": "wait=30", "connection": "close"})
 
@@ -61,7 +61,9 @@ def compose(*words: str, given: bytes = b"") -> str:
 
 def psephos(*words: str, code: int = 0) -> str:
     """Run `psephos`, which must exit with `code`. Returns its standard output, or else its errors."""
-    done = subprocess.run(command(*words), capture_output=True, text=True, timeout=600, check=False)  # nosec B603
+    done = subprocess.run(  # nosec B603 # no shell
+        command(*words), capture_output=True, text=True, timeout=600, check=False
+    )
     assert done.returncode == code, f"psephos {' '.join(words)}: {done.stdout}{done.stderr}"
     return done.stdout or done.stderr
 
