@@ -93,7 +93,11 @@ class ComposeProject(Control):
                     raise CommandError("the compose project has no network: `docker compose logs init` may show why")
                 text = file.read_bytes()
         else:  # `docker container prune` removes it
-            text = docker("compose", "run", "--rm", "-T", "--entrypoint", "cat", "init", source)
+            other = next(iter(self._seen.values()))
+            volume = f"{other['Config']['Labels']['com.docker.compose.project']}_network:{ROOT}:ro"
+            text = docker(
+                "run", "--rm", "--network", "none", "-v", volume, "--entrypoint", "cat", other["Image"], source
+            )
         network = parse(text.decode(), Path(source))
         wanted = (process for process in network if process.kind != "observer" or process.name in self._names)
         return replace(network, processes=tuple(map(self._published, wanted)))

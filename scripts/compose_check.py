@@ -184,6 +184,7 @@ def check_by_hand(project: Project) -> None:
     project.kill_all(["gateway", "bootnode", "validator-1", "validator-3"])
     project.signal("validator-2", SIGSTOP)
     compose("start", "gateway", "validator-1")
+    compose("rm", "--force", "init")  # as `docker container prune` does
     status = json.loads(psephos("status", "--compose", "--json", code=1))
     advised = [told.split("`")[1].removeprefix("docker compose ") for told in status["advice"] if "docker" in told]
     assert advised == ["start bootnode", "unpause validator-2", "start validator-3"], status

@@ -42,5 +42,5 @@ def _under_compose(options: argparse.Namespace, project: ComposeProject, network
     name = getattr(options, "name", None) or node.name
     return (
         f"after `docker compose stop {name}`, use "
-        f"`docker compose run --rm {name} {options.command} --data-dir {ROOT}/{name} …`"
+        f"`docker compose run --rm --no-deps {name} {options.command} --data-dir {ROOT}/{name} …`"
     )
