@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from chain.block import Block, Header
 from chain.contracts import members
-from chain.errors import PeerError
+from chain.errors import LedgerError, PeerError
 from chain.finality import Certificate, InvalidCertificate, verify_certificate
 from chain.fork import Fork
 from chain.genesis import validators_hash
@@ -141,8 +141,8 @@ class Histories:
     def _prove(self, theirs: Header, certificate: Certificate) -> Fork | None:
         ledger = self._ledger
         ours, parent = ledger.certificate(theirs.number), ledger.header(theirs.number - 1)
-        assert ours is not None
-        assert parent is not None
+        if ours is None or parent is None:
+            raise LedgerError(f"block {theirs.number} is final, but the database lacks its certificate or its parent")
         for validators in self._validators_after(parent):
             with suppress(InvalidCertificate):
                 verify_certificate(certificate, theirs, validators, ledger.domain)
