@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import os
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
@@ -49,7 +50,7 @@ class LevelDB:
         # Called when the database fails, before the error is raised. The call may come from any thread.
         self.on_failure: Callable[[DatabaseError], object] | None = None
         self._writing = threading.Lock()
-        self._log_bytes = 0  # the size of the newest log, after the last batch
+        self._log, self._log_bytes = -1, 0  # a descriptor of the newest log, and its size after the last batch
         try:
             if not check_database_format(path):
                 make_folder(path, mode=SHARED)
@@ -89,9 +90,7 @@ class LevelDB:
                 # Without `transaction=True`, an exception could leave half of the batch written.
                 with self._db.write_batch(sync=synced, transaction=True) as batch:
                     yield batch
-                before = self._log_bytes
-                with contextlib.suppress(FileNotFoundError):
-                    self._log_bytes = self._log.stat().st_size
+                before, self._log_bytes = self._log_bytes, os.lseek(self._log, 0, os.SEEK_END)
                 if self._log_bytes == before:  # so the batch went to a new log
                     self._sync_names()
         except (plyvel.Error, OSError) as error:
@@ -100,8 +99,14 @@ class LevelDB:
     def _sync_names(self) -> None:
         """LevelDB syncs a new log's bytes, but not its name, which POSIX allows a power cut to take away."""
         sync_folder(self.path)
-        self._log = _logs(self.path)[-1]
-        self._log_bytes = self._log.stat().st_size
+        self._close_log()
+        self._log = os.open(_logs(self.path)[-1], os.O_RDONLY)
+        self._log_bytes = os.lseek(self._log, 0, os.SEEK_END)
+
+    def _close_log(self) -> None:
+        if self._log >= 0:
+            os.close(self._log)
+            self._log = -1
 
     def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """The pairs with start ≤ key < stop, in key order or reversed; verifies checksums. Raises DatabaseError."""
@@ -152,6 +157,7 @@ class LevelDB:
     def close(self) -> None:
         """Release the lock. Using the database afterwards raises an error."""
         self._db.close()
+        self._close_log()
 
 
 async def watch_database(database: LevelDB) -> None:

@@ -1,4 +1,4 @@
-"""What keeps a trustee from counting, in the words of its log, of `concerns` in /ready, and of `trustee status`."""
+"""Says what keeps a trustee from counting: in its log, under `concerns` in /ready, and in `trustee status`."""
 
 LACKS = "the trustee lacks its share of key"
 REFUSES = "the trustee refuses to decrypt election"

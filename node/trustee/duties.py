@@ -40,7 +40,7 @@ class TrusteeSecrets:
     lists: Mapping[int, Mapping[int, bytes]] = field(default_factory=dict)
 
     def decrypting(self, election: Election, hash_: bytes) -> "TrusteeSecrets":
-        """What must be on disk before a decryption of ciphertexts with this hash leaves. Raises SecondDecryption."""
+        """The secrets to save before a decryption of ciphertexts with this hash leaves. Raises SecondDecryption."""
         saved = self.lists.get(election.ceremony, {})
         if saved.get(election.id, hash_) != hash_:
             raise SecondDecryption

@@ -72,7 +72,7 @@ class Trustee:
 
     @property
     def concerns(self) -> tuple[str, ...]:
-        """What keeps this trustee from counting, one sentence each. The planner has logged them."""
+        """The reasons why this trustee cannot count, one sentence each. The planner has logged them."""
         return self._planner.concerns
 
     def head_advanced(self, receipts: Sequence[TransactionReceipt]) -> None:

@@ -71,3 +71,21 @@ def public_url() -> Iterator[str]:
     thread.join()
     loop.run_until_complete(server.stop())
     loop.close()
+
+
+@pytest.fixture
+def start(cluster: Cluster) -> Iterator[Callable[..., None]]:
+    """Starts a command beside the network. It must still run when the test ends."""
+    started: list[subprocess.Popen[bytes]] = []
+
+    def run(*words: str) -> None:
+        with (cluster.data_dir / "logs" / f"{words[0]}.log").open("ab") as log:
+            line = command(*words, "--data-dir", str(cluster.data_dir))
+            started.append(subprocess.Popen(line, env=ENVIRONMENT, stdout=log, stderr=log))
+
+    yield run
+    ended = [process.poll() for process in started]
+    for process in started:
+        process.kill()
+        process.wait()
+    assert ended == [None] * len(started), cluster.logs()

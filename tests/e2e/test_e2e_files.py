@@ -15,18 +15,16 @@ from gateway.config import GatewayConfig
 from node.config import NodeConfig
 from serving import forks
 from tests.e2e.test_e2e_operations import TEXT, commands
-from tests.e2e.test_e2e_together import BATCH, WITHIN_S, Start, deploy, start, vote
+from tests.support.deployment import BATCH, WITHIN_S, Start, deploy, vote
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import ENVIRONMENT, Cluster, run, until
-
-__all__ = ["start"]  # a fixture
 
 TABLE = TEXT.partition("\n## Files that matter\n")[2].partition("\n#")[0]
 ROWS = re.findall(r"^\| (`.*?) \| (.*?) \| \**(back it up|made anew|never restore)", TABLE, re.MULTILINE)
 
 
 def advice(process: str, name: str) -> str:
-    """What the table says of a file in the folder of a process."""
+    """The table's advice for a file in the folder of a process."""
     for names, processes, what in ROWS:
         is_named = any(fnmatch(name, one.rstrip("/")) for one in re.findall("`(.*?)`", names))
         if is_named and {process, "any"} & set(processes.replace("`", "").split(", ")):
