@@ -15,7 +15,7 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.e2e.test_e2e_operations import commands
+from tests.support.manual import commands
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import ENVIRONMENT, Cluster, command, until
 from tests.support.publishing import KEY

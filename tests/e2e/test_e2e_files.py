@@ -14,8 +14,8 @@ from connectors.publish.config import PublishConfig
 from gateway.config import GatewayConfig
 from node.config import NodeConfig
 from serving import forks
-from tests.e2e.test_e2e_operations import TEXT, commands
 from tests.support.deployment import BATCH, WITHIN_S, Start, deploy, vote
+from tests.support.manual import TEXT, commands
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import ENVIRONMENT, Cluster, run, until
 

@@ -12,21 +12,13 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.support.processes import ENVIRONMENT, ROOT, command, free_ports, until
+from tests.support.manual import TEXT, commands
+from tests.support.processes import ENVIRONMENT, command, free_ports, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(280)]
 
-TEXT = (ROOT / "docs" / "OPERATIONS.md").read_text()
 ELECTION = 12
 BACKGROUND = {"node", "bootnode", "gateway"}
-
-
-def commands(title: str) -> list[tuple[str, str]]:
-    """Return (host, command) for each shell prompt in the section `title`. Joins continued lines, drops comments."""
-    (section,) = re.findall(rf"^## {re.escape(title)}\n(.*?)(?=^## )", TEXT, re.MULTILINE | re.DOTALL)
-    fences = "\n".join(re.findall(r"^```\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)).replace("\\\n", " ")
-    found = re.findall(r"^(host-\d|anywhere)\$ +(.*)$", fences, re.MULTILINE)
-    return [(host, re.sub(r"\s{2,}#.*", "", line).strip()) for host, line in found]
 
 
 class Hosts:
