@@ -618,7 +618,7 @@ class AnchorReceived(Answer):
 
 
 class CallbackAnswer(Answer):
-    """What became of an anchor's callback. The anchor's `/retry` sends one again that has `failed`."""
+    """The state of an anchor's callback. The anchor's `/retry` sends one again that has `failed`."""
 
     status: Annotated[CallbackStatus, Field(examples=["delivered"])]
     attempts: Annotated[int, Field(description="all attempts for this anchor so far", examples=[1])]

@@ -44,7 +44,7 @@ class Callback:
 
 
 class Ended(NamedTuple):
-    """What is remembered of a callback whose last message was delivered or given up."""
+    """The outcome of a callback whose last message was delivered or given up."""
 
     batch_id: bytes
     attempts: int

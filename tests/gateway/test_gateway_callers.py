@@ -1,4 +1,4 @@
-"""Who a caller is: a key in a URL, and an address behind proxies."""
+"""A caller's identity: a key in a URL, and an address behind proxies."""
 
 import uuid
 from base64 import b64encode
