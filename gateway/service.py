@@ -86,8 +86,7 @@ class Gateway:
         If `journal` is None, the gateway uses no file at all. Its records are then only in memory. It has no random
         election keys, callbacks or publications, and does no periodic work.
         """
-        self.config, self.journal = config, journal
-        self._genesis = genesis
+        self.config, self.journal, self._genesis = config, journal, genesis
         self.domain, self.address = domain_of(genesis), key.address
         self._levels = LEVELS if journal else LEVELS | {3: NO_QUORUM_IN_MEMORY}  # a description of each level
         self.stop_signal: StopSignal | None = None  # None until the gateway starts serving requests

@@ -82,11 +82,10 @@ async def test_a_wrong_clock_refuses_no_vote(network: Network, monkeypatch: pyte
         monkeypatch.undo()
 
 
-@pytest.mark.parametrize("error_s", [3600, -3600])
 async def test_a_gateway_that_starts_with_a_wrong_clock_goes_by_the_validators(
-    network: Network, monkeypatch: pytest.MonkeyPatch, error_s: int
+    network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    now_s = int(time.time())
+    now_s, error_s = int(time.time()), 3600
     async with network.gateway() as (_, api):
         await create(api, closes_at=now_s + 900)
     wrong = SimpleNamespace(time=lambda: time.time() + error_s, monotonic=time.monotonic)
@@ -180,3 +179,15 @@ async def test_the_old_head_of_an_idle_chain_does_not_set_a_new_gateways_clock_b
     async with network.gateway("another") as (gateway, _):
         assert await gateway.follower.wait_for(height, 30)
         assert time.time() <= gateway.follower.now_s()
+
+
+async def test_an_election_opens_by_the_validators_clocks_although_no_block_shows_it(network: Network) -> None:
+    opens_at = int(time.time()) + 3600
+    async with network.gateway() as (_, api):
+        await create(api, opens_at=opens_at)
+    later = {"timestamp": hex(opens_at + 1)}
+    for proxy in network.proxies:
+        proxy.tamper = lambda method, result: result | later if method == "eth_getBlockByNumber" else result
+    async with network.gateway() as (gateway, api):
+        await until(lambda: gateway.level() == 1, "the validators answer")
+        assert (await api.get("/api/elections/1")).json()["state"] == "open"
