@@ -340,6 +340,7 @@ async def test_concurrent_requests_share_one_slow_check_of_the_gateways_membersh
         asked.append(address)
         return await may_answer.wait()
 
+    monkeypatch.setattr("gateway.concerns.Concerns.run", lambda _: asyncio.Event().wait())  # it asks the same
     async with network.gateway() as (gateway, api):
         await api.vote("first")
         await until(lambda: gateway.is_gateway, "the first check has ended")
