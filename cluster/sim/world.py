@@ -263,7 +263,8 @@ class World:
                 machine.start()
             else:
                 machine.kill()
-                if needs_liars and self.lies.pop(machine.index, None):
+                if needs_liars and machine.index in self.lies:
+                    del self.lies[machine.index]
                     machine.start()
         self.scheduler.after(CHECK_INTERVAL_US, self._check_recovery)
 
