@@ -31,7 +31,7 @@ from serving.settings import load_genesis
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What a rewind delivers again, and what it cannot.
+    """The records that a rewind delivers again, and the time from which others may be missing.
 
     `records` are the record ids of ballots and the batch ids of anchors, in the order of delivery. `calls` counts the
     changes of elections among them. `elections` have ballots in lost blocks. Records that were confirmed between the

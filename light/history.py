@@ -44,7 +44,7 @@ async def count_shared(trail: Trail, has: Callable[[BlockId], Awaitable[bool]]) 
 
 @dataclass(slots=True)
 class _Seen:
-    """What a validator has shown since it was last out of reach. It may have been restored at that time."""
+    """The blocks that a validator has shown since it was last out of reach, when it may have been restored."""
 
     due: int  # the height that it must have
     shared: int = -1  # it has all remembered blocks up to this height

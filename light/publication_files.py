@@ -34,7 +34,7 @@ async def newest_published(folder: Path, chain: AgreedChain) -> dict[Path, Block
 
 
 def _prefixes(folder: Path) -> set[str]:
-    """What stands before the heights in the files' names. A gateway has one for each public chain."""
+    """The texts before the heights in the files' names. A gateway has one for each public chain."""
     return {path.stem[:-12] for path in folder.glob("*.json")}
 
 

@@ -151,7 +151,7 @@ class Segments:
                 self._note_accepted((replayed.accepted.sequence,), replayed.segment)
 
     def read(self) -> Replay:
-        """What the folder holds now. Raises OSError, also if it is damaged."""
+        """Replay the folder as it is now. Raises OSError, also if it is damaged."""
         try:
             return replay_folder(self.folder, self._domain, self._disk)
         except JournalCorrupt as error:
