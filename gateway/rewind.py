@@ -113,7 +113,7 @@ def _ends_last(records: Sequence[Accepted]) -> list[Accepted]:
     last = {BallotKind.decode(one.data).election: at for at, one in enumerate(records) if one.kind == BallotKind.name}
 
     def place(at: int) -> float:
-        id_ = _called(records[at], "close", "cancel")
+        id_ = _called(records[at], "close", "closeAt", "cancel")
         return at if id_ is None else max(at, last.get(id_, -1) + 0.5)
 
     return [records[at] for at in sorted(range(len(records)), key=place)]

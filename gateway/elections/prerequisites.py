@@ -38,7 +38,7 @@ class Prerequisites:
         """
         record = entries[0].record
         if isinstance(record, CallRecord):
-            id_ = election_of(record, "changeRoll", "extend", "close", "cancel")
+            id_ = election_of(record, "changeRoll", "extend", "close", "closeAt", "cancel")
         else:
             id_ = record.election if isinstance(record, Ballot) else None
         if id_ is None:

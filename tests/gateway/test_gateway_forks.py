@@ -207,7 +207,7 @@ async def test_rewind_keeps_the_order_also_in_a_second_recovery(network: Network
             await delivers(gateway)
             await until(lambda: "delivered" in calls(network, shared), "`delivered` is said anew", 30)
             await delivers(gateway)
-            assert calls(network, shared)[:6] == ["create", "changeRoll", "castBatch", "anchor", "close", "castBatch"]
+            assert calls(network, shared)[:6] == ["create", "changeRoll", "castBatch", "anchor", "closeAt", "castBatch"]
             assert calls(network, shared).count("delivered") == 1
             assert (await api.get("/log/2/head")).json()["log"]["root"] == root
             assert (gateway.history.status, gateway.history.forks.open) == ("", ())
