@@ -112,6 +112,7 @@ def test_voters_of_a_spreadsheet_get_one_slip_each(secretary: Secretary) -> None
     assert "is taken" in secretary.codes("--count", "1", "--out", "slips.csv", code=1)
     for _ in range(2):
         secretary.codes("--revoke", "Zoë, B.", "--out", "another.csv")
+    assert rows("another.csv")[0]["mail"] == rows("table.csv")[2]["mail"] == "z@example.org"
     assert secretary.show()["roll"] == {"voters": 2, "weight": 8, "frozen": False}
     assert "slip 2 (=Bo)\n  slip 3 (Zoë, B.)" in secretary.codes("--missing", "--freeze")
     assert '"missing": [{"slip": 2, "name": "=Bo"' in secretary.codes("--missing", "--json")

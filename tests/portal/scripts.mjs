@@ -10,7 +10,8 @@ import { guessColumn, guessDelimiter, listsIn, productsOf, rowsOf, textOf } from
 import { modulesOf } from '../../portal/static/lib/qr.js'
 import { readLeaf, sumsOf } from '../../portal/static/lib/recount.js'
 import { percentage, resultOf } from '../../portal/static/lib/result.js'
-import { differences, readTable, readVoters, tableCsv, weightsOf } from '../../portal/static/lib/roll.js'
+import { differences, readTable, tableCsv, weightsOf } from '../../portal/static/lib/roll.js'
+import { readVoters } from '../../portal/static/lib/voterlist.js'
 
 /** Make a fake random source that returns the given numbers in order. @param {string[]} numbers */
 function from(numbers) {
@@ -44,6 +45,7 @@ const jobs = {
   percentages: ({ pairs }) => pairs.map(([count, base]) => percentage(count, base)),
   differences: ({ table, entries }) => differences(readTable(tableCsv(readTable(table))), entries),
   csv: ({ rows }) => [writeCsv(rows), readCsv(writeCsv(rows))],
+  table: ({ text }) => tableCsv(readTable(text)),
   voters: ({ text }) => readVoters(text),
   credentials: ({ uuid, codes }) => publicCredentials(uuid, codes),
   read: ({ typed }) => readCode(typed),

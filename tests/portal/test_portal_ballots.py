@@ -199,8 +199,3 @@ def test_a_spreadsheet_gets_no_formula_and_the_page_gets_its_text_back() -> None
     written, read = run({"job": "csv", "rows": rows})[0]["made"]
     assert read == rows
     assert [row[0] for row in csv.reader(io.StringIO(written))] == ["name", "'=1+1", "''=x", "'@a;b"]
-
-
-def test_typed_voters_may_have_weights() -> None:
-    (outcome,) = run({"job": "voters", "text": "Lee, Ann\n\n Flat 12 \nBo, 3\r\nCy\t40"})
-    assert [tuple(one.values()) for one in outcome["made"]] == [("Lee, Ann", 1), ("Flat 12", 1), ("Bo", 3), ("Cy", 40)]

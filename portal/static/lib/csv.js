@@ -1,5 +1,7 @@
 // Reads and writes tables as CSV (RFC 4180), for spreadsheets.
 
+import { rowsOf } from './products.js'
+
 const FORMULA = /^'*[=+\-@\t\r]/ // a spreadsheet would run such a cell, so it gets an apostrophe in front
 
 /** @param {string | number} value */
@@ -11,17 +13,24 @@ function cell(value) {
 /** @param {(string | number)[][]} rows */
 export const writeCsv = (rows) => rows.map((row) => `${row.map(cell).join()}\r\n`).join('')
 
-/** The rows of a file, without empty ones. Some spreadsheets separate cells by semicolons. @param {string} text */
-export function readCsv(text) {
-  const between = /^[^,\n]*;/.test(text) ? ';' : ','
-  /** @type {string[][]} */
-  const rows = [[]]
-  for (const [, quoted, plain, end] of text
-    .replace(/^\ufeff/, '')
-    .matchAll(new RegExp(`(?:"((?:[^"]|"")*)"|([^${between}\r\n]*))(${between}|\r?\n|\r|$)`, 'g'))) {
-    const value = quoted?.replaceAll('""', '"') ?? plain
-    rows[rows.length - 1].push(value[0] === "'" && FORMULA.test(value) ? value.slice(1) : value)
-    if (end !== between) rows.push([])
-  }
-  return rows.filter((row) => row.some(Boolean))
+/** The tab, semicolon or comma between the cells of a text's first line. @param {string} text */
+export function delimiterOf(text) {
+  const first = text
+    .replace(/"[^"]*"/g, 'x')
+    .split(/[\r\n]/)
+    .find((line) => line.trim())
+  return ['\t', ';'].find((one) => first?.includes(one)) ?? ','
 }
+
+/** @param {string} value */
+const plain = (value) => (value[0] === "'" && FORMULA.test(value) ? value.slice(1) : value).trim()
+
+/** The rows that are not empty, each with its line. Throws an Error that names the line.
+ * @param {string} text @param {number} [first] the number of the text's first line */
+export function* csvLines(text, first = 1) {
+  for (const { cells, line } of rowsOf(text.replace(/^\ufeff/, ''), delimiterOf(text), first))
+    if (cells.some(plain)) yield { cells: cells.map(plain), line }
+}
+
+/** The cells of `csvLines`. @param {string} text */
+export const readCsv = (text) => Array.from(csvLines(text), (row) => row.cells)

@@ -29,12 +29,12 @@ export function textOf(bytes) {
 export const westernTextOf = (bytes) => new TextDecoder('windows-1252').decode(bytes)
 
 /** Split a text into rows (RFC 4180); an empty line has no cells. Throws an Error that names the line.
- * @param {string} text @param {string} delimiter @returns {Generator<Row>} */
-export function* rowsOf(text, delimiter) {
+ * @param {string} text @param {string} delimiter @param {number} [first] its first line @returns {Generator<Row>} */
+export function* rowsOf(text, delimiter, first = 1) {
   if (text.includes('\0')) throw new Error('This is not a text in UTF-8. Save the table as “CSV UTF-8”.')
   const cell = delimiter ? new RegExp(`"([^"]*(?:""[^"]*)*)"(?!")|(?!")[^${delimiter}\\r\\n]*`, 'y') : /[^\r\n]*/y
   const hint = (delimiter && text.match(SEPARATOR_LINE)?.[0]) || ''
-  for (let at = hint.length, line = hint ? 2 : 1; at < text.length; line++) {
+  for (let at = hint.length, line = hint ? first + 1 : first; at < text.length; line++) {
     const cells = [],
       begin = at
     do {

@@ -4,8 +4,10 @@
 import { ask } from './api.js'
 import { readCsv, writeCsv } from './csv.js'
 import { pathOf } from './paper.js'
+import { OUR_COLUMNS, withColumns } from './voterlist.js'
 
-/** @typedef {{ number: number, name: string, weight: number, credential: string, revoked: boolean }} Row - One slip. */
+/** @import { Voter } from './voterlist.js' */
+/** @typedef {Voter & { number: number, credential: string, revoked: boolean }} Row - One slip. */
 /** @typedef {{ credential: string, weight: number }} Entry - The weight 0 revokes. */
 
 const COLUMNS = ['number', 'name', 'weight', 'credential', 'revoked']
@@ -51,15 +53,26 @@ export function differences(table, entries) {
 
 /** @param {Row[]} table */
 export const tableCsv = (table) =>
-  writeCsv([
-    COLUMNS,
-    ...table.map((row) => [row.number, row.name, row.weight, row.credential, row.revoked ? 'yes' : '']),
-  ])
+  writeCsv(
+    withColumns(COLUMNS, table, (row) => [row.number, row.name, row.weight, row.credential, row.revoked ? 'yes' : '']),
+  )
+
+/** The file of links, for `psephos election mail` or a mail merge.
+ * @param {{ row: Row, code: string }[]} slips @param {string} page the address of the voter's page */
+export const linksCsv = (slips, page) =>
+  writeCsv(
+    withColumns(
+      ['number', 'name', 'code', 'link', 'weight'],
+      slips.map(({ row, code }) => ({ ...row, code })),
+      (one) => [one.number, one.name, one.code, `${page}#${one.code}`, one.weight],
+    ),
+  )
 
 /** The inverse of `tableCsv`. Throws an Error that names the line. @param {string} text @returns {Row[]} */
 export function readTable(text) {
   const [head = [], ...lines] = readCsv(text)
   if (!head.includes('credential')) throw new Error('This is not an organiser’s table: it has no column “credential”.')
+  const further = head.filter((column) => column && ![...COLUMNS, ...OUR_COLUMNS].includes(column))
   return lines.map((line, at) => {
     const [number, name, weight, credential, revoked] = COLUMNS.map((column) => line[head.indexOf(column)] ?? '')
     if (!/^[0-9a-f]{64}$/.test(credential) || !/^\d*$/.test(number + weight)) {
@@ -71,23 +84,10 @@ export function readTable(text) {
       weight: Number(weight || 1),
       credential,
       revoked: !/^(|no|false|0)$/i.test(revoked),
+      more: Object.fromEntries(further.map((column) => [column, line[head.indexOf(column)] ?? ''])),
     }
   })
 }
-
-/**
- * Voters as an organiser types or pastes them: a name on each line, and perhaps a weight after a tab, comma or
- * semicolon.
- * @param {string} text
- */
-export const readVoters = (text) =>
-  text
-    .split('\n')
-    .filter((line) => line.trim())
-    .map((line) => {
-      const [, name = line, weight = 1] = /^(.*)[\t,;]\s*(\d+)\s*$/.exec(line) ?? []
-      return { name: name.trim(), weight: Number(weight) }
-    })
 
 /** The table that this browser keeps for an election, or null. @param {string} uuid */
 export function keptTable(uuid) {

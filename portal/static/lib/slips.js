@@ -3,12 +3,11 @@
 import { Refusal, ask, pause, settle } from './api.js'
 import { publicCredentials } from './ballot.js'
 import { newCode } from './codes.js'
-import { writeCsv } from './csv.js'
 import { button, byId, count, counted, fullDate, h, save, show, tell } from './dom.js'
 import { pathOf, whoCanRead } from './paper.js'
 import { forPhones } from './advice.js'
 import { qr } from './qr.js'
-import { entriesOf, tableCsv, weightsOf } from './roll.js'
+import { entriesOf, linksCsv, tableCsv, weightsOf } from './roll.js'
 import { reader } from './texts.js'
 
 /** @import { Paper } from './paper.js' */
@@ -35,7 +34,7 @@ export const sent = (path, body) =>
 /**
  * Make a code for each voter.
  * @param {string} uuid
- * @param {{ name: string, weight: number }[]} voters
+ * @param {import('./voterlist.js').Voter[]} voters
  * @param {number} first the first slip's number
  */
 export async function makeSlips(uuid, voters, first) {
@@ -169,11 +168,7 @@ export async function handOut(heading, paper, slips, table) {
     removeEventListener('beforeunload', askBeforeLeaving)
     take()
   }
-  const links = () =>
-    writeCsv([
-      ['number', 'name', 'code', 'link'],
-      ...slips.map(({ row, code }) => [row.number, row.name, code, `${site}/v/${id}#${code}`]),
-    ])
+  const links = () => linksCsv(slips, `${site}/v/${id}`)
   const print = button(
     slips.length > 1 ? 'Print the slips' : 'Print the slip',
     taken(() => window.print()),

@@ -24,6 +24,7 @@ import { ballotReader } from '../lib/recount.js'
 import { differences, entriesOf, keepTable, keptTable, readTable, slipName, tableCsv, weightsOf } from '../lib/roll.js'
 import { handOut, listSlips, makeSlips, sent } from '../lib/slips.js'
 import { stateTag, turnoutOf } from '../lib/turnout.js'
+import { nameKey, withColumns } from '../lib/voterlist.js'
 
 /** @import { Entry, Row } from '../lib/roll.js' */
 
@@ -119,12 +120,12 @@ function setTable(rows) {
  * Void a slip, make a new one, or both in one step. The table is written first, so that it never lacks a voter of the
  * roll.
  * @param {Row | null} lost
- * @param {{ name: string, weight: number } | null} voter
+ * @param {import('../lib/voterlist.js').Voter | null} voter
  */
 async function changeRoll(lost, voter) {
   const before = keptTable(paper.uuid) ?? table ?? [],
     number = before.reduce((most, row) => Math.max(most, row.number), 0) + 1
-  const made = await makeSlips(paper.uuid, voter ? [{ name: voter.name, weight: voter.weight }] : [], number)
+  const made = await makeSlips(paper.uuid, voter ? [voter] : [], number)
   const after = [
     ...before.map((row) => (row.credential === lost?.credential ? { ...row, revoked: true } : row)),
     ...made.map((slip) => slip.row),
@@ -313,24 +314,39 @@ byId('freeze').onclick = () =>
   )
 byId('add').onclick = () => {
   const name = h('input', { dir: 'auto', autocomplete: 'off' }),
-    weight = h('input', { type: 'number', min: 1, value: 1, required: true })
-  const isOneEach = isShuffled(paper.definition)
+    weight = h('input', {
+      inputmode: 'numeric',
+      pattern: '[1-9][0-9]*',
+      title: 'Plain digits, like 1500',
+      value: 1,
+      required: true,
+    })
+  const isOneEach = isShuffled(paper.definition),
+    email = h('input', { type: 'email', autocomplete: 'off' })
+  /** @type {[string, HTMLInputElement][]} */
+  const boxes = [['Name', name]]
+  if (!isOneEach) boxes.push(['Votes', weight])
+  if (table?.some((row) => row.more?.email)) boxes.push(['Email', email])
+  name.oninput = () => {
+    const twin = table?.find((row) => row.name && !row.revoked && nameKey(row.name) === nameKey(name.value))
+    name.setCustomValidity(twin ? `There is ${slipName(twin)} already. Give two people different names.` : '')
+  }
   confirmed(
     'Add a voter?',
     `You get a new slip.${isOneEach ? '' : ' A rare number of votes can show how its voter chose.'}`,
     'Yes, make the slip',
-    () => changeRoll(null, { name: name.value.trim(), weight: weight.valueAsNumber }),
-    isOneEach
-      ? [['Name', name]]
-      : [
-          ['Name', name],
-          ['Votes', weight],
-        ],
+    () =>
+      changeRoll(null, {
+        name: name.value.trim(),
+        weight: Number(weight.value),
+        more: email.value ? { email: email.value } : {},
+      }),
+    boxes,
   )
 }
 byId('save').onclick = () => save(`table-${id}.csv`, tableCsv(table ?? []))
 byId('missing').onclick = () =>
-  save(`not-voted-${id}.csv`, writeCsv([['number', 'name'], ...missing().map((row) => [row.number, row.name])]))
+  save(`not-voted-${id}.csv`, writeCsv(withColumns(['number', 'name'], missing(), (row) => [row.number, row.name])))
 for (const name of ['find', 'only']) byId(name).oninput = showTable
 byId('file').onchange = async () => {
   try {

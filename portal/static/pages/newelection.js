@@ -20,12 +20,13 @@ import {
 import { questionEditor } from '../lib/editor.js'
 import { isShuffled, paperOf, whoCanRead } from '../lib/paper.js'
 import { decidedBy, questionBox } from '../lib/questions.js'
-import { keepTable, readVoters } from '../lib/roll.js'
+import { keepTable } from '../lib/roll.js'
 import { handOut, listSlips, makeSlips, patiently, sent } from '../lib/slips.js'
 import { ENGLISH, reader } from '../lib/texts.js'
+import { voterBox } from '../lib/voterbox.js'
+import { WEIGHT_MAX } from '../lib/voterlist.js'
 
 const QUESTIONS_MAX = 32
-const WEIGHT_MAX = 10 ** 10
 const SHUFFLED_MAX = 10_000 // voters times the questions that rank or score, in a secret election
 const MADE_PUBLIC =
   'After the count, every ranking and every list of scores is public, without its voter. ' +
@@ -37,6 +38,7 @@ const WEEK_MS = 7 * 24 * 3600 * 1000
 const form = /** @type {HTMLFormElement} */ (byId('form'))
 /** @param {string} name @returns {HTMLInputElement} */
 const field = (name) => /** @type {HTMLInputElement} */ (form.elements.namedItem(name))
+const listed = voterBox(field('names'))
 /** @type {ReturnType<typeof questionEditor>[]} */
 const editors = []
 /** @type {import('../lib/paper.js').Trustees | null} */
@@ -56,7 +58,7 @@ const texts = () =>
 
 /** The named voters, and then as many without a name as there are further codes. */
 function voters() {
-  const named = readVoters(field('names').value)
+  const named = listed().voters
   return field('sealed').checked
     ? []
     : Array.from({ length: field('codes').valueAsNumber }, (_, at) => named[at] ?? { name: '', weight: 1 })
@@ -92,7 +94,7 @@ function readers() {
 function update() {
   const one = wanted(),
     { closes_at: end, opens_at: begin = 0 } = one,
-    named = readVoters(field('names').value),
+    named = listed().voters,
     isSealed = field('sealed').checked
   const [above, below] = field('quorum').value.split('/').map(Number)
   editors.forEach((editor, at) => editor.place(at + 1, editors.length === 1))
@@ -115,7 +117,7 @@ function update() {
           `${count(most)} voters.`
       : '',
   )
-  field('names').setCustomValidity(weightsFault(named, shuffled > 0))
+  field('names').setCustomValidity(listed().fault || weightsFault(named, shuffled > 0))
 }
 
 /**
@@ -130,8 +132,8 @@ function weightsFault(named, isOneEach) {
       `${heavy.name} has ${counted(heavy.weight, 'vote')}. In a secret election that ranks or scores, ` +
       'each voter has one. Remove the numbers, or make the election open.'
     )
-  const isWeighable = named.every((one) => one.weight) && named.reduce((sum, one) => sum + one.weight, 0) <= WEIGHT_MAX
-  return isWeighable ? '' : `Each voter needs at least 1 vote, and all together have at most ${count(WEIGHT_MAX)}.`
+  const isWeighable = named.reduce((sum, one) => sum + one.weight, 0) <= WEIGHT_MAX
+  return isWeighable ? '' : `All voters together have at most ${count(WEIGHT_MAX)} votes.`
 }
 
 /** @param {boolean} isMotion */
@@ -264,7 +266,7 @@ for (const [one, other] of [
   })
 }
 field('names').addEventListener('input', () => {
-  field('codes').value = String(readVoters(field('names').value).length || field('codes').value)
+  field('codes').value = String(listed().voters.length || field('codes').value)
 })
 form.addEventListener('input', update)
 byId('add-question').addEventListener('click', () => addQuestion(false).title.focus())

@@ -33,14 +33,15 @@ from light.reads import ChainReader
 from light.source import Source
 from merkle.log import Frontier, leaf_hash
 from psephos.commands.election.verify import network_mark
+from psephos.commands.election.voterlist import name_key, read_voters, voter_lines
 from psephos.commands.election.votertable import (
     CREDENTIAL,
     Row,
     Slip,
     differences,
+    further,
     read_rows,
     read_table,
-    read_voters,
     whole_number,
     write_rows,
     write_table,
@@ -71,7 +72,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--voters",
         type=Path,
         metavar="F",
-        help="add the voters of a CSV file with the columns name and weight (optional). Other columns go on the slips",
+        help="add the voters of a CSV file with the columns name and perhaps weight (or votes). Others are kept",
     )
     parser.add_argument("--out", type=Path, metavar="F", help="a new CSV file for the slips, with their codes")
     parser.add_argument(
@@ -294,12 +295,14 @@ class _Clerk:
         """The voters for whom the command asks slips."""
         options = self._options
         if options.voters:
-            return read_voters(options.voters)
+            voters = read_voters(options.voters)
+            print("\n".join(voter_lines(voters)))
+            return voters
         if options.count:
             return [{"name": "", "weight": "1"}] * int(options.count)
         if options.out and not void and not is_begun:
             raise CommandError("--out needs --count, --voters or --revoke, which say whom the slips are for")
-        return [{"name": slip.name, "weight": str(slip.weight)} for slip in dict.fromkeys(void)]
+        return [{"name": slip.name, "weight": str(slip.weight), **dict(slip.more)} for slip in dict.fromkeys(void)]
 
     def _make_slips(self, voters: Sequence[Row]) -> dict[str, Row]:
         """Check that the voters can be added, and write their codes to disk."""
@@ -307,8 +310,9 @@ class _Clerk:
         if roll.election.is_frozen or roll.election.state not in VOTING:
             raise CommandError(f"no voter can be added to election {self._id}: its roll is frozen, or it has ended")
         require_equal(self._table, roll.weights, self._path)
-        names = Counter([row["name"] for row in voters] + [one.name for one in self._table.values() if not one.revoked])
-        if twice := next((row["name"] for row in voters if row["name"] and names[row["name"]] > 1), None):
+        held = [one.name for one in self._table.values() if not one.revoked]
+        names = Counter(map(name_key, [row["name"] for row in voters] + held))
+        if twice := next((row["name"] for row in voters if row["name"] and names[name_key(row["name"])] > 1), None):
             raise CommandError(
                 f"{twice!r} would have two slips: --revoke the first one, or give two people different names"
             )
@@ -335,7 +339,13 @@ class _Clerk:
         roll, out, first = self._roll, self._options.out, self._next_number()
         is_new = not out.exists()
         new = [
-            Slip(whole_number(out, row, "number"), row.get("name", ""), whole_number(out, row, "weight"), one)
+            Slip(
+                whole_number(out, row, "number"),
+                row.get("name", ""),
+                whole_number(out, row, "weight"),
+                one,
+                more=further(row),
+            )
             for one, row in rows.items()
             if one not in self._table
         ]

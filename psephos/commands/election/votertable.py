@@ -1,12 +1,14 @@
-"""The organiser's CSV files: the list of voters, and the table of their slips, which never holds a code.
+"""The organiser's CSV files: how they are read and written, and the table of slips, which never holds a code.
 
 The table has the same columns as the one that the organiser's page saves, so either can continue the other's work.
 """
 
+import codecs
 import csv
 import io
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,6 +19,8 @@ from serving.files import write_atomically
 
 Row = dict[str, str]
 
+TABLE_COLUMNS = ("number", "name", "weight", "credential", "revoked", "pending")
+SLIP_COLUMNS = ("code", "link", "election", "network")  # only the file of slips has these
 CREDENTIAL = re.compile("[0-9a-f]{64}")
 _NUMBER = re.compile(r"\d{1,11}", re.ASCII)
 
@@ -30,23 +34,52 @@ class Slip(NamedTuple):
     credential: str
     revoked: bool = False
     pending: bool = False
+    more: tuple[tuple[str, str], ...] = ()  # the voter's further columns, such as `email`
 
     def __str__(self) -> str:
         return f"slip {self.number} ({printable(self.name)})" if self.name else f"slip {self.number}"
 
 
-def read_rows(path: Path, known: str, columns: Sequence[str] = ()) -> list[Row]:
-    """Read a CSV file as spreadsheets save it: with commas, semicolons or tabs. Raises CommandError.
+def further(row: Row) -> tuple[tuple[str, str], ...]:
+    """The cells of a row that are the organiser's own, with their columns."""
+    return tuple((name, cell) for name, cell in row.items() if name not in ("", *TABLE_COLUMNS, *SLIP_COLUMNS))
 
-    The first line names the columns if it has the cell `known`. Otherwise the file must have just `columns`.
-    """
-    with as_command_error(OSError, ValueError, csv.Error, prefix=f"{path} cannot be read as CSV in UTF-8: "):
-        text = path.read_text(encoding="utf-8-sig")
-        delimiter = next((one for one in "\t;" if one in text.partition("\n")[0]), ",")
-        lines = [list(map(_plain, line)) for line in csv.reader(io.StringIO(text), delimiter=delimiter) if any(line)]
-    if lines and known in (head := [cell.lower() for cell in lines[0]]):
-        columns, lines = head, lines[1:]
-    elif not columns:
+
+def read_text(path: Path) -> str:
+    """Read a file in UTF-8, or in UTF-16 with a byte order mark. Raises OSError or ValueError."""
+    data = path.read_bytes()
+    with suppress(UnicodeError):
+        text = data.decode("utf-16" if data[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE) else "utf-8-sig")
+        if "\0" not in text:
+            return text
+    raise ValueError('this is not a text in UTF-8. Save the table as "CSV UTF-8"')
+
+
+def delimiter_of(text: str) -> str:
+    """The tab, semicolon or comma between the cells of a text's first line."""
+    first = next(filter(str.strip, re.split("[\r\n]", re.sub('"[^"]*"', "x", text))), "")
+    return next((one for one in "\t;" if one in first), ",")
+
+
+def csv_lines(text: str, first: int = 1) -> Iterator[tuple[int, list[str]]]:
+    """The rows that are not empty, each after its line's number, counted from `first`. Raises ValueError."""
+    rest = re.sub(r"^\ufeff?(sep=[,;\t|](?=[\r\n]))?", "", text)  # Excel's line that names the delimiter
+    reader, line = csv.reader(io.StringIO(rest, newline=""), delimiter=delimiter_of(text), strict=True), first - 1
+    try:
+        for row in reader:
+            line = first - 1 + reader.line_num
+            if any(cells := list(map(_plain, row))):
+                yield line, cells
+    except csv.Error as error:
+        raise ValueError(f"line {line + 1}: check the quotation marks ({error})") from None
+
+
+def read_rows(path: Path, known: str) -> list[Row]:
+    """Read a CSV file whose first line names the columns, with `known` among them. Raises CommandError."""
+    with as_command_error(OSError, ValueError, prefix=f"{path} cannot be read as CSV: "):
+        lines = [cells for _, cells in csv_lines(read_text(path))]
+    columns = [cell.lower() for cell in lines.pop(0)] if lines else []
+    if known not in columns:
         raise CommandError(f"{path} is not the expected file: its first line names no column `{known}`")
     if long := next((line for line in lines if any(line[len(columns) :])), None):
         raise CommandError(f"{path}: {long[0]!r} has {len(long)} cells, expected {', '.join(columns)}")
@@ -57,12 +90,13 @@ def _plain(cell: str) -> str:
     return (cell[1:] if cell.startswith("'") and FORMULA.match(cell) else cell).strip()
 
 
-def write_rows(path: Path, columns: Sequence[str], rows: Iterable[Mapping[str, str]]) -> None:
-    """Replace a CSV file that only its owner can read, and sync it to disk."""
+def write_rows(path: Path, first: Iterable[str], rows: Sequence[Row]) -> None:
+    """Replace a CSV file that only its owner can read, and sync it. It has the columns `first`, then the others."""
+    columns = dict.fromkeys([*first, *(name for row in rows for name in row)])
     text = io.StringIO()
     writer = csv.writer(text)
-    writer.writerow(columns)
-    writer.writerows([inert(row[name]) for name in columns] for row in rows)
+    writer.writerow(map(inert, columns))
+    writer.writerows([inert(row.get(name, "")) for name in columns] for row in rows)
     write_atomically(path, text.getvalue(), mode=0o600)
 
 
@@ -75,14 +109,6 @@ def whole_number(path: Path, row: Row, column: str, default: int = 1) -> int:
     return int(text)
 
 
-def read_voters(path: Path) -> list[Row]:
-    """Read a list of voters: a `name` and perhaps a `weight` for each, and any other columns. Raises CommandError."""
-    rows = read_rows(path, "name", ("name", "weight"))
-    if not rows or not all(row["name"] for row in rows):
-        raise CommandError(f"{path}: expected one voter in each line, with a name and perhaps a weight")
-    return [row | {"weight": str(whole_number(path, row, "weight"))} for row in rows]
-
-
 def read_table(path: Path) -> dict[str, Slip]:
     """Read the organiser's table. Returns its slips by credential. Raises CommandError."""
     table = {}
@@ -91,16 +117,18 @@ def read_table(path: Path) -> dict[str, Slip]:
         if not CREDENTIAL.fullmatch(credential) or credential in table:
             raise CommandError(f"{path}: the credential {credential!r} is repeated, or does not have 64 hex digits")
         number, weight = whole_number(path, row, "number", place), whole_number(path, row, "weight")
-        revoked, pending = (row.get(name, "").lower() not in ("", "no", "false", "0") for name in Slip._fields[4:])
-        table[credential] = Slip(number, row.get("name", ""), weight, credential, revoked, pending)
+        revoked, pending = (row.get(name, "").lower() not in ("", "no", "false", "0") for name in TABLE_COLUMNS[4:])
+        table[credential] = Slip(number, row.get("name", ""), weight, credential, revoked, pending, further(row))
     return table
 
 
 def write_table(path: Path, table: Mapping[str, Slip]) -> None:
     """Replace the organiser's table, and sync it to disk."""
-    cells = ((str(slip.number), slip.name, str(slip.weight), slip.credential, *slip[4:]) for slip in table.values())
-    texts = ([cell if isinstance(cell, str) else "yes" * cell for cell in line] for line in cells)
-    write_rows(path, Slip._fields, (dict(zip(Slip._fields, line, strict=True)) for line in texts))
+    rows = []
+    for slip in table.values():
+        cells = (*map(str, slip[:4]), "yes" * slip.revoked, "yes" * slip.pending)
+        rows.append(dict(zip(TABLE_COLUMNS, cells, strict=True)) | dict(slip.more))
+    write_rows(path, TABLE_COLUMNS, rows)
 
 
 def differences(table: Mapping[str, Slip], roll: Mapping[str, int]) -> list[str]:

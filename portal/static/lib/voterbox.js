@@ -1,0 +1,58 @@
+// The form's box for the voters: takes a paste or a file, and shows the roll as it was understood.
+
+import { byId, count, counted, h, show } from './dom.js'
+import { textOf } from './products.js'
+import { readVoters, withColumns } from './voterlist.js'
+
+/** @import { Voter } from './voterlist.js' */
+
+const SHOWN_MAX = 500
+
+/** @param {Voter[]} voters */
+function understood(voters) {
+  const [head, ...rows] = withColumns(['name', 'votes'], voters.slice(0, SHOWN_MAX), (one) => [one.name, one.weight]),
+    weight = voters.reduce((sum, one) => sum + one.weight, 0),
+    rest = voters.length > SHOWN_MAX ? ` These are the first ${count(SHOWN_MAX)}.` : ''
+  /** @param {'th' | 'td'} tag @param {(string | number)[]} cells */
+  const line = (tag, cells) => h('tr', {}, ...cells.map((cell) => h(tag, { dir: 'auto' }, String(cell))))
+  return [
+    h('p', { role: 'status' }, `Read ${counted(voters.length, 'voter')} with ${counted(weight, 'vote')}.${rest}`),
+    h(
+      'div',
+      { class: 'roll', tabindex: 0, role: 'region', 'aria-label': 'The roll, as it was read' },
+      h('table', {}, line('th', head), ...rows.map((row) => line('td', row))),
+    ),
+  ]
+}
+
+/** @param {string} words */
+const refuse = (words) => show('understood', h('p', { class: 'notice bad', role: 'status' }, h('span', {}, words)))
+
+/**
+ * Connect the box with #roll-file and #understood. Returns a function that gives its voters, or why it has none.
+ * @param {HTMLInputElement} box
+ */
+export function voterBox(box) {
+  const file = /** @type {HTMLInputElement} */ (byId('roll-file'))
+  let read = { text: '', voters: /** @type {Voter[]} */ ([]), fault: '' }
+  file.addEventListener('change', async () => {
+    if (!file.files?.length) return
+    const text = textOf(new Uint8Array(await file.files[0].arrayBuffer()))
+    file.value = '' // so that the same file can be chosen again, once it is mended
+    if (text === null) return void refuse('This file was not loaded. Save the table as “CSV UTF-8”, or paste it.')
+    box.value = text
+    box.dispatchEvent(new Event('input', { bubbles: true }))
+  })
+  return () => {
+    if (box.value === read.text) return read
+    read = { text: box.value, voters: [], fault: '' }
+    try {
+      read.voters = readVoters(read.text)
+      show('understood', ...understood(read.voters)).hidden = !read.voters.length
+    } catch (error) {
+      read.fault = /** @type {Error} */ (error).message
+      refuse(read.fault)
+    }
+    return read
+  }
+}
