@@ -11,6 +11,7 @@ from typing import Any
 from uuid import UUID
 
 from chain.block import Header
+from chain.contracts.elections.lifecycle import version_created
 from chain.election.definition import Definition, read_definition
 from chain.receipt import TransactionReceipt, decode_receipt
 from chain.transaction import Transaction, decode_transaction
@@ -170,11 +171,10 @@ class Rows:
             if name == "ElectionCreated":  # the event lacks the definition
                 begin, end = ELECTIONS_ABI.tail_bytes(transaction.data, 2)
                 self._add_election(header, arguments[0], transaction.data[begin:end])
+                self.news[arguments[0]].columns["rules_version"] = version_created(event_log.data)
             elif name in ("ElectionClosed", "ElectionEnds", "ElectionExtended"):
                 end = header.timestamp if name == "ElectionClosed" else arguments[-1]
                 self.news[arguments[0]].columns["closes_at"] = _time(end)
-            elif name == "ElectionRules":
-                self.news[arguments[0]].columns["rules_version"] = arguments[1]
             elif name == "ElectionCancelled":
                 self.news[arguments[0]].columns["cancelled_at"] = _time(header.timestamp)
             elif name == "Counted" and arguments[1]:  # a shuffled election has no counts on the chain

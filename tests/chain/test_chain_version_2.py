@@ -1,11 +1,11 @@
-"""What version 2 of the rules changes, beside what version 1 does; and that an election keeps its version."""
+"""Version 2 of the rules, beside version 1. An election keeps its version."""
 
 import json
 
 import pytest
 
 from chain.contracts import trustees
-from chain.contracts.elections import storage
+from chain.contracts.elections import lifecycle, storage
 from chain.contracts.elections.records import Outcome
 from chain.election.definition import TIME_MAX
 from chain.election.state import ElectionState
@@ -31,6 +31,13 @@ both_versions = pytest.mark.parametrize("version", [1, 2])
 def cast(chain: SecretChain, voter: int, at_ms: int) -> Outcome:
     packed = pack((word(voter), word(voter), 0, one_of(0)), cast_at=at_ms)
     return Outcome(chain.send(GATEWAY, ELECTIONS, "castBatch", 1, packed).event_logs[0].data[128])
+
+
+@both_versions
+@pytest.mark.parametrize("length", [1, 32, 33])
+def test_the_event_of_a_creation_tells_the_version(version: int, length: int) -> None:
+    (event,) = create_election(SecretChain(version), title="t" * length).event_logs
+    assert lifecycle.version_created(event.data) == version
 
 
 @both_versions

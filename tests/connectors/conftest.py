@@ -24,9 +24,9 @@ SERVER_ROLE = "postgres"  # Debian's package creates this user; the server refus
 
 @pytest.fixture
 async def network(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Network]:
-    """One real node behind three proxies that act as validators. Its parameter is the EVM's settings."""
+    """One real node behind three proxies that act as validators. Its parameter has arguments of `Network`."""
     async with httpx.AsyncClient(trust_env=False, timeout=60) as client:
-        one = Network(tmp_path, client, getattr(request, "param", None))
+        one = Network(tmp_path, client, **getattr(request, "param", {}))
         await one.start()
         yield one
         await one.stop()

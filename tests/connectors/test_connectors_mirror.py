@@ -109,7 +109,7 @@ async def check_roots(database: Database, node: LoneNode, *elections: int) -> No
     assert root_of(domain, anchors) == state.storage(ANCHORS, ROOT_SLOT)
 
 
-@pytest.mark.parametrize("network", [1], indirect=True)
+@pytest.mark.parametrize("network", [{"rules": 1}], indirect=True)
 async def test_mirror_copies_extreme_values_without_failing(network: Network, database: Database) -> None:
     """Extreme values: U+0000 in a title, an end date after the year 9999, non-UUID ids, and huge product counts."""
     node = network.node
@@ -146,7 +146,7 @@ async def test_mirror_copies_extreme_values_without_failing(network: Network, da
     )
 
 
-@pytest.mark.parametrize("network", [EvmSettings()], indirect=True)
+@pytest.mark.parametrize("network", [{"evm": EvmSettings()}], indirect=True)
 async def test_a_contract_is_mirrored_but_its_copy_of_an_event_is_no_anchor(
     network: Network, database: Database
 ) -> None:

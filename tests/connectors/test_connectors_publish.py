@@ -215,7 +215,7 @@ async def test_any_changed_part_of_a_publication_is_noticed(
         check_publication(sound, Domain(domain.chain_id, DOMAIN.genesis_hash))
 
 
-@pytest.mark.parametrize("network", [None, EvmSettings()], indirect=True, ids=["plain", "evm"])
+@pytest.mark.parametrize("network", [{}, {"evm": EvmSettings()}], indirect=True, ids=["plain", "evm"])
 async def test_every_change_of_state_is_news_but_an_empty_block_is_not(network: Network) -> None:
     node = network.node
     source = Source(node.chain.genesis, [ValidatorNode("one", f"http://127.0.0.1:{network.proxies[0].port}", "")])

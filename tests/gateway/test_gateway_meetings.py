@@ -182,6 +182,7 @@ async def test_votes_do_not_queue_for_a_roll_that_no_validator_serves(
         await until(lambda: gateway.chain.known_voters(1), "the roll is read after all")
 
 
+@pytest.mark.parametrize("network", [1], indirect=True)
 async def test_election_that_a_validator_made_first_is_no_repeat(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         same = create_call(1, gateway.elections.definition_of(ElectionBody.read(SHORT)))

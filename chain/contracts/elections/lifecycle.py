@@ -85,10 +85,17 @@ def create(call: Call) -> bytes:
     )
     _store(state, election, definition, document)
     _request_blocks(call, election)
-    ABI.emit(call, "ElectionCreated", id_, sender, definition.title)
-    if election.version > 1:
-        ABI.emit(call, "ElectionRules", id_, election.version)
+    # The version follows the event's data, where ABI decoders ignore it. A second event would make web3.py warn.
+    event = ABI.encode_event("ElectionCreated", id_, sender, definition.title)
+    later = election.version.to_bytes(32, "big") if election.version > 1 else b""
+    call.event_logs.append(event._replace(data=event.data + later))
     return b""
+
+
+def version_created(data: bytes) -> int:
+    """An election's version of the rules, from the data of its event ElectionCreated."""
+    title_words = (int.from_bytes(data[32:64], "big") + 31) // 32
+    return int.from_bytes(data[64 + 32 * title_words :], "big") or 1
 
 
 def _shuffled(definition: Definition) -> int:
