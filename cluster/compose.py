@@ -55,7 +55,7 @@ def docker(*words: str, given: bytes = b"", check: bool = True) -> bytes:
 
 
 def _inspect(containers: Iterable[str]) -> dict[str, dict[str, Any]]:
-    """What Docker knows of those containers that exist, by service; those of `docker compose run` are left out."""
+    """Docker's facts about the containers that exist, by service; those of `docker compose run` are left out."""
     found = json.loads(docker("container", "inspect", *containers, check=False) or b"[]")
     return {
         labels["com.docker.compose.service"]: one
@@ -120,7 +120,7 @@ class ComposeProject(Control):
                 )
 
     def inspect(self, name: str) -> dict[str, Any]:
-        """What `docker inspect` says of a service's container; empty if it has none."""
+        """The output of `docker inspect` for a service's container; empty if it has none."""
         with self._lock:
             if time.monotonic() - self._seen_s > FRESH_S:
                 self._seen, self._seen_s = _inspect(self._names.values()), time.monotonic()

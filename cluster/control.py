@@ -83,7 +83,7 @@ class Control(ABC):
 
     @abstractmethod
     def places(self, process: Process) -> dict[str, str | None]:
-        """Where a user finds the process's `data_dir`, `config`, `log` and `metrics`; None for what is out of reach."""
+        """The places of the process's `data_dir`, `config`, `log` and `metrics`; None for what is out of reach."""
 
     @abstractmethod
     def command_line(self, words: str) -> str:

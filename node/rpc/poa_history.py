@@ -169,7 +169,7 @@ class HistoryMethods(MethodGroup):
         result=nullable(_TRACE),
     )
     def trace(self, ref: BlockRef) -> View | None:
-        """What this node saw of consensus at a height. It is the node's own word, and adds no check of a signature.
+        """This node's trace of consensus at a height. It is the node's own word, and adds no check of a signature.
 
         `kind` is `proposal`, `prepare`, `commit`, `roundChange`, `timeout` or `final`. `validator` sent the message, or
         is this node. `timeMs` is Unix time by this node's clock: when it first sent the message, took it from its

@@ -10,7 +10,7 @@ from cluster.network import Network
 
 
 def advice_without_network(options: argparse.Namespace) -> str:
-    """What to do instead, in a way that this command knows. It never advises a second network beside compose's."""
+    """Say what to do instead, with options of this command. It never advises a second network beside compose's."""
     missing = f"{options.data_dir} holds no network"
     ways = " or ".join(f"--{name} URL" for name in ("gateway", "rpc") if name in options)
     if Path.cwd() == Path(ROOT):  # the image's working directory

@@ -1,4 +1,4 @@
-"""What a gateway does for a network that has no `psephos up`: the demonstration elections, and genesis."""
+"""A gateway of a network that has no `psephos up`: the demonstration elections, and genesis."""
 
 from chain.genesis import parse_genesis
 from gateway.config import ApiKeyConfig, ElectionsConfig
