@@ -39,7 +39,7 @@ def node_config(data_dir: Path, name: str | None) -> NodeConfig:
     """
     folder = data_dir
     if not (data_dir / "node.toml").is_file():
-        network = load(data_dir) if data_dir.exists() else require(data_dir)
+        network = require(data_dir) if data_dir == Path("data") else load(data_dir)  # compose has no ./data
         if network is None:
             raise CommandError(f"{data_dir} is neither a network's folder nor a node's folder: it has no node.toml")
         nodes = network.of_kind(*NODES)
