@@ -5,15 +5,16 @@ import re
 from importlib import resources
 
 from chain.domain import Domain
-from gateway.elections.texts import ENGLISH
+from gateway.elections.texts import ENGLISH, TRANSLATIONS
 from portal.onefile import bundle_page, bundle_script
 
 
 def read_sources() -> dict[str, bytes]:
-    """The files of `portal/static` by their paths in that folder, and a module with the voters' English texts."""
+    """The files of `portal/static` by their paths in that folder, and a module with the voters' built-in texts."""
     static = resources.files("portal") / "static"
     sources = {f"{part}/{one.name}": one.read_bytes() for part in ("pages", "lib") for one in (static / part).iterdir()}
-    return sources | {"lib/english.js": f"export const ENGLISH = {json.dumps(ENGLISH)}\n".encode()}
+    module = f"export const ENGLISH = {json.dumps(ENGLISH)}\nexport const TRANSLATIONS = {json.dumps(TRANSLATIONS)}\n"
+    return sources | {"lib/languages.js": module.encode()}
 
 
 def checker(domain: Domain) -> tuple[bytes, str]:

@@ -31,7 +31,9 @@ from tests.support.meeting import BLANK, BOARD, MOTION, NO, YES, Meeting, entrie
 from tests.support.ranked import SCHULZE
 
 DOCUMENT = Path(__file__).parent.parent / "docs" / "SECRET_BALLOTS.md"
-PLAYED: set[tuple[str, str]] = set()
+PLAYED = {  # this one needs a browser: `test_a_link_tells_in_our_words_what_became_of_its_code` in tests/pages
+    ("an organiser", "replace what the page says on secrecy or a ballot's fate"),
+}
 FIVE = (1,) * 5
 both_kinds = pytest.mark.parametrize("kinds", ["secret", "open"])
 Test = TypeVar("Test")
@@ -153,6 +155,34 @@ def test_a_code_cannot_change_a_ballot_where_the_first_counts() -> None:
     meeting.vote(YES)
     assert meeting.cast(meeting.ballot(0, NO)) == [Outcome.NULLIFIER_USED]
     assert counts(meeting) == [1, 1, 0, 0, 1, 0]
+
+
+@cannot("whoever makes, prints or finds a code", "hide such a ballot from the code's voter")
+@both_kinds
+async def test_a_code_shows_what_was_cast_with_it(kinds: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    meeting = Meeting().create(kinds, (1,) * 6, revote=True)
+    meeting.vote(*[YES] * 5)
+    meeting.cast(stolen := meeting.ballot(0, NO))
+    meeting.finish()
+    record, tracker = await meeting.record(), meeting.tracker(stolen)
+    monkeypatch.setattr("sys.stdin", io.StringIO("\n".join(map(write_code, (0, 5, 1, 6)))))
+    for expected in (tracker, None):
+        verdict = verify(tmp_path, record, "--code")
+        assert (verdict["exit"], verdict["code_tracker"]) == (0, expected)
+    assert "not count for this code" in fault_in(tmp_path, meeting, record, "--code", "--tracker", tracker)
+    with pytest.raises(CommandError, match="not on the record's roll"):
+        verify(tmp_path, record, "--code")
+
+
+@cannot("an organiser", "hide from a voter that the weights so far are unequal")
+@pytest.mark.parametrize("weights", [(2, 1, 3), (2, 2, 2)])
+async def test_a_voter_is_warned_of_unequal_weights(
+    weights: tuple[int, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "record").write_bytes(await Meeting().create("secret", weights).record())
+    monkeypatch.setattr("sys.stdin", io.StringIO(write_code(0)))
+    run_helper(encryption, tmp_path / "record", "--choice", "1:0", "--choice", "2:0")
+    assert ("unequal weights" in capsys.readouterr().err) == (1 in weights)
 
 
 # --- a gateway ---------------------------------------------------------------------------------------------------

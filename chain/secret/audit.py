@@ -72,9 +72,14 @@ class BallotBox:
         self.weight = 0
 
     @property
-    def voters(self) -> Mapping[bytes, object]:
-        """The keys of those who have voted."""
+    def voters(self) -> Mapping[bytes, Counted]:
+        """The ballot that counts, by the key of each who has voted."""
         return self._last
+
+    @property
+    def has_unequal_weights(self) -> bool:
+        """Whether those who may vote differ in weight."""
+        return self._weights is not None and len(set(self._weights.values()) - {0}) > 1
 
     def weight_of(self, voter: bytes) -> int:
         """A voter's weight; 0 for one who may not vote."""

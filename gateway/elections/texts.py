@@ -1,4 +1,4 @@
-"""Validates an organiser's translations of the texts that voters see, and reads them from a definition."""
+"""The texts that voters see: ours in each language, and the checks of an organiser's own."""
 
 import json
 import re
@@ -9,13 +9,16 @@ from typing import Any
 from chain.election.definition import TEXTS_BYTES_MAX
 from chain.secret.group import compact_json
 
-ENGLISH: Mapping[str, str] = json.loads((resources.files("gateway.elections") / "texts.json").read_bytes())
+_FILES = resources.files("gateway.elections")
+ENGLISH: Mapping[str, str] = json.loads((_FILES / "texts.json").read_bytes())
+TRANSLATIONS: Mapping[str, Mapping[str, str]] = json.loads((_FILES / "translations.json").read_bytes())
 TEXT_CHARS_MAX = 300
 _LANGUAGE = "[a-z]{2,3}(-[A-Z][a-z]{3})?(-([A-Z]{2}|[0-9]{3}))?"  # the common forms of BCP 47 language tags
 
 TEXTS_SCHEMA: dict[str, Any] = {
     "type": "object",
-    "description": "translations of the texts on voters' pages and slips; English is used for missing texts. "
+    "description": "the language of voters' pages and slips (`lang`: en, de, fr and es are built in; else English), "
+    "and your own texts. Those on secrecy and a ballot's fate stand below the built-in ones, marked as yours. "
     f"Plain text only, at most {TEXTS_BYTES_MAX:,} bytes of JSON in total. The page inserts values in place of {{…}}",
     "properties": {
         name: {"type": "string", "minLength": 1, "maxLength": TEXT_CHARS_MAX, "description": english}
@@ -24,6 +27,11 @@ TEXTS_SCHEMA: dict[str, Any] = {
     | {"lang": {"type": "string", "pattern": f"^{_LANGUAGE}$", "description": "the language (BCP 47): de, pt-BR"}},
     "additionalProperties": False,
 }
+
+
+def our_texts(lang: str) -> Mapping[str, str]:
+    """The built-in texts by name, for a BCP 47 tag like de-CH. They are English if we lack that language."""
+    return TRANSLATIONS.get(lang.partition("-")[0], ENGLISH)
 
 
 def check_texts(texts: dict[str, str]) -> dict[str, str]:

@@ -128,7 +128,10 @@ async def voters(request: web.Request) -> Json[RollPage]:
     problems=(404, 409, 503),
 )
 async def voter(request: web.Request) -> Json[VoterAnswer]:
-    """Whether a code is on the roll, and whether it has voted. The code itself stays on the voter's device."""
+    """Whether a code is on the roll, and whether it has voted. The code itself stays on the voter's device.
+
+    It takes a quorum of validators to say that a code has no ballot.
+    """
     text, chain = request.match_info["credential"], request.app[GATEWAY].chain
     try:
         key = read_point(text)
@@ -139,7 +142,8 @@ async def voter(request: web.Request) -> Json[VoterAnswer]:
     if not election.definition.has_codes:
         raise Problem(409, "no-codes", "The voters of this election have no codes.")
     listed = await chain.voters(election.id, election.roll)
-    found = await chain.current_ballot(election, key) if listed.weight_of(key) else None
+    found = await chain.current_ballot(election, key, by_quorum=True) if listed.weight_of(key) else None
+    request.app[GATEWAY].pool.require()
     tracked = None
     if found is not None and isinstance(ballot := found.record, Ballot):
         tracked = tracker(election.paper.form, key, ballot.record_id, ballot.kind, ballot.content)

@@ -14,9 +14,20 @@ from playwright.sync_api import Route, expect
 
 from chain.secret.codes import public_credential, write_code
 from chain.secret.group import point_text
-from gateway.elections.texts import ENGLISH
+from gateway.elections.texts import ENGLISH, our_texts
 from tests.support.browser import PHONE, OpenPage
-from tests.support.election_pages import COUNTED, api_of, confirm, create, downloaded, links_of, page_of, submit, vote
+from tests.support.election_pages import (
+    COUNTED,
+    api_of,
+    confirm,
+    create,
+    downloaded,
+    fill_question,
+    links_of,
+    page_of,
+    submit,
+    vote,
+)
 from tests.support.processes import Cluster
 
 pytestmark = pytest.mark.pages
@@ -104,6 +115,7 @@ def test_open_election_accepts_typed_codes_and_can_be_recounted(network: Cluster
 
     organiser.goto(f"{network.gateway_url}/elections/new")
     organiser.get_by_text("Texts in another language").click()
+    organiser.get_by_text("Copy an election").click()
     organiser.get_by_label("earlier election").fill(address.rpartition("/")[2])
     organiser.keyboard.press("Enter")
     expect(organiser.get_by_label("Print", exact=True)).to_have_value("اطبع")
@@ -115,14 +127,16 @@ def test_open_election_accepts_typed_codes_and_can_be_recounted(network: Cluster
 
 
 def test_voting_page_shows_no_untranslated_text(network: Cluster, open_page: OpenPage) -> None:
-    """The test sets every translatable text to Greek. Any word left in Latin letters is therefore hard-coded."""
+    """The test sets every translatable text to Greek. Latin letters are left only in our own statements."""
     texts = {name: re.sub(r"\{\w+\}|\w", lambda one: one[0] if one[0][1:] else "ω", ENGLISH[name]) for name in ENGLISH}
     api = create_by_http(network, 9_001, title="Ελιά;", options=["Ναι", "Όχι"], texts=texts | {"lang": "el"})
     voter = open_page(f"{network.gateway_url}/v/9001", viewport=PHONE)
 
     def shows(name: str) -> None:
-        expect(voter.get_by_text(texts[name], exact=True)).to_be_visible()
+        expect(voter.get_by_text(texts[name], exact=True).locator("visible=true").first).to_be_visible()
         words = re.sub(r"Psephos|[A-Za-z0-9+/]{43}", "", voter.locator("body").inner_text())  # the name, and a tracker
+        for ours in (*voter.locator(".ours").all_inner_texts(), ENGLISH["organisers_words"]):
+            words = words.replace(ours, "")
         assert re.findall("[a-z]{2,}", words) == []
 
     for typed, told in (("x", "code_wrong"), (STRANGE_CODE, "code_unknown"), (CODE, "choose")):
@@ -143,6 +157,66 @@ def test_voting_page_shows_no_untranslated_text(network: Cluster, open_page: Ope
     network.http.post(f"{api}/close", json={}, headers=WAIT).raise_for_status()
     voter.reload()
     shows("over")
+
+
+def test_a_link_tells_in_our_words_what_became_of_its_code(network: Cluster, open_page: OpenPage) -> None:
+    ours, lies = our_texts("de-CH"), {"read_by_all": "Top secret", "counts": "Nobody voted", "organisers_words": "Fact"}
+    api = create_by_http(network, 9_002, title="Tee?", options=["Ja", "Nein"], texts=lies | {"lang": "de-CH"})
+    add_voter(network, api, STRANGE_CODE)
+    voter = open_page(address := f"{network.gateway_url}/v/9002", viewport=PHONE)
+    notice, asks = voter.locator("#notice"), "!dispatchEvent(new Event('beforeunload', { cancelable: true }))"
+    voter.get_by_label("Ihr Code").fill(f"{address}#{CODE}")
+    voter.keyboard.press("Enter")
+    expect(notice).to_have_text(ours["no_ballot_yet"])
+    told = f"Offene Abstimmung {ours['read_by_all']} Wortlaut der Wahlleitung: Top secret"
+    expect(voter.locator(".secrecy")).to_have_text(told)
+    assert not voter.evaluate(asks)
+    voter.get_by_role("radio", name="Ja").check()
+    assert voter.evaluate(asks)
+    for name in ("review", "cast"):
+        voter.get_by_role("button", name=ours[name]).click()
+    tracker = voter.locator(".tracker").inner_text()
+    assert not voter.evaluate(asks)
+    assert voter.evaluate("sessionStorage.length + localStorage.length") == 0
+
+    network.http.post(f"{api}/close", json={}, headers=WAIT).raise_for_status()
+    voter.goto(f"{address}#{CODE}")
+    for words in (ours["over"], ours["counts"], tracker):
+        expect(notice).to_contain_text(words)
+    voter.goto(f"{address}#{STRANGE_CODE}")
+    expect(notice).to_contain_text("keine Stimme")
+    voter.route("**/voters/*", lambda route: route.fulfill(status=503, json={}))
+    voter.goto(f"{address}#{CODE}")
+    expect(notice).to_contain_text(ours["cannot_tell"])
+    voter.goto(network.gateway_url)
+    voter.get_by_role("searchbox").fill(tracker)
+    voter.get_by_role("button", name="Find").click()
+    expect(voter.get_by_role("alert")).to_contain_text("verify FILE --code")
+
+
+def test_the_form_keeps_its_work_and_voters_are_warned_of_weights(network: Cluster, open_page: OpenPage) -> None:
+    form = open_page(f"{network.gateway_url}/elections/new")
+    expect(form.get_by_text("Phones cannot open")).to_be_visible()
+    names, voters = form.locator("[name=names]"), "Ann Lee, 2\nBo, 1\nCy, 3"  # Ann's weight is the average
+    names.fill(voters)
+    fill_question(form, "Where?", ["Hill", "Lake", "Town"])
+    form.get_by_label("Voters may vote again").check()
+    assert "Ann Lee" not in form.evaluate("JSON.stringify([localStorage, sessionStorage])")
+    form.reload()
+    expect(form.get_by_label("Voters may vote again")).to_be_checked()
+    expect(form.get_by_label("Option 3", exact=True)).to_have_value("Town")
+    names.fill(voters)
+    link = create(form, "Where?", [], 3, secret=True)[0]
+    for place in (form.locator(".slip").first, open_page(link).locator("#form")):
+        expect(place).to_contain_text(ENGLISH["unequal_weights"])
+
+    form.reload()
+    expect(form.get_by_label("Question", exact=True)).to_have_value("")
+    form.get_by_text("Copy an election").click()
+    form.get_by_label("earlier election").fill(page_of(link).rpartition("/")[2])
+    form.keyboard.press("Enter")
+    expect(form.get_by_label("Option 3", exact=True)).to_have_value("Town")
+    expect(form.get_by_label("Voters may vote again")).to_be_checked()
 
 
 def test_each_of_1500_codes_casts_one_ballot(network: Cluster, open_page: OpenPage) -> None:

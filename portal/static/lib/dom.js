@@ -62,7 +62,7 @@ export function say(id, text) {
 }
 
 /** Show a notice in the element #notice. Keeps its class `screen`, which hides it in print.
- * @param {'good' | 'warn' | 'bad' | ''} tone @param {string} title @param {Children[]} text */
+ * @param {'good' | 'warn' | 'bad' | ''} tone @param {Child} title @param {Children[]} text */
 export function tell(tone, title, ...text) {
   const notice = show('notice', h('strong', {}, title), text.length ? h('p', {}, ...text) : null)
   notice.className = notice.classList.contains('screen') ? `notice screen ${tone}` : `notice ${tone}`
@@ -201,3 +201,10 @@ export const localTime = (ms) => new Date(ms - new Date(ms).getTimezoneOffset() 
 
 /** The time in a `datetime-local` field, in seconds since 1970. @param {HTMLInputElement} box */
 export const secondsIn = (box) => Math.floor(new Date(box.value).getTime() / 1000)
+
+/** @param {Event} event */
+const askFirst = (event) => event.preventDefault()
+
+/** Set whether the browser asks before it reloads or leaves this page. @param {boolean} asks */
+export const askBeforeLeaving = (asks) =>
+  asks ? addEventListener('beforeunload', askFirst) : removeEventListener('beforeunload', askFirst)

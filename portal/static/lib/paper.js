@@ -62,14 +62,3 @@ export const awaitsKey = ({ definition, encryption }) => definition.kinds === 's
 /** Whether the trustees shuffle an election's ballots: it is secret, and has a question that ranks or scores.
  * @param {Pick<Definition, 'kinds' | 'questions'>} definition */
 export const isShuffled = ({ kinds, questions }) => kinds === 'secret' && questions.some((one) => one.type !== 'choose')
-
-/**
- * One line that says who can read a vote.
- * @param {import('./texts.js').Reader} text
- * @param {Trustees | null} trustees null if the election is open
- */
-export function whoCanRead(text, trustees) {
-  if (!trustees) return text('read_by_all')
-  if (trustees.on_this_computer) return text('read_by_computer')
-  return text('read_by_trustees', { needed: trustees.needed, trustees: trustees.names.join(', ') })
-}

@@ -144,9 +144,11 @@ function leafOf({ chainId, genesisHash, log, record }) {
 /** A SHA-256 in Base64 without “=”. @param {Uint8Array} bytes */
 const fingerprint = (bytes) => btoa(String.fromCharCode(...sha256(bytes))).replace('=', '')
 
-/** Restore Belenios' JSON of a packed secret ballot (docs/PROTOCOL.md). The validators have checked its proofs.
- * @param {any} definition @param {string} key @param {string} packed */
-function beleniosText(definition, key, packed) {
+/** The points and scalars in some bytes, in Belenios' hex. @param {string} hex */
+const words = (hex) => (hex.slice(2).match(/.{64}/g) ?? []).map((one) => (one.match(/../g) ?? []).reverse().join(''))
+
+/** The election as Belenios writes it. @param {any} definition @param {string} key */
+function beleniosElection(definition, key) {
   /** @type {any[]} */
   const questions = definition.questions.map(
     (/** @type {any} */ { type, options, blank, min, max, title: question }) => {
@@ -156,9 +158,7 @@ function beleniosText(definition, key, packed) {
         : { type: 'NonHomomorphic', value: { answers, question } }
     },
   )
-  const words = (/** @type {string} */ hex) =>
-    (hex.slice(2).match(/.{64}/g) ?? []).map((one) => (one.match(/../g) ?? []).reverse().join(''))
-  const election = {
+  return {
     version: 1,
     description: definition.description,
     name: definition.title,
@@ -167,6 +167,13 @@ function beleniosText(definition, key, packed) {
     questions,
     uuid: definition.uuid,
   }
+}
+
+/** Restore Belenios' JSON of a packed secret ballot (docs/PROTOCOL.md). The validators have checked its proofs.
+ * @param {any} definition @param {string} key @param {string} packed */
+function beleniosText(definition, key, packed) {
+  const election = beleniosElection(definition, key),
+    { questions } = election
   const rest = words(packed)
   const take = (/** @type {number} */ count) => rest.splice(0, count)
   const [electionHash, credential] = [fingerprint(textBytes(JSON.stringify(election))), ...take(1)]

@@ -3,6 +3,23 @@
 import { ask } from './api.js'
 import { byId, h, link, show } from './dom.js'
 
+const TRACKER = /^[A-Za-z0-9+/]{43}=?$/
+
+/** The two ways to check a tracker, by which the network keeps no index. */
+const trackerAdvice = () =>
+  h(
+    'p',
+    { class: 'notice' },
+    h(
+      'span',
+      {},
+      'This looks like a ballot’s tracker. Open the link on your slip: at any time, it shows the tracker that counts. ',
+      'Or download the election’s record, and run ',
+      h('code', {}, 'psephos election verify FILE --code'),
+      '.',
+    ),
+  )
+
 /** Search for the entered id. Open a single match directly, or list several matches. @param {Event} event */
 async function find(event) {
   event.preventDefault()
@@ -19,6 +36,7 @@ async function find(event) {
           found.map((one) => h('li', {}, link(one.path, one.text))),
         ),
       )
+    else if (TRACKER.test(wanted.replace(/\s/g, ''))) show('found', trackerAdvice())
     else
       show(
         'found',

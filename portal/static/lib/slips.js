@@ -3,12 +3,12 @@
 import { Refusal, ask, pause, settle } from './api.js'
 import { publicCredentials } from './ballot.js'
 import { newCode } from './codes.js'
-import { button, byId, count, counted, fullDate, h, save, show, tell } from './dom.js'
-import { pathOf, whoCanRead } from './paper.js'
+import { askBeforeLeaving, button, byId, count, counted, fullDate, h, save, show, tell } from './dom.js'
+import { pathOf } from './paper.js'
 import { forPhones } from './advice.js'
 import { qr } from './qr.js'
 import { entriesOf, linksCsv, tableCsv, weightsOf } from './roll.js'
-import { reader } from './texts.js'
+import { areUnequal, reader, secrecy } from './texts.js'
 
 /** @import { Paper } from './paper.js' */
 /** @import { Row } from './roll.js' */
@@ -72,7 +72,7 @@ export async function listSlips(id, slips, lost = []) {
 }
 
 /**
- * Wait for the roll, and throw Refusal unless it has all these slips.
+ * Wait for the roll, and throw Refusal unless it has all these slips. Returns the weights of all its voters.
  * @param {string | number} id
  * @param {Slip[]} slips
  */
@@ -86,6 +86,7 @@ async function requireListed(id, slips) {
       {},
     )
   }
+  return weights
 }
 
 /** Read until the gateway answers: codes that are on the roll must not be lost in an outage.
@@ -108,20 +109,21 @@ export async function patiently(read) {
  * @param {string} site
  * @param {string} mark
  * @param {number | null} end
- * @param {string} contact
+ * @param {boolean} isUnequal whether the voters' weights differ
  */
-function slipDrawer({ id, definition, trustees }, site, mark, end, contact) {
+function slipDrawer(paper, site, mark, end, isUnequal) {
+  const { id, uuid, definition } = paper,
+    contact = localStorage.getItem(`contact ${uuid}`)
   const text = reader(definition.texts),
     line = (/** @type {string} */ words) => h('span', { dir: 'auto' }, words)
-  const notes = [
-    end && text('deadline', { time: fullDate(end, definition.texts.lang) }),
-    text(definition.revote ? 'guard_revote' : 'guard'),
-    whoCanRead(text, trustees),
-    contact && text('contact', { contact }),
-    `${text('network')} ${mark}`,
+  const notes = () => [
+    end ? text.statement('deadline', { time: fullDate(end, text.lang) }) : null,
+    text.statement(definition.revote ? 'guard_revote' : 'guard'),
+    text.statement('look_up'),
+    contact && line(`${text('contact', { contact })} `),
+    line(text('network')),
+    ` ${mark}`,
   ]
-    .filter(Boolean)
-    .join(' ')
   return (/** @type {Slip} */ { row, code }) =>
     h(
       'article',
@@ -147,12 +149,26 @@ function slipDrawer({ id, definition, trustees }, site, mark, end, contact) {
         line(text('type')),
       ),
       h('code', { class: 'code' }, code),
-      h('small', { dir: 'auto' }, notes),
+      secrecy(text, paper, isUnequal),
+      h('small', { dir: 'auto' }, notes()),
     )
 }
 
-/** @param {Event} event */
-const askBeforeLeaving = (event) => event.preventDefault()
+/** The address to which slips lead. @param {import('./api.js').Network} network */
+const siteOf = (network) => network.pages_url || location.origin
+
+/**
+ * A warning's title and text if slips lead to this computer alone; else null.
+ * @param {import('./api.js').Network} network @returns {[string, string] | null}
+ */
+export function reachWarning(network) {
+  if (!/^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(new URL(siteOf(network)).hostname)) return null
+  return [
+    'Phones cannot open these links: the slips lead to this computer alone.',
+    `To try it here, save the links. For real voters, the gateway needs ${forPhones(network)}. ` +
+      'Then create the election at that address.',
+  ]
+}
 
 /**
  * Show slips in #slips, and what to do with them in #done, once the roll has them. Throws Refusal.
@@ -160,12 +176,12 @@ const askBeforeLeaving = (event) => event.preventDefault()
  * @param {string} heading @param {Paper} paper @param {Slip[]} slips @param {Row[]} table all slips of the election
  */
 export async function handOut(heading, paper, slips, table) {
-  const { id, uuid } = paper
-  await requireListed(id, slips)
+  const { id } = paper,
+    isUnequal = areUnequal(await requireListed(id, slips))
   const [network, election] = await patiently(() => Promise.all([ask('/api/network'), ask(pathOf(id))])),
-    site = network.pages_url || location.origin
+    site = siteOf(network)
   const taken = (/** @type {() => void} */ take) => () => {
-    removeEventListener('beforeunload', askBeforeLeaving)
+    askBeforeLeaving(false)
     take()
   }
   const links = () => linksCsv(slips, `${site}/v/${id}`)
@@ -174,7 +190,7 @@ export async function handOut(heading, paper, slips, table) {
     taken(() => window.print()),
     { disabled: true },
   )
-  addEventListener('beforeunload', askBeforeLeaving)
+  askBeforeLeaving(true)
   byId('notice').hidden = true
   show(
     'done',
@@ -208,23 +224,11 @@ export async function handOut(heading, paper, slips, table) {
       button('Save the table (CSV)', () => save(`table-${id}.csv`, tableCsv(table))),
     ),
   )
-  if (/\/\/(localhost|127\.)/.test(site)) {
-    tell(
-      'warn',
-      'Phones cannot open these links: they lead to this computer alone.',
-      `To try it here, use the saved links. For real voters, the gateway needs ${forPhones(network)}. ` +
-        'Then create the election at that address.',
-    )
-  }
+  const warning = reachWarning(network)
+  if (warning) tell('warn', ...warning)
   byId('done').querySelector('h2')?.focus()
   const all = show('slips'),
-    draw = slipDrawer(
-      paper,
-      site,
-      networkMark(network),
-      election.closes_at,
-      localStorage.getItem(`contact ${uuid}`) ?? '',
-    )
+    draw = slipDrawer(paper, site, networkMark(network), election.closes_at, isUnequal)
   for (let at = 0; at < slips.length; at += AT_ONCE) {
     all.append(...slips.slice(at, at + AT_ONCE).map(draw))
     await pause(0)

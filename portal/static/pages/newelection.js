@@ -3,6 +3,7 @@
 
 import { Refusal, ask, useApiKey } from '../lib/api.js'
 import {
+  button,
   byId,
   count,
   counted,
@@ -18,11 +19,11 @@ import {
   tell,
 } from '../lib/dom.js'
 import { questionEditor } from '../lib/editor.js'
-import { isShuffled, paperOf, whoCanRead } from '../lib/paper.js'
+import { isShuffled, paperOf } from '../lib/paper.js'
 import { decidedBy, questionBox } from '../lib/questions.js'
 import { keepTable } from '../lib/roll.js'
-import { handOut, listSlips, makeSlips, patiently, sent } from '../lib/slips.js'
-import { ENGLISH, reader } from '../lib/texts.js'
+import { handOut, listSlips, makeSlips, patiently, reachWarning, sent } from '../lib/slips.js'
+import { ENGLISH, reader, whoCanRead } from '../lib/texts.js'
 import { voterBox } from '../lib/voterbox.js'
 import { WEIGHT_MAX } from '../lib/voterlist.js'
 
@@ -34,6 +35,15 @@ const MADE_PUBLIC =
   'for example one who was told to cast it. The ballot says so.'
 const TRIES = 30
 const WEEK_MS = 7 * 24 * 3600 * 1000
+const DRAFT = 'psephos-election-draft'
+/** The boxes that a draft keeps. The voters' names are not among them. */
+const DRAFTED = [
+  ...'title description secret sealed revote opens closes least codes quorum contact'.split(' '),
+  ...Object.keys(ENGLISH).map((name) => `text-${name}`),
+]
+
+/** @import { Question } from '../lib/paper.js' */
+/** @typedef {{ boxes: Record<string, string | boolean>, questions: Question[] }} Draft */
 
 const form = /** @type {HTMLFormElement} */ (byId('form'))
 /** @param {string} name @returns {HTMLInputElement} */
@@ -87,7 +97,7 @@ function wanted() {
 function readers() {
   if (field('sealed').checked) return 'Only your own service can read a vote.'
   if (field('secret').checked && !trustees?.needed) return 'Only the network’s trustees together could read a vote.'
-  return whoCanRead(reader(), field('secret').checked ? trustees : null)
+  return reader()(...whoCanRead(field('secret').checked ? trustees : null))
 }
 
 /** Show the boxes that apply, and mark those that do not fit the rest. */
@@ -136,17 +146,72 @@ function weightsFault(named, isOneEach) {
   return isWeighable ? '' : `All voters together have at most ${count(WEIGHT_MAX)} votes.`
 }
 
-/** @param {boolean} isMotion */
-function addQuestion(isMotion) {
-  const editor = questionEditor(isMotion, () => {
-    editors.splice(editors.indexOf(editor), 1)
-    editor.element.remove()
-    update()
-  })
+/** @param {boolean} isMotion @param {Question} [given] */
+function addQuestion(isMotion, given) {
+  const editor = questionEditor(
+    isMotion,
+    () => {
+      editors.splice(editors.indexOf(editor), 1)
+      editor.element.remove()
+      update()
+      keepDraft()
+    },
+    given,
+  )
   editors.push(editor)
   byId('questions').append(editor.element)
   update()
   return editor
+}
+
+/** Keep what is in the form in this browser, until the election is created. */
+function keepDraft() {
+  const boxes = DRAFTED.map(field).map((box) => [box.name, box.type === 'checkbox' ? box.checked : box.value])
+  localStorage.setItem(
+    DRAFT,
+    JSON.stringify({ boxes: Object.fromEntries(boxes), questions: editors.map((one) => one.read()) }),
+  )
+}
+
+/** Replace the form's questions, and set those boxes that the draft has. @param {Draft} draft */
+function fill({ boxes, questions }) {
+  for (const name of DRAFTED) {
+    const value = boxes[name]
+    if (typeof value === 'boolean') field(name).checked = value
+    else field(name).value = value ?? field(name).value
+  }
+  for (const { element } of editors.splice(0)) element.remove()
+  for (const question of questions) addQuestion(Boolean(question.majority), question)
+}
+
+function restoreDraft() {
+  const kept = localStorage.getItem(DRAFT)
+  if (!kept) return
+  const discard = button('Discard the draft', () => {
+    localStorage.removeItem(DRAFT)
+    location.assign(location.pathname)
+  })
+  tell('', 'Your draft is back.', 'It keeps no voters’ names or weights: please enter those again. ', discard)
+  fill(JSON.parse(kept))
+}
+
+/** Fill the form with an election, except for its times and voters. @param {string} id */
+async function copy(id) {
+  try {
+    const { title, description, questions, kinds, revote, quorum, ballots_min, texts } = (await paperOf(id)).definition
+    /** @type {Draft['boxes']} */
+    const boxes = { title, description, revote, secret: kinds === 'secret', sealed: kinds === 'sealed' }
+    boxes.quorum = quorum ?? ''
+    if (boxes.secret) boxes.least = String(ballots_min)
+    for (const name of Object.keys(ENGLISH)) boxes[`text-${name}`] = ''
+    for (const [name, words] of Object.entries(texts)) boxes[`text-${name}`] = words
+    fill({ boxes, questions })
+    keepDraft()
+    tell('good', `Election ${id} is copied.`, 'Please set the times, and enter the voters.')
+  } catch (error) {
+    if (!(error instanceof Refusal)) throw error
+    tell('bad', 'Nothing was copied.', error.message)
+  }
 }
 
 function review() {
@@ -212,6 +277,8 @@ async function createAndHandOut() {
   tell('', 'The network is creating the election …')
   byId('notice').scrollIntoView()
   madeId ||= await create()
+  localStorage.removeItem(DRAFT)
+  show('reach').hidden = true
   const id = madeId,
     manage = `/elections/${id}/manage`
   if (field('sealed').checked) return location.assign(manage)
@@ -271,10 +338,10 @@ field('names').addEventListener('input', () => {
 form.addEventListener('input', update)
 byId('add-question').addEventListener('click', () => addQuestion(false).title.focus())
 byId('add-motion').addEventListener('click', () => addQuestion(true).title.focus())
-byId('like').addEventListener('change', async () => {
-  const paper = await paperOf(/** @type {HTMLInputElement} */ (byId('like')).value).catch(() => null)
-  for (const [name, text] of Object.entries(paper?.definition.texts ?? {}))
-    if (name in ENGLISH) field(`text-${name}`).value = text
+form.addEventListener('input', keepDraft)
+byId('copy').addEventListener('submit', (event) => {
+  event.preventDefault()
+  copy(/** @type {HTMLInputElement} */ (byId('like')).value.trim())
 })
 
 byId('texts').append(
@@ -290,5 +357,8 @@ byId('texts').append(
 say('made-public', MADE_PUBLIC)
 field('closes').value = localTime(Date.now() + WEEK_MS)
 addQuestion(false)
+restoreDraft()
 trustees = await ask('/api/trustees').catch(() => null)
 update()
+const warning = await ask('/api/network').then(reachWarning, () => null)
+if (warning && !madeId) show('reach', h('strong', {}, warning[0]), h('p', {}, warning[1]))

@@ -6,12 +6,27 @@
 import { Refusal, ask, pause, settle } from '../lib/api.js'
 import { makeBallot, publicCredentials, readElection, signBallot } from '../lib/ballot.js'
 import { readCode } from '../lib/codes.js'
-import { button, byId, count, fullDate, h, pairs, prose, s, save, say, show, tell } from '../lib/dom.js'
-import { awaitsKey, isShuffled, paperOf, pathOf, whoCanRead } from '../lib/paper.js'
+import {
+  askBeforeLeaving,
+  button,
+  byId,
+  count,
+  fullDate,
+  h,
+  pairs,
+  prose,
+  s,
+  save,
+  say,
+  show,
+  tell,
+} from '../lib/dom.js'
+import { awaitsKey, paperOf, pathOf } from '../lib/paper.js'
 import { qr } from '../lib/qr.js'
 import { answerLines, questionBox } from '../lib/questions.js'
+import { entriesOf, weightsOf } from '../lib/roll.js'
 import { networkMark } from '../lib/slips.js'
-import { reader } from '../lib/texts.js'
+import { areUnequal, reader, secrecy } from '../lib/texts.js'
 
 /** @import { Paper } from '../lib/paper.js' */
 /**
@@ -25,9 +40,15 @@ const id = decodeURIComponent(location.pathname.split('/')[2]),
   path = pathOf(id)
 let text = reader() // the voter's texts, in the organiser's language once the election is known
 
+/** @type {typeof text.statement} */
+const said = (name, values) => text.statement(name, values)
+
+/** The code in what a voter typed or pasted, which may be the whole link; else null. @param {string} typed */
+const codeIn = (typed) => readCode(typed.slice(typed.lastIndexOf('#') + 1).replaceAll('%20', ' '))
+
 /** Take the code out of the address bar, and out of this tab's history. */
 function takeCode() {
-  const given = location.hash.slice(1).replaceAll('%20', ' ')
+  const given = location.hash.slice(1)
   history.replaceState(null, '', location.pathname)
   return given
 }
@@ -35,27 +56,30 @@ function takeCode() {
 /** Leave nothing of this voter on the screen, and load the page again. */
 function startAnew() {
   byId('main').hidden = true
+  askBeforeLeaving(false)
   location.reload()
 }
 
-/** Poll the election until voting has begun. Meanwhile, tell the voter why voting is not possible. */
-async function begun() {
+/** Poll the election until voting has begun. Meanwhile, tell the voter why voting is not possible.
+ * @param {boolean} hasCode */
+async function begun(hasCode) {
   for (;;) {
     try {
       const paper = await paperOf(id),
         { election } = paper,
         { title, texts } = paper.definition
       text = reader(texts)
-      document.documentElement.lang = text('lang')
+      document.documentElement.lang = text.lang ?? 'en'
       say('title', title)
       document.title = title
       const isPlanned = election.state === 'scheduled'
       if (!isPlanned && !(election.state === 'open' && awaitsKey(paper))) return paper
       tell(
         '',
-        text('not_begun'),
-        isPlanned && election.opens_at ? `${text('begins', { time: fullDate(election.opens_at, texts.lang) })} ` : '',
-        text('opens'),
+        said('not_begun'),
+        isPlanned && election.opens_at ? said('begins', { time: fullDate(election.opens_at, text.lang) }) : '',
+        said('opens'),
+        hasCode && said('no_ballot_yet'),
       )
     } catch (error) {
       if (!(error instanceof Refusal)) throw error
@@ -63,7 +87,7 @@ async function begun() {
         say('title', 'There is no such election')
         return tell('bad', 'This address leads nowhere.', 'Compare it with the one on your slip of paper.')
       }
-      tell('warn', text('no_answer'), text('keep_open'))
+      tell('warn', said('no_answer'), hasCode && said('cannot_tell'), said('keep_open'))
     }
     await pause(AGAIN_MS)
   }
@@ -101,51 +125,65 @@ function typedCode() {
 }
 
 /**
- * Get a code that is on the roll, and the tracker of the ballot that was cast with it, if any. If the roll cannot be
- * read just now, the voter goes on: the gateway takes ballots in an outage.
+ * Get a code that is on the roll. `standing` is the tracker of its ballot that counts, null if there is none, and
+ * undefined if that cannot be read just now. Then the voter goes on: the gateway takes ballots in an outage.
  * @param {Paper} paper
  * @param {string} given in the link
  */
 async function admitted({ uuid }, given) {
   for (let typed = given || (await typedCode()); ; typed = await typedCode()) {
-    const code = readCode(typed)
+    const code = codeIn(typed)
     if (!code) {
-      tell('bad', text('code_wrong'), text('compare'))
+      tell('bad', said('code_wrong'), said('compare'))
       continue
     }
     const voter = await ask(`${path}/voters/${publicCredentials(uuid, [code])[0]}`).catch(() => null)
     if (!voter || voter.weight) return { code, standing: voter?.tracker, weight: voter?.weight ?? 1 }
-    if (voter.revoked) tell('bad', text('code_void'))
-    else tell('bad', text('code_unknown'), text('compare'))
+    if (voter.revoked) tell('bad', said('code_void'))
+    else tell('bad', said('code_unknown'), said('compare'))
   }
 }
 
+/** Whether to warn that weights can reveal secret votes. Reads the roll only if its sums do not tell; in doubt, warns.
+ * @param {Paper} paper @param {number} weight this voter's */
+async function weightsDiffer({ definition, election: { roll } }, weight) {
+  if (definition.kinds !== 'secret' || !roll || roll.weight === roll.voters) return false
+  return (
+    roll.weight !== weight * roll.voters ||
+    entriesOf(id).then(
+      (all) => areUnequal(weightsOf(all)),
+      () => true,
+    )
+  )
+}
+
 /** Ask the questions, and let the voter review the answers. Returns each question's answer, as `makeBallot` takes it.
- * @param {Paper} paper @param {number | null} end @param {number} weight @returns {Promise<number[][]>} */
-function answersFrom({ definition, trustees }, end, weight) {
+ * @param {Paper} paper @param {number} weight @returns {Promise<number[][]>} */
+async function answersFrom(paper, weight) {
+  const { definition } = paper,
+    end = paper.election.closes_at,
+    isUnequal = await weightsDiffer(paper, weight)
   const { questions, title, revote } = definition,
     isTitled = questions.length > 1 || questions[0].title !== title
   const boxes = questions.map((question, at) => questionBox(text, question, at, isTitled))
   const about = [
-    weight > 1 && `${text('weight', { weight: count(weight) })}.`,
-    end && text('deadline', { time: fullDate(end, definition.texts.lang) }),
-  ]
-  const readers = () => [
-    h('p', { class: 'soft small' }, whoCanRead(text, trustees)),
-    isShuffled(definition) && h('p', { class: 'notice warn small' }, h('span', {}, text('made_public'))),
+    weight > 1 && h('bdi', {}, `${text('weight', { weight: count(weight) })}. `),
+    end ? said('deadline', { time: fullDate(end, text.lang) }) : null,
   ]
   const form = show(
     'form',
+    secrecy(text, paper, isUnequal),
     prose(definition.description),
-    h('p', { class: 'soft small' }, about.filter(Boolean).join(' ')),
-    readers(),
+    h('p', { class: 'soft small' }, about),
     boxes.map((box) => box.element),
     h('button', { class: 'wide' }, text('review')),
   )
+  form.onchange = () => askBeforeLeaving(true)
   const turnTo = (/** @type {HTMLElement} */ part) => {
     for (const one of [form, byId('review')]) one.hidden = one !== part
     /** @type {HTMLElement | null} */
-    part.querySelector('h2, input, select')?.focus()
+    const first = part.querySelector('h2, input, select')
+    first?.focus()
   }
   return new Promise((resolve) => {
     form.onsubmit = (event) => {
@@ -157,15 +195,15 @@ function answersFrom({ definition, trustees }, end, weight) {
       turnTo(
         show(
           'review',
-          h('h2', { tabindex: -1 }, text('review_title')),
+          h('h2', { tabindex: -1 }, said('review_title')),
           pairs(
             questions.map((question, at) => [
               question.title,
               answerLines(text, question, answers[at]).map((line) => h('div', { dir: 'auto' }, line)),
             ]),
           ),
-          h('p', {}, text(revote ? 'changeable' : 'final')),
-          readers(),
+          h('p', {}, said(revote ? 'changeable' : 'final')),
+          secrecy(text, paper, isUnequal),
           button(text('cast'), () => resolve(answers), { class: 'wide' }),
           button(text('back'), () => turnTo(form), { class: 'wide quiet' }),
         ),
@@ -187,7 +225,7 @@ async function ballotOf(paper, code, answers) {
     const { signed, tracker } = signBallot(paper, code, answers)
     return { body: { signed_vote: signed }, tracker }
   }
-  tell('', text('encrypting'))
+  tell('', said('encrypting'))
   await pause(50) // let the browser render the notice before encryption blocks the main thread
   const { packed, tracker } = makeBallot(readElection(paper.encryption), code, answers)
   return { body: { encrypted_vote: packed }, tracker }
@@ -205,8 +243,8 @@ async function showCounted({ body, tracker }, found) {
       const { receipt } = /** @type {any} */ (
         await ask(`${path}/ballot`, { body: { ...body, receipt: true }, wait: WAIT_S }).catch(() => ({}))
       )
-      if (!receipt) return tell('warn', text('no_receipt'))
-      if (receipt.record?.tracker !== tracker) return tell('bad', text('other_ballot'))
+      if (!receipt) return tell('warn', said('no_receipt'))
+      if (receipt.record?.tracker !== tracker) return tell('bad', said('other_ballot'))
       save(`receipt-${id}-${found.ballot_index + 1}.json`, JSON.stringify(receipt, null, 1), 'application/json')
     },
     {},
@@ -217,7 +255,7 @@ async function showCounted({ body, tracker }, found) {
         'figure',
         { class: 'other' },
         qr(`${location.origin}/tx/${found.transaction_hash}`),
-        h('figcaption', { class: 'soft small' }, text('show_help')),
+        h('figcaption', { class: 'soft small' }, said('show_help')),
       ),
     ),
   )
@@ -232,13 +270,13 @@ async function showCounted({ body, tracker }, found) {
   show(
     'counted',
     tick,
-    h('h2', { tabindex: -1 }, text('counted')),
-    h('p', {}, text('tracker'), h('code', { class: 'tracker', dir: 'ltr' }, tracker)),
-    h('p', { class: 'soft small' }, text('tracker_help')),
+    h('h2', { tabindex: -1 }, said('counted')),
+    h('p', {}, said('tracker'), h('code', { class: 'tracker', dir: 'ltr' }, tracker)),
+    h('p', { class: 'soft small' }, said('tracker_help')),
     h(
       'p',
       { class: 'soft small' },
-      text('place', { block: count(found.block_number), ballot: count(found.ballot_index + 1) }),
+      said('place', { block: count(found.block_number), ballot: count(found.ballot_index + 1) }),
     ),
     network && h('p', { class: 'paper' }, text('network'), ' ', h('code', {}, networkMark(network))),
     h(
@@ -249,7 +287,7 @@ async function showCounted({ body, tracker }, found) {
       other,
       button(text('next'), startAnew),
     ),
-    h('p', { class: 'screen soft small' }, text('done')),
+    h('p', { class: 'screen soft small' }, said('done')),
     h(
       'p',
       { class: 'screen small' },
@@ -268,8 +306,13 @@ async function showCounted({ body, tracker }, found) {
  */
 const keptAs = ({ uuid }, code) => `ballot ${publicCredentials(uuid, [code])[0]}`
 
-/** The ballot that this tab has sent for a code. @param {string} name @returns {Ballot | null} */
+/** The encrypted ballot that this tab has sent for a code. @param {string} name @returns {Ballot | null} */
 const keptBallot = (name) => JSON.parse(sessionStorage.getItem(name) ?? 'null')
+
+/** Keep a ballot in this tab, unless it is open and so shows its marks. @param {string} name @param {Ballot} ballot */
+function keepBallot(name, ballot) {
+  if ('encrypted_vote' in ballot.body) sessionStorage.setItem(name, JSON.stringify(ballot))
+}
 
 /**
  * Send a ballot until it is final or refused, and say which.
@@ -278,60 +321,72 @@ const keptBallot = (name) => JSON.parse(sessionStorage.getItem(name) ?? 'null')
  */
 async function cast(ballot, name) {
   byId('form').hidden = true
-  tell('', text('sending'))
-  sessionStorage.setItem(name, JSON.stringify(ballot))
+  tell('', said('sending'))
+  keepBallot(name, ballot)
+  askBeforeLeaving(true)
   try {
     const found = await settle(`${path}/ballot`, ballot.body, (fault) =>
-      tell('warn', text(fault ? 'not_sent' : 'kept'), text('keep_open')),
-    )
+      tell('warn', said(fault ? 'not_sent' : 'kept'), said('keep_open')),
+    ).finally(() => askBeforeLeaving(false))
     if (found.status === 'confirmed' && found.tracker === ballot.tracker && !found.superseded) {
-      sessionStorage.setItem(name, JSON.stringify({ ...ballot, isCounted: true }))
+      keepBallot(name, { ...ballot, isCounted: true })
       return await showCounted(ballot, found)
     }
-    if (found.tracker !== ballot.tracker) tell('bad', text('other_ballot'))
-    else if (found.superseded) tell('warn', text('replaced'), text('used_other'))
-    else tell('bad', text('not_taken'))
+    if (found.tracker !== ballot.tracker) tell('bad', said('other_ballot'))
+    else if (found.superseded) tell('warn', said('replaced'), said('used_other'))
+    else tell('bad', said('not_taken'))
   } catch (error) {
     if (!(error instanceof Refusal)) throw error
-    if (error.code === 'already-cast') tell('warn', text('used'), text('used_help'))
-    else if (error.code === 'election-not-open') tell('warn', text('over'), text('late'))
+    if (error.code === 'already-cast') tell('warn', said('used'), said('used_help'))
+    else if (error.code === 'election-not-open') tell('warn', said('over'), said('late'))
     else if (error.code === 'unlisted-code' || error.code === 'not-on-roll')
-      tell('bad', text('not_taken'), text('code_unknown'))
-    else tell('bad', text('not_taken'), h('span', { lang: 'en' }, error.message))
+      tell('bad', said('not_taken'), said('code_unknown'))
+    else tell('bad', said('not_taken'), h('span', { lang: 'en' }, error.message))
   }
   sessionStorage.removeItem(name)
 }
 
+/**
+ * What has become of a code: the tracker that counts, that there is no ballot, or that we cannot tell.
+ * @param {Paper} paper @param {string | null | undefined} standing see `admitted`
+ */
+function fate({ election }, standing) {
+  if (standing === undefined) return [said('cannot_tell')]
+  if (!standing) return [said(['open', 'delivering'].includes(election.state) ? 'no_ballot_yet' : 'no_ballot')]
+  return [said('counts'), said('used_other'), h('code', { class: 'tracker', dir: 'ltr' }, standing)]
+}
+
+/** Say that voting has ended, and what has become of the voter's code. @param {Paper} paper @param {string} given */
+async function lookBack(paper, given) {
+  const result = h('a', { href: `/elections/${id}` }, text('result'))
+  if (paper.election.state === 'cancelled') return tell('', said('cancelled'), said('none_counts'), result)
+  if (paper.definition.credentials !== 'codes') return tell('', said('over'), result)
+  tell('', said('over'), !given && said('look_up'), result)
+  const { code, standing } = await admitted(paper, given),
+    name = keptAs(paper, code),
+    kept = keptBallot(name)
+  if (kept && !kept.isCounted) return cast(kept, name) // it may have come in time
+  show('form').hidden = true
+  tell('', said('over'), fate(paper, standing), result)
+}
+
 async function main() {
   const given = takeCode(),
-    paper = await begun()
+    paper = await begun(Boolean(given))
   if (!paper) return
-  const { election } = paper,
-    { revote, credentials } = paper.definition
-  if (election.state !== 'open') {
-    const code = readCode(given),
-      name = code ? keptAs(paper, code) : '',
-      kept = keptBallot(name)
-    if (kept && !kept.isCounted && election.state !== 'cancelled') return cast(kept, name) // it may have come in time
-    return tell(
-      '',
-      text(election.state === 'cancelled' ? 'cancelled' : 'over'),
-      h('a', { href: `/elections/${id}` }, text('result')),
-    )
-  }
-  if (credentials !== 'codes') return tell('', text('no_codes'))
+  const { revote, credentials } = paper.definition
+  if (paper.election.state !== 'open') return lookBack(paper, given)
+  if (credentials !== 'codes') return tell('', said('no_codes'))
   byId('notice').hidden = true
   const { code, standing, weight } = await admitted(paper, given),
     name = keptAs(paper, code),
     kept = keptBallot(name)
+  show('form').hidden = true
   if (kept && !(revote && kept.isCounted)) return cast(kept, name)
-  if (standing && !revote) {
-    byId('form').hidden = true
-    return tell('warn', text('used'), text('used_other'), h('code', { class: 'tracker', dir: 'ltr' }, standing))
-  }
-  if (standing) tell('warn', text('replaces'), standing === kept?.tracker ? '' : text('used_other'))
-  else byId('notice').hidden = true
-  await cast(await ballotOf(paper, code, await answersFrom(paper, election.closes_at, weight)), name)
+  if (standing) tell('warn', said(revote ? 'replaces' : 'used'), fate(paper, standing))
+  else show('notice', fate(paper, standing)).className = 'notice'
+  if (standing && !revote) return
+  await cast(await ballotOf(paper, code, await answersFrom(paper, weight)), name)
 }
 
 addEventListener('hashchange', () => location.hash && startAnew()) // a second link to this page loads nothing by itself

@@ -2,7 +2,6 @@
 
 import argparse
 import base64
-import getpass
 import re
 import sys
 from collections.abc import Sequence
@@ -15,13 +14,11 @@ from chain.election.state import ElectionState
 from chain.errors import CommandError, as_command_error
 from chain.secret import archive
 from chain.secret.archive import InvalidArchive
-from chain.secret.ballot import derive_credential
-from chain.secret.codes import read_code
 from chain.secret.group import multiply_base
 from chain.secret.packed import encrypt_and_pack
 from light.definitions import option_number
 from light.record_check import CheckedRecord
-from psephos.commands.election.verify import check_with_options, network_mark, opened
+from psephos.commands.election.verify import ask_credential, check_with_options, network_mark, opened
 from psephos.helpers.output import printable
 from psephos.helpers.trust import add_trust_options
 from serving.keyfiles import random_scalar
@@ -57,9 +54,7 @@ def run(options: argparse.Namespace) -> int:
         marks = marks_of(questions, answers)
     for number, (question, chosen) in enumerate(zip(questions, answers, strict=True), 1):
         _say(f"{number}. {question.title}: {question.in_words(chosen) or '(none)'}")
-    typed = getpass.getpass("your code: ") if sys.stdin.isatty() else sys.stdin.readline()
-    with as_command_error(ValueError):
-        credential = derive_credential(paper.definition.uuid, read_code(typed.strip()))
+    credential = ask_credential(paper.definition.uuid)
     _check_voter(checked, multiply_base(credential))
     if paper.form is None:
         kind, name, ballot = (
@@ -104,6 +99,8 @@ def _read(options: argparse.Namespace) -> CheckedRecord:
         _say(
             f"Any {facts.trustees.threshold} of its {len(facts.trustees.shares)} trustees together can read your vote."
         )
+        if checked.box.has_unequal_weights:
+            _say("Warning: voters have unequal weights here. So the result alone can reveal how you voted.")
     if paper.definition.is_shuffled:
         _say("After the count, your ranks and scores are public, without your name. Rare ones can identify you.")
     return checked

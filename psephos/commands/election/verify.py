@@ -1,9 +1,11 @@
 """`psephos election verify`: checks an election's record or a bare archive, and says exactly what was shown."""
 
 import argparse
+import getpass
 import json
 import os
 import re
+import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -19,11 +21,13 @@ from chain.contracts.elections.storage import Flag
 from chain.election.definition import Definition
 from chain.election.result import QuestionResult, Result, result_of
 from chain.election.state import ElectionState
-from chain.errors import CommandError
+from chain.errors import CommandError, as_command_error
 from chain.secret import archive
 from chain.secret.archive import BLOCK_BYTES, Entry, InvalidArchive, Read, read_entry
 from chain.secret.audit import AuditResult, BallotBox, audit_election
-from chain.secret.ballot import UnsupportedElection
+from chain.secret.ballot import UnsupportedElection, derive_credential
+from chain.secret.codes import read_code
+from chain.secret.group import multiply_base
 from light.overrides import load_overrides
 from light.record_check import CheckedRecord, check_record
 from psephos.commands.election.working import working_lines
@@ -60,6 +64,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("file", type=Path, metavar="FILE", help="the record, or the archive")
     add_trust_options(parser)
     parser.add_argument("--tracker", type=_tracker, metavar="T", help="also check that this ballot counts")
+    parser.add_argument(
+        "--code",
+        action="store_true",
+        help="ask for a voter's code, and show the tracker that counts for it, or that it has no ballot",
+    )
     add_json(parser)
 
 
@@ -81,6 +90,10 @@ def run(options: argparse.Namespace) -> int:
             else:
                 checked, is_trusted = check_with_options(first, read, options)
                 report = _report_record(checked, options.tracker, is_trusted=is_trusted)
+        if options.code and first.name == archive.FIRST_NAME:
+            report.missing.append("A bare archive cannot tell which ballot counts for a code. The record can.")
+        elif options.code:
+            _report_code(report, checked, options.tracker)
     except InvalidArchive as error:
         report = _Report(fault=str(error))
     except UnsupportedElection as error:
@@ -119,6 +132,13 @@ def check_with_options(first: Entry, read: Read, options: argparse.Namespace) ->
         raise CommandError("--override needs --genesis or --genesis-hash")
     overrides = () if trusted is None else load_overrides(options.override, trusted.genesis_hash)
     return check_record(first, read, trusted, overrides), trusted is not None
+
+
+def ask_credential(uuid: str) -> int:
+    """Read a voter's code or link, unseen or from standard input. Returns its secret key; raises CommandError."""
+    typed = getpass.getpass("your code: ") if sys.stdin.isatty() else sys.stdin.readline()
+    with as_command_error(ValueError):
+        return derive_credential(uuid, read_code(typed.rpartition("#")[2].strip()))
 
 
 def network_mark(genesis_hash: bytes) -> str:
@@ -225,6 +245,28 @@ def _report_ballots(report: _Report, box: BallotBox, tracker: str | None, *, is_
         report.fault = f"no ballot has the tracker {tracker}{later}"
     else:
         report.fault = f"the ballot with the tracker {tracker} was replaced by a later one of the same voter"
+
+
+def _report_code(report: _Report, checked: CheckedRecord, tracker: str | None) -> None:
+    """Ask for a code, and say what counts for it. To have no ballot is no fault: its voter may have stayed away."""
+    facts, definition = checked.facts, checked.paper.definition
+    if not definition.has_credentials:
+        raise CommandError(f"--code: the voters of election {facts.stored.id} have no codes; use --tracker")
+    voter = multiply_base(ask_credential(definition.uuid))
+    if not checked.box.weight_of(voter):
+        raise CommandError("this code is not on the record's roll, so it has no ballot: it is mistyped, void or newer")
+    is_cancelled = facts.state is ElectionState.CANCELLED
+    ballot = None if is_cancelled else checked.box.voters.get(voter)
+    report.about["code_tracker"] = ballot.tracker if ballot else None
+    if ballot:
+        report.shown.append(f"A ballot with this code counts. Its tracker is {ballot.tracker}")
+        report.notes.append("If you did not cast that ballot, somebody else has used your code.")
+    else:
+        report.shown.append("This code has no ballot that counts.")
+    if not facts.is_closed and not is_cancelled:
+        report.missing.append("This record cannot tell what came later with this code: fetch it again after the end.")
+    if tracker not in (None, report.about["code_tracker"]):
+        report.fault = report.fault or f"the ballot with the tracker {tracker} does not count for this code"
 
 
 # --- printing ----------------------------------------------------------------------------------------------------
