@@ -70,7 +70,7 @@ async def rewind_gateway(config: GatewayConfig, *, apply: bool) -> Report:
                 return Report(loss)
             gone = (await chain.loss(journal.all_trails(), ())).blocks
             missing = None if journal.reaches_back(gone) else await _missing(config, journal, chain, loss)
-        records = _ends_last(journal.lost(gone))
+        records = _in_order(journal.lost(gone))
         if apply:
             for cache in map(config.state.with_name, ("records", "verdicts")):
                 if cache.exists():
@@ -100,7 +100,7 @@ async def _missing(
 
 
 def _called(record: Accepted, *functions: str) -> int | None:
-    return election_of(CallKind().decode(record.data), *functions) if record.kind == CallKind.name else None
+    return election_of(CallKind.decode(record.data), *functions) if record.kind == CallKind.name else None
 
 
 def _is_delivered(record: Accepted) -> bool:
@@ -108,11 +108,17 @@ def _is_delivered(record: Accepted) -> bool:
     return _called(record, "delivered") is not None
 
 
-def _ends_last(records: Sequence[Accepted]) -> list[Accepted]:
-    """Move each `close` and `cancel` behind the ballots of its election that were delivered after it."""
-    last = {BallotKind.decode(one.data).election: at for at, one in enumerate(records) if one.kind == BallotKind.name}
+def _in_order(records: Sequence[Accepted]) -> list[Accepted]:
+    """Move each `close` and `cancel` behind the ballots of its election that were delivered after it.
+
+    Move each `create` before them: one that was repeated after a crash has the block of its repeat.
+    """
+    cast = [(BallotKind.decode(one.data).election, at) for at, one in enumerate(records) if one.kind == BallotKind.name]
+    first, last = dict(reversed(cast)), dict(cast)
 
     def place(at: int) -> float:
+        if (id_ := _called(records[at], "create")) is not None:
+            return min(at, first.get(id_, at) - 0.25)
         id_ = _called(records[at], "close", "closeAt", "cancel")
         return at if id_ is None else max(at, last.get(id_, -1) + 0.5)
 

@@ -124,7 +124,7 @@ class Gateway:
             in_flight_bytes_max=config.batch.in_flight_bytes_max,
         )
         self.outbox = Outbox(journal, self.sender, self.chain, config.limits)
-        self.outbox.register(CallKind())
+        self.outbox.register(CallKind(self.chain))
         self.callbacks = Callbacks(config.callbacks, lambda: bool(self.pool.doubt))
         self.publications = Publications(config.publications, self.domain)
         self.anchors = AnchorService(

@@ -1,11 +1,16 @@
 """Contract calls as a kind of record, such as the calls that create or close an election."""
 
 import hashlib
+from functools import partial
 
+from chain.block import Header
+from chain.contracts.elections.storage import Flag, read_election
 from gateway.outbox.entry import Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind
 from gateway.outbox.sender import PendingTransaction
-from light.records import ELECTIONS_ABI, CallRecord, call_gas
+from light.definitions import ProvenSlots
+from light.reads import ChainReader
+from light.records import ELECTIONS_ABI, CallRecord, Location, Refusal, call_gas, election_call
 
 
 class CallKind(Kind[CallRecord]):
@@ -15,18 +20,62 @@ class CallKind(Kind[CallRecord]):
     record_type = CallRecord
     is_barrier = True
 
+    def __init__(self, chain: ChainReader) -> None:
+        super().__init__()
+        self._chain = chain
+        self._recovered: set[Entry[CallRecord]] = set()  # pending at the start, so an earlier process may have sent them
+
+    def on_added(self, entry: Entry[CallRecord]) -> None:
+        if entry.pending and entry.sequence >= 0:
+            self._recovered.add(entry)
+
+    def on_dropped(self, entry: Entry[CallRecord]) -> None:
+        self._recovered.discard(entry)
+
     def describe(self, record: CallRecord) -> tuple[bytes, None, int]:
         return hashlib.sha256(self.encode(record)).digest(), None, ENTRY_BYTES + len(record.data)
 
     def encode(self, record: CallRecord) -> bytes:
         return record.to + record.data
 
-    def decode(self, data: bytes) -> CallRecord:
+    @staticmethod
+    def decode(data: bytes) -> CallRecord:
         return CallRecord(data[:20], data[20:])
 
     def pack(self, entries: list[Entry[CallRecord]]) -> PendingTransaction:
         call = entries[0].record
         return PendingTransaction(call.to, call.data, call_gas(call.data), entries)
+
+    async def on_reverted(self, pending: PendingTransaction, refusal: Refusal, header: Header) -> None:
+        """Settle a recovered call as "repeated" if its effect is proven. A rewind would leave out a rejected one.
+
+        Its location is then a block at or after that of the effect, and names no transaction.
+        """
+        (entry,) = pending.entries
+        is_done = partial(self._chain.read_storage, partial(_is_done, entry.record))
+        if refusal.name == "UnknownFunction" and (id_ := election_of(entry.record, "closeAt")) is not None:
+            pending.data = election_call("close", id_).data  # the change of the rules was in lost blocks
+            self.delivery.resend(pending, refusal)
+        elif entry in self._recovered and await self.delivery.ask(is_done):
+            self.delivery.settle([entry], Location(header.number, header.hash, bytes(32)), "repeated")
+        else:
+            self.on_refused(entry, refusal)
+
+
+def _is_done(call: CallRecord, slots: ProvenSlots) -> bool:
+    """Whether an election is as this call would leave it, for the calls whose repeat the chain refuses."""
+    id_ = election_of(call, "create", "close", "closeAt", "cancel")
+    if id_ is None or (election := read_election(slots, id_)) is None:
+        return False
+    if election_of(call, "create") is not None:
+        return election.definition_hash == hashlib.sha256(document_of(call)).digest()
+    return (Flag.CLOSED_EARLY if election_of(call, "cancel") is None else Flag.CANCELLED) in election.flags
+
+
+def document_of(create: CallRecord) -> bytes:
+    """The definition's document in a call of `create`."""
+    begin, end = ELECTIONS_ABI.tail_bytes(create.data, 2)
+    return create.data[begin:end]
 
 
 def election_of(call: CallRecord, *functions: str) -> int | None:

@@ -56,7 +56,7 @@ async def create(gateway: Gateway, body: ElectionBody, wait_s: float) -> tuple[a
             raise not_valid("closes_at", body.closes_at, "a time in the future")
     entry = await _send(gateway, create_call(id_, definition), wait_s)
     if entry.refusal is None:
-        return await _changed(gateway, id_, entry), True
+        return await _changed(gateway, id_, entry), entry.outcome != "repeated"
     if entry.refusal.name == "ElectionExists":
         return await _existing(gateway, body, definition), False
     raise refused(entry.refusal, election_id=show_election_id(id_))
@@ -199,7 +199,7 @@ def _refusal(gateway: Gateway, election: ProvenElection, refusal: Refusal, **ext
 async def _changed(gateway: Gateway, id_: int, entry: Entry[CallRecord]) -> answers.ElectionChanged:
     """The answer to a call that was not refused. It shows the election if the call is final."""
     location = entry.proven
-    place: answers.BlockPlace = {} if location is None else location_view(location)
+    place: answers.BlockPlace = {} if location is None or entry.outcome == "repeated" else location_view(location)
     with contextlib.suppress(NoValidator):  # the change is final all the same
         if location is not None and (election := await gateway.elections.get(id_, fresh=True)) is not None:
             return _confirmed(gateway, election, place)

@@ -10,7 +10,9 @@ from typing import Any
 
 from chain.contracts import members
 from chain.contracts.elections import storage
-from gateway.elections.calls import election_of
+from chain.election.definition import Definition, read_definition
+from chain.rules import NEWEST, rules
+from gateway.elections.calls import document_of, election_of
 from gateway.elections.registry import Elections
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import Outbox
@@ -34,7 +36,8 @@ class Prerequisites:
     async def wait(self, entries: Sequence[Entry[Any]]) -> Refusal | None:
         """Wait while another gateway may bring what is missing. Returns a refusal if the election does not exist.
 
-        So `auto_create` never puts another election in its place. Raises NoValidator.
+        So `auto_create` never puts another election in its place. If somebody else has, that is refused, too: there
+        the marks would count for other options, or the voters could vote again. Raises NoValidator.
         """
         record = entries[0].record
         if isinstance(record, CallRecord):
@@ -52,7 +55,16 @@ class Prerequisites:
             while self._left_s > 0 and not await self._is_ready(id_, entries):
                 await asyncio.sleep(ASK_AGAIN_S)
                 self._left_s -= ASK_AGAIN_S
-        return None if self._elections.known(id_) else Refusal.of_error("UnknownElection", id_)
+        if (election := self._elections.known(id_)) is None:
+            return Refusal.of_error("UnknownElection", id_)
+        if all(_fits(own, election.definition) for own in self._refused(id_, "create")):
+            return None
+        return Refusal("ElectionExists", "its election was in lost blocks, and another one has taken that id since")
+
+    def _refused(self, id_: int, *functions: str) -> list[CallRecord]:
+        """This gateway's rewound calls of these functions for an election, which the chain has refused."""
+        calls = (one.record for one in self._outbox.kind(CallRecord).entries.values() if one.refusal and one.is_rewound)
+        return [call for call in calls if election_of(call, *functions) == id_]
 
     async def _is_ready(self, id_: int, entries: Sequence[Entry[Any]]) -> bool:
         election = await self._elections.get(id_, fresh=True)
@@ -70,7 +82,10 @@ class Prerequisites:
         def has_others(slots: ProvenSlots) -> bool:
             return any(one != self._address and not storage.is_client(slots, one) for one in members.gateways(slots))
 
-        refused = (one for one in self._outbox.kind(CallRecord).entries.values() if one.is_rewound and one.refusal)
-        if any(election_of(one.record, "create", "changeRoll") == id_ for one in refused):
-            return False
-        return await self._chain.read_storage(has_others)
+        return not self._refused(id_, "create", "changeRoll") and await self._chain.read_storage(has_others)
+
+
+def _fits(create: CallRecord, found: Definition) -> bool:
+    """Whether ballots for the election of a `create` mean the same in the one that was `found` in its place."""
+    own = read_definition(document_of(create), rules(NEWEST))
+    return (own.title, own.questions, own.key_check) == (found.title, found.questions, found.key_check)

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from chain.contracts.elections.storage import Flag
 from chain.contracts.proposals import NOBODY, ProposalKind
 from chain.genesis import genesis_document
 from chain.override import Override, override_document
@@ -20,7 +21,7 @@ from gateway.outbox.rewinding import StoppedJournal
 from gateway.rewind import Report, rewind_gateway
 from gateway.service import Gateway
 from light.pool import NoValidator
-from light.records import ELECTIONS_ABI
+from light.records import ELECTIONS_ABI, election_call
 from light.state import VerifiedState
 from serving.forks import Forks
 from tests.support.gateway_network import Caller, Network, client_settings, until
@@ -351,3 +352,45 @@ async def test_monitor_sees_a_fork_although_the_log_is_the_same_again(network: N
     network.go_on(2)
     await rewind(network)
     assert "a fork" in await monitor(1)
+
+
+async def test_calls_whose_outcome_a_kill_has_lost_are_rewound(network: Network) -> None:
+    shared = await two_votes(network)
+    async with network.gateway() as (gateway, api):
+        gateway.outbox.delivery._journal = None  # no outcome reaches the disk
+        await create(api, 2)
+        await vote(api, "a", 2)
+        await api.post("/api/elections/2/close", **WAIT)
+    async with network.gateway() as (gateway, _):
+        await delivers(gateway)
+    await network.lose_blocks(shared + 1)
+    await rewind(network)
+    async with network.gateway() as (gateway, _):
+        await delivers(gateway)
+    assert (calls(network, shared + 1)[:3], network.node.chain.ballots_count) == (["create", "castBatch", "closeAt"], 3)
+
+
+@pytest.mark.parametrize(("options", "counted"), [(["b", "a"], 0), (["a", "b"], 1)])
+async def test_ballots_go_to_no_other_election_with_their_id(network: Network, options: list[str], counted: int) -> None:
+    async with network.gateway() as (_, api):
+        await create(api, 2)
+        await vote(api, "a", 2)
+    await network.lose_blocks(0)
+    async with network.gateway("fresh") as (_, api):
+        await create(api, 2, options=options, description="made again")
+    await rewind(network)
+    async with network.gateway() as (gateway, _):
+        await delivers(gateway)
+    assert network.node.chain.ballots_count == counted
+
+
+async def test_close_of_newer_rules_holds_under_the_older_ones(network: Network, tmp_path: Path) -> None:
+    older = Network(tmp_path / "older", network.client, rules=1)
+    await older.start()
+    try:
+        async with older.gateway() as (gateway, api):
+            await create(api, 2)
+            await gateway.outbox.add(election_call("closeAt", 2, int(time.time()))).final(30)
+            assert Flag.CLOSED_EARLY in (await gateway.elections.require(2)).stored.flags
+    finally:
+        await older.stop()
