@@ -210,7 +210,11 @@ def _earlier_attempt(gateway: Gateway, ballot: Ballot, revote: bool) -> Entry[Ba
         return None
     first, second = ballots.as_sent(last.record), ballots.as_sent(ballot)
     if (first.kind, second.kind) == (KIND_OPEN, KIND_CHOICE) and gateway.elections.known(ballot.election) is None:
-        return last if first.record_id == second.record_id else None  # they cannot be compared, so the chain decides
+        if first.record_id != second.record_id:
+            return None  # they cannot be compared, so the chain decides
+        if first.content.rstrip(b"\0") != bytes(second.content[0]) + b"\1":  # its marks, unless `blank` shifts them
+            raise Unavailable("no-validator", "No validator can provide the election now: try again.")
+        return last
     if same_ballot(first, second, revote=revote):
         ballots.alias(ballot.record_id, last)
         return last

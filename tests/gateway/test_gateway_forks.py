@@ -165,6 +165,7 @@ async def test_either_memory_is_matched_before_a_jump(network: Network, gone: st
         network.revive_all()
         await becomes(gateway, "forked")
         assert ((await vote(api, "lost", wait=0))["status"], gateway.follower.head) == ("pending", head)
+        assert (await api.vote("lost", 1, transaction_id="lost", wait=0)).status_code == (409 if gone == "journal" else 503)
     assert ((await rewind(network)).missing is None) == (gone != "journal")
 
 
