@@ -31,6 +31,7 @@ from light.records import Location, Refusal
 
 SEGMENT_BYTES = 32 << 20
 SEGMENTS_KEPT = 2
+SMALL_SEGMENTS_KEPT = 16  # each start begins a segment, and a few restarts must not delete what a rewind needs
 COPY_BYTES_MAX = 8 << 20
 
 _NAME = re.compile(r"^(\d{12})\.journal$")
@@ -81,7 +82,8 @@ class Replay:
     """All records of the kept segments, by kind and key, in the order in which they were accepted.
 
     `settlings` has the segment and the block of each SETTLED event. `orphans` are the positions of those among them
-    that name a record of a deleted segment. `first` is the oldest ACCEPTED event that is kept.
+    that name a record of a deleted segment. `first` is the oldest ACCEPTED event that is kept. `sizes` has the
+    bytes of each segment's events.
     """
 
     records: dict[tuple[str, bytes], Replayed] = field(default_factory=dict)
@@ -91,6 +93,7 @@ class Replay:
     settlings: list[tuple[int, BlockId]] = field(default_factory=list)
     orphans: set[int] = field(default_factory=set)
     first: Accepted | None = None
+    sizes: dict[int, int] = field(default_factory=dict)
 
     def trails(self, settlings: set[int] | None = None) -> list[Trail]:
         """The blocks of these SETTLED events; by default, those from which the gateway would answer.
@@ -143,6 +146,7 @@ class Segments:
         self._descriptor: int | None = None
         self._salted = 0  # the open file's salt
         self._written = 0
+        self._sizes = dict(self.replay.sizes)  # about the bytes of each closed segment
         # Maps each kept segment, oldest first, to its number of pending records.
         self._unsettled = dict.fromkeys(segment_numbers(folder, disk), 0)
         self._segment_of: dict[int, int] = {}  # pending records: sequence number → segment
@@ -234,13 +238,15 @@ class Segments:
         """Close the current segment. A later write begins a new one."""
         if self._descriptor is not None:
             descriptor, self._descriptor = self._descriptor, None
+            self._sizes[self._segment - 1] = self._written
             self._disk.close(descriptor)
 
     def _delete_settled(self) -> None:
         """Delete surplus segments, oldest first. Stop at the first segment that has a pending record."""
         while len(self._unsettled) > self._segments_kept + 1 and self.may_delete():
             oldest = next(iter(self._unsettled))
-            if self._unsettled[oldest]:
+            has_room = sum(self._sizes.values()) < self._segments_kept * self._segment_bytes
+            if self._unsettled[oldest] or (has_room and len(self._unsettled) <= SMALL_SEGMENTS_KEPT):
                 break
             try:
                 self._delete(oldest)
@@ -256,6 +262,7 @@ class Segments:
         self._disk.sync_folder(self.folder)
         self._disk.unlink(self.folder / segment_name(number))
         self._unsettled.pop(number, None)
+        self._sizes.pop(number, None)
 
     def forget_unsettled(self, *, before: int) -> None:
         """Stop counting records as pending if their sequence number is below `before`.
@@ -343,6 +350,7 @@ def _replay_segment(
         frames = frames[: links.index(follower)]
     replay.next_sequence = start.first_sequence
     replay.link = start.link
+    replay.sizes[start.segment] = sum(len(body) for body, _ in frames)
     for body, link in frames:
         for event in decode_body(body, replay.next_sequence, name):
             if isinstance(event, Accepted):

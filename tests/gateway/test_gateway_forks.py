@@ -36,8 +36,9 @@ WAIT = {"Prefer": "wait=20"}
 
 
 @pytest.fixture(autouse=True)
-def soon_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
+def soon_ahead_and_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("light.history.AHEAD_AFTER_S", 0.2)
+    monkeypatch.setattr("gateway.outbox.segments.SMALL_SEGMENTS_KEPT", 3)
 
 
 async def vote(api: Caller, voter: str, election: int = 1, wait: float = 20) -> dict[str, Any]:

@@ -165,6 +165,17 @@ def test_rotation_deletes_only_what_is_settled(tmp_path: Path) -> None:
     assert again.next_sequence == 5
 
 
+@pytest.mark.parametrize(("segment_bytes", "kept"), [(1 << 20, 16), (300, 3)])
+def test_restarts_keep_small_segments(segment_bytes: int, kept: int) -> None:
+    disk = FragileDisk()
+    for n in range(20):
+        journal = Segments(FOLDER, DOMAIN, disk=disk, segment_bytes=segment_bytes)
+        (sequence,) = write_ballots(journal, range(n, n + 1))
+        journal.write([encode_settled(Settled(LOCATION, "accepted", ((sequence, n),)))], accepted=0, settled=[sequence])
+        journal.close()
+    assert len(disk.names(FOLDER)) == kept
+
+
 def segments(tmp_path: Path, count: int = 3) -> list[Path]:
     journal = Segments(tmp_path, DOMAIN, disk=Disk(), segment_bytes=1)
     for n in range(count):
