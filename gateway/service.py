@@ -156,9 +156,7 @@ class Gateway:
 
     def _load_state(self, genesis: Genesis) -> VerifiedState:
         overrides = load_overrides(self.config.overrides, self.domain.genesis_hash)
-        state = load_state(self.config.state, self.domain, genesis, overrides)
-        state.sets.check_overrides_fit(state.head.header)
-        return state
+        return load_state(self.config.state, self.domain, genesis, overrides)
 
     def hold(self, lock: FileLock) -> None:
         """Keep a lock as long as the gateway runs."""

@@ -6,6 +6,7 @@ blocks for AHEAD_AFTER_S. What follows for readers and senders is written into t
 """
 
 import contextlib
+import logging
 import math
 import time
 from bisect import bisect_left
@@ -18,11 +19,14 @@ from typing import Literal
 from chain.errors import PeerError
 from chain.finality import quorum
 from chain.fork import Fork
+from chain.override import OverrideError
 from light.follower import Follower
 from light.pool import Pool, Validator
 from light.proofs import FinalBlock
 from light.rpc_client import ValidatorRefusal, gather_answers
 from serving.forks import Forks
+
+log = logging.getLogger(__name__)
 
 AHEAD_AFTER_S = 10.0
 FOLLOWED_MAX = 2_048  # beyond this, ever fewer of the older blocks are remembered
@@ -66,6 +70,12 @@ class History:
         self.newest = head.number  # the height of the newest block that is remembered
         self.status: Status = "forked" if forks.is_losing else ""
         self.is_backed = False  # whether the validators have just shown that nothing which is remembered is lost
+        self._overridden = ""  # why an override rules out the remembered head; then it is forked, whoever answers
+        try:
+            follower.sets.check_overrides_fit(head)
+        except OverrideError as error:
+            self._overridden = str(error)
+            log.error("%s", error)
         pool.witness = self
         follower.watchers.append(self._note)
         self.remember(*([(fork.height, fork.ours)] for fork in forks.open))
@@ -78,9 +88,10 @@ class History:
         self.judge()
 
     def concerns(self) -> list[str]:
-        """A sentence for each open fork, and for being ahead."""
+        """A sentence for each open fork, and for being ahead or overridden."""
         ahead = f"ahead: {self._pool.doubt}. If it is lost for good, run `psephos rewind` (docs/OPERATIONS.md, Forks)"
-        return [*map(self.forks.describe, self.forks.open), *[ahead] * (self.status == "ahead")]
+        stopped = ahead if self.status == "ahead" else self._overridden
+        return [*map(self.forks.describe, self.forks.open), *[stopped] * bool(stopped)]
 
     async def meet(self) -> None:
         """Probe all validators, before the follower starts. If they differ among themselves, it will join the most."""
@@ -166,10 +177,10 @@ class History:
         elif having or not self.status:
             self._lacking_since_s = math.inf
         is_ahead = now_s - self._lacking_since_s >= AHEAD_AFTER_S
-        self.status = "forked" if self.forks.is_losing else "ahead" if is_ahead else ""
+        self.status = "forked" if self.forks.is_losing or self._overridden else "ahead" if is_ahead else ""
         pool.is_forked = self.status == "forked"
         if pool.is_forked:
-            pool.held_height, pool.doubt = -1, self.forks.describe(self.forks.open[-1])
+            pool.held_height, pool.doubt = -1, self._overridden or self.forks.describe(self.forks.open[-1])
         elif is_ahead or (lacking and not having):
             pool.held_height = max((present[one].shared for one in lacking), default=pool.held_height)
             pool.doubt = f"the validators that answer lack block {self.newest}, which was verified here"

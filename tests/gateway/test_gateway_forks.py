@@ -295,6 +295,12 @@ async def test_rewind_and_receipts_obey_an_override(network: Network, tmp_path: 
     network.go_on(2)
     with pytest.raises(NoValidator):
         await rewind(network)
+    network.kill_all()
+    async with network.gateway(overrides=(file,)) as (_, api):
+        ready = (await api.get("/ready")).json()
+        assert (ready["status"], (await vote(api, "lost", wait=0))["status"]) == ("forked", "pending")
+        assert "psephos rewind" in ready["concerns"][0]
+    network.revive_all()
     assert len((await rewind(network, overrides=(file,))).records) == 1
     async with network.gateway(overrides=(file,)) as (gateway, api):
         await delivers(gateway)
