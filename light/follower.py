@@ -221,8 +221,8 @@ class Follower:
         """Ask one validator for the blocks after the head. Returns whether to ask again at once."""
         height = self.head.header.number
         if validator.height - height > self._jump_heights:
-            await self._pool.probe(validator)  # no parent's hash will show that its chain still has our head
-            return validator.reachable and not validator.lacks and await self._jump(validator)
+            # No parent's hash will show that its chain still has our head.
+            return await self._shares_history(validator) and await self._jump(validator)
         claimed = validator.height
         is_waiting = validator.reachable and 0 <= self._pool.best_height() <= height  # the next block is not made yet
         items = await self._poll_blocks(validator, height + 1)
@@ -234,7 +234,7 @@ class Follower:
             wanted = self._wants_blocks()
             block = _block(item, contents=wanted)
             if block.header.parent_hash != self.head.header.hash:
-                await self._pool.probe(validator)  # a fork is not wrong data
+                await self._shares_history(validator)  # a fork is not wrong data
                 if validator.is_forked or not validator.reachable:
                     return False
             check_next(self.head, block, self.domain, contents=wanted)
@@ -248,6 +248,18 @@ class Follower:
                 self._on_jump()
             await asyncio.sleep(0)
         return bool(items)
+
+    async def _shares_history(self, validator: Validator) -> bool:
+        """Probe a validator. It is a fault if it shows neither the remembered blocks nor a fork.
+
+        Otherwise one that only claims a great height would be asked first, and waited for, again and again.
+        """
+        was_reachable = validator.reachable
+        await self._pool.probe(validator)
+        shares = validator.reachable and not validator.lacks
+        is_behind = self._pool.witness is not None and validator.height < self._pool.witness.newest
+        validator.faults += was_reachable and not (shares or is_behind or validator.is_forked)
+        return shares
 
     def _note_time(self, header: Header, *, is_new: bool) -> None:
         """Learn the validators' time from a block. `is_new`: the follower was already waiting for it."""
