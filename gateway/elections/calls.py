@@ -23,7 +23,9 @@ class CallKind(Kind[CallRecord]):
     def __init__(self, chain: ChainReader) -> None:
         super().__init__()
         self._chain = chain
-        self._recovered: set[Entry[CallRecord]] = set()  # pending at the start, so an earlier process may have sent them
+        self._recovered: set[Entry[CallRecord]] = (
+            set()
+        )  # pending at the start, so an earlier process may have sent them
 
     def on_added(self, entry: Entry[CallRecord]) -> None:
         if entry.pending and entry.sequence >= 0:

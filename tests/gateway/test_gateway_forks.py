@@ -166,7 +166,9 @@ async def test_either_memory_is_matched_before_a_jump(network: Network, gone: st
         network.revive_all()
         await becomes(gateway, "forked")
         assert ((await vote(api, "lost", wait=0))["status"], gateway.follower.head) == ("pending", head)
-        assert (await api.vote("lost", 1, transaction_id="lost", wait=0)).status_code == (409 if gone == "journal" else 503)
+        assert (await api.vote("lost", 1, transaction_id="lost", wait=0)).status_code == (
+            409 if gone == "journal" else 503
+        )
     assert ((await rewind(network)).missing is None) == (gone != "journal")
 
 
@@ -379,7 +381,9 @@ async def test_calls_whose_outcome_a_kill_has_lost_are_rewound(network: Network)
 
 
 @pytest.mark.parametrize(("options", "counted"), [(["b", "a"], 0), (["a", "b"], 1)])
-async def test_ballots_go_to_no_other_election_with_their_id(network: Network, options: list[str], counted: int) -> None:
+async def test_ballots_go_to_no_other_election_with_their_id(
+    network: Network, options: list[str], counted: int
+) -> None:
     async with network.gateway() as (_, api):
         await create(api, 2)
         await vote(api, "a", 2)
