@@ -64,6 +64,8 @@ class Rules:
     """Whether the trustees of an unfinished election stay members, however many ceremonies follow."""
     fingerprints_definition: bool = False
     """Whether Belenios' `description` ends with the definition's hash, so that each secret ballot commits to it."""
+    elects_strictly: bool = False
+    """Whether options that nobody supports are left out of a count, and Schulze's method leaves every tie open."""
 
     def secret_gas(self, bytes_count: int) -> int:
         """The gas for one transaction's secret ballots, whose packed records have `bytes_count` bytes in total."""
@@ -92,12 +94,15 @@ _SECOND = replace(
     _FIRST,
     version=2,
     definition_fields=(*_FIRST.definition_fields, "organiser"),
+    question_fields=(*_FIRST.question_fields, "majority_to_win", "none_of_the_above"),
+    option_fields=(*_FIRST.option_fields, "ratio"),
     validators_create=False,
     schedule_s_max=11 * 366 * 86_400,  # a year more than a gateway allows by its own clock
     close_ahead_s_max=15,
     watches_late_ballots=True,
     keeps_trustees=True,
     fingerprints_definition=True,
+    elects_strictly=True,
 )
 _VERSIONS: tuple[Rules, ...] = (_FIRST, _SECOND)
 NEWEST = len(_VERSIONS)

@@ -122,6 +122,7 @@ class OptionAnswer(Answer):
 
     name: Annotated[str, Field(examples=["Ada"])]
     description: Annotated[str, Field(examples=[""])]
+    ratio: NotRequired[Annotated[str, Field(description="by how much it must beat `none_of_the_above`")]]
 
 
 class QuestionAnswer(Answer):
@@ -138,6 +139,8 @@ class QuestionAnswer(Answer):
     blank: Annotated[bool, Field(examples=[False])]
     seats: Annotated[int, Field(examples=[1])]
     majority: Annotated[str | None, Field(examples=[None])]
+    majority_to_win: NotRequired[Annotated[str, Field(description="the share that each winner needs")]]
+    none_of_the_above: NotRequired[Annotated[int, Field(description="the option that each winner must beat, from 0")]]
     random_order: Annotated[bool, Field(examples=[False])]
 
 
@@ -468,6 +471,14 @@ class QuestionTally(MethodFields):
     blank_count: Annotated[int | None, Field(description="the blank weight; null until counted", examples=[0])]
     winners: Annotated[list[str], Field(description="the options that are certain to win", examples=[["Ada"]])]
     tied: Annotated[list[str], Field(description="the options that tie for the remaining seats", examples=[[]])]
+    unfilled: Annotated[
+        int | None,
+        Field(description="the seats for which nobody is elected or tied; null without verdicts", examples=[0]),
+    ]
+    note: Annotated[
+        str | None,
+        Field(description="under version 1 of the rules: what version 2 would give, if that differs", examples=[None]),
+    ]
     passed: Annotated[
         bool | None, Field(description="whether a motion has its majority and the quorum; else null", examples=[None])
     ]

@@ -351,10 +351,16 @@ class OptionBody(Body):
 
     name: _Option = Field(description=f"1 to {OPTION_BYTES_MAX} bytes in UTF-8")
     description: _Description = Field("", description=f"plain text, at most {DESCRIPTION_BYTES_MAX:,} bytes in UTF-8")
+    ratio: str | None = Field(
+        None,
+        pattern=f"^{FRACTION_PATTERN}$",
+        description="only for `schulze` with `none_of_the_above`: at least so many times as much weight (like `3/1`, "
+        "at least 1) must prefer this option to that one as the reverse",
+    )
 
 
 def _option(option: str | OptionBody) -> Option:
-    return Option(option) if isinstance(option, str) else Option(option.name, option.description)
+    return Option(option) if isinstance(option, str) else Option(option.name, option.description, option.ratio)
 
 
 def _different(options: list[str | OptionBody]) -> list[str | OptionBody]:
@@ -425,6 +431,19 @@ class QuestionBody(_Asked):
         pattern=f"^(simple|{FRACTION_PATTERN})$",
         description="makes the question a motion with one seat. Its first option needs more than half (`simple`), or "
         "at least this fraction (like `2/3`, at most 1), of the weight that is not blank",
+    )
+    majority_to_win: str | None = Field(
+        None,
+        pattern=f"^(simple|{FRACTION_PATTERN})$",
+        description="only if the question chooses and is no motion: the share of the weight that is not blank which "
+        "each winner needs, written like `majority`",
+    )
+    none_of_the_above: OptionalInteger = Field(
+        None,
+        ge=0,
+        le=OPTIONS_MAX - 1,
+        description="the number of an option, from 0, that is never elected and that each winner must beat; not for "
+        "a motion, `stv` or `star`",
     )
     random_order: bool = Field(False, description="whether pages shuffle the options for each voter")
 

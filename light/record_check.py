@@ -19,6 +19,7 @@ from chain.election.content import KIND_OPEN, KIND_SEALED, Paper, kinds_taken, t
 from chain.election.definition import DEFINITION_BYTES_MAX, uuid_of
 from chain.election.question import marks_count
 from chain.election.result import Result, Rows, Sums, result_of, rows_of
+from chain.election.state import ElectionState
 from chain.override import Override
 from chain.secret import archive
 from chain.secret.archive import BLOCK_BYTES, Entry, Event, InvalidArchive, Read, read_entry, read_exactly
@@ -62,7 +63,8 @@ class CheckedRecord(NamedTuple):
     @property
     def result(self) -> Result:
         """The result of the ballots so far. It has no counts until a secret election is counted."""
-        return result_of(self.paper.definition, self.facts.sums, self.facts.roll.weight)
+        cancelled = self.facts.state is ElectionState.CANCELLED
+        return result_of(self.paper.definition, self.facts.sums, self.facts.roll.weight, cancelled=cancelled)
 
 
 def check_record(first: Entry, read: Read, trusted: Domain | None, overrides: Sequence[Override] = ()) -> CheckedRecord:

@@ -61,6 +61,7 @@ class Facts(NamedTuple):
     encrypted: tuple[Ciphertext, ...] = ()
     decryptions: tuple[tuple[int, bytes], ...] = ()
     board: Board | None = None
+    trustee_addresses: tuple[bytes, ...] = ()
 
     @property
     def key(self) -> bytes | None:
@@ -86,6 +87,7 @@ def read_facts(slots: StorageReader, id_: int, timestamp: int) -> Facts | None:
     places = [(number, counting.decryption_slot(stored, number)) for number in counting.decrypters(stored)]
     return facts._replace(
         trustees=None if key is None else trustees.group_of(slots, key),
+        trustee_addresses=() if key is None else tuple(key.members),
         encrypted=tuple(storage.read_encrypted(slots, stored)),
         decryptions=tuple((number, storage.read_hash(slots, slot)) for number, slot in places),
         board=board.read_board(slots, stored) if stored.is_shuffled else None,

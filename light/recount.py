@@ -21,6 +21,7 @@ from chain.election.box import Counted, LastBallots, NotCounted
 from chain.election.content import Paper
 from chain.election.question import marks_count
 from chain.election.result import Result, Sums, result_of
+from chain.election.state import ElectionState
 from chain.receipt import TransactionReceipt
 from chain.secret.ballot import Ciphertext
 from chain.secret.batch import add_weighted
@@ -258,7 +259,10 @@ class Auditor:
                 audit.checks |= {"certificates": True, "roots": True}
             audit.checks |= await asyncio.to_thread(recount.checks, tally.sums, encrypted, tally.roll, tally.log_root)
             audit.sums, audit.ballots = await asyncio.to_thread(recount.sums), recount.log.size
-            audit.result = await asyncio.to_thread(result_of, election.definition, audit.sums, recount.roll_weight)
+            cancelled = tally.state is ElectionState.CANCELLED
+            audit.result = await asyncio.to_thread(
+                result_of, election.definition, audit.sums, recount.roll_weight, cancelled=cancelled
+            )
             audit.status = "complete"
             failed = [name for name, holds in audit.checks.items() if not holds]
             if failed:

@@ -9,6 +9,7 @@ A process uses it in this order:
   `fairness` keeps one caller from taking everything.
 - **Working.** `tasks` and `workers` run things in the background, and `files` and `frames` write durably.
   `histogram` and `metrics` measure. `forks` names and remembers forks. `links` describes cuts for experiments.
+  `cells` keeps formulas out of CSV files.
 - **Asking others.** `fetching` bounds the size of another server's answer, and `documents` the work of parsing JSON.
 - **Stopping.** `stopping` turns a signal into an orderly end. `outputs` keeps a closed terminal from causing one.
 

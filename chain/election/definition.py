@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
 from fractions import Fraction
 from hashlib import sha256
-from typing import Any
+from typing import Any, TypeGuard
 
 from chain.domain import Domain
 from chain.election.question import (
@@ -268,6 +268,28 @@ def _check_question(one: Question, path: str, allowed: Rules) -> None:
     _flag(one.random_order, f"{path}.random_order")
     if one.majority not in (None, "simple"):
         _fraction(one.majority, f"{path}.majority", "simple, or ")
+    _check_hurdles(one, path)
+
+
+def _check_hurdles(one: Question, path: str) -> None:
+    """Check the fields that ask more of a winner than to come first."""
+    chooses, is_schulze, nobody = one.is_summed and one.majority is None, one.method == "schulze", one.none_of_the_above
+    why = f"the question is {'a motion' if one.is_summed else f'counted by {one.method}'}"
+    if not chooses:
+        _one_of(one.majority_to_win, f"{path}.majority_to_win", (None,), why)
+    elif one.majority_to_win not in (None, "simple"):
+        _fraction(one.majority_to_win, f"{path}.majority_to_win", "simple, or ")
+    if not chooses and not is_schulze:
+        _one_of(nobody, f"{path}.none_of_the_above", (None,), why)
+    elif nobody is not None:
+        _number(nobody, f"{path}.none_of_the_above", 0, len(one.options) - 1)
+    for number, option in enumerate(one.options):
+        if (ratio := option.ratio) is not None:
+            where = f"{path}.options[{number}].ratio"
+            needs = "none: a ratio needs Schulze's method, and another option as none_of_the_above"
+            _require(is_schulze and nobody not in (None, number), where, _shown(ratio), needs)
+            holds = _is_fraction(ratio) and Fraction(ratio) >= 1
+            _require(holds, where, _shown(ratio), "a fraction like 3/1 that is at least 1")
 
 
 def _require(holds: bool, path: str, found: str, expected: str) -> None:
@@ -307,6 +329,10 @@ def _flag(value: object, path: str) -> None:
     _require(type(value) is bool, path, _shown(value), "true or false")
 
 
+def _is_fraction(value: object) -> TypeGuard[str]:
+    return isinstance(value, str) and bool(re.fullmatch(FRACTION_PATTERN, value))
+
+
 def _fraction(value: object, path: str, other: str = "") -> None:
-    holds = isinstance(value, str) and bool(re.fullmatch(FRACTION_PATTERN, value)) and Fraction(value) <= 1
+    holds = _is_fraction(value) and Fraction(value) <= 1
     _require(holds, path, _shown(value), f"{other}a fraction like 2/3 that is at most 1")

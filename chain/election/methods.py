@@ -1,7 +1,7 @@
 """The methods that count ranked and scored ballots: Schulze, Scottish STV and Bloc STAR. All in whole numbers.
 
 Each takes `Ballots`: the valid ballots of one question that are not blank. Options are known by their numbers, from 0.
-`docs/ELECTIONS.md` states the rules.
+`among` are the options that take part, by default all. `docs/ELECTIONS.md` states the rules.
 """
 
 from collections import Counter
@@ -55,29 +55,40 @@ _RANKS_AS_MARKS = bytes([0, *range(255, 0, -1)])  # the better the rank, the hig
 
 
 class Schulze(NamedTuple):
-    """`order` has groups of options that tie, the best first."""
+    """`order` has groups of options that tie, the best first. `beats` has each (a, b) where a's path is stronger."""
 
     order: list[list[int]]
-    pairs: Table
+    beats: set[tuple[int, int]]
+
+    def seated(self, seats: int) -> tuple[list[int], list[int]]:
+        """The options that win however the ties are broken, the best first; and those that may win."""
+        among = [one for group in self.order for one in group]
+        sure = [a for a in among if len(among) - sum((a, b) in self.beats for b in among) <= seats]
+        return sure, [a for a in sorted(among) if a not in sure and sum((b, a) in self.beats for b in among) < seats]
 
 
-def schulze(ballots: Ballots, options: int, *, ignores_unranked: bool) -> Schulze:
+def pairs_of_ranks(ballots: Ballots, options: int, *, ignores_unranked: bool) -> Table:
+    """Compare ranks. An option without one is below all ranked ones, or with `ignores_unranked` compared with none."""
+    rows = ((row.translate(_RANKS_AS_MARKS), weight) for row, weight in ballots.items())
+    return _pairs(rows, options, least=int(ignores_unranked))
+
+
+def schulze(pairs: Table, among: Sequence[int] | None = None) -> Schulze:
     """Schulze's method with winning votes (Social Choice and Welfare 36, 2011). It draws no lots.
 
-    An option without a rank is below all ranked ones, or with `ignores_unranked` is compared with none. Each group of
-    the order has the options that no remaining option beats by a stronger path.
+    Each group of the order has the options that no remaining option beats by a stronger path.
     """
-    rows = ((row.translate(_RANKS_AS_MARKS), weight) for row, weight in ballots.items())
-    pairs, left = _pairs(rows, options, least=int(ignores_unranked)), list(range(options))
-    paths = [[pairs[a][b] if pairs[a][b] > pairs[b][a] else 0 for b in left] for a in left]
+    options = range(len(pairs))
+    left = list(options if among is None else among)
+    paths = [[pairs[a][b] if pairs[a][b] > pairs[b][a] else 0 for b in options] for a in options]
     for via in left:
         for a in left:
-            paths[a] = [max(paths[a][b], min(paths[a][via], paths[via][b])) for b in left]
-    order = []
+            paths[a] = [max(paths[a][b], min(paths[a][via], paths[via][b])) for b in options]
+    order, beats = [], {(a, b) for a in left for b in left if paths[a][b] > paths[b][a]}
     while left:
         order.append([a for a in left if all(paths[a][b] >= paths[b][a] for b in left)])
         left = [a for a in left if a not in order[-1]]
-    return Schulze(order, pairs)
+    return Schulze(order, beats)
 
 
 # --- STV ---------------------------------------------------------------------------------------------------------
@@ -104,7 +115,7 @@ class Stv(NamedTuple):
     stages: list[Stage]
 
 
-def stv(ballots: Ballots, options: int, seats: int) -> Stv:
+def stv(ballots: Ballots, options: int, seats: int, among: Sequence[int] | None = None) -> Stv:
     """The single transferable vote by rules 45 to 52 of the Scottish Local Government Elections Order 2007, schedule 1.
 
     A ballot with the weight w counts as w ballot papers. The papers of the last excluded option are transferred too,
@@ -112,6 +123,8 @@ def stv(ballots: Ballots, options: int, seats: int) -> Stv:
     """
     quota = sum(ballots.values()) // (seats + 1) + 1  # rule 46
     count, lot = _Parcels(options), lot_order(ballots, options)
+    if among is not None:
+        count.continuing, seats = set(among), min(seats, len(among))
     count.transfer((bytes(preferences(row)), VOTE, weight) for row, weight in ballots.items())  # rule 45
     stages: list[Stage] = []
     stage, totals = Stage((), ()), count.totals
@@ -195,7 +208,7 @@ class Star(NamedTuple):
     runoffs: list[Runoff]
 
 
-def star(ballots: Ballots, options: int, seats: int, highest: int) -> Star:
+def star(ballots: Ballots, options: int, seats: int, highest: int, among: Sequence[int] | None = None) -> Star:
     """Bloc STAR, with the Official Tiebreaker Protocol (https://www.starvoting.org/ties). `highest` is the top score.
 
     For each seat, the two highest totals among the remaining options meet in a run-off. A tie of totals eliminates
@@ -203,15 +216,15 @@ def star(ballots: Ballots, options: int, seats: int, highest: int) -> Star:
     the weight that gave the top score decides, and then the lot.
     """
     pairs, lot = _pairs(ballots.items(), options, least=0), lot_order(ballots, options)
-    left = list(range(options))
-    given: list[Counter[int]] = [Counter() for _ in left]
+    left = list(range(options) if among is None else among)
+    given: list[Counter[int]] = [Counter() for _ in range(options)]
     for row, weight in ballots.items():
         for counter, score in zip(given, row, strict=True):
             counter[score] += weight
     scores = [sum(score * weight for score, weight in counter.items()) for counter in given]
     tops = [counter[highest] for counter in given]
     runoffs = []
-    for _ in range(seats):
+    for _ in range(min(seats, len(left))):
         finalists, by_lot = _finalists(left, scores, pairs, tops, lot)
         preferred = {one: sum(pairs[one][other] for other in finalists) for one in finalists}
         merits = {one: (preferred[one], scores[one], tops[one]) for one in finalists}

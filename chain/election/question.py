@@ -24,10 +24,11 @@ class InvalidAnswer(ValueError):
 
 
 class Option(NamedTuple):
-    """Something that a voter can choose."""
+    """Something that a voter can choose. `ratio` (like "3/1") is by how much it must beat "none of the above"."""
 
     name: str
     description: str = ""
+    ratio: str | None = None
 
 
 class Question(NamedTuple):
@@ -40,6 +41,9 @@ class Question(NamedTuple):
     If `type` is "rank" or "score", the voter gives ranks or scores instead, and `method` finds the winners. `max` is
     then the highest score. Under Schulze's method, options without a rank are "last" or "ignored" (`unranked`). Such
     an answer is blank if it marks nothing. `min`, `blank`, `majority`, and the `max` of ranks, keep their defaults.
+
+    `majority_to_win`, written like `majority`, is what each winner of a question that chooses needs. The option with
+    the number `none_of_the_above` is never elected, and each winner must beat it: in votes, or in Schulze's pairs.
     """
 
     title: str
@@ -54,6 +58,8 @@ class Question(NamedTuple):
     type: str = "choose"
     method: str | None = None
     unranked: str | None = None
+    majority_to_win: str | None = None
+    none_of_the_above: int | None = None
 
     @property
     def is_summed(self) -> bool:

@@ -55,6 +55,8 @@ class QuestionResult(NamedTuple):
 
     `winners` are certain, and the best comes first. `tied` are the options that tie for the remaining seats. A motion
     has neither, but says whether it `passed`. Until the election is counted, there are no counts and no verdicts.
+    `unfilled` is the number of seats for which nobody is elected or tied; None without verdicts. `note` tells people
+    what today's count would give, if an election of version 1 keeps other winners.
 
     `working` shows how a question that ranks or scores was counted, as JSON: `method`, `seats`, `invalid_count`, `lot`,
     and with the verdicts the method's own fields (`docs/ELECTIONS.md`).
@@ -67,6 +69,14 @@ class QuestionResult(NamedTuple):
     tied: tuple[str, ...] = ()
     passed: bool | None = None
     working: Mapping[str, Any] | None = None
+    unfilled: int | None = None
+    note: str | None = None
+
+    def without_winners(self) -> "QuestionResult":
+        """The result without anything that names a winner."""
+        kept = ("method", "seats", "invalid_count")
+        working = self.working and {name: self.working[name] for name in kept} | {"lot": False}
+        return self._replace(winners=(), tied=(), working=working, unfilled=None, note=None)
 
     def document(self) -> dict[str, Any]:
         """The result as JSON, with the fields of `working` beside the others."""
@@ -95,12 +105,17 @@ def result_of(definition: Definition, sums: Sums, roll_weight: int, *, cancelled
     if sums.marks is None:
         return Result(sums.voters, sums.weight, met, tuple(map(_uncounted, definition.questions)))
     decides, plain, questions = not cancelled and definition.kinds != "sealed", iter(sums.rows), []
+    strictly = definition.rules.elects_strictly
     for question, row in rows(definition.questions, sums.marks):
         if question.is_summed:
-            one = _counted(question, row, sums.weight - sums.sealed_weight, has_quorum=met is not False)
+            one = _counted(
+                question, row, sums.weight - sums.sealed_weight, has_quorum=met is not False, strictly=strictly
+            )
             questions.append(one if decides else QuestionResult(one.title, one.results, one.blank_count))
+        elif sums.rows:
+            questions.append(_by_method(question, next(plain), decides=decides, strictly=strictly))
         else:
-            questions.append(_by_method(question, next(plain), decides=decides) if sums.rows else _uncounted(question))
+            questions.append(_uncounted(question))
     return Result(sums.voters, sums.weight, met, tuple(questions))
 
 
@@ -120,14 +135,35 @@ def _options(question: Question, counts: Sequence[int], base: int) -> tuple[Opti
     return tuple(OptionResult(number, name, count, percentage(count, base)) for number, (name, count) in named)
 
 
-def _counted(question: Question, row: Sequence[int], weight: int, *, has_quorum: bool) -> QuestionResult:
+def _counted(
+    question: Question, row: Sequence[int], weight: int, *, has_quorum: bool, strictly: bool
+) -> QuestionResult:
     blank, counts = row[0] if question.blank else 0, row[question.blank :]
     base = weight - blank
     result = QuestionResult(question.title, _options(question, counts, base), blank)
     if question.majority is not None:
-        return result._replace(passed=has_quorum and _reaches(counts[0], question.majority, base))
-    winners, tied = methods.best_of(list(range(len(counts))), counts, question.seats)
-    return result._replace(winners=_named(question, winners), tied=_named(question, tied))
+        return result._replace(passed=has_quorum and _reaches(counts[0], question.majority, base), unfilled=0)
+    needed, options = question.majority_to_win, list(range(len(counts)))
+    to_beat = 0 if question.none_of_the_above is None else counts[question.none_of_the_above]
+    among = [one for one in options if counts[one] > to_beat and (not needed or _reaches(counts[one], needed, base))]
+    today = _seated(question, result, *methods.best_of(among, counts, question.seats))
+    if strictly:
+        return today
+    return _noted(_seated(question, result, *methods.best_of(options, counts, question.seats)), today)
+
+
+def _seated(question: Question, result: QuestionResult, winners: list[int], tied: list[int]) -> QuestionResult:
+    unfilled = max(0, question.seats - len(winners) - len(tied))
+    return result._replace(winners=_named(question, winners), tied=_named(question, tied), unfilled=unfilled)
+
+
+def _noted(kept: QuestionResult, today: QuestionResult) -> QuestionResult:
+    """A result of version 1, with a note if today's count differs."""
+    if (set(kept.winners), set(kept.tied)) == (set(today.winners), set(today.tied)):
+        return kept
+    tie = f", with a tie of {', '.join(today.tied)}" if today.tied else ""
+    other = f"Version 2 would elect {', '.join(today.winners) or 'nobody'}{tie}."
+    return kept._replace(note=f"This election keeps the count of version 1 of the rules. {other}")
 
 
 def _named(question: Question, options: Iterable[int]) -> tuple[str, ...]:
@@ -157,7 +193,7 @@ def rows_of(questions: Sequence[Question], weights: Mapping[bytes, int]) -> tupl
     return tuple(found)
 
 
-def _by_method(question: Question, plain: Rows, *, decides: bool) -> QuestionResult:
+def _by_method(question: Question, plain: Rows, *, decides: bool, strictly: bool) -> QuestionResult:
     ballots = {row: weight for row, weight in plain.weights.items() if question.allows(row)}
     blank = ballots.pop(bytes(question.marks_count), 0)
     weight, counts = sum(ballots.values()), [0] * len(question.options)
@@ -171,25 +207,43 @@ def _by_method(question: Question, plain: Rows, *, decides: bool) -> QuestionRes
     result = QuestionResult(question.title, _options(question, counts, weight * question.max), blank, working=working)
     if not decides:
         return result
-    winners, tied, shown = METHODS[question.method or ""].decide(question, ballots)
-    if not ballots:  # nobody is elected by the lot alone
-        winners, tied = methods.best_of(list(range(len(counts))), counts, question.seats)
-    return result._replace(winners=_named(question, winners), tied=_named(question, tied), working=working | shown)
+    options = list(range(len(counts)))
+    supported = [one for one in options if counts[one] or any(row[one] for row in ballots)]
+
+    def decided(among: list[int] | None) -> QuestionResult:
+        winners, tied, shown = METHODS[question.method or ""].decide(question, ballots, among)
+        if among is None and not ballots:  # nobody is elected by the lot alone
+            winners, tied = methods.best_of(options, counts, question.seats)
+        return _seated(question, result._replace(working=working | shown), winners, tied)
+
+    if strictly:
+        return decided(supported)
+    kept = decided(None)
+    has_ties = any(len(group) > 1 for group in (kept.working or {}).get("order", ()))
+    return _noted(kept, decided(supported)) if has_ties or supported != options else kept
 
 
-def _schulze(question: Question, ballots: methods.Ballots) -> _Verdict:
-    names = question.names
-    order, pairs = methods.schulze(ballots, len(names), ignores_unranked=question.unranked == "ignored")
-    merits = {option: len(order) - place for place, group in enumerate(order) for option in group}
-    winners, tied = methods.best_of(list(merits), [merits[option] for option in sorted(merits)], question.seats)
+def _schulze(question: Question, ballots: methods.Ballots, among: list[int] | None) -> _Verdict:
+    names, nobody = question.names, question.none_of_the_above
+    pairs = methods.pairs_of_ranks(ballots, len(names), ignores_unranked=question.unranked == "ignored")
+    if among is not None and nobody is not None:
+        duels = ((one, pairs[one][nobody], pairs[nobody][one], question.options[one].ratio) for one in among)
+        among = [one for one, won, lost, ratio in duels if won > lost and won >= Fraction(ratio or 1) * lost]
+    found = methods.schulze(pairs, among)
+    order = found.order
+    if among is None:  # version 1 fills the seats group by group, which can break a tie
+        merits = {option: len(order) - place for place, group in enumerate(order) for option in group}
+        winners, tied = methods.best_of(list(merits), [merits[option] for option in sorted(merits)], question.seats)
+    else:
+        winners, tied = found.seated(question.seats)
     table = {name: dict(zip(names, line, strict=True)) for name, line in zip(names, pairs, strict=True)}
     return winners, tied, {"order": [list(_named(question, group)) for group in order], "pairs": table}
 
 
-def _stv(question: Question, ballots: methods.Ballots) -> _Verdict:
+def _stv(question: Question, ballots: methods.Ballots, among: list[int] | None) -> _Verdict:
     """Votes are shown as numbers with five decimals. They have at most 15 digits, so a float shows them exactly."""
     names, votes = question.names, sum(ballots.values()) * methods.VOTE
-    quota, stages = methods.stv(ballots, len(names), question.seats)
+    quota, stages = methods.stv(ballots, len(names), question.seats, among)
     stages, before, rounds = stages if ballots else [], stages[0].totals, []
     for stage in stages:
         changes = zip(names, stage.totals, before, strict=True)
@@ -209,9 +263,9 @@ def _stv(question: Question, ballots: methods.Ballots) -> _Verdict:
     return winners, [], {"quota": quota, "rounds": rounds, "lot": any(stage.lot for stage in stages)}
 
 
-def _star(question: Question, ballots: methods.Ballots) -> _Verdict:
+def _star(question: Question, ballots: methods.Ballots, among: list[int] | None) -> _Verdict:
     names, weight = question.names, sum(ballots.values())
-    scores, runoffs = methods.star(ballots, len(names), question.seats if ballots else 0, question.max)
+    scores, runoffs = methods.star(ballots, len(names), question.seats if ballots else 0, question.max, among)
     shown = [
         {
             "finalists": list(_named(question, one.finalists)),
@@ -227,10 +281,13 @@ def _star(question: Question, ballots: methods.Ballots) -> _Verdict:
 
 
 class Method(NamedTuple):
-    """A counting method: its name for people, and how it finds the winners from the valid rows that are not blank."""
+    """A counting method: its name for people, and how it finds the winners from the valid rows that are not blank.
+
+    `decide` also gets the options that take part; or None under version 1 of the rules, where all do.
+    """
 
     title: str
-    decide: Callable[[Question, methods.Ballots], _Verdict]
+    decide: Callable[[Question, methods.Ballots, list[int] | None], _Verdict]
 
 
 METHODS = {"schulze": Method("Schulze's method", _schulze), "stv": Method("STV", _stv), "star": Method("STAR", _star)}

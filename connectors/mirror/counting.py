@@ -8,15 +8,16 @@ import json
 from collections import Counter
 from collections.abc import Generator, Sequence
 from decimal import Decimal
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 from chain.contracts.elections.storage import parse_paper
 from chain.election.content import open_marks
 from chain.election.definition import Definition
-from chain.election.question import answers_of, marks_count, marks_of, single_choice
+from chain.election.question import marks_count, single_choice
+from chain.election.question import rows as rows_by_question
 from chain.election.result import Sums, result_of, rows_of
-from connectors.mirror.rows import News, Row, Rows
+from connectors.mirror.rows import News, Row, Rows, storable
 
 _KEYS_AT_ONCE = 500
 _BALLOT = 'FROM ballots WHERE election = $1 AND "index" = $2'
@@ -76,7 +77,7 @@ def _election(id_: Decimal, news: News) -> Generator[Statement, Any, None]:
     if not definition.is_summed and not definition.is_secret:
         query = "SELECT answers, sum(weight) FROM ballots WHERE election = $1 AND answers IS NOT NULL GROUP BY answers"
         found = yield Select(query, (id_,))
-        weights = {marks_of(definition.questions, json.loads(answers)): int(weight) for answers, weight in found}
+        weights = {_marks(definition, answers): int(weight) for answers, weight in found}
         with_rows = sums._replace(rows=rows_of(definition.questions, weights))
     is_cancelled = bool(columns.get("cancelled_at", cancelled_at))
     result = result_of(definition, with_rows, int(roll_weight), cancelled=is_cancelled)
@@ -84,9 +85,21 @@ def _election(id_: Decimal, news: News) -> Generator[Statement, Any, None]:
     columns |= {"voters": result.total, "weight": result.total_weight}
     changes = ", ".join(f"{name} = ${at}" for at, name in enumerate(columns, 2))
     yield Execute(f"UPDATE elections SET {changes} WHERE id = $1", [(id_, *columns.values())])  # nosec B608 # our names
-    update = "UPDATE questions SET blank_votes = $3, passed = $4, working = $5 WHERE election = $1 AND question = $2"
-    verdicts = [(one.blank_count, one.passed, one.working and json.dumps(one.working)) for one in result.questions]
-    yield Execute(update, [(id_, at, *verdict) for at, verdict in enumerate(verdicts)])
+    verdicts = [
+        (
+            one.blank_count,
+            one.passed,
+            one.working and json.dumps(one.working),
+            one.unfilled,
+            one.note and storable(one.note),
+        )
+        for one in result.questions
+    ]
+    yield Execute(
+        "UPDATE questions SET blank_votes = $3, passed = $4, working = $5, unfilled = $6, note = $7 "
+        "WHERE election = $1 AND question = $2",
+        [(id_, at, *verdict) for at, verdict in enumerate(verdicts)],
+    )
     yield Execute(
         "UPDATE options SET votes = $4, percentage = $5, winner = $6, tied = $7 "
         "WHERE election = $1 AND question = $2 AND option = $3",
@@ -96,6 +109,19 @@ def _election(id_: Decimal, news: News) -> Generator[Statement, Any, None]:
             for option, name, count, percentage in one.results
         ],
     )
+
+
+def _columns(definition: Definition, marks: bytes) -> tuple[int | None, str]:
+    """A ballot's `choice` and `answers`. A row that marks nothing, not even "blank" where it could, is null."""
+    rows = rows_by_question(definition.questions, marks)
+    answers = [None if one.blank and not any(row) else one.answer_in(bytes(row)) for one, row in rows]
+    return single_choice(answers[0] or []), json.dumps(answers)
+
+
+def _marks(definition: Definition, answers: str) -> bytes:
+    """The marks from which `_columns` made these `answers`."""
+    given = zip(definition.questions, json.loads(answers), strict=True)
+    return b"".join(bytes(one.marks_count) if answer is None else one.marks_of(answer) for one, answer in given)
 
 
 _Terms = Counter[tuple[str | None, int]]  # how many more voters there are with these answers and this weight
@@ -112,11 +138,7 @@ def _ballots(id_: Decimal, definition: Definition, news: News) -> Generator[Stat
         query = 'SELECT nullifier, "index", answers FROM ballots WHERE replaceable AND election = $1 AND nullifier'
         last = yield from _by_voter(query, id_, voters)
 
-    @lru_cache(maxsize=4096)
-    def read(marks: bytes) -> tuple[int | None, str]:
-        answers = answers_of(definition.questions, marks)
-        return single_choice(answers[0]), json.dumps(answers)
-
+    read = lru_cache(maxsize=4096)(partial(_columns, definition))
     rows, replaced, terms = [], [], _Terms()
     election = str(id_)  # for speed: SQLite takes longer to convert one Decimal than all the other columns of the row
     for index, block, position, (_, voter, record_id, kind, content, cast_at) in news.ballots:
@@ -158,6 +180,6 @@ def _added(definition: Definition, sums: Sums, terms: _Terms) -> Sums:
         if answers is None:
             sealed_voters, sealed_weight = sealed_voters + people, sealed_weight + people * weight
         else:
-            added = marks_of(definition.questions, json.loads(answers))
+            added = _marks(definition, answers)
             marks = tuple(before + mark * people * weight for before, mark in zip(marks, added, strict=True))
     return Sums(marks, voters, total, sealed_voters, sealed_weight)

@@ -31,8 +31,9 @@ COLUMNS = {
         "data_bytes",
         "elections": "id title options kinds opens_at closes_at grace_s created_at block_number description "
         "credentials has_roll revote quorum definition",
-        "questions": "election question title description min_chosen max_chosen blank seats majority type method",
-        "options": "election question option name description",
+        "questions": "election question title description min_chosen max_chosen blank seats majority type method "
+        "majority_to_win none_of_the_above",
+        "options": "election question option name description ratio",
         "ballots": "election index block_number position nullifier record_id choice sealed answers weight cast_at "
         "replaceable",
         "anchors": "index id batch_id batch merkle_root product_count algorithm transaction_id block_number gas_used "
@@ -153,7 +154,7 @@ class Rows:
                     anchor.batch_id,
                     anchor.merkle_root.hex(),
                     _count(anchor.leaf_count),
-                    _text(anchor.algorithm) or UNSPECIFIED,
+                    storable(anchor.algorithm) or UNSPECIFIED,
                     "0x" + transaction.hash.hex(),
                     header.number,
                     gas_used,
@@ -187,18 +188,29 @@ class Rows:
     def _add_election(self, header: Header, number: int, document: bytes) -> None:
         one, id_ = read_definition(document), Decimal(number)
         self.news[number] = News()  # so that its empty result is written
-        more = _text(one.description), one.credentials, one.roll, one.revote, one.quorum, document.decode()
+        more = storable(one.description), one.credentials, one.roll, one.revote, one.quorum, document.decode()
         self.tables["elections"].append((id_, *_summary(one), _time(header.timestamp), header.number, *more))
         for place, asked in enumerate(one.questions):
             rule = asked.min, asked.max, asked.blank, asked.seats, asked.majority, asked.type, asked.method
-            self.tables["questions"].append((id_, place, _text(asked.title), _text(asked.description), *rule))
-            self.tables["options"] += [(id_, place, at, *map(_text, texts)) for at, texts in enumerate(asked.options)]
+            texts, hurdles = (
+                map(storable, (asked.title, asked.description)),
+                (asked.majority_to_win, asked.none_of_the_above),
+            )
+            self.tables["questions"].append((id_, place, *texts, *rule, *hurdles))
+            for at, (name, description, ratio) in enumerate(asked.options):
+                self.tables["options"].append((id_, place, at, storable(name), storable(description), ratio))
 
 
 def _summary(one: Definition) -> Row:
     """The columns of `elections` from `title` to `grace_s`."""
     times = (_time(time) if time else None for time in (one.opens_at, one.closes_at))
-    return _text(one.title), tuple(map(_text, one.questions[0].names)), _KINDS[one.kinds], *times, one.delivery_grace_s
+    return (
+        storable(one.title),
+        tuple(map(storable, one.questions[0].names)),
+        _KINDS[one.kinds],
+        *times,
+        one.delivery_grace_s,
+    )
 
 
 def _count(value: int) -> int | Decimal:
@@ -206,7 +218,7 @@ def _count(value: int) -> int | Decimal:
     return value if value < 1 << 63 else Decimal(value)
 
 
-def _text(value: str) -> str:
+def storable(value: str) -> str:
     """Replace U+0000 with U+FFFD. The chain accepts U+0000, but PostgreSQL would refuse the whole row."""
     return value.replace("\0", "\ufffd")
 

@@ -9,7 +9,14 @@ from light.publication import Published
 
 VERSION = 3  # version of the tables; a change needs a new database
 # Columns that came after release 1.0.0: table, name and type. A mirror adds those that its database lacks.
-LATER_COLUMNS = (("elections", "rules_version", "integer NOT NULL DEFAULT 1"),)
+LATER_COLUMNS = (
+    ("elections", "rules_version", "integer NOT NULL DEFAULT 1"),
+    ("questions", "majority_to_win", "text"),
+    ("questions", "none_of_the_above", "integer"),
+    ("questions", "unfilled", "integer"),
+    ("questions", "note", "text"),
+    ("options", "ratio", "text"),
+)
 
 
 class MirrorError(RuntimeError):

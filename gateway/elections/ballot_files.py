@@ -11,6 +11,7 @@ from itertools import groupby
 from chain.election.methods import preferences
 from chain.election.question import Question
 from chain.election.result import Rows
+from serving.cells import inert
 
 PIECE_CHARACTERS = 1 << 14
 
@@ -21,18 +22,13 @@ def as_csv(question: Question, rows: Rows, *, weighted: bool) -> Iterator[str]:
     If `weighted`, equal ballots share a line, and a last column has their weight.
     """
     heading = io.StringIO()
-    csv.writer(heading).writerow([*map(_no_formula, question.names), *["weight"] * weighted])
+    csv.writer(heading).writerow([*map(inert, question.names), *["weight"] * weighted])
     yield heading.getvalue()
     for row, weight in rows.weights.items():
         if question.allows(row):
             line = ",".join(map(str, [*row, *[weight] * weighted])) + "\r\n"
             lines, at_once = 1 if weighted else weight, PIECE_CHARACTERS // len(line)
             yield from (line * min(at_once, lines - done) for done in range(0, lines, at_once))
-
-
-def _no_formula(name: str) -> str:
-    """A spreadsheet would run a cell that begins with such a character."""
-    return "'" + name if name.startswith(("=", "+", "-", "@", "\t", "\r")) else name
 
 
 def as_blt(question: Question, rows: Rows) -> Iterator[str]:

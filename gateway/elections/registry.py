@@ -51,7 +51,7 @@ _STATE_NAMES: dict[ElectionState, ElectionStateName] = {
 class TallyResult(NamedTuple):
     """A tally. `fresh`: whether it was read from the chain just now, rather than remembered.
 
-    `verified` is False if a secret election has been counted, but this gateway has not checked the trustees' proofs.
+    `verified` is False until a secret election has been counted, and this gateway has checked the trustees' proofs.
     A shuffled election has no marks or rows, and is not `verified`, until that check. `fault` says why it has failed.
     `waiting_for` has the addresses of the trustees whose part is overdue.
     """
@@ -402,8 +402,8 @@ class Elections:
             is_final = election.is_counted and tally.state is ElectionState.CLOSED
             sums, fault = (is_final and await self._boards.verdict(election, tally)) or (None, None)
             return TallyResult(election, replace(tally, sums=sums or tally.sums), fresh, sums is not None, fault, late)
-        is_counted, fault = election.stored.is_secret and tally.sums.marks is not None, self._faults.get(election.id)
-        is_verified = not is_counted or (election.id in self._faults and not fault)
+        is_counted, fault = tally.sums.marks is not None, self._faults.get(election.id)
+        is_verified = not election.stored.is_secret or (is_counted and election.id in self._faults and not fault)
         return TallyResult(election, tally, fresh, is_verified, fault, late)
 
     async def _verify(self, election: ProvenElection, counts: tuple[int, ...]) -> None:

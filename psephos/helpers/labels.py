@@ -18,8 +18,8 @@ from light.identifiers import uuid_text
 from merkle import trees
 from merkle.leaves import leaf_of
 from psephos.helpers.batchfile import Batch
-from psephos.helpers.output import inert
 from psephos.helpers.treefile import TreeFile
+from serving.cells import inert
 from serving.files import writing_output
 
 LENGTH_MAX = 0xFFFF

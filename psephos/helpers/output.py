@@ -12,7 +12,6 @@ from typing import Any
 Document = dict[str, Any]
 
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
-FORMULA = re.compile(r"'*[=+\-@\t\r]")  # a spreadsheet would run such a cell, so it gets an apostrophe in front
 
 
 def add_json(parser: argparse.ArgumentParser) -> None:
@@ -39,8 +38,3 @@ def result(options: argparse.Namespace, *, has_progress: bool = False) -> Iterat
 def printable(text: str) -> str:
     """A text from a file without control characters, with which it could forge lines on a terminal."""
     return _CONTROL.sub(" ", text)
-
-
-def inert(cell: str) -> str:
-    """The cell's text, with an apostrophe in front if a spreadsheet would run it as a formula."""
-    return "'" * bool(FORMULA.match(cell)) + cell

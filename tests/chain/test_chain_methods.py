@@ -58,9 +58,9 @@ def test_blank_and_invalid_ballots_change_nothing_but_their_counts(asked: Questi
 
 
 @pytest.mark.parametrize("asked", [SCHULZE, STV, STAR])
-def test_without_a_valid_ballot_all_options_tie(asked: Question) -> None:
+def test_without_a_valid_ballot_nobody_is_elected(asked: Question) -> None:
     shown = counted(asked, {b"\0\0\0": 2})
-    assert (shown["winners"], shown["tied"], shown["lot"]) == ([], ["Ada", "Bo", "Cy"], False)
+    assert (shown["winners"], shown["tied"], shown["lot"]) == ([], [], False)
 
 
 # --- Schulze -------------------------------------------------------------------------------------------------------
@@ -78,8 +78,9 @@ def test_schulze_equals_votelib() -> None:
         for row, weight in ballots.items():
             votes[tuple(frozenset(n for n in options if row[n] == rank) for rank in sorted(set(row) - {0}))] += weight
         pairs = RankedToCondorcetVotes(unranked_at_bottom=not ignores).convert(votes)
-        found = methods.schulze(ballots, len(options), ignores_unranked=ignores)
-        assert found.pairs == [[pairs.get((a, b), 0) for b in options] for a in options]
+        table = methods.pairs_of_ranks(ballots, len(options), ignores_unranked=ignores)
+        found = methods.schulze(table)
+        assert table == [[pairs.get((a, b), 0) for b in options] for a in options]
         if len(found.order) == len(options):
             assert [one for (one,) in found.order] == Schulze().evaluate(pairs, len(options))
             compared += 1

@@ -54,7 +54,10 @@ def _check_question(
         enough = share > Fraction(1, 2) if asked.majority == "simple" else share >= Fraction(asked.majority)
         assert (shown.passed, shown.winners, shown.tied) == (met and enough, (), ())
         return
-    boards = {board: sum(counts[name] for name in board) for board in combinations(counts, asked.seats)}
+    supported = [name for name in counts if counts[name]]
+    filled = min(asked.seats, len(supported))
+    assert shown.unfilled == asked.seats - filled
+    boards = {board: sum(counts[name] for name in board) for board in combinations(supported, filled)}
     best = [set(board) for board, total in boards.items() if total == max(boards.values())]
     certain = set.intersection(*best)
     assert (set(shown.winners), set(shown.tied), shown.passed) == (certain, set.union(*best) - certain, None)
@@ -83,7 +86,7 @@ def test_an_election_that_is_not_counted_shows_only_its_turnout() -> None:
         2,
         5,
         True,
-        (("Which?", ((0, "yes", None, None),), None, (), (), None, None),),
+        (("Which?", ((0, "yes", None, None),), None, (), (), None, None, None, None),),
     )
 
 

@@ -41,6 +41,26 @@ async def download(api: Caller, question: int, format_: str) -> list[str]:
     return found.text.splitlines()
 
 
+@pytest.mark.parametrize("network", [1, 2], indirect=True)
+async def test_what_statutes_ask_needs_version_2(network: Network) -> None:
+    debian = {"options": [{"name": "Amend", "ratio": "3/1"}, "No"], "type": "rank", "method": "schulze"}
+    asked: dict[str, dict[str, Any]] = {
+        "majority_to_win": {"majority_to_win": "simple"},
+        "none_of_the_above": {"none_of_the_above": 0},
+        "options[0].ratio": debian | {"none_of_the_above": 1},
+    }
+    async with network.gateway() as (_, api):
+        for id_, (field, rule) in enumerate(asked.items(), 1):
+            body = MEETING | {"election_id": id_, "questions": [{"title": "Chair", "options": OPTIONS} | rule]}
+            made = await api.post("/api/elections", body, Prefer="wait=20")
+            if network.node.chain.genesis.rules == 1:
+                assert made.status_code == 422
+                assert f"questions[0].{field}: " in made.text
+                assert "can vote for version 2" in made.text
+            else:
+                assert f'"{field.rpartition(".")[2]}":' in json.dumps(made.json()["questions"])
+
+
 async def test_weighted_ballots_that_were_replaced_or_sealed_do_not_count(network: Network, tmp_path: Path) -> None:
     async with network.gateway() as (_, api):
         made = await create(api, questions=QUESTIONS, roll=True, revote=True)

@@ -30,9 +30,9 @@ const jobs = {
     const ballot = key ? makeBallot(readElection(paper.encryption), code, answers, draw) : signBallot(paper, code, answers, draw)
     return [paper.fingerprint, ballot.packed ?? ballot.signed, ballot.tracker]
   },
-  recount({ definition, leaves, entries }) {
-    const read = JSON.parse(definition), weights = weightsOf(entries), ballots = leaves.map((leaf) => readLeaf(Uint8Array.from(Buffer.from(leaf, 'hex'))))
-    return resultOf(read, sumsOf(read, ballots, weights), [...weights.values()].reduce((a, b) => a + b, 0))
+  recount({ definition, leaves, entries, version = 2, cancelled }) {
+    const read = { ...JSON.parse(definition), version }, weights = weightsOf(entries), ballots = leaves.map((leaf) => readLeaf(Uint8Array.from(Buffer.from(leaf, 'hex'))))
+    return resultOf(read, sumsOf(read, ballots, weights), [...weights.values()].reduce((a, b) => a + b, 0), cancelled)
   },
   products: ({ file, reading }) => productsOf([...rowsOf(textOf(Buffer.from(file, 'hex')), reading.delimiter)], reading),
   lists: ({ file }) => [...listsIn(Buffer.from(file, 'hex'))],

@@ -14,6 +14,7 @@ from chain.contracts.layout import StorageReader
 from chain.election.content import KIND_SEALED, kinds_taken
 from chain.election.question import Option, Question
 from chain.errors import CommandError
+from chain.rules import NEWEST
 from chain.secret.archive import BLOCK_BYTES, InvalidArchive, read_entry
 from chain.secret.codes import write_code
 from light.record_check import check_record
@@ -36,9 +37,9 @@ KINDS: dict[str, dict[str, Any]] = {
 }
 
 
-def hold(**fields: Any) -> tuple[Meeting, list[Record]]:
+def hold(rules: int = NEWEST, **fields: Any) -> tuple[Meeting, list[Record]]:
     """Five vote, one of them twice if that is allowed. Of a roll, one voter is revoked and one stays away."""
-    meeting = Meeting().create(**fields)
+    meeting = Meeting(LoneNode(rules=rules)).create(**fields)
     ballots = meeting.vote(YES, NO if fields.get("revote") else YES, NO, BLANK, YES)
     if fields.get("revote"):
         ballots.append(meeting.ballot(1, YES))
@@ -67,16 +68,38 @@ async def test_a_finished_election_is_valid_from_a_pruned_validator(kind: str, t
     second = verify(tmp_path, record, *options, "--tracker", meeting.tracker(ballots[1]))
     assert (second["exit"], second["tracker"]) == ((1, "replaced") if len(ballots) > 5 else (0, "counts"))
     if meeting.stored.is_secret:
+        assert (len(set(verdict["trustees"])), verdict["trustees_needed"]) == (3, 2)
         bare = verify(tmp_path, entries_of(record)[f"{verdict['uuid']}.bel"], *options)
         assert (bare["exit"], counts_in(bare)) == (3, counts_in(verdict))
 
 
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.startswith("secret")])
-async def test_belenios_tool_accepts_our_archives(kind: str) -> None:
-    meeting, _ = hold(**KINDS[kind])
+@pytest.mark.parametrize("rules", [1, 2])
+async def test_belenios_tool_accepts_our_archives(kind: str, rules: int) -> None:
+    meeting, _ = hold(rules, **KINDS[kind])
     said = ask_belenios(entries_of(await meeting.record())[f"{meeting.paper.definition.uuid}.bel"])
     assert "all checks passed" in said
     assert "no result" not in said
+
+
+@pytest.mark.parametrize(("rules", "late"), [(1, None), (2, 1)])
+async def test_the_checker_tells_how_an_election_ended(rules: int, late: int | None, tmp_path: Path) -> None:
+    meeting = Meeting(LoneNode(rules=rules)).create("open")
+    meeting.vote(YES)
+    meeting.do("close")
+    end = meeting.stored.closes_at
+    assert meeting.cast(meeting.ballot(1)._replace(cast_at=1000 * (end + 58 * 60))) == [Outcome.ACCEPTED]
+    verdict = verify(tmp_path, await meeting.record())
+    told = [verdict[name] for name in ("planned_closes_at", "closes_at", "closed_by_hand", "delivered_after_end")]
+    assert told == [2_000_000_000, end, True, late]
+    assert "planned end was 2033-05-18 03:33:20 UTC. Voting was closed by hand at" in " ".join(verdict["shown"])
+    assert "dated after the end: 1." in " ".join(verdict["notes"])
+
+
+async def test_the_checker_names_no_winner_without_a_quorum(tmp_path: Path) -> None:
+    meeting, _ = hold(kinds="open", weights=(1,) * 7, quorum="1/1")
+    verdict = verify(tmp_path, await meeting.record())
+    assert (verdict["exit"], verdict["quorum_met"], verdict["questions"][0]["winners"]) == (0, False, [])
 
 
 async def test_a_ballot_from_a_fast_clock_just_before_the_close_is_valid(tmp_path: Path) -> None:

@@ -61,6 +61,7 @@ async def final_results(api: Caller, trustees: Meeting | None = None, counts: Se
     assert (await change(api, "close")).status_code == 200
     await results(api, state="closed")
     if trustees is not None and trustees.stored.is_secret:
+        assert not (await results(api, counted=False))["verified"]
         assert trustees.decrypt(0)
         assert trustees.decrypt(2)
         trustees.do("count", counts or trustees.true_counts(), key=VALIDATOR_KEYS[0])

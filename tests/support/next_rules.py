@@ -40,11 +40,13 @@ class NextDefinition(Definition):
     motto: str | None = None
 
 
-def _borda(question: Question, ballots: methods.Ballots) -> tuple[list[int], list[int], dict[str, Any]]:
+def _borda(
+    question: Question, ballots: methods.Ballots, among: list[int] | None
+) -> tuple[list[int], list[int], dict[str, Any]]:
     """An option gets a point for each option that a ballot ranks below it."""
     options = list(range(len(question.options)))
     points = [sum(weight for row, weight in ballots.items() for rank in row if 0 < row[at] < rank) for at in options]
-    return *methods.best_of(options, points, question.seats), {}
+    return *methods.best_of(options if among is None else among, points, question.seats), {}
 
 
 def know_rules(newest: int) -> None:

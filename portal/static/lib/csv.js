@@ -2,11 +2,15 @@
 
 import { rowsOf } from './products.js'
 
-const FORMULA = /^'*[=+\-@\t\r]/ // a spreadsheet would run such a cell, so it gets an apostrophe in front
+// Where a spreadsheet could see a formula begin, a text gets an apostrophe. `serving/cells.py` does the same.
+const FORMULA = /(^|[;\t\r\n])(['" ]*[=+\-@])/g
+const INERT = /(^|[;\t\r\n])'(['" ]*[=+\-@])/g
+const inert = (/** @type {string} */ text) => text.replace(FORMULA, "$1'$2").replace(/^'*[\t\r]/, "'$&")
+const withoutGuards = (/** @type {string} */ text) => text.replace(/^'('*[\t\r])/, '$1').replace(INERT, '$1$2')
 
 /** @param {string | number} value */
 function cell(value) {
-  const text = typeof value === 'string' && FORMULA.test(value) ? `'${value}` : String(value)
+  const text = typeof value === 'string' ? inert(value) : String(value)
   return /[",;\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
 }
 
@@ -23,7 +27,7 @@ export function delimiterOf(text) {
 }
 
 /** @param {string} value */
-const plain = (value) => (value[0] === "'" && FORMULA.test(value) ? value.slice(1) : value).trim()
+const plain = (value) => withoutGuards(value).trim()
 
 /** The rows that are not empty, each with its line. Throws an Error that names the line.
  * @param {string} text @param {number} [first] the number of the text's first line */

@@ -38,21 +38,28 @@ export function bestOf(among, merits, places) {
   return [sure, sure.length < places ? ranked.filter((one) => merits[one] === firstOut) : []]
 }
 
-/** `order` has groups of options that tie, the best first.
+/** For each pair of options, the weight that ranks the first above the second.
  * @param {Ballots} ballots @param {number[]} options the numbers from 0 @param {boolean} ignoresUnranked */
-export function schulze(ballots, options, ignoresUnranked) {
-  const pairs = pairsOf(ballots, options, (a, b) => a > 0 && (b ? a < b : !ignoresUnranked)),
-    order = []
+export const pairsOfRanks = (ballots, options, ignoresUnranked) =>
+  pairsOf(ballots, options, (a, b) => a > 0 && (b ? a < b : !ignoresUnranked))
+
+/** `order` has groups of options that tie, the best first. `sure` win however ties are broken, and `tied` may win.
+ * @param {number[][]} pairs @param {number[]} among the options that take part @param {number} seats */
+export function schulze(pairs, among, seats) {
+  const options = [...pairs.keys()],
+    order = /** @type {number[][]} */ ([])
   const paths = options.map((a) => options.map((b) => (pairs[a][b] > pairs[b][a] ? pairs[a][b] : 0)))
-  for (const via of options)
+  for (const via of among)
     for (const a of options)
       paths[a] = options.map((b) => Math.max(paths[a][b], Math.min(paths[a][via], paths[via][b])))
-  for (let left = options; left.length; ) {
+  for (let left = among; left.length; ) {
     const best = left.filter((a) => left.every((b) => paths[a][b] >= paths[b][a]))
     order.push(best)
     left = left.filter((one) => !best.includes(one))
   }
-  return { order, pairs }
+  const sure = order.flat().filter((a) => among.filter((b) => paths[a][b] <= paths[b][a]).length <= seats)
+  const tied = among.filter((a) => !sure.includes(a) && among.filter((b) => paths[b][a] > paths[a][b]).length < seats)
+  return { order, sure, tied }
 }
 
 /** The option with the highest, or lowest, total; and whether it took the lot. Earlier stages break a tie.
@@ -73,15 +80,16 @@ function extremeOf(extreme, among, stages) {
  * @param {number[]} options
  * @param {number} seats
  */
-export function stv(ballots, options, seats) {
+export function stv(ballots, options, seats, among = options) {
   /** @typedef {{ wanted: number[], value: number, papers: number }} Papers */
   const quota = Math.floor(sum(ballots.map((one) => one.weight)) / (seats + 1)) + 1,
     full = quota * VOTE
   const drawn = lotOrder(ballots, options),
-    continuing = new Set(options),
+    continuing = new Set(among),
     totals = options.map(() => 0)
   const parcels = options.map(() => /** @type {Papers[]} */ ([])),
     stages = /** @type {Stage[]} */ ([])
+  seats = Math.min(seats, among.length)
   function transfer(/** @type {Papers[]} */ parcel) {
     for (const one of parcel) {
       const next = one.wanted.find((option) => continuing.has(option))
@@ -148,13 +156,13 @@ function finalistsOf(left, scores, pairs, tops, drawn) {
 
 /** Each option's total score, and a run-off for each seat.
  * @param {Ballots} ballots @param {number[]} options @param {number} seats @param {number} highest the top score */
-export function star(ballots, options, seats, highest) {
+export function star(ballots, options, seats, highest, among = options) {
   const pairs = pairsOf(ballots, options, (a, b) => a > b),
     drawn = lotOrder(ballots, options),
-    left = [...options]
+    left = [...among]
   const scores = options.map((one) => sum(ballots.map(({ row, weight }) => row[one] * weight)))
   const tops = options.map((one) => sum(ballots.map(({ row, weight }) => (row[one] === highest ? weight : 0))))
-  const runoffs = Array.from({ length: seats }, () => {
+  const runoffs = Array.from({ length: Math.min(seats, among.length) }, () => {
     const { finalists, lot } = finalistsOf(left, scores, pairs, tops, drawn),
       [a, b = a] = finalists
     const lead = pairs[a][b] - pairs[b][a] || scores[a] - scores[b] || tops[a] - tops[b]

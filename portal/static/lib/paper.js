@@ -5,9 +5,10 @@ import { base64Of, hexOf, textBytes } from './bytes.js'
 import { sha256 } from './hashes.js'
 
 /**
- * @typedef {{ title: string, description: string, options: { name: string, description: string }[], min: number,
+ * @typedef {{ name: string, description: string, ratio?: string }} Option
+ * @typedef {{ title: string, description: string, options: Option[], min: number,
  *   max: number, blank: boolean, seats: number, majority: string | null, random_order: boolean, type: string,
- *   method?: string | null, unranked?: string | null }} Question
+ *   method?: string | null, unranked?: string | null, majority_to_win?: string, none_of_the_above?: number }} Question
  * @typedef {{ uuid: string, title: string, description: string, questions: Question[], kinds: string, version: number,
  *   credentials: string, roll: boolean, revote: boolean, quorum: string | null, ballots_min: number, closes_at: number,
  *   texts: Partial<import('./texts.js').Texts> }} Definition - As in `chain/election/definition.py`.

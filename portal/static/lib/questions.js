@@ -216,8 +216,25 @@ export function questionBox(text, question, at, isTitled) {
   return { element, read }
 }
 
+/** @param {string} majority */
+const shareInWords = (majority) =>
+  `${majority === 'simple' ? 'more than half' : `at least ${majority}`} of the votes that are not blank`
+
 /** What decides a question, in words for the organiser and the minutes. @param {Question} question */
-export function decidedBy({ method, unranked, majority, seats, options, max }) {
+export function decidedBy(question) {
+  const { options, majority_to_win: needed, none_of_the_above: nobody } = question
+  return [
+    methodInWords(question),
+    needed && `A winner needs ${shareInWords(needed)}.`,
+    nobody !== undefined && `A winner must beat “${options[nobody].name}”, which is never elected.`,
+    ...options.map(({ name, ratio }) => ratio && `“${name}” must beat it by at least ${ratio.replace('/', ' to ')}.`),
+  ]
+    .filter(Boolean)
+    .join(' ')
+}
+
+/** @param {Question} question */
+function methodInWords({ method, unranked, majority, seats, options, max }) {
   const filled = seats === 1 ? 'one seat' : `${seats} seats`
   if (method === 'schulze')
     return (
@@ -227,10 +244,6 @@ export function decidedBy({ method, unranked, majority, seats, options, max }) {
   if (method === 'stv') return `Ranked, for ${filled}, by the single transferable vote (STV, Scottish rules).`
   if (method === 'star')
     return `Scored from 0 to ${max}, for ${filled}, by STAR: for each seat, a run-off between the two highest scores.`
-  if (majority)
-    return (
-      `“${options[0].name}” needs ${majority === 'simple' ? 'more than half' : `at least ${majority}`} of the ` +
-      'votes that are not blank.'
-    )
+  if (majority) return `“${options[0].name}” needs ${shareInWords(majority)}.`
   return `${seats === 1 ? 'The option' : `The ${seats} options`} with the most votes ${seats === 1 ? 'wins' : 'win'}.`
 }

@@ -1,7 +1,7 @@
 // Makes an election's result from its sums, in the form of /api/votes/results. A port of `chain/election/result.py`.
 
 import { bytesOf } from './bytes.js'
-import { VOTE, bestOf, schulze, star, stv, sum } from './methods.js'
+import { VOTE, bestOf, pairsOfRanks, schulze, star, stv, sum } from './methods.js'
 
 /** @import { Ballots } from './methods.js' */
 /** @import { Definition, Question } from './paper.js' */
@@ -38,13 +38,27 @@ const optionResults = ({ options }, counts, base) =>
     percentage: percentage(counts[option], base),
   }))
 
-/** The winners and the tied, by name. @param {Question} question @param {number[]} merits */
-function winnersBy({ options, seats }, merits) {
-  const [winners, tied] = bestOf([...options.keys()], merits, seats).map((found) =>
-    found.map((one) => options[one].name),
-  )
-  return { winners, tied }
+/** @typedef {{ winners: string[], tied: string[], unfilled: number }} Seated */
+
+/** @param {Question} question @param {number[][]} found the winners and the tied @returns {Seated} */
+function seated({ options, seats }, found) {
+  const [winners, tied = []] = found.map((some) => some.map((one) => options[one].name))
+  return { winners, tied, unfilled: Math.max(0, seats - winners.length - tied.length) }
 }
+
+/** @param {Question} question @param {number[]} merits */
+const winnersBy = (question, merits, among = [...merits.keys()]) =>
+  seated(question, bestOf(among, merits, question.seats))
+
+/** A verdict of version 1, with a note if today's count differs. @param {Seated} kept @param {Seated} today */
+function noted(kept, today) {
+  const [then, now] = [kept, today].map(({ winners, tied }) => JSON.stringify([[...winners].sort(), [...tied].sort()]))
+  const tie = today.tied.length ? `, with a tie of ${today.tied.join(', ')}` : ''
+  const other = `Version 2 would elect ${today.winners.join(', ') || 'nobody'}${tie}.`
+  return { ...kept, note: then === now ? null : `This election keeps the count of version 1 of the rules. ${other}` }
+}
+
+const UNDECIDED = { winners: [], tied: [], passed: null, unfilled: null, note: null }
 
 /**
  * @param {Question} question
@@ -52,9 +66,10 @@ function winnersBy({ options, seats }, merits) {
  * @param {number} weight
  * @param {boolean} hasQuorum
  * @param {boolean} decides
+ * @param {number} version
  */
-function choiceResult(question, row, weight, hasQuorum, decides) {
-  const { title, blank, majority } = question,
+function choiceResult(question, row, weight, hasQuorum, decides, version) {
+  const { title, blank, majority, majority_to_win: needed, none_of_the_above: nobody } = question,
     blankCount = blank ? row[0] : 0,
     counts = row.slice(Number(blank)),
     base = weight - blankCount
@@ -62,23 +77,33 @@ function choiceResult(question, row, weight, hasQuorum, decides) {
     title,
     results: optionResults(question, counts, base),
     blank_count: blankCount,
-    winners: [],
-    tied: [],
-    passed: null,
+    ...UNDECIDED,
   }
   if (!decides) return result
-  return {
-    ...result,
-    ...(majority ? { passed: hasQuorum && reaches(counts[0], majority, base) } : winnersBy(question, counts)),
-  }
+  if (majority) return { ...result, passed: hasQuorum && reaches(counts[0], majority, base), unfilled: 0 }
+  const toBeat = nobody === undefined ? 0 : counts[nobody]
+  const among = [...counts.keys()].filter(
+    (one) => counts[one] > toBeat && (!needed || reaches(counts[one], needed, base)),
+  )
+  const today = winnersBy(question, counts, among)
+  return { ...result, ...(version > 1 ? today : noted(winnersBy(question, counts), today)) }
+}
+
+/** Whether an option beats "none of the above" by its ratio, if the question has that.
+ * @param {Question} question @param {number[][]} pairs @param {number} one */
+function isAcceptable({ options, none_of_the_above: nobody }, pairs, one) {
+  if (nobody === undefined) return true
+  const [won, lost] = [pairs[one][nobody], pairs[nobody][one]]
+  return won > lost && (!lost || reaches(won, options[one].ratio ?? '1/1', lost))
 }
 
 /**
  * The winners by a question's method, and the fields that show how it found them.
  * @param {Question} question
  * @param {Ballots} ballots
+ * @param {number[]} [among] the options that take part; missing under version 1 of the rules, where all do
  */
-function verdictOf(question, ballots) {
+function verdictOf(question, ballots, among) {
   const { method, seats } = question,
     names = question.options.map((one) => one.name),
     options = [...names.keys()]
@@ -87,12 +112,21 @@ function verdictOf(question, ballots) {
   /** @template T @param {T[]} values */
   const byName = (values, keys = names) => Object.fromEntries(values.map((value, at) => [keys[at], value]))
   if (method === 'schulze') {
-    const { order, pairs } = schulze(ballots, options, question.unranked === 'ignored')
+    const pairs = pairsOfRanks(ballots, options, question.unranked === 'ignored')
+    const { order, sure, tied } = schulze(
+      pairs,
+      among?.filter((one) => isAcceptable(question, pairs, one)) ?? options,
+      seats,
+    )
     const merits = options.map((one) => order.length - order.findIndex((group) => group.includes(one)))
-    return { ...winnersBy(question, merits), order: order.map(named), pairs: byName(pairs.map((line) => byName(line))) }
+    return {
+      ...(among ? seated(question, [sure, tied]) : winnersBy(question, merits)),
+      order: order.map(named),
+      pairs: byName(pairs.map((line) => byName(line))),
+    }
   }
   if (method === 'stv') {
-    const { quota, stages } = stv(ballots, options, seats)
+    const { quota, stages } = stv(ballots, options, seats, among)
     const rounds = (weight ? stages : []).map(({ totals, elected, surplusOf = -1, excluded = -1, lot }, at) => ({
       surplus_of: names[surplusOf] ?? null,
       excluded: names[excluded] ?? null,
@@ -106,9 +140,14 @@ function verdictOf(question, ballots) {
       elected: named(elected),
       lot,
     }))
-    return { winners: rounds.flatMap((one) => one.elected), quota, rounds, lot: rounds.some((one) => one.lot) }
+    return {
+      ...seated(question, [stages.flatMap((one) => one.elected)]),
+      quota,
+      rounds,
+      lot: rounds.some((one) => one.lot),
+    }
   }
-  const found = star(ballots, options, weight ? seats : 0, question.max)
+  const found = star(ballots, options, weight ? seats : 0, question.max, among)
   const runoffs = found.runoffs.map(({ finalists, preferred, winner, lot }) => ({
     finalists: named(finalists),
     preferred: byName(preferred, named(finalists)),
@@ -117,7 +156,7 @@ function verdictOf(question, ballots) {
     lot,
   }))
   return {
-    winners: runoffs.map((one) => one.winner),
+    ...seated(question, [found.runoffs.map((one) => one.winner)]),
     scores: byName(found.scores),
     runoffs,
     lot: runoffs.some((one) => one.lot),
@@ -130,8 +169,9 @@ function verdictOf(question, ballots) {
  * @param {Question} question
  * @param {Map<string, number>} rows
  * @param {boolean} decides
+ * @param {number} version
  */
-function methodResult(question, rows, decides) {
+function methodResult(question, rows, decides, version) {
   const { title, type, options, method, seats, max } = question
   const ballots = [...rows]
     .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -146,24 +186,28 @@ function methodResult(question, rows, decides) {
       ),
     ),
   )
-  return {
+  const result = {
     title,
     results: optionResults(question, counts, weight * max),
     blank_count: sum([...rows.values()]) - weight,
-    winners: [],
-    tied: [],
-    passed: null,
+    ...UNDECIDED,
     method,
     seats,
     invalid_count: 0,
     lot: false,
-    ...(decides && verdictOf(question, ballots)),
-    ...(decides && !weight && winnersBy(question, counts)),
+  }
+  if (!decides) return result
+  const supported = [...options.keys()].filter((one) => ballots.some(({ row }) => row[one]))
+  const today = verdictOf(question, ballots, supported)
+  if (version > 1) return { ...result, ...today }
+  return {
+    ...result,
+    ...noted({ ...verdictOf(question, ballots), ...(!weight && winnersBy(question, counts)) }, today),
   }
 }
 
 /** @param {Definition} definition @param {Sums} sums @param {number} rollWeight without revoked entries */
-export function resultOf({ questions, quorum, kinds }, sums, rollWeight, isCancelled = false) {
+export function resultOf({ questions, quorum, kinds, version }, sums, rollWeight, isCancelled = false) {
   const met = quorum ? reaches(sums.weight, quorum, rollWeight) : null,
     rest = [...sums.marks]
   const decides = !isCancelled && kinds !== 'sealed'
@@ -174,8 +218,8 @@ export function resultOf({ questions, quorum, kinds }, sums, rollWeight, isCance
     questions: questions.map((one, at) => {
       const row = rest.splice(0, one.options.length + Number(one.blank))
       return one.type === 'choose'
-        ? choiceResult(one, row, sums.weight - sums.sealedWeight, met !== false, decides)
-        : methodResult(one, sums.rows[at], decides)
+        ? choiceResult(one, row, sums.weight - sums.sealedWeight, met !== false, decides, version)
+        : methodResult(one, sums.rows[at], decides, version)
     }),
   }
 }

@@ -8,8 +8,8 @@ import { count, h, s } from './dom.js'
 /** @typedef {import('./api.js').Got<'/api/votes/results'>['questions'][number]} QuestionResult */
 /** @typedef {(name: string) => string} MarkOf - Returns "elected", "tie" or "" for an option. */
 /**
- * @typedef {{ name: string, votes: number | null, share?: number | null, mark?: string }} Row - A line of the sheet, or
- * of its CSV file.
+ * @typedef {{ name: string, votes: number | null, share?: number | null, mark?: string, needs?: number }} Row - A line
+ * of the sheet, or of its CSV file. `needs` is the majority that it needs, in percent.
  */
 /** @typedef {{ shown: Children[], rows: Row[] }} Working - `rows` has the same figures as `shown`, for the CSV file. */
 
@@ -25,13 +25,15 @@ const named = (name, mark) =>
 /** @param {Children[]} words */
 const note = (...words) => h('p', { class: 'soft small' }, ...words)
 
-/** A list with a bar for each row that has votes. @param {Row[]} rows */
+/** A list with a bar for each row that has votes. Where a majority is needed, bars show shares, and a line marks it.
+ * @param {Row[]} rows */
 export function bars(rows) {
+  const showsShares = rows.some((row) => row.needs)
   const most = Math.max(1, ...rows.map((row) => row.votes ?? 0))
   return h(
     'ul',
     { class: 'bars' },
-    rows.map(({ name, votes, share = null, mark }) =>
+    rows.map(({ name, votes, share = null, mark, needs }) =>
       h(
         'li',
         {},
@@ -42,10 +44,12 @@ export function bars(rows) {
           votes !== null && h('strong', {}, count(votes), share === null ? '' : ` (${share} %)`),
         ),
         votes !== null &&
+          !(showsShares && share === null) &&
           s(
             'svg',
             { viewBox: '0 0 100 1', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
-            s('rect', { width: (100 * votes) / most, height: 1 }),
+            s('rect', { width: showsShares ? (share ?? 0) : (100 * votes) / most, height: 1 }),
+            needs !== undefined && s('line', { x1: needs, x2: needs, y2: 1, class: 'majority' }),
           ),
       ),
     ),
@@ -95,8 +99,10 @@ function countsOf({ results }, markOf, isSorted) {
 }
 
 /** @param {QuestionResult} result @param {MarkOf} markOf @returns {Working} */
-function schulzeWorking({ title, order = [], pairs = {} }, markOf) {
-  const names = order.flat(),
+function schulzeWorking({ title, results, order = [], pairs = {} }, markOf) {
+  const placed = order.flat(),
+    leftOut = results.map((one) => one.name).filter((name) => !placed.includes(name))
+  const names = [...placed, ...leftOut],
     placeOf = (/** @type {string[]} */ group) => names.indexOf(group[0]) + 1
   const cell = (/** @type {string} */ a, /** @type {string} */ b) =>
     a === b
@@ -104,7 +110,7 @@ function schulzeWorking({ title, order = [], pairs = {} }, markOf) {
       : pairs[a][b] > pairs[b][a]
         ? h('td', { class: 'won' }, count(pairs[a][b]), h('span', { class: 'unseen' }, ', wins'))
         : h('td', {}, count(pairs[a][b]))
-  const hasCircle = names.some((a, at) => names.slice(0, at).some((b) => pairs[a][b] > pairs[b][a]))
+  const hasCircle = placed.some((a, at) => names.slice(0, at).some((b) => pairs[a][b] > pairs[b][a]))
   return {
     shown: [
       h(
@@ -112,6 +118,7 @@ function schulzeWorking({ title, order = [], pairs = {} }, markOf) {
         { class: 'places' },
         order.flatMap((group) => group.map((name) => h('li', { value: placeOf(group) }, named(name, markOf(name))))),
       ),
+      leftOut.length > 0 && note(`Left out before the count: ${leftOut.join(', ')}.`),
       h('h3', {}, 'The options in pairs'),
       note(
         'Each figure is the votes that prefer the option of its row to that of its column. ' +
@@ -131,6 +138,7 @@ function schulzeWorking({ title, order = [], pairs = {} }, markOf) {
       ...order.flatMap((group) =>
         group.map((name) => ({ name: `Place ${placeOf(group)}: ${name}`, votes: null, mark: markOf(name) })),
       ),
+      ...leftOut.map((name) => ({ name: `Left out: ${name}`, votes: null })),
       ...names.flatMap((a) =>
         names.filter((b) => b !== a).map((b) => ({ name: `Prefer ${a} to ${b}`, votes: pairs[a][b] })),
       ),
@@ -181,14 +189,21 @@ function roundInWords({ surplus_of: surplus, excluded, totals, elected, lot }, q
     .join(' ')
 }
 
-/** @param {QuestionResult} result @param {MarkOf} markOf @returns {Working} */
-function stvWorking({ title, results, winners, quota = 0, rounds = [] }, markOf) {
-  const options = results
+/** How each option fared under STV, the best first. @param {QuestionResult} result */
+function fatesOf({ results, winners, rounds = [] }) {
+  return results
     .map(({ name }) => {
       const totals = rounds.map((round) => round.totals[name]),
         out = rounds.findIndex((round) => round.excluded === name)
       const won = rounds.findIndex((round) => round.elected.includes(name))
-      const fate = won >= 0 ? `seat in round ${won + 1}` : out >= 0 ? `out in round ${out + 1}` : 'no seat left'
+      const fate =
+        won >= 0
+          ? `seat in round ${won + 1}`
+          : out >= 0
+            ? `out in round ${out + 1}`
+            : totals.some(Boolean)
+              ? 'no seat left'
+              : 'no seat'
       return {
         name,
         totals,
@@ -196,10 +211,23 @@ function stvWorking({ title, results, winners, quota = 0, rounds = [] }, markOf)
         won,
         fate,
         peak: Math.max(...totals),
-        merit: won >= 0 ? 2 * results.length - winners.indexOf(name) + 1 : out >= 0 ? out : rounds.length,
+        merit:
+          won >= 0
+            ? 2 * results.length - winners.indexOf(name) + 1
+            : out >= 0
+              ? out
+              : totals.some(Boolean)
+                ? rounds.length
+                : 0,
       }
     })
     .sort((a, b) => b.merit - a.merit || b.peak - a.peak)
+}
+
+/** @param {QuestionResult} result @param {MarkOf} markOf @returns {Working} */
+function stvWorking(result, markOf) {
+  const { title, quota = 0, rounds = [] } = result
+  const options = fatesOf(result)
   const most = 1.04 * Math.max(quota, ...options.map((one) => one.peak)),
     lost = 'No further choice, or rounded off'
   /** @type {[string, HTMLElement[]][]} */
@@ -307,11 +335,29 @@ function starWorking(result, markOf) {
  * @param {MarkOf} markOf
  * @param {boolean} isFinal
  * @returns {Working} */
-export function workingOf({ type, blank, majority }, result, markOf, isFinal) {
+export function workingOf(
+  { type, blank, majority, majority_to_win: toWin, none_of_the_above: nobody },
+  result,
+  markOf,
+  isFinal,
+) {
   const abstentions = { name: 'Abstentions (blank)', votes: result.blank_count ?? 0 }
   if (type === 'choose') {
-    const rows = [...countsOf(result, markOf, isFinal && !majority), ...(blank ? [abstentions] : [])]
-    return { shown: [bars(rows)], rows }
+    const needed = majority ?? toWin,
+      rows = countsOf(result, markOf, isFinal && !majority)
+    if (needed) {
+      const [above, below] = needed === 'simple' ? [1, 2] : needed.split('/').map(Number)
+      const standing = majority ? [rows[0]] : rows.filter((row) => row.name !== result.results[nobody ?? -1]?.name)
+      for (const row of standing) row.needs = (100 * above) / below
+    }
+    if (blank) rows.push(abstentions)
+    return {
+      shown: [
+        bars(rows),
+        needed && h('p', { class: 'soft small screen' }, 'The line marks the majority that is needed.'),
+      ],
+      rows,
+    }
   }
   const own = countsOf(result, markOf, false),
     left = [abstentions, { name: 'Invalid', votes: result.invalid_count ?? 0 }]

@@ -77,6 +77,17 @@ function comparison() {
   ]
 }
 
+/** The planned and the real end, and what came after it. @param {Election} election @param {boolean} isOver */
+function endingOf({ state, closes_at: end, closed_by_hand: byHand, delivered_after_end: late }, isOver) {
+  const planned = paper.definition.closes_at,
+    real = end && (byHand || state !== 'cancelled') ? fullDate(end) : ''
+  return [
+    ['End as first planned', !isOver && planned === (end ?? 0) ? '' : planned ? fullDate(planned) : 'None'],
+    [isOver ? 'Voting ended' : 'Voting ends', byHand ? `${real}, closed by hand` : real],
+    ['Delivered after the end', isOver && late !== null ? counted(late, 'ballot') : ''],
+  ]
+}
+
 /**
  * What the minutes say of the election as a whole.
  * @param {Election} election
@@ -84,11 +95,9 @@ function comparison() {
  * @returns {[string, string][]}
  */
 function factsOf(election, results) {
-  const { definition, fingerprint } = paper,
-    { roll, state, opens_at: begin, closes_at: end } = election,
+  const { definition, fingerprint, trustees } = paper,
+    { roll, state, opens_at: begin } = election,
     isOver = state !== 'open' && state !== 'scheduled'
-  const planned =
-    definition.closes_at && definition.closes_at !== end ? ` (first planned: ${fullDate(definition.closes_at)})` : ''
   const weighted =
     roll && roll.weight !== roll.voters
       ? `, with ${count(results.total_weight)} of ${counted(roll.weight, 'vote')}`
@@ -96,7 +105,7 @@ function factsOf(election, results) {
   const kind = { secret: 'Secret', open: 'Open', sealed: 'Sealed' }[definition.kinds] ?? 'Open or sealed'
   const facts = [
     [state === 'scheduled' ? 'Voting begins' : 'Voting began', begin ? fullDate(begin) : ''],
-    [isOver ? 'Voting ended' : 'Voting ends', end && state !== 'cancelled' ? fullDate(end) + planned : ''],
+    ...endingOf(election, isOver),
     [
       'Turnout',
       `${turnoutOf(election, results)}${weighted}` +
@@ -110,6 +119,7 @@ function factsOf(election, results) {
         : '',
     ],
     ['Ballots', `${kind}. Each voter’s ${definition.revote ? 'last' : 'first'} ballot counts.`],
+    ['Trustees', trustees ? `${trustees.names.join(', ')}. Any ${trustees.needed} can decrypt together.` : ''],
     ['Changes to the roll', roll ? changesInWords(results.roll_changes ?? 0) : ''],
     ...comparison(),
     ['Election', `Number ${id} on the network ${mark}`],
@@ -124,7 +134,7 @@ function factsOf(election, results) {
  * @param {QuestionResult} result
  * @param {boolean} lacksQuorum
  */
-function outcomeOf({ type, seats, majority }, { winners, tied, passed }, lacksQuorum) {
+function outcomeOf({ type, seats, majority }, { winners, tied, passed, unfilled, note }, lacksQuorum) {
   if (majority)
     return passed
       ? 'The motion has passed.'
@@ -135,6 +145,9 @@ function outcomeOf({ type, seats, majority }, { winners, tied, passed }, lacksQu
     winners.length &&
       `${!lacksQuorum ? 'Elected' : type === 'choose' ? 'Most votes' : 'Ahead'}: ${winners.join(', ')}.`,
     tied.length && tie,
+    unfilled === seats && 'Nobody is elected.',
+    unfilled && `${counted(unfilled, 'seat')} ${unfilled === 1 ? 'stays' : 'stay'} unfilled.`,
+    note,
   ]
     .filter(Boolean)
     .join(' ')

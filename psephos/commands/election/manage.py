@@ -14,7 +14,7 @@ from chain.election.result import METHODS
 from psephos.commands.election.codes import proven_roll, read_election_id, require_equal
 from psephos.commands.election.create import WHEN, parse_time
 from psephos.commands.election.votertable import read_table
-from psephos.commands.election.working import working_lines
+from psephos.commands.election.working import seat_lines, working_lines
 from psephos.helpers.follow import add_source_options
 from psephos.helpers.gatewayclient import GatewayClient, add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir
@@ -117,6 +117,11 @@ def _heading(election: Answer) -> Iterator[str]:
     if election["opens_at"]:
         yield f"Opening      {_date(election['opens_at'])}"
     yield f"End          {_date(election['closes_at'])}"
+    if election.get("closed_by_hand") or election["extensions"]:
+        how = "closed by hand" if election.get("closed_by_hand") else "moved later"
+        yield f"Planned end  {_date(json.loads(election['definition'])['closes_at'])}, but {how}"
+    if election.get("delivered_after_end"):
+        yield f"Delivered    {election['delivered_after_end']:,} of the ballots after the end"
     yield f"Fingerprint  {election['fingerprint'] or 'none yet: the trustees are making their key'}"
     if roll := election["roll"]:
         yield f"Roll         {roll['voters']:,} voters with the weight {roll['weight']:,}{', frozen' * roll['frozen']}"
@@ -139,11 +144,16 @@ def _show(election: Answer) -> Iterator[str]:
             )
             rule += f", options without a rank: {question['unranked']}" if "unranked" in question else ""
         goal = f"the first option needs a {majority} majority" if majority else f"seats: {question['seats']}"
+        if "majority_to_win" in question:
+            goal += f"; a winner needs a {question['majority_to_win']} majority"
+        if "none_of_the_above" in question:
+            goal += f"; a winner must beat {question['options'][question['none_of_the_above']]['name']}"
         yield ""
         yield f"{number}. {question['title']} ({rule}; {goal})"
         yield from (f"   {line}" for line in question["description"].splitlines())
         for option in question["options"]:
-            yield f"   - {option['name']}: {option['description']}".removesuffix(": ")
+            ratio = f" (needs {option['ratio']})" if "ratio" in option else ""
+            yield f"   - {option['name']}{ratio}: {option['description']}".removesuffix(": ")
 
 
 def _sheet(election: Answer, result: Answer) -> Iterator[str]:
@@ -165,15 +175,15 @@ def _sheet(election: Answer, result: Answer) -> Iterator[str]:
         for number, question in enumerate(result["questions"], 1):
             yield ""
             yield f"{number}. {question['title']}"
-            yield from _counts(question)
+            yield from _counts(question, "ahead, without a quorum" if result["quorum_met"] is False else "winner")
     if result.get("disputed"):
         yield "DISPUTED: the trustees' proofs fail the gateway's check. Run `psephos election verify` on the record."
     elif not result["verified"] and result.get("counted") is not False:
         yield "The gateway could not verify these numbers at the newest block: ask again later."
 
 
-def _counts(question: Answer) -> Iterator[str]:
-    marks = dict.fromkeys(question["winners"], "winner") | dict.fromkeys(question["tied"], "TIED")
+def _counts(question: Answer, winner: str) -> Iterator[str]:
+    marks = dict.fromkeys(question["winners"], winner) | dict.fromkeys(question["tied"], "TIED")
     width = max(len("(blank)"), *(len(option["name"]) for option in question["results"]))
     if question["blank_count"] is None:
         yield "   Not counted: the gateway cannot read the ballots now."
@@ -183,7 +193,7 @@ def _counts(question: Answer) -> Iterator[str]:
         yield f"   {option['name']:<{width}}{numbers}  {marks.get(option['name'], '')}".rstrip()
     if question["blank_count"]:
         yield f"   {'(blank)':<{width}}{question['blank_count']:>14,}"
-    yield from (f"   {line}" for line in working_lines(question))
+    yield from (f"   {line}" for line in (*working_lines(question), *seat_lines(question)))
     if question["tied"]:
         yield f"   A tie for the remaining seats: {', '.join(question['tied'])}"
     if question["passed"] is not None:

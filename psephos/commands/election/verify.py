@@ -6,11 +6,11 @@ import json
 import os
 import re
 import sys
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +30,7 @@ from chain.secret.codes import read_code
 from chain.secret.group import multiply_base
 from light.overrides import load_overrides
 from light.record_check import CheckedRecord, check_record
-from psephos.commands.election.working import working_lines
+from psephos.commands.election.working import seat_lines, working_lines
 from psephos.helpers.output import add_json, printable
 from psephos.helpers.progress import progress
 from psephos.helpers.trust import add_trust_options, trusted_domain
@@ -155,13 +155,16 @@ def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: b
     about = {"election_id": str(facts.stored.id), "title": definition.title, "uuid": definition.uuid}
     about |= {"fingerprint": paper.fingerprint, "network": network, "state": facts.state.name.lower()}
     numbers = {"block": header.number, "roll_changes": facts.roll.changes, "network_checked": is_trusted}
-    report = _Report(about | numbers, checked.result)
-    when = f"{datetime.fromtimestamp(min(header.timestamp, 1 << 37), UTC):%Y-%m-%d %H:%M:%S} UTC"
+    result, when = checked.result, _date(header.timestamp)
+    if result.quorum_met is False:
+        result = result._replace(questions=tuple(question.without_winners() for question in result.questions))
+    report = _Report(about | numbers, result)
     report.shown.append(
         f"These are the definition, the roll and all ballots of election {facts.stored.id} on network {network}, "
         f"{'which you named, ' * is_trusted}as of its final block {header.number} ({when})."
     )
     _report_ballots(report, box, tracker, is_last=facts.is_closed)
+    _report_ending(report, checked)
     if missing := _missing_result(checked):
         report.missing.append(missing)
     elif facts.stored.is_shuffled and facts.trustees is not None:
@@ -188,6 +191,40 @@ def _report_record(checked: CheckedRecord, tracker: str | None, *, is_trusted: b
     return report
 
 
+def _date(seconds: int) -> str:
+    """A time for people. Unlike `datetime`, this goes beyond the year 9999, as an election's end can."""
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(min(seconds, 1 << 48)))
+
+
+def _report_ending(report: _Report, checked: CheckedRecord) -> None:
+    """Tell the planned and the real end, the ballots that came after it, and the trustees."""
+    facts, stored, planned = checked.facts, checked.facts.stored, checked.paper.definition.closes_at
+    by_hand, late = Flag.CLOSED_EARLY in stored.flags, stored.late if stored.rules.watches_late_ballots else None
+    report.about |= {"rules_version": stored.version, "planned_closes_at": planned or None}
+    report.about |= {"closes_at": stored.closes_at or None, "closed_by_hand": by_hand, "delivered_after_end": late}
+    has_ended = by_hand or facts.state in (ElectionState.DELIVERING, ElectionState.CLOSED)
+    words = [f"The planned end was {_date(planned)}." if planned else "No end was planned."]
+    if stored.extensions:
+        words.append(f"It was moved later {'once' if stored.extensions == 1 else f'{stored.extensions} times'}.")
+    if has_ended:
+        words.append(f"Voting {'was closed by hand' if by_hand else 'ended'} at {_date(stored.closes_at)}.")
+    elif stored.closes_at and facts.state is not ElectionState.CANCELLED:
+        words.append(f"Voting ends at {_date(stored.closes_at)}.")
+    report.shown.append(" ".join(words))
+    if has_ended and late is None:
+        report.notes.append("Version 1 of the rules does not record which ballots were delivered after the end.")
+    elif has_ended or late:
+        report.shown.append(f"Ballots delivered after the end: {late}.")
+    if late:
+        report.notes.append("Only the gateway that delivered a ballot after the end knows when it was cast.")
+    if has_ended and (dated := sum((one.cast_at or 0) >= stored.end_ms for one in checked.box.voters.values())):
+        report.notes.append(f"Ballots that count, although they are dated after the end: {dated}.")
+    if facts.trustees is not None:
+        names, needed = ["0x" + address.hex() for address in facts.trustee_addresses], facts.trustees.threshold
+        report.about |= {"trustees": names, "trustees_needed": needed}
+        report.shown.append(f"Any {needed} of these trustees can decrypt together: {', '.join(names)}.")
+
+
 def _missing_result(checked: CheckedRecord) -> str | None:
     """Why a record shows no final result; None if it shows one."""
     facts, least = checked.facts, checked.paper.definition.ballots_min
@@ -207,7 +244,7 @@ def _report_archive(audited: AuditResult, tracker: str | None) -> _Report:
     form, box, sums = audited.election, audited.box, audited.sums
     # An archive says nothing of seats, majorities or methods. So it names no winners, and its rankings are not counted.
     result = result_of(Definition(form.uuid, form.uuid, form.questions), sums._replace(rows=()), 0)
-    questions = tuple(question._replace(winners=(), tied=(), working=None) for question in result.questions)
+    questions = tuple(question.without_winners()._replace(working=None) for question in result.questions)
     report = _Report({"uuid": form.uuid, "fingerprint": form.fingerprint}, result._replace(questions=questions))
     if sums.rows:
         report.about["rows"] = [
@@ -294,7 +331,9 @@ def _print_text(report: _Report) -> None:
             say(f"  {question.title}", "bold")
             for line in _question_lines(question, is_final=not report.missing):
                 say(f"  {line}")
-        quorum = {None: "", True: "; the quorum is met", False: "; the quorum is not met"}[result.quorum_met]
+        quorum = {None: "", True: "; the quorum is met", False: "; the quorum is not met, so nobody is elected"}[
+            result.quorum_met
+        ]
         say(f"  {result.total:,} voters of weight {result.total_weight:,}{quorum}")
     for sign, style, lines in (("✓", "green", report.shown), ("?", "yellow", report.missing), ("·", "", report.notes)):
         for line in lines:
@@ -314,6 +353,8 @@ def _question_lines(question: QuestionResult, *, is_final: bool) -> Iterator[str
             yield f"{option.count:>14,}  {option.percentage:6.2f} %  {option.name}{rank * is_final}"
     if question.blank_count:
         yield f"{question.blank_count:>14,}  {'':8}  (blank)"
-    yield from working_lines(question.document()) if is_final else ()
+    if is_final:
+        yield from working_lines(document := question.document())
+        yield from seat_lines(document)
     if question.passed is not None and is_final:
         yield f"{'':14}  The motion {'passed' if question.passed else 'failed'}."

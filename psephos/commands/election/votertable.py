@@ -14,7 +14,8 @@ from typing import NamedTuple
 
 from chain.contracts.elections.roll import WEIGHT_MAX
 from chain.errors import CommandError, as_command_error
-from psephos.helpers.output import FORMULA, inert, printable
+from psephos.helpers.output import printable
+from serving.cells import inert, plain
 from serving.files import write_atomically
 
 Row = dict[str, str]
@@ -87,7 +88,7 @@ def read_rows(path: Path, known: str) -> list[Row]:
 
 
 def _plain(cell: str) -> str:
-    return (cell[1:] if cell.startswith("'") and FORMULA.match(cell) else cell).strip()
+    return plain(cell).strip()
 
 
 def write_rows(path: Path, first: Iterable[str], rows: Sequence[Row]) -> None:

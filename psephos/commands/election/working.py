@@ -1,4 +1,4 @@
-"""Tells in lines of text how a question that ranks or scores was counted."""
+"""Tells in lines of text how a question was counted."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
@@ -26,10 +26,22 @@ def working_lines(question: Mapping[str, Any]) -> Iterator[str]:
         yield f"Run-off {seat}: {met}, {runoff['no_preference']:,} without a preference. {outcome}"
 
 
+def seat_lines(question: Mapping[str, Any]) -> Iterator[str]:
+    """The seats that stay empty, and the note on an older count. A gateway of 1.0.0 tells neither."""
+    if question.get("unfilled"):
+        yield f"Seats that stay unfilled, since no further option has the support that it needs: {question['unfilled']}"
+    if question.get("note"):
+        yield question["note"]
+
+
 def _schulze(question: Mapping[str, Any]) -> Iterator[str]:
-    yield f"Order: {' > '.join(map(' = '.join, question['order']))}"
-    yield "The weight that prefers the line's option to the column's:"
     names, pairs = [name for group in question["order"] for name in group], question["pairs"]
+    if names:
+        yield f"Order: {' > '.join(map(' = '.join, question['order']))}"
+    if left_out := [name for name in pairs if name not in names]:
+        yield f"Left out before the count: {', '.join(left_out)}"
+    yield "The weight that prefers the line's option to the column's:"
+    names += left_out
     lines = [[f"{at} {a}", *("-" if a == b else f"{pairs[a][b]:,}" for b in names)] for at, a in enumerate(names, 1)]
     yield from _table([["", *map(str, range(1, len(names) + 1))], *lines])
 
