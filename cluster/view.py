@@ -64,5 +64,5 @@ def status_table(rows: list[dict[str, object]], data_dir: Path) -> Table:
     for row in rows:
         cells = [row["name"], row["pid"], row["height"], row["health"], row["url"], row["p2p"]]
         cells += [str(row[path]).removeprefix(f"{data_dir}/") for path in ("data_dir", "log")]
-        table.add_row(*("–" if cell is None else str(cell) for cell in cells))
+        table.add_row(*(Text("–" if cell is None else str(cell)) for cell in cells))  # a [table] is no markup
     return table
