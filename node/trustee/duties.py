@@ -1,4 +1,4 @@
-"""Reads from the chain's state what a trustee has to do next: help to make a key, decrypt a sum, or publish counts.
+"""Reads from the chain's state what a trustee has to do next: help to make a key, or decrypt a sum.
 
 This module does no I/O and keeps no state besides `TrusteeSecrets`, so it works even after a crash or a restore.
 
@@ -17,9 +17,10 @@ from chain.contracts.elections import counting, storage
 from chain.contracts.elections.storage import ABI, Election
 from chain.contracts.trustees import Ceremony, Phase
 from chain.secret import ceremony
+from chain.secret.ballot import BallotForm
 from chain.secret.ceremony import BadShare, Secrets
 from chain.secret.group import Draw, multiply_base
-from chain.secret.trustees import counts_of, decrypt, pack_decryption, prove_factors
+from chain.secret.trustees import decrypt, pack_decryption, prove_factors
 from chain.state import State
 
 
@@ -149,30 +150,16 @@ def lacks_share(state: State, number: int, address: bytes, share: int | None) ->
     return share is None or multiply_base(share) != trustees.share_keys(state, key)[key.members.index(address)]
 
 
-def sums_duty(state: State, election: Election, address: bytes, kept: TrusteeSecrets, draw: Draw) -> Duty | None:
-    """Decrypt this trustee's part of an election's sums. Once there are enough parts, publish the counts.
+def sums_duty(state: State, election: Election, form: BallotForm, kept: TrusteeSecrets, draw: Draw) -> Duty:
+    """Decrypt this trustee's part of an election's sums.
 
     The caller must have checked `counting.may_decrypt`, and that `kept` has a share of the election's key.
     Raises SecondDecryption.
     """
-    key, form = trustees.read_ceremony(state, election.ceremony), storage.read_paper(state, election).form
-    if key is None or form is None or address not in key.members:
-        return None
-    said = counting.decrypters(election)
-    if len(said) < key.threshold:
-        if key.members.index(address) + 1 in said:
-            return None
-        share, sums = kept.shares[election.ceremony], storage.read_encrypted(state, election)
-        kept = kept.decrypting(election, sha256(b"".join(point for one in sums for point in one)).digest())
-        public = multiply_base(share)
-        part = decrypt(form, share, public, sums, draw)
-        packed = pack_decryption(part, prove_factors(form, share, public, sums, part.factors, draw))
-        data, gas = ABI.encode_call("decrypt", election.id, packed), counting.decrypt_gas(election)
-        return Duty(kept, f"sends a partial decryption for election {election.id}", ELECTIONS, data, gas)
-    weight = storage.read_turnout(state, election).weight
-    total_most = weight * sum(question.max for question in form.questions)
-    counts = counts_of(counting.open_sums(state, election, key), weight, total_most)
-    if counts is None:  # this can happen only if a quorum of validators accepted false proofs
-        return None
-    data, gas = ABI.encode_call("count", election.id, counts), counting.count_gas(election)
-    return Duty(kept, f"publishes the counts of election {election.id}", ELECTIONS, data, gas)
+    share, sums = kept.shares[election.ceremony], storage.read_encrypted(state, election)
+    kept = kept.decrypting(election, sha256(b"".join(point for one in sums for point in one)).digest())
+    public = multiply_base(share)
+    part = decrypt(form, share, public, sums, draw)
+    packed = pack_decryption(part, prove_factors(form, share, public, sums, part.factors, draw))
+    data, gas = ABI.encode_call("decrypt", election.id, packed), counting.decrypt_gas(election)
+    return Duty(kept, f"sends a partial decryption for election {election.id}", ELECTIONS, data, gas)

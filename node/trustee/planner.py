@@ -22,6 +22,7 @@ from chain.state import State
 from merkle.keccak import keccak256
 from node.trustee.concerns import describe_missing, describe_refusal
 from node.trustee.duties import Duty, SecondDecryption, TrusteeSecrets, key_duty, lacks_share, sums_duty
+from node.trustee.search import Search
 from node.trustee.shuffler import Next, Shuffler, Work
 from node.warnings import Warnings
 
@@ -33,11 +34,11 @@ BLOCK_GAS = 200_000_000  # a trustee adds duties to a block until they use this 
 
 
 class Job(NamedTuple):
-    """Slow work for the shuffled election `id`. `number` is the election's, and `size` counts its answers."""
+    """Slow work for the election `id`, about as much as for `size` shuffled answers. `number` is the election's."""
 
+    size: int
     number: int
     id: int
-    size: int
     work: Work
 
 
@@ -74,7 +75,7 @@ class Planner:
         self._ends: list[tuple[int, int]] = []  # a heap of (the block time from which an election is closed, its id)
         self._known_ends: set[tuple[int, int]] = set()
         self._timers: list[tuple[float, int]] = []  # a heap of (monotonic time, id)
-        self._shufflers: dict[int, Shuffler] = {}
+        self._counts: dict[int, Shuffler | Search] = {}  # the counts under way
         self._busy: set[int] = set()  # the elections whose job has not ended
         self._unfinished: dict[int, int] = {}  # see `_is_needed`
         self._key_sent: tuple[str, float] | None = None  # the last duty for a key, and when it may be repeated
@@ -150,7 +151,7 @@ class Planner:
             duties, work, at_s = self._look(state, election, plan.kept, now_s)
         except SecondDecryption:
             self._refused.add(id_)
-            self._shufflers.pop(id_, None)
+            self._counts.pop(id_, None)
             return 0
         except Exception:  # one election must not hold up the others
             log.exception("the trustee failed at election %d, and will try again in %.0f s", id_, RETRY_AFTER_S)
@@ -158,7 +159,7 @@ class Planner:
             return 0
         if work is not None:
             self._busy.add(id_)
-            plan.jobs.append(Job(election.number, id_, self._shufflers[id_].size, work))
+            plan.jobs.append(Job(self._counts[id_].size, election.number, id_, work))
         if duties:  # a transaction that fails, or is lost, causes no event
             plan.kept, at_s = duties[-1].kept, now_s + RETRY_AFTER_S
             plan.duties += duties
@@ -169,7 +170,7 @@ class Planner:
     def _ready(self, state: State, timestamp: int, id_: int, kept: TrusteeSecrets) -> Election | None:
         """The election, if this trustee can count it now. If that comes later, its end is noted."""
         if not storage.is_due(state, id_):
-            self._shufflers.pop(id_, None)
+            self._counts.pop(id_, None)
             self._unshared.pop(id_, None)
             self._refused.discard(id_)
             return None
@@ -187,16 +188,18 @@ class Planner:
         return None
 
     def _look(self, state: State, election: Election, kept: TrusteeSecrets, now_s: float) -> Next:
-        if not election.is_shuffled:
-            duty = sums_duty(state, election, self._address, kept, self._draw)
-            return Next() if duty is None else Next((duty,))
-        if election.id not in self._shufflers:
+        if election.id not in self._counts:
             key, form = trustees.read_ceremony(state, election.ceremony), storage.read_paper(state, election).form
             if key is None or form is None or self._address not in key.members:
                 return Next()
             number, share = key.members.index(self._address) + 1, kept.shares[election.ceremony]
-            self._shufflers[election.id] = Shuffler(state, election, key, form, number=number, share=share)
-        return self._shufflers[election.id].look(state, kept, now_s)
+            if election.is_shuffled:
+                self._counts[election.id] = Shuffler(state, election, key, form, number=number, share=share)
+            elif len(said := counting.decrypters(election)) >= key.threshold:
+                self._counts[election.id] = Search(state, election, key, form)
+            else:
+                return Next() if number in said else Next((sums_duty(state, election, form, kept, self._draw),))
+        return self._counts[election.id].look(state, kept, now_s)
 
     def _key_duty(self, state: State, timestamp: int, kept: TrusteeSecrets, now_s: float) -> Duty | None:
         """The `key_duty`, unless it was sent a moment ago."""

@@ -63,7 +63,7 @@ class Trustee:
         self._kept = read_trustee_secrets(path)
         self._planner = Planner(key.address, random_scalar)
         self._reader = _ClosingReader(ledger)
-        # The oldest election goes first, so that few are half done, and in memory, at a time.
+        # The smallest election goes first, and then the oldest, so that few are half done, and in memory, at a time.
         self._lanes: list[asyncio.PriorityQueue[Job]] = [asyncio.PriorityQueue() for _ in range(len(LANE_SIZES) + 1)]
         self._changed: set[int] = set()  # these two collect the planner's next arguments
         self._ended: set[int] = set()

@@ -18,7 +18,7 @@ from node.storage.ledger import Ledger
 from node.trustee.concerns import describe_missing, describe_refusal
 from node.trustee.duties import TrusteeSecrets
 from node.trustee.planner import RETRY_AFTER_S, Planner, elections_in, has_only_records
-from node.trustee.role import AbsentTrustee, Trustee
+from node.trustee.role import LANE_SIZES, AbsentTrustee, Trustee
 from node.trustee.secretsfile import read_trustee_secrets, write_trustee_secrets
 from serving.keyfiles import SecretError
 from tests.support.chain import (
@@ -30,7 +30,7 @@ from tests.support.chain import (
     create_election,
 )
 from tests.support.mempools import pool
-from tests.support.trustees import Trustees
+from tests.support.trustees import TRUSTED, Trustees
 
 
 @pytest.fixture
@@ -54,6 +54,24 @@ def test_trustees_find_counts_of_millions_where_voters_have_weights(network: Tru
     network.vote(7, [0, 1, 1, 0], weights=[1, 45_000_000, 999_999, 1])
     assert network.work(*VALIDATORS[1:])[-1] == "publishes the counts of election 7"
     assert network.counts(7) == (2, 45_999_999)
+
+
+def test_a_small_count_does_not_wait_for_the_search_in_huge_weights(network: Trustees) -> None:
+    network.work()
+    network.vote(1, [0, 1], weights=[2 * 10**9] * 2)
+    network.vote(2, [0, 1])
+    chain = network.chain
+    for address in VALIDATORS[:2]:
+        for duty in (
+            Planner(address, network.draw).plan(chain.state(), chain.now, network.kept(address), now_s=0).duties
+        ):
+            chain.take([chain.sign(TRUSTED[address], duty.to, duty.data, gas_limit=10**8)])
+    planner, kept = Planner(VALIDATORS[0], network.draw), network.kept(VALIDATORS[0])
+    small, huge = sorted(planner.plan(chain.state(), chain.now, kept, now_s=0).jobs)
+    assert small.size < LANE_SIZES[0] < LANE_SIZES[-1] < huge.size
+    small.work(chain.state())
+    plan = planner.plan(chain.state(), chain.now, kept, now_s=0, changed=[huge.id], ended=[small.id])
+    assert ([duty.description for duty in plan.duties], plan.jobs) == (["publishes the counts of election 2"], [])
 
 
 def test_ballots_min_counts_voters_and_not_their_weight(network: Trustees) -> None:
