@@ -122,7 +122,9 @@ class ConsensusConfig(Table):
         default=1000, ge=50, description="Round 0's longest timeout, once a block is due; doubles each round, up to 8x."
     )
     clock_drift_max_s: int = Field(
-        default=5, ge=1, description="How many seconds a new block's timestamp may be ahead of this node's clock."
+        default=5,
+        ge=1,
+        description="Seconds that a new block may be ahead of this node's clock; plus its round's timeout, behind it.",
     )
 
     def policy(self) -> Policy:

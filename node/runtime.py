@@ -14,7 +14,7 @@ from chain.block import Block
 from chain.contracts import members
 from chain.errors import PeerError
 from chain.execution import HEADER_BYTES_MAX, NeedsNewerRules
-from chain.finality import Certificate, Statement, pack_certificate, sealers
+from chain.finality import Certificate, Statement, pack_certificate, quorum, sealers
 from chain.finality import MessageKind as Step
 from chain.fork import Fork
 from chain.genesis import Genesis
@@ -26,6 +26,7 @@ from node import payloads
 from node.blockchecks import SLICE_MS, BlockChecks, Spawn, refuse, spawn_task
 from node.building import BuildTimeLimit, CodeThrottle
 from node.consensus import events as consensus
+from node.consensus.agreement import backoff_ms
 from node.consensus.clocks import Clocks
 from node.consensus.codec import decode_message, encode_message
 from node.consensus.engine import Engine
@@ -54,6 +55,7 @@ CLOCK_POLL_MS = 50  # the wall clock tells whole seconds, so it is read this oft
 AWAITED_AHEAD_MAX = 3  # a recovering guard needs at most this many blocks: see `Engine._recover_guard`
 UPGRADE_AHEAD_MAX = 100  # the blocks up to a change of rules are made at once, if no more than these are left
 QUEUED_MAX = 16  # maximum number of queued statements that are added to one step of the engine
+STRICT_TURNS = 2  # once each validator has had so many turns at a height, a block that lags is better than none
 BUILD_SHARE = 0.25  # fraction of round 0's timeout allowed for building a block; checking it takes equally long
 
 
@@ -65,7 +67,7 @@ class Runtime:
         guard: the record of what this validator has signed. None for an observer, which signs nothing.
         now_ms: monotonic milliseconds.
         wall_clock_s: Unix time in whole seconds.
-        clock_drift_max_s: how far in the future a fresh proposal's timestamp may be.
+        clock_drift_max_s: how far a fresh proposal's timestamp may be ahead; with its round's timeout, behind.
         recover_senders: recovers the senders of all transactions with a valid signature; raises nothing.
         recover_submitted: does the same for submitted transactions, which are less urgent. Default: `recover_senders`.
         next_statement: takes the next consensus message out of the queue; returns None if there is none.
@@ -127,7 +129,7 @@ class Runtime:
         self._disk, self._peers = disk, peers
         self._now_ms, self._wall_clock_s = now_ms, wall_clock_s
         self.trace = trace or Trace(key.address, now_ms)
-        self._build_ms_max = int(policy.round_timeout_ms * BUILD_SHARE)
+        self._policy, self._build_ms_max = policy, int(policy.round_timeout_ms * BUILD_SHARE)
         self._code_throttle = CodeThrottle(now_ms)
         self._clock_drift_max_s = clock_drift_max_s
         self._clocks = Clocks(key.address, clock_drift_max_s)
@@ -433,8 +435,22 @@ class Runtime:
         if request.fresh and block.header.timestamp > latest:
             ahead = f"{block.header.timestamp - self._time_s()} s ahead of this node's clock"
             return [refuse(block, f"timestamp {block.header.timestamp} is too far in the future: {ahead}")]
+        if request.fresh and self._lags(block.header.timestamp):
+            behind = f"{self._time_s() - block.header.timestamp} s behind this node's clock"
+            return [refuse(block, f"timestamp {block.header.timestamp} is too far in the past: {behind}")]
         self._checks.begin(block)
         return []
+
+    def _lags(self, timestamp: int) -> bool:
+        """Whether a block of the current round is backdated, by this node's clock and by those of a connected quorum.
+
+        A validator with a slow clock refuses the others' blocks. If the quorum needs it, its own blocks must pass.
+        """
+        validators, round_ = self._ledger.next_validators, self.engine.position[1]
+        present = [each for each in validators if each in self._newest_rules]
+        time_s = self._clocks.reached_s(present, quorum(len(validators)), self._time_s(), now_ms=self._now_ms())
+        lag_s_max = self._clock_drift_max_s + backoff_ms(self._policy, round_) / 1000
+        return time_s - timestamp > lag_s_max and round_ < STRICT_TURNS * len(validators)
 
     @property
     def clock_error_s(self) -> int:

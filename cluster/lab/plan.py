@@ -9,7 +9,7 @@ from chain.finality import tolerance
 
 Runner = Literal["sim", "chaos"]
 VALIDATORS_MAX = 31
-LIES = ("twin", "equivocate", "bad-justification", "replay", "foreign", "bad-blocks")
+LIES = ("twin", "equivocate", "bad-justification", "replay", "foreign", "bad-blocks", "backdate")
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,9 +51,10 @@ class Liar:
         self._random = world.random
         self._key: SigningKey = process.machine.key
         self._domain = world.foundation.domain
-        self._others: dict[tuple[int, int], Block] = {}  # (height, round) → second block of an equivocator
+        self._others: dict[tuple[int, int], Block] = {}  # (height, round) → the block that the liar has made up
         self._speak: Callable[[Message, bytes], None] = {
             "equivocate": self._equivocate,
+            "backdate": self._backdate,
             "bad-justification": self._justify_badly,
             OLD_PREPARES_LIE: self._send_with_old_prepares,
         }.get(lie, self._say)
@@ -114,6 +115,20 @@ class Liar:
             self._send_to_halves([payload], [self._sign(Statement(statement.kind, *at, self._others[at].hash))])
             return
         self._say(message, payload)
+
+    def _backdate(self, message: Message, payload: bytes) -> None:
+        """Give each new block its parent's time, and vote for it."""
+        statement, attached, ledger = message.statement, message.attachments, self._process.ledger
+        at, block = (statement.height, statement.round), attached.block
+        is_new = statement.kind is Step.PROPOSAL and not attached.prepares and at[0] == ledger.head.number + 1
+        if is_new and block is not None and block.header.timestamp > ledger.head.timestamp:
+            built = ledger.build(block.transactions, miner=block.header.miner, timestamp=ledger.head.timestamp)
+            other = self._others[at] = built.executed.block
+            proposal = self._sign(Statement(Step.PROPOSAL, *at, other.hash), Attachments(other, attached.round_changes))
+            lies = [proposal, *self._votes(at, other)]
+            self._send_to_halves(lies, lies)
+        elif statement.kind is Step.ROUND_CHANGE or at not in self._others:
+            self._say(message, payload)
 
     def _votes(self, at: tuple[int, int], block: Block) -> list[bytes]:
         return [self._sign(Statement(kind, *at, block.hash)) for kind in (Step.PREPARE, Step.COMMIT)]

@@ -55,7 +55,9 @@ def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Pl
     plan.erratic_ballots = random.choice((6, 12, 20))
     if tolerance(count) and (twins or random.random() < 0.5):
         for liar in random.sample(validators, random.randint(1, tolerance(count))):
-            plan.liars[liar] = "twin" if twins else random.choice(("twin", *LIES))
+            plan.liars[liar] = "twin" if twins else random.choice(("twin", *LIES[:-1]))
+            if not twins and Random(f"backdate {seed} {liar}").random() < 0.1:  # apart, so that seeds keep their faults
+                plan.liars[liar] = LIES[-1]
     draws = random.sample(_DRAWS, random.randint(1, len(_DRAWS)))  # each seed uses only some kinds
     for _ in range(random.choice((0, 2, 4, 8, 16))):
         draw = random.choice(draws)

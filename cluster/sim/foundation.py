@@ -13,6 +13,7 @@ from chain.election.question import Option, Question
 from chain.evm.settings import EvmSettings
 from chain.finality import Certificate, proposer, seal_digest
 from chain.genesis import Genesis
+from chain.rules import NEWEST
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
 from cluster.sim.clock import WALL_START_S
@@ -56,6 +57,7 @@ def foundation(count: int, candidates: int = 0, amend: Callable[[Genesis], Genes
         validators=tuple(key.address for key in keys),
         gateways=tuple(sorted(key.address for key in GATEWAY_KEYS)),
         evm=EvmSettings(),
+        rules=NEWEST,
     )
     if amend is not None:
         genesis = amend(genesis)

@@ -36,3 +36,12 @@ class Clocks:
         # Hysteresis prevents flapping: a reported error is cleared only when it has shrunk to half the tolerance.
         self._is_wrong = abs(error_s) > (self._tolerance_s // 2 if self._is_wrong else self._tolerance_s)
         return error_s if self._is_wrong else 0
+
+    def reached_s(self, present: Sequence[bytes], count: int, own_s: int, *, now_ms: int) -> int:
+        """The latest Unix time, up to this node's `own_s`, that the clocks of `count` of these validators have reached.
+
+        If there are fewer, all of them count. One that has not been observed agrees with this node.
+        """
+        offset_s = own_s - now_ms // 1000
+        lags_s = sorted(offset_s - self._ahead_s.get(each, offset_s) if each != self._own else 0 for each in present)
+        return own_s - max([0, *lags_s[:count]])

@@ -148,7 +148,7 @@ class Validate:
     """Execute this block on the head; answer with `Validated`. Other events may come before the answer.
 
     `fresh` is true if no quorum has prepared or sealed the block yet. Only a fresh block is refused for a timestamp too
-    far in the future. Refusing a block that a quorum has accepted would stall the network.
+    far from now. Refusing a block that a quorum has accepted would stall the network.
     """
 
     block: Block

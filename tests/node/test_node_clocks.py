@@ -4,6 +4,7 @@ import pytest
 
 from chain.genesis import Genesis
 from chain.signing import SigningKey
+from node.p2p.kinds import FrameKind
 from tests.support.runtime_network import RuntimeNetwork
 
 KEYS = sorted((SigningKey(bytes([number]) * 32) for number in range(1, 5)), key=lambda key: key.address)
@@ -58,3 +59,24 @@ async def test_a_slow_clock_is_noticed_on_connecting_before_any_block() -> None:
     assert slow.runtime is not None
     assert slow.height == 0
     assert slow.runtime.clock_error_s == pytest.approx(-HOUR_S, abs=1)
+
+
+@pytest.mark.parametrize(("lag_s", "is_taken"), [(5, True), (7, False), (HOUR_S, False)])
+async def test_a_backdated_block_is_refused(lag_s: int, is_taken: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    net = network(*[HOUR_S] * 4)
+    net.start()
+    honest, liar = net.running()[:2]
+    liar.clock_error_s -= lag_s  # it also tells the others this time
+    assert liar.runtime is not None
+    monkeypatch.setattr(liar.runtime, "_time_s", liar.runtime._wall_clock_s)
+    assert await net.run(lambda: honest.height == 1)
+    assert (honest.ledger.head.miner == liar.address) == is_taken
+
+
+async def test_a_slow_clock_that_nobody_can_tell_from_a_lie_does_not_stop_the_chain() -> None:
+    """The third validator seems connected, but is silent."""
+    net = network(HOUR_S, 0, HOUR_S)
+    net.start()
+    right, slow, silent = net.running()
+    net.delivers = lambda sender, to, kind, _: sender is not silent or (to is right and kind is FrameKind.STATUS)
+    assert await net.run(lambda: slow.height >= 2, within_ms=60_000)

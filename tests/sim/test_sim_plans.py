@@ -12,7 +12,9 @@ import pytest
 from bench.laboratory import simulated_row
 from cluster.lab.plan import KINDS, LIES, Fault, Plan
 from cluster.lab.planfile import SHIPPED, dump_plan, parse_plan, read_plan
+from cluster.sim.clock import WALL_START_S
 from cluster.sim.run import record_plan
+from cluster.sim.world import World
 from psephos.cli import main
 from tests.support.laboratory import TOUR, check_split, commands, read_run
 
@@ -119,3 +121,16 @@ def test_the_table_is_what_the_simulator_says(validators: int) -> None:
 def test_the_tour_names_every_plan_kind_and_lie() -> None:
     assert set(SHIPPED) <= {command[2] for command in commands("sim")}
     assert [name for name in (*KINDS, *LIES) if f"`{name}`" not in TOUR] == []
+
+
+@pytest.mark.parametrize("is_checked", [True, False])
+def test_a_backdated_block_is_final_only_without_the_check(is_checked: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The liar proposes block 2, whose parent is 999 s old."""
+    if not is_checked:
+        monkeypatch.setattr("node.runtime.STRICT_TURNS", 0)
+    world = World(Plan(duration_s=1, liars={"validator-3": "backdate"}))
+    world.run()
+    header = world.honest_processes()[0].ledger.header(2)
+    assert world.has_recovered
+    assert header is not None
+    assert (header.timestamp >= WALL_START_S) == is_checked

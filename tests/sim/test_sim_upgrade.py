@@ -1,15 +1,35 @@
 """An upgrade of the rules in seeded runs with faults: all nodes change at one block, and every ballot is counted."""
 
+from dataclasses import replace
+
 import pytest
 
 from chain.contracts.addresses import VALIDATORS
 from chain.contracts.validators import ABI
+from chain.genesis import Genesis
 from chain.transaction import sign_transaction
 from cluster.sim.faults import draw_plan
 from cluster.sim.foundation import CHAIN_ID
 from cluster.sim.governor import GAS, WORK_US
 from cluster.sim.node import Process
 from cluster.sim.world import World
+
+
+class FirstRules:
+    """A guest who only makes the network begin with version 1."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+
+    @staticmethod
+    def amend(genesis: Genesis) -> Genesis:
+        return replace(genesis, rules=1)
+
+    def start(self) -> None:
+        assert self._world.foundation.genesis.rules == 1
+
+    def is_done(self, process: Process) -> bool:
+        return process.ledger.rules.version == 2
 
 
 class UpgradingWorld(World):
@@ -42,7 +62,7 @@ class UpgradingWorld(World):
 
 @pytest.mark.parametrize("seed", range(8))
 def test_the_rules_change_under_faults(seed: int) -> None:
-    world = UpgradingWorld(draw_plan(seed))
+    world = UpgradingWorld(draw_plan(seed), FirstRules)
     world.run()
     assert world.has_recovered
     assert {process.ledger.rules.version for process in world.honest_processes()} == {2}
