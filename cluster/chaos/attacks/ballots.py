@@ -1,6 +1,7 @@
 """An attack by a dishonest validator, with secret ballots that must be checked although they never count."""
 
 import asyncio
+import contextlib
 import time
 from functools import partial
 from itertools import cycle
@@ -12,7 +13,6 @@ from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.records import pack_record
 from chain.contracts.elections.storage import ABI
 from chain.election.content import KIND_SECRET
-from chain.election.definition import Definition, uuid_of, write_definition
 from chain.election.question import Option, Question
 from chain.secret.ballot import read_election
 from chain.secret.packed import encrypt_and_pack
@@ -67,13 +67,13 @@ class _Validator:
 
 
 async def send_small_secret_batches(target: AttackTarget) -> None:
-    """Create a secret election that is not open, and cast small batches of valid ballots in it, with a validator's key.
+    """Cast small batches of valid ballots in a secret election that is not open, with a validator's key.
 
     In a network without trustees, no election has a key. The attack then only keeps asking for one.
     """
     async with target.session(len(target.nodes)) as session:
         validator, id_ = _Validator(target, session), time.time_ns() // 1_000_000
-        election = read_election(await _create_election(target, validator, id_))
+        election = read_election(await _create_election(target, session, validator, id_))
         ballots = [
             encrypt_and_pack(election, random_scalar(), QUESTION.marks_of([0]), random_scalar) for _ in range(BALLOTS)
         ]
@@ -84,25 +84,28 @@ async def send_small_secret_batches(target: AttackTarget) -> None:
             await asyncio.sleep(RETRY_S)
 
 
-async def _create_election(target: AttackTarget, validator: _Validator, id_: int) -> str:
-    """Create the election, wait until it has a key, and return its text."""
+async def _create_election(
+    target: AttackTarget, session: aiohttp.ClientSession, validator: _Validator, id_: int
+) -> str:
+    """Have the gateway create the election, with the validator as a registrar. Returns its Belenios text."""
     opens_at = int(time.time()) + OPENS_IN_S
-    definition = Definition(
-        uuid_of(target.domain, id_),
-        "Chaos",
-        (QUESTION,),
-        kinds="secret",
-        ballots_min=1_000,
-        opens_at=opens_at,
-        closes_at=opens_at + 1,
-        registrars=(validator.key.address,),
-    )
-    creation = ABI.encode_call("create", id_, write_definition(definition))
+    body = {
+        "election_id": id_,
+        "title": QUESTION.title,
+        "options": [option.name for option in QUESTION.options],
+        "kinds": "secret",
+        "ballots_min": 1_000,
+        "opens_at": opens_at,
+        "closes_at": opens_at + 1,
+        "registrars": [target.gateway_account, "0x" + validator.key.address.hex()],
+    }
     question = {"to": "0x" + ELECTIONS.hex(), "data": "0x" + ABI.encode_call("text", id_).hex()}
     text = ""
     while not text:
         if (told := await validator.ask("eth_call", question, "latest")) is None:
-            await validator.keep_pending(ELECTIONS, creation, 1)
+            with contextlib.suppress(OSError, aiohttp.ClientError, TimeoutError):
+                async with session.post(f"{target.gateway.url}/api/elections", json=body, allow_redirects=False):
+                    target.sent["requests for an election"] += 1
         elif not (text := ABI.decode_result("text", hex_bytes(told))[0]):
             target.sent["requests for a key"] += 1
         await asyncio.sleep(RETRY_S)
