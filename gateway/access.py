@@ -13,7 +13,8 @@ from gateway.config import ApiKeyConfig, RatesConfig
 from gateway.problems import Forbidden, RateLimited, Unauthenticated
 
 # The scope that a call requires. The scopes `open` (monitoring) and `code` (voters with a code) need no API key.
-Need = Literal["vote", "anchor", "read", "admin", "code", "open"]
+Need = Literal["vote", "organise", "manage", "anchor", "read", "admin", "code", "open"]
+_EITHER = {"manage": ("organise", "vote"), "read": ("read", "organise")}  # the needs that several scopes meet
 
 KEY_PREFIX = "psk_"
 CALLER: ContextVar[str] = ContextVar("caller", default="")  # the caller: its API key's name, or its address
@@ -62,8 +63,14 @@ class Rate:
             raise RateLimited("too-many-requests", detail, retry_after_s=round(wait_s, 3))
 
 
-def _permits(key: ApiKeyConfig, need: Need) -> bool:
-    return need in key.scopes or "admin" in key.scopes
+def scopes_for(need: Need) -> tuple[str, ...]:
+    """The scopes, besides `admin`, of which a key must have one."""
+    return _EITHER.get(need, (need,))
+
+
+def permits(key: ApiKeyConfig, need: Need) -> bool:
+    """Whether a key's scopes meet a need."""
+    return need in key.scopes or "admin" in key.scopes or any(scope in key.scopes for scope in scopes_for(need))
 
 
 class Gatekeeper:
@@ -89,15 +96,16 @@ class Gatekeeper:
             key = self.find(presented)
             if key is None:
                 raise Unauthenticated("no-api-key", "Send an API key: `Authorization: Bearer KEY`, or `X-API-Key`.")
-            if not _permits(key, need):
-                raise Forbidden("scope-missing", f"This API key lacks the scope '{need}'.")
+            if not permits(key, need):
+                scopes = " or ".join(map(repr, scopes_for(need)))
+                raise Forbidden("scope-missing", f"This API key lacks the scope {scopes}.")
             client = key.name
         CALLER.set(client)
         self._clients.charge(client, "This client has sent too many requests (setting `rates.client_per_s`).")
 
     def permits(self, presented: str | None, need: Need) -> bool:
         """Whether this API key has a scope, or the gateway asks for no keys. Charges no rate limit."""
-        return not self._keys or ((key := self.find(presented)) is not None and _permits(key, need))
+        return not self._keys or ((key := self.find(presented)) is not None and permits(key, need))
 
     def admit_voter(self, nullifier: bytes, signature: bytes = b"") -> None:
         """Apply the rate limit to a voter, who is identified only by a nullifier. Raises RateLimited.

@@ -175,13 +175,15 @@ class CallbacksConfig(Table):
     backoff_ms: int = Field(default=1_000, ge=1, description="pause after the first failure; doubles up to an hour")
 
 
-Scope = Literal["vote", "anchor", "read", "admin"]
+Scope = Literal["vote", "organise", "anchor", "read", "admin"]
 
 
 class ApiKeyConfig(Table):
     """An API key. Only its hash is stored. The hash needs no salt, because the key is 32 random bytes."""
 
-    name: str = Field(min_length=1, max_length=64, description="the key holder's name, as shown in logs")
+    name: str = Field(
+        min_length=1, max_length=64, description="the holder's name: in logs, and public in its elections"
+    )
     sha256: str = Field(pattern=r"^[0-9a-f]{64}$", description="SHA-256 of the key")
     scopes: tuple[Scope, ...] = Field(min_length=1, description="the holder's permissions; admin: everything")
 
@@ -191,7 +193,11 @@ class RatesConfig(Table):
 
     client_per_s: float = Field(default=0.0, ge=0, description="requests per second for each API key or IP address")
     client_burst: int = Field(default=100, ge=1, description="maximum number of requests in a burst")
-    voter_per_minute: float = Field(default=0.0, ge=0, description="votes per minute for each voter in an election")
+    voter_per_minute: float = Field(
+        default=0.0,
+        ge=0,
+        description="votes per minute for each voter in an election; 0: 20 without an API key",
+    )
     voter_burst: int = Field(default=5, ge=1, description="maximum number of votes in a burst")
 
 

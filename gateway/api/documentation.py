@@ -11,6 +11,7 @@ from aiohttp import web
 from pydantic import TypeAdapter
 from pydantic.json_schema import GenerateJsonSchema
 
+from gateway.access import scopes_for
 from gateway.answers import ProblemDocument
 from gateway.api.operations import Operation, Parameter, Reply, adapter_of, example_of, operation
 from gateway.problems import Problem
@@ -133,7 +134,8 @@ def openapi(operations: Sequence[Operation], *, body_bytes_max: int) -> dict[str
 def _operation(one: Operation, schemas: _Schemas, body_bytes_max: int) -> dict[str, Any]:
     parameters = [_parameter(parameter) for parameter in (*one.parameters, *((_WAIT,) if one.waits else ()))]
     summary, _, rest = one.text.partition(". ")
-    scope = f" Needs the scope `{one.need}` if the gateway requires API keys." if one.needs_key else ""
+    scopes = "` or `".join(scopes_for(one.need))
+    scope = f" Needs the scope `{scopes}` if the gateway requires API keys." if one.needs_key else ""
     shown: dict[str, Any] = {
         "operationId": one.name,
         "tags": [one.tag],

@@ -7,9 +7,11 @@ from aiohttp import web
 from pydantic import Field
 
 from gateway import answers
+from gateway.api.callers import api_key_of
 from gateway.api.common import GATEWAY, Json, answer, election_id_of, number_of, read_body, wait_s
 from gateway.api.operations import Reply, election_in, in_query, number, operation
 from gateway.bodies import Body
+from gateway.config import ApiKeyConfig
 from gateway.elections import changes
 from gateway.elections.contents import voter_key
 from gateway.elections.registry import state_name
@@ -48,13 +50,18 @@ def _named(request: web.Request) -> tuple[Gateway, int]:
     return request.app[GATEWAY], election_id_of(request.match_info["election_id"])
 
 
+def _caller(request: web.Request) -> ApiKeyConfig | None:
+    gatekeeper = request.app[GATEWAY].gatekeeper
+    return gatekeeper.find(api_key_of(request.headers, gatekeeper))
+
+
 def _change(shown: answers.ElectionChanged, status: int = 200) -> Json[answers.ElectionChanged]:
     return answer(shown, 202 if shown["status"] == "pending" else status)
 
 
 @operation(
     "POST /api/elections",
-    "vote",
+    "manage",
     "elections",
     _CREATED,
     problems=(409, 503),
@@ -65,7 +72,7 @@ def _change(shown: answers.ElectionChanged, status: int = 200) -> Json[answers.E
 async def create(request: web.Request) -> Json[answers.ElectionChanged]:
     """Create an election. The status is 201 if it is final, 202 if it is pending, and 200 if it already exists."""
     gateway, body = request.app[GATEWAY], await read_body(request, ElectionBody)
-    shown, is_new = await changes.create(gateway, body, wait_s(request.headers, gateway))
+    shown, is_new = await changes.create(gateway, body, wait_s(request.headers, gateway), _caller(request))
     return _change(shown, 201 if is_new else 200)
 
 
@@ -100,7 +107,7 @@ async def show(request: web.Request) -> Json[answers.ShownElection]:
 
 @operation(
     "POST /api/elections/{election_id}/roll",
-    "admin",
+    "organise",
     "elections",
     _CHANGED,
     ELECTION_PARAMETER,
@@ -117,12 +124,12 @@ async def roll(request: web.Request) -> Json[answers.ElectionChanged]:
     """
     gateway, id_ = _named(request)
     body = await read_body(request, RollBody)
-    return _change(await changes.change_roll(gateway, id_, body, wait_s(request.headers, gateway)))
+    return _change(await changes.change_roll(gateway, id_, body, wait_s(request.headers, gateway), _caller(request)))
 
 
 @operation(
     "POST /api/elections/{election_id}/extend",
-    "vote",
+    "manage",
     "elections",
     _CHANGED,
     ELECTION_PARAMETER,
@@ -135,12 +142,14 @@ async def extend(request: web.Request) -> Json[answers.ElectionChanged]:
     """Move an election's end later, before that end has come. The chain records the move."""
     gateway, id_ = _named(request)
     body = await read_body(request, ExtendBody)
-    return _change(await changes.extend(gateway, id_, body.closes_at, wait_s(request.headers, gateway)))
+    return _change(
+        await changes.extend(gateway, id_, body.closes_at, wait_s(request.headers, gateway), _caller(request))
+    )
 
 
 @operation(
     "POST /api/elections/{election_id}/close",
-    "vote",
+    "manage",
     "elections",
     _CHANGED,
     ELECTION_PARAMETER,
@@ -150,12 +159,12 @@ async def extend(request: web.Request) -> Json[answers.ElectionChanged]:
 async def close(request: web.Request) -> Json[answers.ElectionChanged]:
     """Close an election now. It is final once all gateways have delivered their ballots, or after the grace period."""
     gateway, id_ = _named(request)
-    return _change(await changes.end(gateway, id_, "close", wait_s(request.headers, gateway)))
+    return _change(await changes.end(gateway, id_, "close", wait_s(request.headers, gateway), _caller(request)))
 
 
 @operation(
     "POST /api/elections/{election_id}/cancel",
-    "vote",
+    "manage",
     "elections",
     _CHANGED,
     ELECTION_PARAMETER,
@@ -168,7 +177,7 @@ async def cancel(request: web.Request) -> Json[answers.ElectionChanged]:
     This is possible until voting ends; for a secret election, until its trustees may decrypt.
     """
     gateway, id_ = _named(request)
-    return _change(await changes.end(gateway, id_, "cancel", wait_s(request.headers, gateway)))
+    return _change(await changes.end(gateway, id_, "cancel", wait_s(request.headers, gateway), _caller(request)))
 
 
 @operation(

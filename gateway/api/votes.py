@@ -94,7 +94,7 @@ async def ballot(request: web.Request) -> Json[answers.CodedVoteAnswer]:
     vote = body.vote(id_, code=body.code)
     if body.code is None:  # anybody can copy such a ballot from the chain, and must not take up an id with it
         vote = vote._replace(transaction_id=None)
-    shown, status = await cast(request, vote)
+    shown, status = await cast(request, vote, is_keyless=True)
     if body.receipt and shown["status"] == "confirmed":
         return answer({**shown, "receipt": await _receipt(request, id_, shown)}, status)
     return answer({**shown}, status)
@@ -109,10 +109,10 @@ async def _receipt(request: web.Request, election: int, place: answers.BallotPla
     return None if on_chain is None else receipt_document(await logs.receipt(on_chain))
 
 
-async def cast(request: web.Request, body: VoteRequest) -> tuple[answers.VoteAnswer, int]:
+async def cast(request: web.Request, body: VoteRequest, *, is_keyless: bool = False) -> tuple[answers.VoteAnswer, int]:
     """Cast one vote. Returns the answer and its HTTP status. Raises Problem if the vote does not count."""
     gateway = request.app[GATEWAY]
-    made = await cast_vote(gateway, body, gateway.gatekeeper.admit_voter)
+    made = await cast_vote(gateway, body, gateway.gatekeeper.admit_voter, is_keyless=is_keyless)
     await made.entry.final(wait_s(request.headers, gateway))
     return with_status(await answer_for(gateway, made))
 

@@ -5,6 +5,7 @@
 - `nullifier` derives what stands on the chain in place of a voter id and a transaction id. `keys` stores its keys.
 - `ballots` and `calls` are this package's two kinds of record. `secret_pace` sizes the batches of secret ballots.
 - `changes` creates, extends, closes and cancels elections, and changes their rolls. `texts` checks translations.
+- `organisers` says which API keys may change an election. `voter_limits` bounds a voter who needs no key.
 - `registry` caches proven elections, and reads proven tallies.
 - `boards` checks the count of a shuffled election once, and keeps the verdict.
 - `counts` makes results. For questions that rank or score it reads the ballots; `ballot_files` writes CSV and BLT.

@@ -75,6 +75,7 @@ class BallotKind(Kind[Ballot]):
         self._missing: set[int] = set()  # elections that were not found: see `pack`
         self._aliases: OrderedDict[bytes, Entry[Ballot]] = OrderedDict()  # by additional record id: see `alias`
         self._last: dict[_Voter, Entry[Ballot]] = {}  # each voter's latest entry
+        self._earlier: dict[_Voter, dict[bytes, Entry[Ballot]]] = {}  # a voter's other entries, by their keys
         self._later_at: dict[_Voter, int] = {}  # `cast_at` of a ballot on the chain that is later than that entry
         self.by_record_id: dict[bytes, Entry[Ballot]] = {}
 
@@ -95,6 +96,11 @@ class BallotKind(Kind[Ballot]):
     def last_of(self, election: int, nullifier: bytes) -> Entry[Ballot] | None:
         """The latest ballot of a voter that is still in memory. It may have been refused."""
         return self._last.get((election, nullifier))
+
+    def all_of(self, election: int, nullifier: bytes) -> list[Entry[Ballot]]:
+        """The ballots of a voter that are still in memory, in no order."""
+        last = self._last.get(voter := (election, nullifier))
+        return [*self._earlier.get(voter, {}).values(), *(() if last is None else (last,))]
 
     def last_cast_at(self, election: int, nullifier: bytes) -> int:
         """The latest `cast_at` of the voter's ballots that this gateway knows; 0 if it knows none."""
@@ -124,8 +130,9 @@ class BallotKind(Kind[Ballot]):
     def on_added(self, entry: Entry[Ballot]) -> None:
         ballot = entry.record
         last = self._last.setdefault(ballot[:2], entry)
-        if last.record.cast_at <= ballot.cast_at:  # a journal's records may be in another order
-            self._last[ballot[:2]] = entry
+        if last is not entry:  # a journal's records may be in another order
+            earlier, self._last[ballot[:2]] = (last, entry) if last.record.cast_at <= ballot.cast_at else (entry, last)
+            self._earlier.setdefault(ballot[:2], {})[earlier.key] = earlier
         named = self.by_record_id.setdefault(ballot.record_id, entry)
         if named.refusal is not None or entry.refusal is None:
             self.by_record_id[ballot.record_id] = entry
@@ -141,6 +148,10 @@ class BallotKind(Kind[Ballot]):
         if self._last.get(voter := ballot[:2]) is entry:
             del self._last[voter]
             self._later_at.pop(voter, None)
+        elif (earlier := self._earlier.get(voter, {})).get(entry.key) is entry:
+            del earlier[entry.key]
+            if not earlier:
+                del self._earlier[voter]
 
     def describe(self, record: Ballot) -> tuple[bytes, int, int]:
         key = b"%b%x:%x" % (record.nullifier, record.cast_at, record.election)

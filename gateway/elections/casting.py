@@ -13,6 +13,7 @@ from gateway.answers import Repetition, VoteAnswer
 from gateway.elections.ballots import REPEATS
 from gateway.elections.contents import KIND_CHOICE, Admit, Content, signed_content
 from gateway.elections.registry import READ_S, state_name, state_now
+from gateway.elections.voter_limits import require_room
 from gateway.outbox.entry import Entry, wait_until_final
 from gateway.problems import Conflict, Invalid, Problem, Unavailable, key_mismatch, refused, unknown_election
 from gateway.requests import VoteRequest
@@ -46,25 +47,27 @@ def _admit_all(nullifier: bytes, signature: bytes) -> None:
     """Admit every voter."""
 
 
-async def cast_vote(gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all) -> Cast:
+async def cast_vote(
+    gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all, *, is_keyless: bool = False
+) -> Cast:
     """Add a vote's ballot to the outbox. Await the entry before answering the client. `admit` may refuse the voter.
 
-    Raises Problem if the vote is certain not to count.
+    A vote that `is_keyless` is subject to `voter_limits`. Raises Problem if the vote is certain not to count.
     """
     try:
         try:
-            return cast_at_once(gateway, vote, admit) or await _cast(gateway, vote, admit, doubt_roll=False)
+            return cast_at_once(gateway, vote, admit) or await _cast(gateway, vote, admit, is_keyless, doubt_roll=False)
         except NotListed:  # another gateway may just have added the voter
-            return await _cast(gateway, vote, admit, doubt_roll=True)
+            return await _cast(gateway, vote, admit, is_keyless, doubt_roll=True)
     except ElectionOver as late:
         return await _find_recorded_ballot(gateway, late)
     except EarlierBallot as conflict:
         raise await conflict.confirm() from None
 
 
-async def _cast(gateway: Gateway, vote: VoteRequest, admit: Admit, *, doubt_roll: bool) -> Cast:
+async def _cast(gateway: Gateway, vote: VoteRequest, admit: Admit, is_keyless: bool, *, doubt_roll: bool) -> Cast:
     box = _BallotBox(gateway, vote.election_id, await _election(gateway, vote.election_id, doubt_roll), admit)
-    return box.store(await box.signed(vote) if box.is_signed else box.plain(vote))
+    return box.store(await box.signed(vote) if box.is_signed else box.plain(vote), is_keyless)
 
 
 def cast_at_once(gateway: Gateway, vote: VoteRequest, admit: Admit = _admit_all) -> Cast | None:
@@ -158,8 +161,8 @@ class _BallotBox:
             raise NotListed(vote, is_revoked=self._voters.is_revoked(key))
         self._admit(key, signature)
 
-    def store(self, made: Content) -> Cast:
-        """Accept a ballot now, unless it is stored already. Raises Unavailable, EarlierBallot or ElectionOver.
+    def store(self, made: Content, is_keyless: bool = False) -> Cast:
+        """Accept a ballot now, unless it is stored already. Raises Problem, such as EarlierBallot or ElectionOver.
 
         Nothing is awaited between reading the election's state and storing. So no ballot can follow `delivered`.
         """
@@ -178,6 +181,9 @@ class _BallotBox:
             if election is None and other.record.kind in (KIND_SECRET, KIND_SIGNED):  # its voter has another name there
                 raise Unavailable("no-validator", "No validator can provide the election now: try again.")
             raise EarlierBallot(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
+        if is_keyless:
+            has_own_rate = gateway.config.rates.voter_per_minute > 0
+            require_room(ballot, ballots.all_of(self._id, nullifier), has_own_rate=has_own_rate)
         gateway.touched.add(self._id)
         return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False)
 

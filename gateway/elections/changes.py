@@ -13,7 +13,11 @@ from chain.election.state import ElectionState
 from chain.rules import NEWEST
 from chain.secret.group import read_point
 from gateway import answers
+from gateway.access import Need
+from gateway.config import ApiKeyConfig
+from gateway.elections.calls import election_of
 from gateway.elections.contents import voter_key
+from gateway.elections.organisers import is_anothers, organiser_for, require_organiser
 from gateway.elections.registry import state_name
 from gateway.outbox.entry import Entry
 from gateway.problems import Conflict, Invalid, Problem, election_exists, key_mismatch, not_valid, refused
@@ -40,29 +44,33 @@ _OF_AN_ENTRY = (
 _ENDED = {"close": (ElectionState.DELIVERING, ElectionState.CLOSED), "cancel": (ElectionState.CANCELLED,)}
 
 
-async def create(gateway: Gateway, body: ElectionBody, wait_s: float) -> tuple[answers.ElectionChanged, bool]:
+async def create(
+    gateway: Gateway, body: ElectionBody, wait_s: float, caller: ApiKeyConfig | None = None
+) -> tuple[answers.ElectionChanged, bool]:
     """Create an election. Returns the answer, and False if the same election existed already. Raises Problem."""
     elections, id_ = gateway.elections, body.election_id
     if elections.rules.version < NEWEST:
         with contextlib.suppress(NoValidator):
             await elections.get(id_, fresh=True)  # also learns whether newer rules are in force by now
-    definition = elections.definition_of(body)
+    definition = elections.definition_of(body, organiser_for(caller, elections.rules))
     key = await elections.random_key(id_) if body.voter_key == "random" else elections.keys.derived(id_)
     definition = replace(definition, key_check=key.check)
     with contextlib.suppress(NoValidator):  # if no validator answers, the chain refuses a duplicate later
         if await elections.get(id_, fresh=True) is not None:
-            return await _existing(gateway, body, definition), False  # in doubt, this raises NoValidator
+            return await _existing(gateway, body, definition, caller), False  # in doubt, this raises NoValidator
         if body.closes_at and body.closes_at <= gateway.follower.now_s():
             raise not_valid("closes_at", body.closes_at, "a time in the future")
     entry = await _send(gateway, create_call(id_, definition), wait_s)
     if entry.refusal is None:
         return await _changed(gateway, id_, entry), entry.outcome != "repeated"
     if entry.refusal.name == "ElectionExists":
-        return await _existing(gateway, body, definition), False
+        return await _existing(gateway, body, definition, caller), False
     raise refused(entry.refusal, election_id=show_election_id(id_))
 
 
-async def _existing(gateway: Gateway, body: ElectionBody, wanted: Definition) -> answers.ElectionChanged:
+async def _existing(
+    gateway: Gateway, body: ElectionBody, wanted: Definition, caller: ApiKeyConfig | None
+) -> answers.ElectionChanged:
     """Answer a request to create an election whose id is taken. Raises Conflict unless it repeats a gateway's."""
     election = await gateway.elections.get(body.election_id, fresh=True)
     if election is None:
@@ -72,6 +80,8 @@ async def _existing(gateway: Gateway, body: ElectionBody, wanted: Definition) ->
     defaults = {
         name: getattr(found, name) for name in ("delivery_grace_s", "ballots_min") if getattr(body, name) is None
     }
+    if not is_anothers(caller, found.organiser):
+        defaults["organiser"] = found.organiser
     is_ours = Flag.BY_GATEWAY in election.stored.flags or election.stored.creator == gateway.address
     if is_ours and wanted.kinds == found.kinds and _comparable(replace(wanted, **defaults)) == _comparable(found):
         if found.key_check in (bytes(32), wanted.key_check):
@@ -87,9 +97,11 @@ def _comparable(definition: Definition) -> str:
     return unicodedata.normalize("NFC", write_definition(plain).decode())
 
 
-async def end(gateway: Gateway, id_: int, how: Literal["close", "cancel"], wait_s: float) -> answers.ElectionChanged:
+async def end(
+    gateway: Gateway, id_: int, how: Literal["close", "cancel"], wait_s: float, caller: ApiKeyConfig | None = None
+) -> answers.ElectionChanged:
     """Close or cancel an election. A repeat changes nothing. Raises Problem or NoValidator."""
-    election = await _own(gateway, id_)
+    election = await _own(gateway, id_, caller, "vote")
     is_sure = not gateway.pool.doubt  # else the block that has ended it may be lost, and the chain must decide
     if is_sure and election.state in _ENDED[how]:
         return _confirmed(gateway, election, {})
@@ -99,6 +111,8 @@ async def end(gateway: Gateway, id_: int, how: Literal["close", "cancel"], wait_
     call = election_call(how, id_)
     if how == "close" and election.stored.rules.close_ahead_s_max:
         call = election_call("closeAt", id_, int(gateway.follower.now_s()))
+        pending = (one.record for one in gateway.outbox.kind(CallRecord).pending())
+        call = next((one for one in pending if election_of(one, "closeAt") == id_), call)  # a repeat takes no room
     entry = await _send(gateway, call, wait_s)
     if entry.refusal is None:
         return await _changed(gateway, id_, entry)
@@ -108,9 +122,11 @@ async def end(gateway: Gateway, id_: int, how: Literal["close", "cancel"], wait_
     raise _refusal(gateway, election, entry.refusal)
 
 
-async def extend(gateway: Gateway, id_: int, closes_at: int, wait_s: float) -> answers.ElectionChanged:
+async def extend(
+    gateway: Gateway, id_: int, closes_at: int, wait_s: float, caller: ApiKeyConfig | None = None
+) -> answers.ElectionChanged:
     """Move an election's end to a later Unix second. A repeat changes nothing. Raises Problem or NoValidator."""
-    election = await _own(gateway, id_)
+    election = await _own(gateway, id_, caller, "vote")
     if election.state > ElectionState.OPEN:
         raise _refusal(gateway, election, Refusal.of_error("ElectionNotOpen", id_, election.state))
     if not 0 < election.stored.closes_at <= closes_at:
@@ -121,9 +137,11 @@ async def extend(gateway: Gateway, id_: int, closes_at: int, wait_s: float) -> a
     return await _changed(gateway, id_, entry)
 
 
-async def change_roll(gateway: Gateway, id_: int, body: RollBody, wait_s: float) -> answers.ElectionChanged:
+async def change_roll(
+    gateway: Gateway, id_: int, body: RollBody, wait_s: float, caller: ApiKeyConfig | None = None
+) -> answers.ElectionChanged:
     """Add and revoke voters, all or none, and perhaps freeze the roll. Raises Problem or NoValidator."""
-    election = await _own(gateway, id_)
+    election = await _own(gateway, id_, caller, "admin")
     if not election.definition.roll:
         raise Conflict("no-roll", 'This election has no roll. To get one, create an election with "roll": true.')
     if not election.definition.has_codes and not gateway.elections.key_fits(election):
@@ -177,9 +195,10 @@ def _rare_weights(weights: Iterable[int]) -> str | None:
     )
 
 
-async def _own(gateway: Gateway, id_: int) -> ProvenElection:
-    """An election that this gateway may change, as far as its definition says. Raises Problem or NoValidator."""
+async def _own(gateway: Gateway, id_: int, caller: ApiKeyConfig | None, otherwise: Need) -> ProvenElection:
+    """An election that this gateway and the caller may change, by its definition. Raises Problem or NoValidator."""
     election = await gateway.elections.require(id_)
+    require_organiser(caller, election.definition.organiser, otherwise)
     if election.definition.registrars and gateway.address not in election.definition.registrars:
         raise _refusal(gateway, election, Refusal.of_error("NotRegistrar", gateway.address))
     return election

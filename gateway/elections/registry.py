@@ -300,10 +300,11 @@ class Elections:
             return "shared"
         return "random" if self.key_fits(election) else "elsewhere"
 
-    def definition_of(self, body: ElectionBody) -> Definition:
+    def definition_of(self, body: ElectionBody, organiser: str | None = None) -> Definition:
         """The definition that a request asks for, with the shared key. Raises Invalid."""
         id_ = body.election_id
         definition = body.definition(uuid_of(self._follower.domain, id_), self._ballots_min)
+        definition = replace(definition, organiser=organiser)
         too_old = (
             f" This network has version {self.rules.version} of the rules. Its validators can vote for version "
             f"{NEWEST}, which allows this: see `psephos rules --help`."

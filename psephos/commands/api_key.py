@@ -5,8 +5,8 @@ import sys
 
 from gateway.access import new_api_key
 
-SCOPES = ("vote", "anchor", "read", "admin")
-EXAMPLES = ("psephos api-key shop --scope vote --scope read",)
+SCOPES = ("vote", "organise", "anchor", "read", "admin")
+EXAMPLES = ("psephos api-key shop --scope vote --scope read", "psephos api-key chess-club --scope organise")
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -14,7 +14,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "Prints a new API key once. The gateway stores only its hash, in the lines that this command prints for "
         "gateway.toml."
     )
-    parser.add_argument("name", metavar="NAME", help="the caller's name")
+    parser.add_argument("name", metavar="NAME", help="the caller's name; public, as the organiser of its elections")
     parser.add_argument("--scope", action="append", choices=SCOPES, required=True, help="a permission; may be repeated")
 
 

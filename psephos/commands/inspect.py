@@ -2,7 +2,6 @@
 
 import argparse
 import json
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +23,7 @@ from chain.errors import CommandError
 from chain.finality import sealers
 from chain.state import State
 from cluster.view import make_console
+from gateway.timestamps import format_time
 from light.contents import read_anchored, read_cast
 from node.storage.store import KEY_CLASSES
 from psephos.helpers.integrity import Verdict, verify
@@ -285,4 +285,4 @@ def _cell(value: object) -> str:
 
 def _time(seconds: int) -> str | None:
     """The time in UTC; None for 0, which means that no time is set."""
-    return datetime.fromtimestamp(seconds, UTC).isoformat().replace("+00:00", "Z") if 0 < seconds < 1 << 36 else None
+    return format_time(seconds) if seconds else None

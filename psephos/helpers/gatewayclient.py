@@ -26,7 +26,7 @@ class GatewayFault(CommandError):
         self.status = status
 
 
-def add_gateway_options(parser: argparse.ArgumentParser, scope: str = "admin") -> None:
+def add_gateway_options(parser: argparse.ArgumentParser, scope: str = "organise") -> None:
     """Add --gateway and --api-key-file, which `find_gateway` reads. The command needs a key with this `scope`."""
     parser.add_argument("--gateway", metavar="URL", help="the gateway to use (default: the gateway in --data-dir)")
     parser.add_argument("--api-key-file", type=Path, metavar="F", help=f"file with an API key of scope '{scope}'")

@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 import pytest
 
-from gateway.access import KEY_PREFIX, Rate, hash_api_key, new_api_key
+from gateway.access import KEY_PREFIX, Rate, hash_api_key, new_api_key, scopes_for
 from gateway.config import (
     PUBLIC,
     ApiKeyConfig,
@@ -40,7 +40,7 @@ async def ask(api: Caller, method: str, path: str, key: str | None, **headers: s
 
 
 async def test_every_call_needs_a_key_with_its_scope(network: Network) -> None:
-    keys = {scope: key_for(scope) for scope in ("vote", "anchor", "read", "admin")}
+    keys = {scope: key_for(scope) for scope in ("vote", "organise", "anchor", "read", "admin")}
     api_keys = tuple(ApiKeyConfig(**entry) for _, entry in keys.values())
     async with network.gateway(api_keys=api_keys, pages=PagesConfig(public=())) as (_, api):
         for one in OPERATIONS:
@@ -52,7 +52,7 @@ async def test_every_call_needs_a_key_with_its_scope(network: Network) -> None:
             assert (await ask(api, one.method, one.path, KEY_PREFIX + "A" * 43)).status_code == 401
             for scope, (key, _) in keys.items():
                 answer = await ask(api, one.method, one.path, key)
-                if scope in (one.need, "admin"):
+                if scope in (*scopes_for(one.need), "admin"):
                     assert answer.status_code not in (401, 403), f"{scope} on {one.path}: {answer.text}"
                 else:
                     assert (answer.status_code, answer.json()["code"]) == (403, "scope-missing")
@@ -313,3 +313,17 @@ def test_environment_variable_with_invalid_json_is_reported(tmp_path: Path, monk
     (tmp_path / "gateway.toml").write_text("")
     with pytest.raises(ConfigError, match=r"PSEPHOS_GATEWAY_.*validators.*lists and tables must be JSON"):
         load_config(tmp_path / "gateway.toml")
+
+
+@pytest.mark.parametrize("network", [1], indirect=True)
+async def test_version_1_knows_no_organisers(network: Network) -> None:
+    keys = [key_for(scope) for scope in ("organise", "vote", "admin")]
+    organiser, backend, admin = ({"X-API-Key": key, "Prefer": "wait=20"} for key, _ in keys)
+    body = {"election_id": 1, "title": "Board", "options": ["Ada", "Bo"], "roll": True}
+    async with network.gateway(api_keys=[entry for _, entry in keys]) as (_, api):
+        assert "psephos rules" in (await api.post("/api/elections", body, **organiser)).json()["detail"]
+        assert (await api.post("/api/elections", body, **admin)).json()["organiser"] is None
+        assert (await api.post("/api/elections", body, **backend)).status_code == 200
+        for name, given, allowed in (("roll", {"freeze": True}, admin), ("close", None, backend)):
+            tried = [await api.post(f"/api/elections/1/{name}", given, **who) for who in (organiser, allowed)]
+            assert [one.status_code for one in tried] == [403, 200]

@@ -10,6 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
+from chain.election.definition import TIME_MAX
 from chain.election.signed import sign_ballot
 from chain.secret.codes import write_code
 from chain.secret.group import point_text
@@ -135,6 +136,37 @@ async def test_copies_of_a_ballot_do_not_keep_its_voter_from_voting_again(networ
         bodies = [copy, copy if form is None else {"encrypted_vote": packed_text(form, first)}, copy]
         bodies += [made(meeting, second), made(meeting, third)]
         assert [(await cast(api, **body)).status_code for body in bodies] == [200, 200, 429, 200, 429]
+
+
+@pytest.mark.slow
+async def test_the_default_rate_counts_no_copies(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gateway.elections.voter_limits.PER_MINUTE", 2)
+    meeting = Meeting(network.node).create("open", (1,), revote=True)
+    old = [meeting.ballot(0) for _ in range(3)]
+    meeting.cast(*old)  # as if through another gateway
+    async with network.gateway() as (gateway, api):
+        for ballot in old:
+            assert (await cast(api, **made(meeting, ballot.content))).status_code == 200
+        own = [await cast(api, code=write_code(0), answers=NO, transaction_id=name) for name in "abca"]
+        assert [one.status_code for one in own] == [200, 200, 429, 200]
+        for entry in gateway.ballots.all_of(1, meeting.key_of(0)):
+            assert (await cast(api, **made(meeting, entry.record.content))).status_code == 200
+        monkeypatch.setattr(gateway.follower, "now_s", lambda: time.time() + 61)
+        body = {"code": write_code(0), "answers": NO, "transaction_id": "c"}
+        assert (await change(api, "ballot", body, wait=0)).status_code == 202
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("network", [1], indirect=True)
+async def test_the_last_times_that_the_chain_stores_crash_no_reader(
+    network: Network, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Meeting(network.node).create("open", (1,), opens_at=TIME_MAX - 1, closes_at=TIME_MAX, delivery_grace_s=2**32 - 1)
+    async with network.gateway() as (_, api):
+        assert "opens at +010680-07-14T" in (await cast(api, code=write_code(0), answers=NO)).json()["detail"]
+        for words in (["list"], ["show", "1"], ["results", "1"]):
+            assert await asyncio.to_thread(main, ["election", *words, "--gateway", api.url]) == 0
+    assert "10680" in capsys.readouterr().out
 
 
 async def test_a_copied_ballot_takes_up_no_transaction_id(network: Network) -> None:

@@ -129,7 +129,7 @@ async def test_rules_of_the_roll(network: Network) -> None:
         assert (repeat.status_code, repeat.json()["roll"]) == (200, frozen.json()["roll"])
 
 
-async def test_only_an_admin_changes_the_roll(network: Network) -> None:
+async def test_the_scope_vote_changes_no_roll(network: Network) -> None:
     key, entry = key_for("vote", "read")
     async with network.gateway(api_keys=(entry,)) as (_, api):
         refused = await api.post("/api/elections/1/roll", {"freeze": True}, Authorization=f"Bearer {key}")

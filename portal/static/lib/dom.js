@@ -117,6 +117,7 @@ export function coins(wei) {
 /** A short local time, with the exact time as its tooltip. @param {number} seconds since 1970 */
 export function moment(seconds) {
   const date = new Date(seconds * 1000)
+  if (Number.isNaN(date.getTime())) return h('time', {}, 'a time outside the calendar')
   const today = date.toDateString() === new Date().toDateString()
   const text = today ? date.toLocaleTimeString() : date.toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' })
   return h('time', { datetime: date.toISOString(), title: date.toLocaleString() }, text)

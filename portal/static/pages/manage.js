@@ -77,9 +77,10 @@ function confirmed(question, consequence, label, change, fields = []) {
       byId('notice').hidden = true
       fault.hidden = false
       keyed.hidden = !error.needsKey
-      fault.textContent = error.needsKey
-        ? 'Enter the API key that the operator of this gateway gave you.'
-        : `That did not work. ${error.message}`
+      fault.textContent =
+        error.status === 401
+          ? 'Enter the API key that the operator of this gateway gave you.'
+          : `That did not work. ${error.message}`
       dialog.showModal()
     }
     isChanging = false

@@ -309,7 +309,7 @@ onPress('create', async () => {
     byId('key').hidden = false
     tell(
       'bad',
-      'This gateway lets only organisers create elections.',
+      error.status === 403 ? error.message : 'This gateway lets only organisers create elections.',
       'Enter the API key that its operator gave you, at the end of this page, and press Create again.',
     )
   }

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from chain.election.result import METHODS
+from gateway.timestamps import format_time
 from psephos.commands.election.codes import proven_roll, read_election_id, require_equal
 from psephos.commands.election.create import WHEN, parse_time
 from psephos.commands.election.votertable import read_table
@@ -92,6 +93,8 @@ async def _compare(options: argparse.Namespace) -> None:
 
 
 def _date(timestamp: int | None) -> str:
+    if timestamp and timestamp >> 37:  # `datetime` ends with the year 9999, and an election may end later
+        return format_time(timestamp)
     return datetime.fromtimestamp(timestamp).astimezone().strftime("%Y-%m-%d %H:%M:%S %Z") if timestamp else "none"
 
 

@@ -1,0 +1,32 @@
+"""Limits the ballots of a voter who needs no API key, so that one code cannot take the room of all other voters."""
+
+from collections.abc import Iterable
+
+from gateway.elections.ballots import REPEATS
+from gateway.outbox.entry import Entry
+from gateway.problems import RateLimited
+from light.records import Ballot
+
+PENDING_MAX = 4
+PER_MINUTE = 20  # unless the operator has set `rates.voter_per_minute`
+PENDING_RETRY_S = 5.0
+
+
+def require_room(ballot: Ballot, known: Iterable[Entry[Ballot]], *, has_own_rate: bool) -> None:
+    """Raise RateLimited if a voter whose ballots so far are `known` may not add this one now.
+
+    Anybody can copy a ballot from the chain. So a copy is free if the original is known, or once the chain has said so.
+    """
+    newest_first = sorted(known, key=lambda one: -one.record.cast_at)
+    originals = {one.record.content: one for one in newest_first if one.refusal is None}
+    if ballot.content in originals:
+        return
+    own = [one for one in originals.values() if one.outcome not in REPEATS]
+    if sum(one.pending for one in own) >= PENDING_MAX:
+        detail = f"This voter already has {PENDING_MAX} ballots that are not final. This one was not taken: try later."
+        raise RateLimited("too-many-requests", detail, retry_after_s=PENDING_RETRY_S)
+    if not has_own_rate and len(own) >= PER_MINUTE:
+        wait_ms = sorted(one.record.cast_at for one in own)[-PER_MINUTE] + 60_000 - ballot.cast_at
+        if wait_ms > 0:
+            detail = f"This voter has cast {PER_MINUTE} ballots within a minute (setting `rates.voter_per_minute`)."
+            raise RateLimited("too-many-requests", detail, retry_after_s=wait_ms / 1000)
