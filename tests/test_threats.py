@@ -4,7 +4,10 @@ A quorum of dishonest validators is a node from which a rule of the contract is 
 """
 
 import io
+import time
 from collections.abc import Callable
+from dataclasses import replace
+from hashlib import sha256
 from pathlib import Path
 from typing import TypeVar
 
@@ -13,7 +16,9 @@ import pytest
 from chain.contracts.elections import ballots as casting
 from chain.contracts.elections import counting, roll, storage, voters
 from chain.contracts.elections.records import Outcome, Record, pack_record
-from chain.election.content import KIND_OPEN
+from chain.contracts.trustees import RECENT_CEREMONIES, is_trustee
+from chain.election.content import KIND_OPEN, paper_of
+from chain.election.definition import TIME_MAX, write_definition
 from chain.election.signed import sign_ballot
 from chain.errors import CommandError, InvalidTransaction
 from chain.secret import ballot as encrypting
@@ -23,12 +28,18 @@ from chain.secret.ballot import Ciphertext, check_signature
 from chain.secret.codes import write_code
 from chain.secret.packed import encrypt_and_pack, shape_of, unpack_ballot
 from chain.signing import SigningKey
+from gateway.config import LimitsConfig
 from psephos.commands.election import encrypt as encryption
 from tests.support.belenios import events_of
 from tests.support.boards import ORDER, Ranking
+from tests.support.chain import GATEWAY, KEYS, TRUSTEES, create_election
+from tests.support.gateway_fixtures import *  # noqa: F403  # pytest finds fixtures by their names in this module
+from tests.support.gateway_meetings import MEETING, answer, change, create
+from tests.support.gateway_network import Network, key_for, until
 from tests.support.lone_node import ALICE, VALIDATOR_KEYS, LoneNode
 from tests.support.meeting import BLANK, BOARD, MOTION, NO, YES, Meeting, entries_of, run_helper, verify, with_entry
 from tests.support.ranked import SCHULZE
+from tests.support.secret_chain import TRUSTED, SecretChain
 
 DOCUMENT = Path(__file__).parent.parent / "docs" / "SECRET_BALLOTS.md"
 PLAYED = {  # this one needs a browser: `test_a_link_tells_in_our_words_what_became_of_its_code` in tests/pages
@@ -263,7 +274,7 @@ def test_a_ballot_from_the_future_does_not_block_its_voter() -> None:
 async def test_a_record_has_exactly_the_chains_ballots(kinds: str, tmp_path: Path) -> None:
     meeting = Meeting().create(kinds, (1,) * 7, revote=True)
     cast = [pack_record(*one) for one in meeting.vote(YES, YES, NO, NO, YES, YES)]
-    extra, again = (pack_record(*meeting.ballot(voter, YES)) for voter in (6, 5))
+    extra, again = (pack_record(*meeting.ballot(voter, YES, voter)) for voter in (6, 5))
     meeting.finish()
     record = await meeting.record()
     for shown in (cast[:-1], cast[1:], [*cast, extra], [*cast[:-1], again], [cast[1], cast[0], *cast[2:]], []):
@@ -465,6 +476,125 @@ async def test_sealed_blocks_do_not_make_a_false_count_valid(
     meeting.do("count", [2, 3, 2, 0, 3, 2])
     words = "trustee 1: the decryption factors do not match" if forges else "do not give the counts"
     assert words in fault_in(tmp_path, meeting, await meeting.record())
+
+
+# --- time, room and organisers -----------------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+@cannot(
+    "one validator, under version 2", "drop ballots that came before a close, by backdating its block by up to 15 s"
+)
+@pytest.mark.parametrize(("network", "later_count"), [(1, 0), (2, 3)], indirect=["network"])
+async def test_a_backdated_close_drops_no_ballot(
+    network: Network, later_count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, mine, parent_s = network.node, network.node.mine, int(time.time()) - 2
+    monkeypatch.setattr(node, "mine", lambda _: mine(parent_s))
+    async with network.gateway() as (gateway, api):
+        monkeypatch.setattr(gateway.follower, "now_s", lambda: parent_s + 6)
+        await create(api, revote=True)
+        for voter in "ab":
+            assert (await answer(api, voter, YES)).status_code == 200
+        with monkeypatch.context() as patch:
+            patch.setattr(gateway.ballots, "due", lambda _: 0.05)  # the ballots gather, and the close overtakes them
+            for voter in "cde":
+                assert (await answer(api, voter, NO, voter, wait=0)).status_code == 202
+            assert (await change(api, "close")).status_code == 200
+        await until(lambda: not gateway.elections.pending_ballots(1), "the ballots are final")
+        assert counts(Meeting(node))[-2:] == [2, later_count]
+
+
+@pytest.mark.slow
+@cannot("a voter", "fill a gateway's journal with one code")
+async def test_one_code_leaves_room_for_the_others(network: Network) -> None:
+    meeting = Meeting(network.node)
+
+    async def vote(voter: int, name: int) -> int:
+        body = {"code": write_code(voter), "answers": YES, "transaction_id": f"{voter} {name}"}
+        return (await change(api, "ballot", body, wait=0)).status_code
+
+    async with network.gateway(limits=LimitsConfig(pending_max=10)) as (_, api):
+        await create(api, credentials="codes", revote=True)
+        await change(api, "roll", {"add": [{"credential": group.point_text(meeting.key_of(one))} for one in (0, 1)]})
+        network.mining = False
+        assert [await vote(0, name) for name in range(12)] == [202] * 4 + [429] * 8
+        assert [await vote(0, 1), await vote(1, 0)] == [202, 202]
+    async with network.gateway() as (gateway, api):
+        assert await vote(0, 12) == 429, "a restart makes no room"
+        network.mining = True
+        await until(lambda: not gateway.elections.pending_ballots(1), "the ballots are final")
+        assert await vote(0, 12) in (200, 202)
+
+
+@pytest.mark.slow
+@cannot("another organiser, or a backend", "close, cancel or extend an organiser's election, or change its roll")
+async def test_an_election_belongs_to_the_name_of_its_key(network: Network) -> None:
+    keys = [key_for(*one.split()) for one in ("organise", "organise", "organise read", "vote", "admin")]
+    owner, namesake, other, backend, admin = ({"X-API-Key": key, "Prefer": "wait=20"} for key, _ in keys)
+    body, later = MEETING | {"roll": True}, {"closes_at": MEETING["closes_at"] + 1}
+    calls = {"roll": {"add": [{"voter_id": "ann"}]}, "extend": later, "close": None, "cancel": None}
+    async with network.gateway(api_keys=[entry for _, entry in keys]) as (_, api):
+        assert (await api.post("/api/elections", body, **owner)).json()["organiser"] == "organise"
+        repeats = [await api.post("/api/elections", body, **who) for who in (namesake, admin, other)]
+        assert [one.status_code for one in repeats] == [200, 200, 409]
+        for name, given in calls.items():
+            for who in (other, backend):
+                assert (await api.post(f"/api/elections/1/{name}", given, **who)).status_code == 403
+        assert (await api.post("/api/elections/1/roll", calls["roll"], **namesake)).status_code == 200
+        vote = {"election_id": 1, "voter_id": "ann", "answers": YES}
+        assert [(await api.post("/api/votes/submit", vote, **who)).status_code for who in (owner, backend)] == [
+            403,
+            200,
+        ]
+        for name, who in (("extend", admin), ("close", owner)):
+            assert (await api.post(f"/api/elections/1/{name}", calls[name], **who)).status_code == 200
+
+
+@cannot("any gateway, under version 2", "cast a ballot that is dated after the planned end")
+@cannot("any gateway, under version 2", "hide that a ballot came after the end")
+def test_a_late_ballot_is_refused_or_shown() -> None:
+    meeting = Meeting().create("open", FIVE, delivery_grace_s=3600)
+    end_ms = meeting.stored.end_ms
+    meeting.node.mine(end_ms // 1000 + 58 * 60)
+    ballots = [meeting.ballot(voter)._replace(cast_at=end_ms - voter) for voter in (0, 1)]
+    assert meeting.cast(*ballots) == [Outcome.TOO_LATE, Outcome.ACCEPTED]
+    assert meeting.stored.late == 1
+
+
+@cannot("any gateway, under version 2", "set an end or a grace of more than eleven years")
+@cannot("one validator, under version 2", "create an election, unless genesis lets anyone")
+def test_nobody_gives_the_trustees_work_without_an_end() -> None:
+    chain = SecretChain()
+    assert not create_election(chain, closes_at=TIME_MAX).succeeded
+    assert not create_election(chain, grace=12 * 365 * 86_400).succeeded
+    assert not create_election(chain, key=KEYS[0]).succeeded
+    assert create_election(chain).succeeded
+
+
+@cannot("any gateway, under version 2", "make a secret ballot count for another text of its motion")
+def test_a_secret_ballot_is_bound_to_the_text_that_its_voter_saw() -> None:
+    meeting = Meeting().create("secret", FIVE)
+    shown = replace(meeting.paper.definition, questions=(BOARD, MOTION._replace(description="Yes means no.")))
+    key = storage.trustees_key(meeting.node.chain.state(), meeting.stored)
+    form = paper_of(shown, sha256(write_definition(shown)).digest(), key).form
+    assert form is not None
+    content = encrypt_and_pack(form, meeting.secret_of(0), bytes([1, 1, 0, 0, 1, 0]), meeting.draw)
+    assert_no_block_takes(meeting, meeting.ballot(0)._replace(content=content))
+
+
+@cannot(
+    "validators who choose new trustees, under version 2",
+    "take the membership from the trustees of an unfinished election",
+)
+def test_new_ceremonies_leave_an_election_its_trustees() -> None:
+    chain = SecretChain()
+    chain.propose(KEYS[:2])
+    chain.make_key()
+    chain.create(1)
+    for key in KEYS[:2] * RECENT_CEREMONIES:
+        assert chain.send(key, TRUSTEES, "propose", [GATEWAY.address], 1).succeeded
+    assert is_trustee(chain.state(), TRUSTED[0].address)
 
 
 # --- ballots that rank or score ----------------------------------------------------------------------------------
