@@ -6,6 +6,9 @@ from functools import partial
 from math import ceil
 
 from chain.contracts.elections.proofs import SignedBallots, check_ballots
+from chain.election.content import Paper
+from chain.secret import edwards
+from chain.secret.batch import FAST_SUM_BALLOTS_MIN
 from serving.workers import compute
 
 # A job of a worker thread takes about 0.1 s, and other work can run between jobs. The time of a secret ballot grows
@@ -46,11 +49,17 @@ class BallotChecks:
             task.exception()  # stops asyncio from logging the error if no caller awaits the task any more
 
 
+def _check_part(election: Paper, ballots: tuple[bytes, ...]) -> None:
+    check_ballots(election, ballots)
+    if election.form is not None and len(ballots) >= FAST_SUM_BALLOTS_MIN:
+        edwards.is_available()  # compiles once (0.1 s); else the sum of these ballots would do that on the event loop
+
+
 async def _check(found: SignedBallots) -> None:
     jobs = max(ceil(len(found.ballots) / BALLOTS_PER_JOB), ceil(sum(map(len, found.ballots)) / BYTES_PER_JOB))
     size = ceil(len(found.ballots) / jobs) if jobs else 1
     parts = [found.ballots[at : at + size] for at in range(0, len(found.ballots), size)]
-    checks = [asyncio.create_task(compute(check_ballots, found.election, part)) for part in parts]
+    checks = [asyncio.create_task(compute(_check_part, found.election, part)) for part in parts]
     try:
         await asyncio.gather(*checks)
     finally:

@@ -1,6 +1,7 @@
 """A node checks each secret ballot once, in a thread. It refuses a transaction that contains any invalid ballot."""
 
 import asyncio
+import threading
 from collections.abc import Sequence
 from copy import deepcopy
 from functools import partial
@@ -10,6 +11,7 @@ import pytest
 from chain.contracts.elections.proofs import SignedBallots, unchecked_ballots
 from chain.election import content
 from chain.errors import InvalidTransaction
+from chain.secret import edwards
 from chain.secret.ballot import BallotForm, InvalidBallot
 from chain.secret.packed import check_and_pack
 from chain.transaction import Transaction, decode_transaction
@@ -72,6 +74,16 @@ async def test_ballot_is_checked_once_for_all_callers(chain: SecretChain, monkey
     (receipt,) = chain.take([transaction])
     assert receipt.succeeded
     assert len(checked) == len(set(checked)) == VOTERS
+
+
+async def test_the_code_for_sums_is_compiled_in_a_thread(chain: SecretChain, monkeypatch: pytest.MonkeyPatch) -> None:
+    found, threads = ballots_of(chain, batch(chain)), list[threading.Thread]()
+    monkeypatch.setattr(content, "check_all_packed", lambda *_: {})  # the check of a few ballots compiles nothing
+    monkeypatch.setattr(edwards, "_compiled", lambda: threads.append(threading.current_thread()))
+    monkeypatch.setattr(ballotchecks, "BALLOTS_PER_JOB", VOTERS)
+    await BallotChecks().check(found, None)
+    assert threads
+    assert threading.current_thread() not in threads
 
 
 @pytest.mark.parametrize("false", [0, VOTERS - 1])
