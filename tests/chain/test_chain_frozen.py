@@ -18,6 +18,8 @@ DECLARED = Path(__file__).with_name("executing.txt")
 FIRST_MODULES = ("chain.execution", "chain.genesis", "chain.finality", "chain.override")
 # For each released version: how many parameters `Rules` had then, and a digest of their values. Never change a line.
 RELEASED = {1: (10, "577ae026f4e8")}
+# A parameter that came after a release is off in that version: False, 0 or None. These are the exceptions.
+ON_BEFORE = {"validators_create": True}
 
 
 def digest(text: str) -> str:
@@ -44,13 +46,17 @@ def fingerprints() -> dict[str, str]:
     found = {str(path.relative_to(ROOT)): digest(path.read_text()) for path in data}
     modules = list(FIRST_MODULES)
     while modules:
-        name = modules.pop().replace(".", "/") + ".py"
+        path = modules.pop().replace(".", "/")
+        name = f"{path}/__init__.py" if (ROOT / path).is_dir() else f"{path}.py"
+        modules += [path.rpartition("/")[0]] if "/" in path else []  # an import also runs the packages above it
         if name in found or not (ROOT / name).is_file():
             continue
         tree = ast.parse((ROOT / name).read_text())
-        found[name] = digest(code_of(tree))
+        if code_of(tree.body):
+            found[name] = digest(code_of(tree))
         for node in ast.walk(tree):
             if isinstance(node, ast.ImportFrom):
+                assert not node.level, f"{name}: a relative import would escape this test"
                 modules += [f"{node.module}", *(f"{node.module}.{one.name}" for one in node.names)]
             elif isinstance(node, ast.Import):
                 modules += [one.name for one in node.names]
@@ -100,6 +106,9 @@ def test_a_released_version_keeps_its_parameters(version: int) -> None:
     (count, expected), found = RELEASED[version], rules(version)
     values = [getattr(found, field.name) for field in fields(found)[:count]]
     assert digest(ascii(values)) == expected, f"version {version} is released: add a new one, and new parameters last"
+    later = {field.name: getattr(found, field.name) for field in fields(found)[count:]}
+    changed = [name for name, value in later.items() if (value or None) != ON_BEFORE.get(name)]
+    assert not changed, f"version {version} is released: if it always had these values, enter them in ON_BEFORE"
 
 
 def test_the_newest_rules_name_each_method_and_field() -> None:
