@@ -54,7 +54,9 @@ class RecordTable:
         if record.expires_at_s <= now_s:
             raise RecordRefused(f"expiresAt: {record.expires_at_s} has passed; the bootnode's time is {now_s}")
         if record.expires_at_s > now_s + self._record_life_s_max:
-            raise RecordRefused(f"expiresAt: must be at most {self._record_life_s_max} s in the future")
+            raise RecordRefused(
+                f"expiresAt: must be at most {self._record_life_s_max} s in the future (see limits.record_life_s_max)"
+            )
         return self._store_record(record, source)
 
     def _store_record(self, record: PeerRecord, source: str) -> bool:
@@ -72,7 +74,10 @@ class RecordTable:
 
     def _make_room(self, source: str) -> None:
         if self._open_seats == 0:
-            raise RecordRefused("address: this bootnode accepts only genesis validators and allowed addresses")
+            raise RecordRefused(
+                "address: this bootnode accepts only genesis validators and allowed addresses "
+                "(see allow and limits.open_seats)"
+            )
         if len(self._sources) < self._open_seats:
             return
         counts = Counter([*self._sources.values(), source])

@@ -432,7 +432,9 @@ class Mempool:
         if count >= limits.reserved_transactions:
             share *= 1.0 - limits.reserved_share
         if total + more > limits.transactions_max * share or total_bytes + more_bytes > limits.bytes_max * share:
-            raise InvalidTransaction(NotAdmitted.POOL_FULL, f"{total} transactions ({total_bytes} bytes) are waiting")
+            name = "transactions_max" if total + more > limits.transactions_max * share else "bytes_max"
+            detail = f"{total} transactions ({total_bytes} bytes) are waiting (see {name} in [mempool])"
+            raise InvalidTransaction(NotAdmitted.POOL_FULL, detail)
 
 
 @dataclass(slots=True)

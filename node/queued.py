@@ -56,6 +56,7 @@ class QueuedTransactions:
         if count > self._count_max or bytes_count > self._bytes_max:
             raise InvalidTransaction(
                 NotAdmitted.POOL_FULL,
-                f"{len(self._queued)} transactions ({self._bytes_count} bytes in total) are waiting for earlier nonces",
+                f"{len(self._queued)} transactions ({self._bytes_count} bytes in total) are waiting for earlier nonces"
+                " (see transactions_max and bytes_max in [mempool])",
             )
         return leaving

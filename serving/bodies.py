@@ -41,6 +41,13 @@ class BodyRefused(Exception):
         return {hdrs.ACCEPT_ENCODING: ACCEPTED_ENCODINGS} if self.code == UNKNOWN_ENCODING else {}
 
 
+class BodyTooLarge(BodyRefused):
+    """A body has more than `bytes_max` bytes. Unlike the other causes of a 413, that limit may be a setting."""
+
+    def __init__(self, bytes_max: int) -> None:
+        super().__init__(413, "request-entity-too-large", f"The body is too large: the limit is {bytes_max} bytes.")
+
+
 async def read_body(
     request: web.Request, within_s: float, bytes_max: int | None = None, guard: ConnectionGuard | None = None
 ) -> bytes:
@@ -64,7 +71,7 @@ async def read_body(
     except web.RequestPayloadError as error:
         raise BodyRefused(400, "unreadable-body", f"The body cannot be read: {error}.") from None
     if len(raw) > bytes_max:
-        raise _too_large(bytes_max)
+        raise BodyTooLarge(bytes_max)
     if hdrs.CONTENT_ENCODING not in request.headers:
         return raw
     codings = ",".join(request.headers.getall(hdrs.CONTENT_ENCODING))
@@ -82,14 +89,14 @@ async def read_body(
 
 async def _receive(request: web.Request, bytes_max: int) -> bytes:
     if (request.content_length or 0) > bytes_max:
-        raise _too_large(bytes_max)
+        raise BodyTooLarge(bytes_max)
     body, chunks = bytearray(), 0
     while not request.content.at_eof():
         data, ends_chunk = await request.content.readchunk()
         body += data
         chunks += ends_chunk
         if len(body) > bytes_max:
-            raise _too_large(bytes_max)
+            raise BodyTooLarge(bytes_max)
         if chunks > CHUNKS_MAX + len(body) // CHUNK_BYTES:
             detail = f"The body has over {CHUNKS_MAX} tiny chunks; send chunks of at least {CHUNK_BYTES} bytes."
             raise BodyRefused(413, "request-entity-too-large", detail)
@@ -126,7 +133,7 @@ def _inflate(raw: bytes, coding: str, bytes_max: int) -> bytes:
             except zlib.error:
                 raise _broken(coding) from None
             if len(found) > allowed:
-                raise _too_large(bytes_max) if allowed == bytes_max else _too_dense()
+                raise BodyTooLarge(bytes_max) if allowed == bytes_max else _too_dense()
             at += len(piece) - len(member.unused_data)
         if at == len(raw):
             return bytes(found)
@@ -140,7 +147,3 @@ def _too_dense() -> BodyRefused:
 
 def _broken(coding: str) -> BodyRefused:
     return BodyRefused(400, "unreadable-body", f"The body cannot be decompressed: incomplete or invalid {coding} data.")
-
-
-def _too_large(bytes_max: int) -> BodyRefused:
-    return BodyRefused(413, "request-entity-too-large", f"The body is too large: the limit is {bytes_max} bytes.")

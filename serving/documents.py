@@ -22,6 +22,13 @@ class NotJson(BadDocument):
     """A text is not JSON (RFC 8259)."""
 
 
+class TooDeep(BadDocument):
+    """A text has more than `depth_max` levels of arrays and objects."""
+
+    def __init__(self, depth_max: int) -> None:
+        super().__init__(f"nested too deeply: the limit is {depth_max} levels of arrays and objects")
+
+
 def parse_json(raw: bytes, values_max: int, depth_max: int = DEPTH_MAX) -> Any:
     """Parse UTF-8 JSON. Raises BadDocument.
 
@@ -91,11 +98,7 @@ def _count_fields(document: Any, depth_max: int) -> int:
         level = [value for value in inner if type(value) in _CONTAINERS]
         if not level:
             return fields
-    raise _too_deep(depth_max)
-
-
-def _too_deep(depth_max: int) -> BadDocument:
-    return BadDocument(f"nested too deeply: the limit is {depth_max} levels of arrays and objects")
+    raise TooDeep(depth_max)
 
 
 def _named_twice(raw: bytes, depth_max: int) -> BadDocument:
@@ -109,5 +112,5 @@ def _named_twice(raw: bytes, depth_max: int) -> BadDocument:
     try:
         json.loads(raw.decode(), object_pairs_hook=note)
     except RecursionError:  # in the value that was dropped
-        return _too_deep(depth_max)
+        return TooDeep(depth_max)
     return BadDocument(f"ambiguous: an object has the same name twice: {names[0][:60]!r}")

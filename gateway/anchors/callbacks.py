@@ -255,7 +255,8 @@ class Callbacks:
         elif fault is None:
             await self._end(callback)
         else:
-            await self._give_up(callback, fault)
+            limit = "attempts_max" if callback.failures == self._config.attempts_max else "give_up_s"
+            await self._give_up(callback, f"{fault}, and `callbacks.{limit}` is reached")
 
     async def _give_up(self, callback: Callback, why: str) -> None:
         batch = show_batch_id(callback.batch_id)
@@ -294,7 +295,7 @@ class Callbacks:
             ):  # the answer's body is not needed, and may be long
                 return None if response.is_success else f"answered {response.status_code}"
         except TimeoutError:
-            return f"no answer within {self._config.timeout_ms} ms"
+            return f"no answer within {self._config.timeout_ms} ms (setting `callbacks.timeout_ms`)"
         except httpx.RemoteProtocolError:  # its text quotes the answer, which may repeat the secret headers
             return "the server closed the connection, or its answer is not HTTP"
         except Exception as error:  # a caller chose the URL, and httpx passes on errors of the libraries below it

@@ -22,7 +22,7 @@ from gateway.service import Gateway
 from light.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
 from light.logs import Logs
 from light.pool import NoValidator
-from serving.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused
+from serving.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge
 from serving.bodies import read_body as read_body_bytes
 from serving.connections import ConnectionGuard
 from serving.fairness import CLIENT
@@ -67,9 +67,14 @@ async def read_raw(request: web.Request) -> bytes:
     try:
         # The request's headers and body share one time limit, so the body gets only the remaining time.
         return await read_body_bytes(request, guard.body_timeout_s(request), bytes_max, guard)
+    except BodyTooLarge as refused:
+        is_fixed = bytes_max == model.bytes_max
+        source = "No setting raises it for this call." if is_fixed else "See the setting `limits.body_bytes_max`."
+        raise Problem(refused.status, refused.code, f"{refused.reason} {source}") from None
     except BodyRefused as refused:
+        source = " See the setting `limits.sender_s`." if refused.status == 408 else ""
         retry = {"retry_after_s": 1} if refused.status == 429 else {}
-        raise Problem(refused.status, refused.code, refused.reason, **retry) from None
+        raise Problem(refused.status, refused.code, refused.reason + source, **retry) from None
 
 
 def election_id_of(text: str | None) -> int:
@@ -146,7 +151,8 @@ def _admit(request: web.Request) -> None:
         if gatekeeper.can_refuse:
             # Only reading is public: a POST to the same path may create records.
             public = operation.need == "read" and operation.path in request.app[GATEWAY].config.pages.public
-            gatekeeper.admit(api_key_of(request.headers, gatekeeper), CLIENT.get(), operation.need, public=public)
+            key = api_key_of(request.headers, gatekeeper, public=public)
+            gatekeeper.admit(key, CLIENT.get(), operation.need, public=public)
         if request.method == hdrs.METH_POST:
             require_json(request)
         if request.query_string:

@@ -96,7 +96,11 @@ class Outbox:
                 "journal-full", f"Too many records are pending (setting `limits.{limit}`); try again later."
             )
         if self._exceeds_quota(entry):
-            raise Unavailable("journal-full", "This election or caller has too many pending records; try again later.")
+            raise Unavailable(
+                "journal-full",
+                "This election or caller has too many pending records (its share of the settings `limits.pending_max` "
+                "and `limits.pending_bytes_max`); try again later.",
+            )
         if self._journal is None:
             self.delivery.enqueue((entry,))
         else:

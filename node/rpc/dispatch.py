@@ -101,7 +101,8 @@ class Dispatcher:
                 jsonrpc.INVALID_REQUEST, str(too_many_values(values_max)) + setting("json_values_max")
             ), 0
         if not self._values.take(values):
-            return jsonrpc.refused(jsonrpc.LIMIT_EXCEEDED, "too many large messages are in progress: try again"), 0
+            text = "too many large messages are in progress: try again" + setting("json_values_max")
+            return jsonrpc.refused(jsonrpc.LIMIT_EXCEEDED, text), 0
         return self._read(body), values
 
     def read_bulk_call(self, body: bytes) -> Request | None:

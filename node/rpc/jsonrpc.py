@@ -5,7 +5,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 import orjson
 
-from serving.documents import BadDocument, NotJson, parse_json
+from serving.documents import BadDocument, NotJson, TooDeep, parse_json
 
 PARSE_ERROR = -32700
 INVALID_REQUEST = -32600
@@ -74,6 +74,8 @@ def read(body: bytes, *, batch_items_max: int, depth_max: int, values_max: int =
         document = parse_json(body, values_max, depth_max)
     except NotJson as error:
         return refused(PARSE_ERROR, f"parse error: {error}")
+    except TooDeep as error:
+        return refused(INVALID_REQUEST, str(error) + setting("json_depth_max"))
     except BadDocument as error:
         return refused(INVALID_REQUEST, str(error))
     if not isinstance(document, list):

@@ -20,7 +20,7 @@ from node.rpc.statuspage import HEADERS, status_page
 from node.rpc.strangers import Strangers
 from node.rpc.token import SCHEME, BadToken, check_token
 from node.rpc.websocket import WebSocketCaller
-from serving.bodies import BodyRefused, read_body
+from serving.bodies import BodyRefused, BodyTooLarge, read_body
 from serving.connections import ConnectionGuard
 from serving.cors import Cors
 from serving.fairness import CLIENT, Allowance, FairSlots
@@ -36,7 +36,7 @@ SHUTDOWN_S = 0.5
 BACKLOG = 1_024
 JSON = "application/json"
 
-_BODY_SETTINGS = {408: setting("sender_timeout_s"), 413: setting("body_bytes_max")}
+_BODY_SETTINGS = {408: "sender_timeout_s", 429: "requests_bytes_max"}
 _STATUS = (  # the calls whose results the status page shows
     b'[{"jsonrpc":"2.0","id":1,"method":"poa_status","params":[]},'
     b'{"jsonrpc":"2.0","id":2,"method":"poa_getValidators","params":["latest"]}]'
@@ -140,7 +140,8 @@ class RpcListener:
         try:
             body = await read_body(request, self._guard.body_timeout_s(request), guard=self._guard)
         except BodyRefused as refused:  # the client's fault: the body is invalid, too slow, or cut off
-            response = refusal(refused.status, refused.reason + _BODY_SETTINGS.get(refused.status, ""))
+            name = "body_bytes_max" if isinstance(refused, BodyTooLarge) else _BODY_SETTINGS.get(refused.status)
+            response = refusal(refused.status, refused.reason + (setting(name) if name else ""))
             response.headers.update(refused.headers)
             return response
         answer = await self._dispatcher.answer(body, lambda: request.transport is not None)

@@ -65,7 +65,10 @@ class NewHeads(Subscription):
             self._has_caught_up = True
             return False
         if self._has_caught_up and lag > self._lag_max:
-            raise TooSlow(f"too slow: {lag} blocks behind the head, but the limit is {self._lag_max}")
+            raise TooSlow(
+                f"too slow: {lag} blocks behind the head, but the limit is {self._lag_max}"
+                + setting("subscription_lag_blocks_max")
+            )
         self._next_height = await self._send_from(self._next_height, send)
         return True
 
@@ -115,7 +118,9 @@ class NewTransactions(Subscription):
             transaction = self._waiting.popleft()
             await send(transaction_view(transaction) if self._whole else data(transaction.hash))
         if self._has_overflown:
-            raise TooSlow(f"too slow: more than {self._waiting_max} transactions are queued for this subscriber")
+            raise TooSlow(
+                f"too slow: more than {self._waiting_max} transactions are queued" + setting("subscription_waiting_max")
+            )
         return False
 
 

@@ -7,6 +7,7 @@ import orjson
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from node.rpc.dispatch import Dispatcher
+from node.rpc.jsonrpc import setting
 from node.rpc.limits import Limits
 from node.rpc.subscriptions import Subscriptions, TooSlow
 from serving.tasks import cancel_and_wait
@@ -95,7 +96,7 @@ class WebSocketCaller:
                 await self._socket.send_frame(message, WSMsgType.TEXT)
         except TimeoutError:
             reason = f"too slow: the client has read nothing for {self._limits.send_timeout_s:g} s"
-            self.end(WSCloseCode.POLICY_VIOLATION, reason)
+            self.end(WSCloseCode.POLICY_VIOLATION, reason + setting("send_timeout_s"))
 
     async def _close(self, request: web.Request) -> None:
         code, reason = self._end.result() if self._end.done() else (WSCloseCode.OK, "")

@@ -143,6 +143,9 @@ async def test_oversized_and_non_json_bodies_are_refused(network: Network) -> No
     async with network.gateway(limits=LimitsConfig(body_bytes_max=1 << 17)) as (_, api):
         large = await api.post("/api/votes/submit", {"voter_id": "x" * (1 << 17)})
         assert large.status_code == 413
+        assert large.json()["detail"].endswith("131072 bytes. See the setting `limits.body_bytes_max`.")
+        fixed = await api.post("/api/elections/1/extend", {"closes_at": "x" * (1 << 15)})
+        assert fixed.json()["detail"].endswith("16384 bytes. No setting raises it for this call.")
         for content in (b"", b"{", b"\xff", b"[1]", b"null", b'{"voter_id": 1e400}'):
             answer = await network.client.post(f"{api.url}/api/votes/submit", content=content, headers=JSON)
             assert answer.status_code in (400, 422), content

@@ -26,6 +26,7 @@ async def test_a_key_is_accepted_as_the_password_of_a_url(network: Network) -> N
             assert (await api.post("/v1/anchor", anchor, **basic(f"{user}:{key}"))).status_code == 200
         right = basic(f"factory:{key}")
         assert (await api.post("/api/elections/1/close", **right)).json()["code"] == "scope-missing"
+        assert (await api.get("/v1/anchors", headers=right)).status_code == 200, "public, as without the password"
         for headers in (
             *(right | {name: "none"} for name in ("X-API-Key", "Origin", "Sec-Fetch-Site")),
             *map(basic, (key, f"{key}:", "factory:ÿ")),

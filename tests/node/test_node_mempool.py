@@ -142,7 +142,7 @@ def test_capacity_is_bounded_and_partly_reserved_for_light_senders() -> None:
     mempool = pool(transactions_max=40, reserved_transactions=4, sender_transactions_max=35, **shares)
     for nonce in range(30):
         mempool.add(make(RICH, nonce), state=accounts)
-    full = "txpool is full: 30 transactions (3090 bytes) are waiting"
+    full = "txpool is full: 30 transactions (3090 bytes) are waiting (see transactions_max in [mempool])"
     assert refusal(mempool, make(RICH, 30), accounts).startswith(full)
     mempool.add(make(RICH, 3, tip=1), state=accounts)  # a replacement needs no extra capacity
     for nonce in range(4):
@@ -171,7 +171,7 @@ def test_bytes_and_each_sender_are_bounded() -> None:
     assert refusal(mempool, make(RICH, 2), accounts).startswith("txpool is full: this sender already has 2 waiting")
     mempool.add(make(POOR, 0, **large), state=accounts)
     assert refusal(mempool, make(STRANGER), accounts).startswith(
-        "txpool is full: 3 transactions (3321 bytes) are waiting"
+        "txpool is full: 3 transactions (3321 bytes) are waiting (see bytes_max in [mempool])"
     )
     mempool.remove(next(iter(mempool)).hash)
     for nonce in (0, 1, 2):
@@ -230,6 +230,7 @@ def test_queued_transactions_become_evictable_and_finally_expire() -> None:
     mempool.tick(10_004)
     assert refusal(mempool, early[10], accounts) == (
         f"txpool is full: 10 transactions ({mempool.bytes_count} bytes in total) are waiting for earlier nonces"
+        " (see transactions_max and bytes_max in [mempool])"
     )
     mempool.tick(10_005)
     assert fill(mempool, accounts, early[10:]) == 0, "as many have left"

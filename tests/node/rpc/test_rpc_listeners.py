@@ -229,7 +229,8 @@ async def test_too_deeply_nested_message_is_refused(rpc: Caller) -> None:
     answer = (await rpc.post(deep)).json()
     assert answer["error"] == {
         "code": -32600,
-        "message": "nested too deeply: the limit is 64 levels of arrays and objects",
+        "message": "nested too deeply: the limit is 64 levels of arrays and objects "
+        "(see json_depth_max in [rpc.limits])",
     }
 
 

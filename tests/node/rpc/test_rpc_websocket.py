@@ -184,6 +184,7 @@ async def test_lagging_subscriber_is_disconnected_with_a_reason(node: LoneNode, 
     assert message.type is aiohttp.WSMsgType.CLOSE
     assert message.data == aiohttp.WSCloseCode.POLICY_VIOLATION
     assert "too slow: 12 blocks behind the head, but the limit is 10" in str(message.extra)
+    assert str(message.extra).endswith("(see subscription_lag_blocks_max in [rpc.limits])")
 
 
 @pytest.mark.parametrize("limits", [Limits(subscription_waiting_max=3)])
