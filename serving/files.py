@@ -4,7 +4,7 @@ import errno
 import fcntl
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
@@ -124,6 +124,27 @@ def writing_output(path: Path) -> Iterator[BinaryIO]:
             sync_file(file.fileno())
     if is_new:
         sync_folder(path.resolve().parent)
+
+
+@contextmanager
+def appending(path: Path) -> Iterator[Callable[[bytes], None]]:
+    """Yield a function that durably adds bytes to a private file. A power loss can tear only the last addition.
+
+    Raises OSError, also if the file is being added to already.
+    """
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "ab") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise OSError(f"another command is writing {path}: wait until it has ended") from None
+        sync_folder(path.parent)
+
+        def append(data: bytes) -> None:
+            file.write(data)
+            file.flush()
+            sync_file(file.fileno())
+
+        yield append
 
 
 def exists(path: Path) -> bool:

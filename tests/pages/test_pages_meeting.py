@@ -1,4 +1,4 @@
-"""A club's meeting in a real browser, from the secretary's form to the sheet for the minutes."""
+"""A club's meeting in a real browser, from the secretary's spreadsheet to a voter who sees that her ballot counts."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +20,8 @@ from tests.support.election_pages import (
     page_of,
     rows_of,
 )
+from tests.support.mailbox import mailbox
+from tests.support.organiser import in_process
 from tests.support.processes import Cluster
 
 pytestmark = pytest.mark.pages
@@ -29,6 +31,27 @@ MEMBERS = [f"Member {number}" for number in range(1, 41)]
 # Three members vote in the browser and 27 by HTTP. Cy and Di tie, and the statutes get a majority but not two thirds.
 BY_HTTP = [[["Ada", "Bo", "Cy"], ["Yes"], ["Yes"]]] * 13 + [[["Ada", "Bo", "Di"], ["Yes"], ["No"]]] * 12
 BY_HTTP += [[["Ada"], [], ["Yes"]]] * 2
+
+
+def load_spreadsheet(page: Page) -> None:
+    page.get_by_label("Names, one on each line").fill("Name\tVotes\nAnn\t1,500")
+    expect(page.locator("#understood")).to_contain_text("Line 2: the weight of 'Ann' is '1,500'")
+    expect(page.locator("textarea:invalid")).to_have_count(1)
+    lines = [f"{number:04};{name};1;m{number}@club.example" for number, name in enumerate(MEMBERS, 1)]
+    sheet = "\r\n".join(["Number;Name;Votes;Email", *lines]).encode("utf-8-sig")
+    page.get_by_label("load a spreadsheet").set_input_files({"name": "a.csv", "mimeType": "text/csv", "buffer": sheet})
+    expect(page.locator("#understood")).to_contain_text("Read 40 voters with 40 votes")
+    expect(page.locator("#understood tr").nth(7).locator("td")).to_have_text(
+        ["Member 7", "1", "0007", "m7@club.example"]
+    )
+
+
+def mailed(file: Path, link: str, *options: str) -> dict[str, str]:
+    """Send mail from a file that a page has saved. Returns the texts by their addresses."""
+    with mailbox() as box:
+        id_, server = page_of(link).rpartition("/")[2], ("--smtp", box.url, "--from", "secretary@club.example")
+        in_process(None, "election", "mail", id_, str(file), *server, "--gateway", link.partition("/v/")[0], *options)
+    return dict(box.got)
 
 
 def create_meeting(page: Page, *, secret: bool) -> list[str]:
@@ -43,7 +66,7 @@ def create_meeting(page: Page, *, secret: bool) -> list[str]:
         item.get_by_label("What decides").select_option(majority)
     page.get_by_label("Secret", exact=True).set_checked(secret)
     page.get_by_label("Voters may vote again").check()
-    page.get_by_label("Names, one on each line").fill("\n".join(MEMBERS))
+    load_spreadsheet(page)
     page.get_by_label("Quorum").fill("1/2")
     posted: list[str] = []
     page.on("request", lambda request: posted.append(request.post_data or ""))
@@ -134,6 +157,8 @@ def test_a_club_holds_its_meeting_while_a_validator_dies(
 ) -> None:
     secretary = open_page(f"{network.gateway_url}/elections/new")
     links = create_meeting(secretary, secret=kinds == "secret")
+    table = downloaded(secretary, "Save the table")
+    (hers,) = re.findall(r"http\S+", mailed(downloaded(secretary, "Save the links"), links[0])["m1@club.example"])
     with ThreadPoolExecutor(len(BY_HTTP)) as threads:
         list(threads.map(cast_by_http, links[1:], BY_HTTP))
     network.verb("kill", "validator-2")
@@ -143,6 +168,8 @@ def test_a_club_holds_its_meeting_while_a_validator_dies(
         first, last = vote_at_one_tablet(tablet, links, again, late)
         expect(secretary.get_by_text("Not voted: 11")).to_be_visible(timeout=SLOW_MS)
         assert [row["name"] for row in rows_of(downloaded(secretary, "Save who has not voted"))] == MEMBERS[28:39]
+        reminded = mailed(table, hers, "--remind")
+        assert list(reminded) == [f"m{number}@club.example" for number in range(29, 40)]
         confirm(secretary, "End voting now")
         expect(secretary.get_by_text("Voting is over")).to_be_visible(timeout=SLOW_MS)
         secretary.get_by_role("link", name="Result sheet").click()
@@ -156,3 +183,6 @@ def test_a_club_holds_its_meeting_while_a_validator_dies(
     verify = ("election", "verify", record, "--genesis", str(network.data_dir / "genesis.json"), "--tracker")
     network.psephos(*verify, last)
     assert network.psephos(*verify, first, check=False).returncode == 1
+    tablet.goto(hers)
+    expect(tablet.get_by_text("A ballot with this code counts")).to_be_visible(timeout=SLOW_MS)
+    expect(tablet.locator(".tracker")).to_have_text(last, use_inner_text=True)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.power.disk import Disk
+from tests.support.mailbox import mailbox
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import Cluster
 
@@ -64,7 +65,10 @@ def test_commands_on_a_network(run: Run, cluster: Cluster) -> None:
     Organiser(cluster, 7).create(credentials="codes")
     run(f"trustee backup --folder {node} --out stick")
     run("anchor serials.txt", cluster)
-    run("election codes 7 --count 3 --out slips.csv --table table.csv", cluster)
+    Path("roll.csv").write_text("name,email\nAnn,ann@example.org\nBo,bo@example.org\n")
+    run("election codes 7 --voters roll.csv --out slips.csv --table table.csv", cluster)
+    with mailbox() as box:
+        run(f"election mail 7 slips.csv --site https://vote.example --smtp {box.url} --from a@example.org", cluster)
     run("election codes 7 --revoke 2 --out another.csv --table table.csv", cluster)
     run(f"monitor {cluster.gateway_url}/log/anchors --genesis {node}/genesis.json")
     run("mirror sqlite:///chain.db --until head", cluster)

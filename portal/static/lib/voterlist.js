@@ -17,7 +17,7 @@ const NAME_COLUMNS = 'Name the columns in a first line, like: name, votes, email
 /** @param {number} line @param {string} words */
 const fault = (line, words) => new Error(`Line ${line}: ${words}.`)
 
-/** What is equal in two names that differ only in case, spaces, or the encoding of accents. @param {string} name */
+/** A text that is equal for names that differ only in case, spaces or encoding. @param {string} name */
 export const nameKey = (name) => name.normalize('NFKC').toLowerCase().trim().replace(/\s+/g, ' ')
 
 /** @param {number} line @param {string[]} head */

@@ -2,13 +2,14 @@
 
 import argparse
 
-from psephos.commands.election import codes, create, encrypt, manage, verify
+from psephos.commands.election import codes, create, encrypt, mail, manage, verify
 
 EXAMPLES = (
     'psephos election create 7 --title "Lunch?" --option pizza --option salad --closes 2h --codes',
     "psephos election create 8 --title Chair --option Ada --option Bo --option Cy --method stv --closes 7d --codes",
     "psephos election create --file meeting.json",
     "psephos election codes 7 --count 100 --out slips.csv --table table.csv",
+    "psephos election mail 7 slips.csv --smtp smtps://mail.example --from ann@club.example",
     "psephos election encrypt record.json --choice pizza --genesis data/genesis.json",
     "psephos election verify record.json --genesis data/genesis.json",
     "psephos election list",
@@ -25,6 +26,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     for name, module, summary in (
         ("create", create, "create an election"),
         ("codes", codes, "make the voters' codes, revoke a lost one, or list who has not voted"),
+        ("mail", mail, "send each voter their link by mail, or a reminder"),
         ("encrypt", encrypt, "make a ballot on the voter's own computer"),
         ("verify", verify, "check an election's record: its network, every ballot, the sums and the decryption"),
     ):

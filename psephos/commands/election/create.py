@@ -1,10 +1,8 @@
 """`psephos election create`: creates an election through a gateway."""
 
 import argparse
-import re
 import time
 from contextlib import closing
-from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -13,17 +11,15 @@ from chain.election.question import UNRANKED
 from chain.errors import CommandError, as_command_error
 from chain.rules import NEWEST, rules
 from light.strictjson import loads
+from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import printable
 
-_SECONDS = {"m": 60, "h": 3_600, "d": 86_400}
-_DURATION = re.compile(r"(\d{1,6})([mhd])", re.ASCII)
 _TYPES = {method: type_ for type_, methods in rules(NEWEST).methods.items() for method in methods if method}
 FILE_BYTES_MAX = 1 << 20
 FEW_BALLOTS = 5
 """A tally of fewer ballots than this reveals much about how individual voters chose."""
-WHEN = "a local time like 2027-03-01T18:00, or a delay from now like 90m, 12h or 7d"
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -69,6 +65,9 @@ def run(options: argparse.Namespace) -> int:
         made = gateway.post("/api/elections", body)
     id_ = made["election_id"]
     print(f"✓ election {id_} is created: {printable(made['title'])}")
+    if made["opens_at"]:
+        print(f"  Its opening: {date_text(made['opens_at'])}")
+    print(f"  Its end: {date_text(made['closes_at'])}")
     if made["credentials"] == "codes":
         print(f"  Its voters need codes: psephos election codes {id_} --count 100 --out slips.csv --table table.csv")
     if made["kinds"] in ("open", "both"):
@@ -94,8 +93,8 @@ def _body(options: argparse.Namespace, now: float) -> dict[str, Any]:
     given |= {"election_id": options.election, "options": options.option, "kinds": options.kind}
     given |= {"blank": options.blank or None, "revote": options.revote or None}
     given |= {"credentials": "codes" if options.codes else None, "texts": options.texts and _read_json(options.texts)}
-    moments = {"opens_at": options.opens, "closes_at": options.closes}
-    given |= {name: parse_time(text, now) for name, text in moments.items() if text is not None}
+    moments = {"opens": options.opens, "closes": options.closes}
+    given |= {f"{name}_at": parse_time(f"--{name}", text, now) for name, text in moments.items() if text is not None}
     body |= {name: value for name, value in given.items() if value is not None}
     rule = {name: value for name in ("seats", "method", "unranked") if (value := getattr(options, name)) is not None}
     if rule:  # the short form of a question has no such fields
@@ -113,13 +112,3 @@ def _read_json(path: Path) -> Any:
     with as_command_error(OSError, ValueError, prefix=f"{path} cannot be read as JSON: "):
         text = path.read_text(encoding="utf-8-sig")  # editors on Windows may add a byte order mark
         return loads(text.encode(), bytes_max=FILE_BYTES_MAX)
-
-
-def parse_time(text: str, now: float) -> int:
-    """Convert a local time, or a delay after `now`, to Unix time. Raises CommandError."""
-    if found := _DURATION.fullmatch(text):
-        return int(now) + int(found[1]) * _SECONDS[found[2]]
-    try:
-        return int(datetime.fromisoformat(text).timestamp())
-    except (ValueError, OverflowError):
-        raise CommandError(f"{text!r} is not a time: expected {WHEN}") from None

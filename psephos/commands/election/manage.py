@@ -6,14 +6,12 @@ import json
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
-from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 from chain.election.result import METHODS
-from gateway.timestamps import format_time
 from psephos.commands.election.codes import proven_roll, read_election_id, require_equal
-from psephos.commands.election.create import WHEN, parse_time
+from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.commands.election.votertable import read_table
 from psephos.commands.election.working import seat_lines, working_lines
 from psephos.helpers.follow import add_source_options
@@ -77,7 +75,7 @@ def _ask(gateway: GatewayClient, options: argparse.Namespace) -> tuple[Answer, C
     if options.action == "results":
         election = gateway.get(path)
         return gateway.get(f"/api/votes/results?election_id={id_}"), lambda result: _sheet(election, result)
-    body = {"closes_at": parse_time(options.closes, time.time())} if options.action == "extend" else {}
+    body = {"closes_at": parse_time("--closes", options.closes, time.time())} if options.action == "extend" else {}
     return gateway.post(f"{path}/{options.action}", body), _changed
 
 
@@ -92,15 +90,10 @@ async def _compare(options: argparse.Namespace) -> None:
 # --- answers as lines --------------------------------------------------------------------------------------------
 
 
-def _date(timestamp: int | None) -> str:
-    if timestamp and timestamp >> 37:  # `datetime` ends with the year 9999, and an election may end later
-        return format_time(timestamp)
-    return datetime.fromtimestamp(timestamp).astimezone().strftime("%Y-%m-%d %H:%M:%S %Z") if timestamp else "none"
-
-
 def _list(answer: Answer) -> Iterator[str]:
     rows = [
-        (str(one["election_id"]), one["state"], one["kinds"], _date(one["closes_at"])) for one in answer["elections"]
+        (str(one["election_id"]), one["state"], one["kinds"], date_text(one["closes_at"]))
+        for one in answer["elections"]
     ]
     rows.insert(0, ("ID", "STATE", "KIND", "END"))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
@@ -109,7 +102,7 @@ def _list(answer: Answer) -> Iterator[str]:
 
 
 def _changed(election: Answer) -> Iterator[str]:
-    yield f"✓ election {election['election_id']} is {election['state']}. Its end: {_date(election['closes_at'])}"
+    yield f"✓ election {election['election_id']} is {election['state']}. Its end: {date_text(election['closes_at'])}"
     if election["state"] == "delivering":
         yield "  Voting has ended. The result is final once the gateways have delivered the ballots that they accepted."
 
@@ -118,11 +111,11 @@ def _heading(election: Answer) -> Iterator[str]:
     yield f"Election {election['election_id']}: {election['title']}"
     yield f"State        {election['state']}"
     if election["opens_at"]:
-        yield f"Opening      {_date(election['opens_at'])}"
-    yield f"End          {_date(election['closes_at'])}"
+        yield f"Opening      {date_text(election['opens_at'])}"
+    yield f"End          {date_text(election['closes_at'])}"
     if election.get("closed_by_hand") or election["extensions"]:
         how = "closed by hand" if election.get("closed_by_hand") else "moved later"
-        yield f"Planned end  {_date(json.loads(election['definition'])['closes_at'])}, but {how}"
+        yield f"Planned end  {date_text(json.loads(election['definition'])['closes_at'])}, but {how}"
     if election.get("delivered_after_end"):
         yield f"Delivered    {election['delivered_after_end']:,} of the ballots after the end"
     yield f"Fingerprint  {election['fingerprint'] or 'none yet: the trustees are making their key'}"

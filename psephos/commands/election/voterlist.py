@@ -55,7 +55,7 @@ def parse_voters(text: str) -> list[Row]:
 
 
 def name_key(name: str) -> str:
-    """The common form of two names that differ only in case, spaces, or the encoding of accents."""
+    """The common form of two names that differ only in case, spaces or encoding."""
     return " ".join(unicodedata.normalize("NFKC", name).lower().split())
 
 

@@ -1,0 +1,94 @@
+"""The organiser's connection to a mail server (SMTP, RFC 5321)."""
+
+import os
+import smtplib
+import ssl
+from contextlib import suppress
+from email.message import EmailMessage
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
+
+from chain.errors import CommandError, as_command_error
+from serving.hosts import is_loopback
+
+VARIABLE = "PSEPHOS_SMTP_PASSWORD"
+TIMEOUT_S = 120
+MESSAGES_PER_CONNECTION = 20  # many servers hang up after some dozens
+_PORTS = {"smtps": 465, "smtp": 587}
+_CLOSING, _NOT_ADMITTED = 421, 530  # these replies are about the session, not about an address
+
+
+class MailServer:
+    """The server at --smtp. It connects with the first message. The user is that of the URL, or else `sender`."""
+
+    def __init__(self, url: str, password_file: Path | None, sender: str) -> None:
+        """Raises CommandError, which never shows a password."""
+        expected = "--smtp: expected smtps://[USER@]HOST[:PORT] or smtp://[USER@]HOST[:PORT]"
+        try:
+            parts = urlsplit(url)
+            default = _PORTS[parts.scheme]
+            self._host, self._port = parts.hostname or "", parts.port or default
+        except (KeyError, ValueError):
+            raise CommandError(expected) from None
+        if not self._host or parts.password is not None:
+            raise CommandError(f"{expected}. A password belongs in --password-file or {VARIABLE}")
+        self._begins_with_tls, self._user = parts.scheme == "smtps", unquote(parts.username or "") or sender
+        self._password = os.environ.get(VARIABLE)
+        if password_file is not None:
+            with as_command_error(OSError, prefix=f"--password-file {password_file} cannot be read: "):
+                self._password = password_file.read_bytes().decode("utf-8-sig", "replace").rstrip("\r\n")
+        if parts.username and not self._password:
+            raise CommandError(f"--smtp names the user {self._user}: give a password in --password-file or {VARIABLE}")
+        if self._password and not (self._user + self._password).isascii():
+            raise CommandError("the mail server's user and password must be ASCII: ask it for an app password")
+        self._smtp: smtplib.SMTP | None = None
+        self._messages = 0
+
+    def _connect(self) -> smtplib.SMTP:
+        self.close()
+        context = ssl.create_default_context()
+        if self._begins_with_tls:
+            self._smtp = smtplib.SMTP_SSL(self._host, self._port, timeout=TIMEOUT_S, context=context)
+        else:
+            self._smtp = smtp = smtplib.SMTP(self._host, self._port, timeout=TIMEOUT_S)
+            smtp.ehlo_or_helo_if_needed()
+            # A relay on this computer often offers a certificate that nobody can check. So use it only where needed.
+            if not is_loopback(self._host) or (
+                smtp.has_extn("starttls") and (self._password or smtp.rset()[0] == _NOT_ADMITTED)
+            ):
+                smtp.starttls(context=context)
+        if self._password:
+            self._smtp.login(self._user, self._password)
+        return self._smtp
+
+    def send(self, message: EmailMessage) -> str | None:
+        """Send a message with one recipient. Returns why the server refuses it, or None.
+
+        Raises OSError if no message can be sent.
+        """
+        smtp = self._smtp if self._smtp and self._messages % MESSAGES_PER_CONNECTION else self._connect()
+        self._messages += 1
+        try:
+            smtp.send_message(message)
+        except smtplib.SMTPNotSupportedError:
+            return "the server takes only addresses in ASCII"
+        except smtplib.SMTPRecipientsRefused as error:
+            return _refusal(*next(iter(error.recipients.values())))
+        except smtplib.SMTPDataError as error:
+            return _refusal(error.smtp_code, error.smtp_error)
+        return None
+
+    def close(self) -> None:
+        """End the connection, if there is one."""
+        if self._smtp is not None:
+            with suppress(OSError):
+                self._smtp.putcmd("quit")  # without waiting for a server that may hang
+            self._smtp.close()
+            self._smtp = None
+
+
+def _refusal(code: int, text: bytes | str) -> str:
+    reply = f"{code} {text if isinstance(text, str) else text.decode(errors='replace')}"
+    if code in (_CLOSING, _NOT_ADMITTED):
+        raise smtplib.SMTPException(reply)
+    return reply

@@ -1,0 +1,36 @@
+"""An option's time is one moment, or it is refused."""
+
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from chain.errors import CommandError
+from psephos.commands.election.times import parse_time
+
+
+@pytest.fixture(autouse=True)
+def _in_berlin() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.parametrize("text", ["2027-03-01T18:00", "2027-03-01 17:00:00Z", "2027-03-01T12:00-05:00", "90m"])
+def test_a_moment_is_read(text: str) -> None:
+    assert parse_time("--closes", text, 1_803_915_000) == 1_803_920_400
+
+
+@pytest.mark.parametrize("text", ["2027-03-01", "20270301", "2027-W09", "2027-03-01+01:00", "2027-03-01 18.30", "7"])
+def test_the_time_of_day_is_not_guessed(text: str) -> None:
+    with pytest.raises(CommandError, match=r"--opens .* time of day"):
+        parse_time("--opens", text, 0)
+
+
+@pytest.mark.parametrize("text", ["2027-03-28T02:30", "2027-10-31T02:30"])
+def test_a_time_at_which_the_clocks_change_needs_its_zone(text: str) -> None:
+    with pytest.raises(CommandError, match="clocks change"):
+        parse_time("--closes", text, 0)
+    assert parse_time("--closes", f"{text}+01:00", 0) - parse_time("--closes", f"{text}+02:00", 0) == 3600
