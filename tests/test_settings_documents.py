@@ -73,10 +73,10 @@ def commands(text: str) -> Iterator[list[str]]:
 
 def test_every_command_of_the_documents_exists() -> None:
     """Checks each subcommand, action and option. Arguments that a reader must fill in are not checked."""
-    checked = 0
+    checked, whole = 0, build_parser()
     for document in (ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")):
         for words in commands(document.read_text()):
-            parser, told = build_parser(), f"{document.name}: psephos {' '.join(words)}"
+            parser, told = whole, f"{document.name}: psephos {' '.join(words)}"
             for word in words:
                 nested = [each for each in parser._actions if isinstance(each, argparse._SubParsersAction)]
                 if word.startswith("--"):

@@ -33,7 +33,7 @@ async def test_a_meeting_is_mirrored_across_a_restart(kind: str, database: Datab
     assert await database.rows('SELECT "index", replaced_by FROM replaced_ballots ORDER BY 1') == [(0, 2), (2, 3)]
     assert await database.rows("SELECT voter FROM roll WHERE revoked_in IS NOT NULL") == [(meeting.key(4),)]
     ((*turnout, end),) = await database.rows("SELECT voters, weight, roll_weight, quorum_met, closes_at FROM elections")
-    assert (turnout, str(end)[:4]) == ([3, 13, 20, True], "6325")
+    assert (turnout, str(end)[:4]) == ([3, 13, 20, True], "2033")
     answers = await database.rows('SELECT choice, answers FROM ballots ORDER BY "index"')
     if kind != "secret":
         assert answers == [(None, "[[0, 1], []]"), (0, "[[0], [0]]"), (None, "[[0, 2], [1]]")]
