@@ -2,12 +2,12 @@
 
 from datetime import UTC, datetime
 
-_CYCLE_S = 146_097 * 86_400  # the calendar repeats after 400 years
+_CYCLE_YEARS, _CYCLE_S = 4 * 100, 146_097 * 86_400  # the calendar repeats after four centuries
 
 
 def format_time(seconds: float) -> str:
     """A time in seconds since 1970, as ISO 8601 text in UTC. A year after 9999 is written like `+010680`."""
     cycles, rest = divmod(seconds, _CYCLE_S)
     moment = datetime.fromtimestamp(rest, UTC)
-    year = moment.year + 400 * int(cycles)
+    year = moment.year + _CYCLE_YEARS * int(cycles)
     return format(year, "04" if year <= 9999 else "+07") + moment.isoformat()[4:].replace("+00:00", "Z")

@@ -274,7 +274,7 @@ def test_a_ballot_from_the_future_does_not_block_its_voter() -> None:
 async def test_a_record_has_exactly_the_chains_ballots(kinds: str, tmp_path: Path) -> None:
     meeting = Meeting().create(kinds, (1,) * 7, revote=True)
     cast = [pack_record(*one) for one in meeting.vote(YES, YES, NO, NO, YES, YES)]
-    extra, again = (pack_record(*meeting.ballot(voter, YES, voter)) for voter in (6, 5))
+    extra, again = (pack_record(*meeting.ballot(voter, YES)) for voter in (6, 5))
     meeting.finish()
     record = await meeting.record()
     for shown in (cast[:-1], cast[1:], [*cast, extra], [*cast[:-1], again], [cast[1], cast[0], *cast[2:]], []):
@@ -495,7 +495,7 @@ async def test_a_backdated_close_drops_no_ballot(
         monkeypatch.setattr(gateway.follower, "now_s", lambda: parent_s + 6)
         await create(api, revote=True)
         for voter in "ab":
-            assert (await answer(api, voter, YES)).status_code == 200
+            assert (await answer(api, voter, YES, voter)).status_code == 200
         with monkeypatch.context() as patch:
             patch.setattr(gateway.ballots, "due", lambda _: 0.05)  # the ballots gather, and the close overtakes them
             for voter in "cde":

@@ -1,4 +1,4 @@
-"""Who is elected under version 2 of the rules, and what an election of version 1 keeps."""
+"""The winners under version 2 of the rules, and what an election of version 1 keeps."""
 
 import random
 from collections import Counter
