@@ -82,7 +82,7 @@ def test_schulze_seats_those_who_win_however_the_ties_are_broken() -> None:
 @pytest.mark.parametrize(
     ("field", "value", "rule"),
     [
-        *(("majority_to_win", value, {}) for value in ("3/2", "", [])),
+        *(("majority_to_win", value, {}) for value in ("3/2", "", ["1/2"])),
         *(("majority_to_win", "simple", rule) for rule in (SCHULZE, {"majority": "2/3"})),
         *(("none_of_the_above", value, {}) for value in (4, -1, True, "D")),
         *(("none_of_the_above", 0, rule) for rule in (STV, STAR, {"majority": "2/3"})),
