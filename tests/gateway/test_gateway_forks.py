@@ -17,16 +17,18 @@ from chain.override import Override, override_document
 from gateway import rewind as rewinding
 from gateway.blockchain_client import BlockchainClient, ClientError
 from gateway.outbox.disk import InUse
+from gateway.outbox.format import Accepted
 from gateway.outbox.rewinding import StoppedJournal
 from gateway.rewind import Report, rewind_gateway
 from gateway.service import Gateway
 from light.pool import NoValidator
-from light.records import ELECTIONS_ABI, election_call
+from light.records import ELECTIONS_ABI, Ballot, election_call
 from light.state import VerifiedState
 from serving.forks import Forks
 from tests.support.gateway_network import Caller, Network, client_settings, until
 from tests.support.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS
 from tests.support.organiser import in_process
+from tests.support.records import BALLOTS
 
 pytestmark = pytest.mark.slow
 
@@ -415,3 +417,12 @@ async def test_liar_with_a_great_height_and_another_hash_is_not_waited_for(netwo
     async with network.gateway() as (gateway, _):
         await until(lambda: gateway.follower.caught_up, "the follower has caught up", 20)
         assert (gateway.history.status, gateway.history.forks.open) == ("", ())
+
+
+@pytest.mark.parametrize("end", [("close", 2), ("closeAt", 2, 9), ("cancel", 2)])
+def test_ballots_are_rewound_between_their_election_s_create_and_its_end(end: tuple[Any, ...]) -> None:
+    made = election_call("create", 2, b"{}"), election_call(*end)
+    begins, ends = (Accepted(0, "callrecord", 1, b"", 0, one.to + one.data, b"") for one in made)
+    cast = (Ballot(id_, bytes(32), bytes(32), 0, b"\1", at) for at, id_ in enumerate((2, 2, 3)))
+    early, late, other = (Accepted(0, "ballot", 2, b"", 0, BALLOTS.encode(one), b"") for one in cast)
+    assert rewinding._in_order([early, begins, ends, late, other]) == [begins, early, late, ends, other]
