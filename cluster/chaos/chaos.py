@@ -128,7 +128,7 @@ class Chaos:
         try:
             await disturb(injector, load)
             await asyncio.sleep(duration_s - load.now_s())
-            load.stopping = True
+            load.stopping.set()
             await work
         finally:
             work.cancel()

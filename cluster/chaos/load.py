@@ -62,7 +62,7 @@ class Load:
     requests: list[BallotRequest] = field(default_factory=list)
     tallies: list[TallyRead] = field(default_factory=list)
     anchors: list[AnchorRequest] = field(default_factory=list)
-    stopping: bool = False
+    stopping: asyncio.Event = field(default_factory=asyncio.Event)
     _http: aiohttp.ClientSession = field(init=False)
 
     def __post_init__(self) -> None:
@@ -102,9 +102,10 @@ class Load:
         dice = random.Random(f"caller {self.seed} {number}")  # nosec B311 # seeded to make the ballots reproducible
         count = 0
         sent: list[SentBallot] = []
-        while not self.stopping and len(self.requests) < REQUESTS_MAX:
+        await self._pause(dice.expovariate(self.rate / self.clients))  # or all would begin at once, far above `rate`
+        while not self.stopping.is_set() and len(self.requests) < REQUESTS_MAX:
             count += 1
-            pause = asyncio.create_task(asyncio.sleep(dice.expovariate(self.rate / self.clients)))
+            pause = asyncio.create_task(self._pause(dice.expovariate(self.rate / self.clients)))
             if dice.random() < ANCHORS_SHARE:
                 await self._anchor()
                 await pause
@@ -129,6 +130,11 @@ class Load:
                 await self.ask(asked, self._gateway_for(asked, dice))
             await pause
 
+    async def _pause(self, seconds: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.stopping.wait()
+
     def _gateway_for(self, vote: SentBallot, dice: random.Random) -> int:
         return dice.randrange(len(self.gateway_urls)) if self.revote else vote.nullifier[0] % len(self.gateway_urls)
 
@@ -140,7 +146,7 @@ class Load:
         gives_up = dice.random() < 0.2
         for _ in range(ATTEMPTS_MAX):
             outcome = await self.submit(vote, dice.choice(self.waits_s), self._gateway_for(vote, dice))
-            if outcome != "unknown" or gives_up or self.stopping:
+            if outcome != "unknown" or gives_up or self.stopping.is_set():
                 return
             await asyncio.sleep(BACKOFF_S)
 

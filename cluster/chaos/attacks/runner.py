@@ -18,6 +18,7 @@ STABLE_S = 1.0  # the network counts as recovered after this many seconds of nor
 WAIT_S_MAX = 1.0  # limit on the 99th percentile of the time until a ballot is final
 RECOVERY_S_MAX = 10.0
 _USUAL_SHARE = 0.5  # recovery requires at least this share of the control phase's throughput
+_DECIDED = ("ok", "replaced", "refused")
 _RECENT = 2_000  # how many of the latest requests the recovery check examines
 
 
@@ -45,7 +46,7 @@ def ballot_latencies(requests: Iterable[BallotRequest], from_s: float, to_s: flo
     for request in requests:
         if request.kind == "submit":
             first.setdefault(request.record_id, request.started_s)
-            if request.outcome in ("ok", "refused"):
+            if request.outcome in _DECIDED:
                 told.setdefault(request.record_id, request.ended_s)
     return sorted(
         told.get(record_id, float("inf")) - started_s
@@ -103,7 +104,7 @@ class AttackRunner:
         usual_s = max([WAIT_S_MAX, *waits])
         while (now_s := load.now_s()) <= ended_s + RECOVERY_S_MAX + STABLE_S:
             answered = [
-                request.outcome == "ok" and request.ended_s - request.started_s <= usual_s
+                request.outcome in _DECIDED and request.ended_s - request.started_s <= usual_s
                 for request in load.requests[-_RECENT:]
                 if request.kind == "submit" and request.outcome != "refused" and request.ended_s > now_s - STABLE_S
             ]

@@ -106,6 +106,8 @@ _REMEDIES = {
 def _describe_breach(row: Row, breach: str) -> str:
     if breach == "idle":
         return f"nothing was sent within {START_S_MAX:g} s"
+    if breach == "slow" and not row["ballots"]:
+        return "no new ballot was sent meanwhile: all clients still waited, or --rate or --duration is too low"
     if breach == "slow":
         return f"time to finality: 99th percentile {_seconds(row['p99_ms'])}, maximum {_seconds(row['slowest_ms'])}"
     if breach == "lost":

@@ -1,7 +1,9 @@
 """Tests the parts of `psephos chaos --attack` that need no network: arguments, latency measurement and verdicts."""
 
+import asyncio
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -11,9 +13,11 @@ from cluster.chaos.attacks.catalogue import ATTACKS, parse_attacks
 from cluster.chaos.attacks.runner import AttackPhase, ballot_latencies
 from cluster.chaos.attacks.target import AttackTarget, attack_target_of
 from cluster.chaos.attacks.verdict import MEMORY_MAX, judge, violations
+from cluster.chaos.load import Load
 from cluster.chaos.sampler import Usage
 from cluster.lab.history import AnchorRequest, BallotRequest, DiskContents, LoggedAnchor, LoggedBallot, Outcome
 from cluster.network import Network, Ports, local_network
+from gateway.elections.nullifier import ElectionKey
 
 GENESIS = Genesis(chain_id=1, timestamp=1, validators=(b"\1" * 20,))
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "OPERATIONS.md"
@@ -62,9 +66,23 @@ def test_ballot_latency_runs_from_first_send_to_final_answer() -> None:
         request("again", 1.0, 1.5, "unknown"),
         request("again", 2.0, 4.0, "ok"),
         request("second", 1.2, 1.3, "refused"),
+        request("overtaken", 1.2, 1.4, "replaced"),
         request("never", 1.5, 9.0, "pending"),
     ]
-    assert ballot_latencies(requests, 1.0, 2.0) == pytest.approx([0.1, 0.1, 3.0, float("inf")])
+    assert ballot_latencies(requests, 1.0, 2.0) == pytest.approx([0.1, 0.1, 0.2, 3.0, float("inf")])
+
+
+async def test_a_slow_load_begins_without_a_burst_and_stops_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A burst in the control phase would set a throughput that no recovery can reach."""
+    monkeypatch.setattr(Load, "_ask", asked := AsyncMock(return_value=(202, {"status": "pending"})))
+    load = Load(("http://127.0.0.1:1",), ElectionKey(bytes(32), 1), seed=0, rate=1e-9, clients=48)
+    work = asyncio.create_task(load.run())
+    for _ in range(10):  # each client gets its turn
+        await asyncio.sleep(0)
+    load.stopping.set()
+    await asyncio.wait_for(work, 60)
+    await load.close()
+    assert asked.call_count == 0
 
 
 def test_each_exceeded_limit_is_reported_as_a_breach() -> None:
