@@ -105,6 +105,8 @@ class Injector:
     def stop(self) -> None:
         """Stop injecting faults, and end all active faults."""
         self._stopped = True
+        if (waiting := self._world.quorum_loss.awaited) is not None:
+            self._skip(waiting, "all", "no healthy validators with all blocks could be left, or time ran out")
         for undo in list(self._undo):
             undo()
 
@@ -247,7 +249,8 @@ class Injector:
 
         Sometimes also slow one node down, so that messages from new validators reach it before it sees the change.
         """
-        self._world.governor.ask()
+        if not self._world.governor.ask():
+            self._skip(fault, "all", "another change was under way, or the drawn one was not possible or not safe")
         if fault.amount % 3 == 0:
             self._slow(replace(fault, for_s=SLOW_CHANGE_S), self._world.random.choice(self._world.machines))
 

@@ -47,20 +47,20 @@ class QuorumLoss:
 
     def __init__(self, world: WorldView) -> None:
         self._world = world
-        self._fault: Fault | None = None
+        self.awaited: Fault | None = None
         # The PREPAREs for the next height, by block hash and then by signer.
         self.prepares: dict[bytes, dict[bytes, SignedStatement]] = {}
         self.happened = False
 
     def await_moment(self, fault: Fault) -> None:
         """Destroy the quorum soon, preferably while the PREPAREs for a block are in transit."""
-        self._fault = fault
+        self.awaited = fault
         self._world.scheduler.after(PATIENCE_US, lambda: self._destroy_quorum(at_last=True))
 
     def overhear(self, signer: bytes, signed: SignedStatement) -> None:
         """Record a PREPARE for the next height, from any node."""
         statement = signed.statement
-        if self._fault is None or statement.kind is not MessageKind.PREPARE or statement.block_hash is None:
+        if self.awaited is None or statement.kind is not MessageKind.PREPARE or statement.block_hash is None:
             return
         if statement.height != self._world.referee.height + 1:
             return
@@ -70,14 +70,14 @@ class QuorumLoss:
             self._world.scheduler.after(self._world.random.randint(0, 3_000), self._destroy_quorum)
 
     def _destroy_quorum(self, *, at_last: bool = False) -> None:
-        world, fault = self._world, self._fault
+        world, fault = self._world, self.awaited
         if fault is None or world.faults_ended:
             return
         members = [each for each in world.machines if each.key.address in world.referee.validators]
         survivors = self._survivors(members)
         if not survivors or not (at_last or tolerance(len(survivors)) == 0 or self._could_forge_quorum(survivors)):
             return
-        self._fault, self.happened = None, True
+        self.awaited, self.happened = None, True
         liar = None
         if tolerance(len(survivors)) > 0 and world.random.random() < 0.8:
             liar = world.random.choice(survivors)

@@ -134,3 +134,9 @@ def test_a_backdated_block_is_final_only_without_the_check(is_checked: bool, mon
     assert world.has_recovered
     assert header is not None
     assert (header.timestamp >= WALL_START_S) == is_checked
+
+
+@pytest.mark.parametrize("kind", ["set-change", "quorum-lost"])
+def test_the_report_admits_a_fault_that_could_not_happen(kind: str) -> None:
+    _, record = record_plan(parse_plan(f'validators = 1\nduration_s = 1\nfaults = [{{kind = "{kind}"}}]', "sim"))
+    assert f"`{kind}` at 0 s spared all" in record.notes[-1]
