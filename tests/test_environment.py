@@ -62,6 +62,7 @@ def test_missing_venv_module_is_reported_with_its_package(checkout: Path, tmp_pa
     assert done.stderr.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_environment_is_built_once_works_anywhere_and_is_rebuilt_when_moved(checkout: Path, tmp_path: Path) -> None:
     (checkout / "psephos").mkdir()
     (checkout / "psephos" / "__init__.py").write_text("")
@@ -106,6 +107,7 @@ def test_a_link_to_the_environment_of_another_tree_is_left_alone(checkout: Path,
     assert python.is_symlink()
 
 
+@pytest.mark.slow
 def test_symlinked_environment_of_this_checkout_is_kept_up_to_date(checkout: Path, tmp_path: Path) -> None:
     assert run(checkout, sys.executable).returncode == 0
     elsewhere = (checkout / ".venv").rename(tmp_path / "elsewhere")
@@ -129,6 +131,7 @@ def test_python_3_11_is_refused_where_leveldb_has_no_wheel_for_it(
     assert done.stderr.startswith("psephos: Python 3.12 to 3.14 is needed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("minor", [10, 11, 12, 13, 14, 15])
 def test_exactly_the_declared_pythons_are_accepted(checkout: Path, tmp_path: Path, minor: int) -> None:
     declared = SpecifierSet(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["requires-python"])

@@ -194,6 +194,7 @@ def within(bytes_max: int, values_max: int) -> dict[str, bytes]:
     return values_of(min(values_max, SIZE // 64)) | texts_of(min(bytes_max * 7 // 8, SIZE // 8))
 
 
+@pytest.mark.slow
 async def test_gateway(tmp_path: Path) -> None:
     def requests() -> Iterator[Sent]:
         for route in routes_of(make_app(gateway, PORTAL)):
@@ -241,6 +242,7 @@ async def node() -> AsyncIterator[RpcServer]:
         yield server
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_public", [True, False], ids=["public", "operators"])
 async def test_node(node: RpcServer, is_public: bool) -> None:
     listener, address = (node._public, node.address) if is_public else (node._private, node.operators_address)
@@ -280,6 +282,7 @@ async def test_bootnode(tmp_path: Path) -> None:
         await server.stop()
 
 
+@pytest.mark.slow
 async def test_metrics() -> None:
     async def fill(_: Page) -> None:
         """Leave the page empty."""

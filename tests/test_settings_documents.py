@@ -71,6 +71,7 @@ def commands(text: str) -> Iterator[list[str]]:
             yield found[1].replace("[", "").replace("]", "").split()
 
 
+@pytest.mark.slow
 def test_every_command_of_the_documents_exists() -> None:
     """Checks each subcommand, action and option. Arguments that a reader must fill in are not checked."""
     checked, whole = 0, build_parser()

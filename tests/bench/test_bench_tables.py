@@ -113,6 +113,7 @@ def test_run_series_alternates_rows_records_failures_and_keeps_its_deadline(
     assert targets.scaled(one, 0.25).command == ("--count", "250")
 
 
+@pytest.mark.slow
 def test_run_that_times_out_or_fails_raises_with_the_reason(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(targets, "OUT", tmp_path)
     monkeypatch.setattr(targets, "RUN_WITHIN_S", 0.5)

@@ -243,6 +243,7 @@ async def answer_of(url: str, path: str, process: subprocess.Popen[bytes]) -> di
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.slow
 async def test_a_process_keeps_its_records_and_stops_cleanly(folder: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]

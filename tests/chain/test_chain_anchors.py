@@ -71,6 +71,7 @@ requests = st.tuples(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.lists(requests, max_size=12), min_size=1, max_size=6))
 def test_anchors_agree_with_a_plain_model(blocks: list[list[Any]]) -> None:

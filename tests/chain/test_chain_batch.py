@@ -44,6 +44,7 @@ def test_webassembly_module_is_available() -> None:
     assert edwards.is_available()
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(st.lists(st.integers(1, ORDER - 1), min_size=1, max_size=30), st.data())
 def test_sums_of_products_match_libsodium(secrets_: list[int], data: st.DataObject) -> None:
@@ -110,6 +111,7 @@ def faults_together(found: BallotForm, packed: list[bytes]) -> dict[int, str]:
     return {place: str(fault) for place, fault in check_all_packed(found, packed)}
 
 
+@pytest.mark.slow
 @settings(max_examples=12, deadline=None)
 @given(st.booleans(), st.integers(1, 3), st.data())
 def test_batch_check_accepts_valid_ballots_and_locates_invalid_ones(

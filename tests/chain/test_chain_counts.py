@@ -181,6 +181,7 @@ class Script:
         return self._made[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("revote", [False, True], ids=["first", "last"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_counts_equal_a_slow_recount_at_every_height(keyed: SecretChain, kind: str, revote: bool) -> None:
@@ -227,6 +228,7 @@ def _simulate(chain: SecretChain, height: int, data: bytes) -> Any:
     return call_native(views.CONTRACT, Call(block, GATEWAY.address, 0, data, 10**9, False))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_an_election_at_every_limit_at_once_is_counted(keyed: SecretChain, kind: str) -> None:
     registrars = (GATEWAY.address, *(word(n)[12:] for n in range(1, REGISTRARS_MAX)))

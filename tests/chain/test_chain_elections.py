@@ -5,6 +5,7 @@ from dataclasses import replace
 from hashlib import sha256
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -349,6 +350,7 @@ contents = st.sampled_from([*map(one_of, range(4)), b"\1\1\0", b"", b"\1", b"sea
 batches = st.lists(st.tuples(ids, ids, st.integers(0, 2), contents), min_size=1, max_size=40)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(
     st.lists(st.lists(batches, min_size=1, max_size=3), min_size=1, max_size=5),

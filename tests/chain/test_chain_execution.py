@@ -411,6 +411,7 @@ def _mangle(data: bytes, cuts: int, flips: list[tuple[int, int]]) -> bytes:
     return bytes(mangled)
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.sampled_from(range(26)), calldata)
 def test_arbitrary_calldata_never_crashes_a_native_contract(which: int, mangle: Callable[[bytes], bytes]) -> None:

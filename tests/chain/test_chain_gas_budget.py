@@ -128,6 +128,7 @@ def budgets(chain: CostlyChain) -> dict[bool, list[Budget]]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("to", "name"),
     [pytest.param(to, name, id=f"{abi.name}.{name}") for to, abi in ABIS.items() for name in abi.functions],

@@ -41,6 +41,7 @@ def again(number: int) -> list[Record]:
 AGAIN = [Outcome.REPEATED, Outcome.REPEATED, Outcome.NULLIFIER_USED]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [0, 3, 69, 70, 99, 100, 119])
 def test_resent_ballot_is_compared_with_the_existing_one_wherever_it_was_cast(number: int) -> None:
     chain = Chain()

@@ -21,6 +21,7 @@ def answers(asked: Question) -> list[tuple[int, ...]]:
     return [chosen for size in sorted(sizes) for chosen in combinations(range(len(asked.options)), size)]
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(
     st.lists(questions(options_max=5), min_size=1, max_size=3), st.sampled_from([None, "1/3", "1/2", "1/1"]), st.data()

@@ -257,6 +257,7 @@ def test_a_transaction_may_ask_for_all_of_the_gas_limit() -> None:
     assert chain.dropped[0][1].reason == "exceeds block gas limit"
 
 
+@pytest.mark.slow
 def test_transaction_waits_if_it_needs_more_gas_than_the_block_has_left() -> None:
     """Transactions that do not fit into the block's remaining gas are not dropped. The next block includes them."""
     chain = Chain(replace(GENESIS, gas_limit=100_000_000))

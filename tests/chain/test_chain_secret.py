@@ -60,6 +60,7 @@ def elections_with_votes(draw: st.DrawFn) -> tuple[BallotForm, list[list[int]]]:
     return found, draw(st.lists(votes | st.just([]) if question.blank else votes, min_size=1, max_size=3))
 
 
+@pytest.mark.slow
 @settings(max_examples=20, deadline=None)
 @given(elections_with_votes(), st.integers())
 def test_the_sum_of_any_ballots_decrypts_to_their_count(made: tuple[BallotForm, list[list[int]]], seed: int) -> None:
@@ -89,6 +90,7 @@ def test_the_sum_of_any_ballots_decrypts_to_their_count(made: tuple[BallotForm, 
         check_counts(found, trustees, sums, parts, [expected[0] + 1, *expected[1:]])
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.data())
 def test_any_changed_byte_of_a_packed_ballot_is_refused(data: st.DataObject) -> None:
@@ -271,6 +273,7 @@ def changed_text(data: st.DataObject, text: str) -> str:
     return text[:at] + data.draw(st.characters(codec="ascii").filter(lambda other: other != text[at])) + text[at + 1 :]
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(st.data())
 def test_any_changed_byte_of_a_key_is_refused(data: st.DataObject) -> None:

@@ -141,6 +141,7 @@ def test_each_voters_last_ballot_is_counted_and_nonsense_is_only_a_number(monkey
     assert count.sums() == Sums((0, 0, 0, 1, 2, 1, 0, 0, 0), 4, 4, rows=rows)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("verifier")
 @pytest.mark.parametrize("stage", [0, 2], ids=["shuffle", "decryption"])
 def test_a_changed_byte_anywhere_in_an_upload_is_refused(stage: int) -> None:

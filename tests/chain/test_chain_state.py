@@ -97,6 +97,7 @@ def apply(state: State, model: Model, block: list[Any]) -> Model:
     return model
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(st.lists(steps, max_size=25), min_size=1, max_size=4))
 def test_blocks_of_changes_agree_with_the_model(blocks: list[list[Any]]) -> None:

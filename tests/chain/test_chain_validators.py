@@ -347,6 +347,7 @@ blocks_of_steps = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.integers(1, 3), blocks_of_steps)
 def test_proposal_histories_agree_with_the_model(count: int, blocks: list[tuple[int, list[Any]]]) -> None:

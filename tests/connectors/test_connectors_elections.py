@@ -22,6 +22,7 @@ async def mirror(node: LoneNode, database: Database, until: int) -> None:
         await Mirror(source, open_store(database.url), until=until).run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_meeting_is_mirrored_across_a_restart(kind: str, database: Database) -> None:
     meeting = Meeting(node := LoneNode(), kind)

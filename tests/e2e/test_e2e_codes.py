@@ -12,8 +12,8 @@ import pytest
 from chain.secret.codes import public_credential, write_code
 from chain.secret.group import point_text
 from psephos.commands.election import codes as votercodes
-from psephos.commands.election import votertable
 from psephos.helpers.gatewayclient import GatewayClient
+from serving import files
 from tests.support.organiser import Organiser, in_process
 from tests.support.processes import Cluster
 
@@ -63,7 +63,7 @@ def test_command_that_is_interrupted_after_any_step_is_finished_by_a_repeat(
 
         return run
 
-    for owner, name in ((votertable, "sync_folder"), (votercodes, "sync_folder"), (GatewayClient, "post")):
+    for owner, name in ((files, "sync_folder"), (GatewayClient, "post")):
         monkeypatch.setattr(owner, name, mortal(getattr(owner, name)))
     handed_out = []
     for steps in range(1, 7):  # the codes, the table, two calls, the slips, the table

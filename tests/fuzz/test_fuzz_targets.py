@@ -30,6 +30,7 @@ def test_targets_accept_their_seed_inputs(name: str) -> None:
         ALL[name].check(seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())

@@ -50,6 +50,7 @@ async def completed(api: Caller, batch: object) -> dict[str, Any]:
 # -- votes and elections --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_elections_are_listed_closed_and_cancelled(network: Network) -> None:
     async with network.gateway() as (_, api):
         for number in range(1, 6):
@@ -79,6 +80,7 @@ async def test_elections_are_listed_closed_and_cancelled(network: Network) -> No
         assert other.json()["standing"]["title"] == same["title"], "what stands is shown"
 
 
+@pytest.mark.slow
 async def test_a_batch_has_an_outcome_for_each_vote(network: Network) -> None:
     async with network.gateway() as (_, api):
         await make_election(api)
@@ -135,6 +137,7 @@ async def test_status_is_found_by_every_id_of_a_record(network: Network) -> None
         assert (await api.get("/api/votes/transaction-status", election_id=1)).status_code == 400
 
 
+@pytest.mark.slow
 async def test_an_election_is_recounted(network: Network) -> None:
     async with network.gateway() as (_, api):
         await make_election(api)
@@ -354,6 +357,7 @@ def test_every_handler_builds_the_types_that_its_operation_documents() -> None:
         assert built == documented, operation.name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", OPERATIONS, ids=lambda one: one.name)
 def test_every_example_is_literal_and_of_the_documented_form(operation: Any) -> None:
     assert operation.text

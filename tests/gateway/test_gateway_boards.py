@@ -36,6 +36,7 @@ def flags(shown: dict[str, Any]) -> set[str]:
     return {name for name in ("counted", "verified", "disputed", "preliminary") if shown[name]}
 
 
+@pytest.mark.slow
 async def test_the_count_is_checked_once_and_kept_across_restarts(network: Network, checks: list[int]) -> None:
     ranking = Ranking(network.node).shuffle_and_decrypt()
     async with network.gateway() as (_, api):
@@ -62,6 +63,7 @@ async def test_the_count_is_checked_once_and_kept_across_restarts(network: Netwo
     assert checks == [1, 1]
 
 
+@pytest.mark.slow
 async def test_a_false_attestation_is_disputed_and_shows_no_result(network: Network, checks: list[int]) -> None:
     Ranking(network.node).shuffle_and_decrypt().attest(b"\1" * 32)
     for _ in range(2):
@@ -84,6 +86,7 @@ async def test_false_sums_that_validators_accept_are_disputed_too(
         assert flags(await results(api, counted=True)) == {"counted", "disputed"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["the list", "a chunk"])
 async def test_a_lying_validator_cannot_make_a_count_disputed(
     network: Network, part: str, monkeypatch: pytest.MonkeyPatch
@@ -110,6 +113,7 @@ async def test_a_lying_validator_cannot_make_a_count_disputed(
         assert flags(await results(api, preliminary=False)) == {"counted", "verified"}
 
 
+@pytest.mark.slow
 async def test_the_audit_of_the_chain_passes(network: Network) -> None:
     Ranking(network.node).shuffle_and_decrypt().attest()
     async with network.gateway() as (gateway, api):

@@ -122,6 +122,7 @@ async def test_a_restart_forgets_no_callback(network: Network, backend: Backend)
     assert backend.told[1]["batch_id"] == str(batch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "url",
     [

@@ -74,6 +74,7 @@ async def test_a_vote_is_cast_read_and_recounted(network: Network) -> None:
             await client.get_election_results(77)
 
 
+@pytest.mark.slow
 async def test_voter_who_uses_both_http_and_the_client_counts_once(network: Network) -> None:
     both = ["0x" + key.address.hex() for key in (GATEWAY_KEY, CLIENT_KEY)]
     body = {"election_id": 1, "title": "t", "options": ["a", "b"], "registrars": both}
@@ -95,6 +96,7 @@ def without(answer: Any, *names: str) -> dict[str, Any]:
     return {name: value for name, value in answer.items() if name not in names}
 
 
+@pytest.mark.slow
 async def test_every_method_returns_what_its_route_answers(network: Network) -> None:
     trustees = ServedChain(network.node)
     assert trustees.propose(VALIDATOR_KEYS[:2]).succeeded
@@ -347,6 +349,7 @@ def test_a_dev_network_writes_all_that_a_client_needs(tmp_path: Path, monkeypatc
         BlockchainClient()
 
 
+@pytest.mark.slow
 def test_importing_the_client_loads_no_server_or_database() -> None:
     code = (
         "import sys, gateway.blockchain_client; "

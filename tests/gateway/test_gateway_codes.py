@@ -40,6 +40,7 @@ def made(meeting: Meeting, content: bytes) -> dict[str, Any]:
     return {"encrypted_vote" if meeting.stored.is_secret else "signed_vote": base64.b64encode(content).decode()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["open", "secret"])
 async def test_a_code_casts_one_ballot_without_an_api_key(network: Network, kinds: str) -> None:
     (key, entry), meeting = key_for("admin"), Meeting(network.node)
@@ -85,6 +86,7 @@ async def test_open_answers_by_code_are_known_again_without_a_transaction_id(net
             assert (changed.status_code, changed.json()["code"]) == (409, "already-cast")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["open", "secret"])
 async def test_ballot_from_the_voters_device_can_be_replaced_but_not_replayed(network: Network, kinds: str) -> None:
     meeting = Meeting(network.node)
@@ -124,6 +126,7 @@ async def test_forged_ballots_are_refused_and_leave_the_voters_rate_limit_alone(
         assert [(await cast(api, **made(meeting, good))).status_code for _ in range(2)] == [200, 429]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["open", "secret"])
 async def test_copies_of_a_ballot_do_not_keep_its_voter_from_voting_again(network: Network, kinds: str) -> None:
     meeting = Meeting(network.node)

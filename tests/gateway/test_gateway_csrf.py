@@ -51,6 +51,7 @@ def code(answer: httpx.Response) -> tuple[int, Any]:
     return answer.status_code, answer.json()["code"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", POSTS)
 async def test_form_content_types_are_refused(api: Caller, path: str) -> None:
     body = orjson.dumps(VOTE)
@@ -97,6 +98,7 @@ async def test_post_without_a_body_needs_no_content_type(api: Caller) -> None:
             assert answer.status_code not in (403, 415), (path, answer.text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "page",
     [
@@ -128,6 +130,7 @@ async def test_posts_from_the_same_origin_are_accepted(api: Caller, site: str | 
     assert answer.status_code == 200, answer.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "host", ["rebound.example:8000", "127.0.0.1.nip.io", "a.gateway.example", "localhost.evil.example"]
 )
@@ -147,6 +150,7 @@ async def test_unlisted_host_name_is_refused(api: Caller, host: str) -> None:
     assert code(posted) == (403, "host-not-listed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "host", ["gateway.example", "Gateway.Example.:80", "blockchain-service:8003", "localhost", "[::1]:1"]
 )

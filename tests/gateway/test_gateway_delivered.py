@@ -27,6 +27,7 @@ def has_delivered(network: Network, gateway: Gateway) -> bool:
     return storage.has_delivered(state, storage.require_election(state, 1), gateway.address)
 
 
+@pytest.mark.slow
 async def test_result_waits_for_a_gateway_that_was_down_and_for_its_ballots(network: Network) -> None:
     async with network.gateway("two", key=BOB) as (other, api):
         async with network.gateway("one") as (_, first):
@@ -45,6 +46,7 @@ async def test_result_waits_for_a_gateway_that_was_down_and_for_its_ballots(netw
         assert has_delivered(network, other)
 
 
+@pytest.mark.slow
 async def test_gateway_reports_for_an_election_that_it_was_never_asked_about(network: Network) -> None:
     async with network.gateway("one") as (_, api), network.gateway("two", key=BOB):
         await create(api, registrars=BOTH)
@@ -71,12 +73,14 @@ async def test_promise_outlives_a_crash_an_outage_and_a_wrong_clock(
         assert not gateway.ballots.entries
 
 
+@pytest.mark.slow
 async def test_idle_chain_closes_an_election_at_its_time(network: Network) -> None:
     async with network.gateway() as (_, api):
         await create(api, closes_at=int(time.time()) + 5)
         await results(api, preliminary=False)
 
 
+@pytest.mark.slow
 async def test_extension_reopens_a_gateway_whose_clock_had_passed_the_end(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -96,6 +100,7 @@ async def test_extension_reopens_a_gateway_whose_clock_had_passed_the_end(
         assert (await change(api, "extend", {"closes_at": end + 120})).status_code == 409
 
 
+@pytest.mark.slow
 async def test_gateway_that_is_no_registrar_says_nothing(network: Network) -> None:
     async with network.gateway("one") as (_, api), network.gateway("two", key=BOB) as (other, other_api):
         await create(api, registrars=[BOTH[0], "0x" + "11" * 20])
@@ -106,6 +111,7 @@ async def test_gateway_that_is_no_registrar_says_nothing(network: Network) -> No
         assert not other.outbox.kind(CallRecord).entries
 
 
+@pytest.mark.slow
 async def test_open_elections_cost_nothing_for_each_block_or_at_a_restart(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -106,6 +106,7 @@ async def completed(api: Caller, batch: object) -> dict[str, Any]:
     return dict(shown)
 
 
+@pytest.mark.slow
 async def test_the_whole_conversation(network: Network, receivers: tuple[Receiver, Receiver]) -> None:
     factory, _ = receivers
     async with network.gateway(callbacks=callbacks(network, *receivers)) as (_, api):
@@ -158,6 +159,7 @@ async def test_the_factorys_tree_is_tried_only_if_nothing_names_an_algorithm(net
             assert not (await verdict(api, **{"root": ROOT} | body))["valid"], body
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_product", [True, False])
 def test_no_checker_takes_an_interior_node_for_a_product(tmp_path: Path, is_product: bool) -> None:
     """A proof that claims a smaller tree has the right length for an interior node."""

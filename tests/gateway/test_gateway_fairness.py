@@ -35,6 +35,7 @@ async def test_one_election_or_caller_cannot_fill_the_journal(network: Network) 
         assert gateway.outbox.charged_bytes == 0
 
 
+@pytest.mark.slow
 async def test_a_dead_host_holds_up_no_other_callback(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     told = asyncio.Event()
 

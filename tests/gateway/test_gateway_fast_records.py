@@ -147,6 +147,7 @@ async def test_waiting_caller_is_answered_during_shutdown(network: Network, fast
         writer.close()
 
 
+@pytest.mark.slow
 async def test_unusual_requests_go_through_the_router(network: Network, fast_lane: list[str]) -> None:
     (caster, entry), (reader, other) = key_for("vote"), key_for("read")
     keys = (ApiKeyConfig(**entry), ApiKeyConfig(**other))

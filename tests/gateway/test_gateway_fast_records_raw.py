@@ -45,6 +45,7 @@ async def with_a_vote_that_waits(
     return reader, writer
 
 
+@pytest.mark.slow
 async def test_pipelined_requests_beyond_the_queue_limit_are_answered_in_order(
     network: Network, fast_lane: list[str]
 ) -> None:
@@ -249,6 +250,7 @@ USUAL: dict[str, Form] = {
 }
 
 
+@pytest.mark.slow
 async def test_fast_lane_and_router_answer_every_request_form_alike(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway(limits=LimitsConfig(body_bytes_max=BODY_BYTES_MAX)) as (gateway, api):
         await api.vote("first")

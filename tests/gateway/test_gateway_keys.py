@@ -59,6 +59,7 @@ async def test_a_record_is_found_by_its_record_id_after_every_loss(network: Netw
         assert receipt.status_code == 200, receipt.text
 
 
+@pytest.mark.slow
 async def test_random_key_works_on_one_gateway_and_is_erased_when_the_tally_is_final(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -179,6 +180,7 @@ async def test_two_gateways_cannot_share_a_key_or_a_journal(network: Network, tm
     await second.stop()
 
 
+@pytest.mark.slow
 async def test_unchecked_ballots_under_a_random_key_are_not_cast_under_another(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

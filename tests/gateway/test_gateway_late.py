@@ -23,6 +23,7 @@ async def ended(api: Caller, how: str) -> dict[str, Any]:
     return {**first.json(), "validator": None}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ENDED)
 async def test_vote_resent_after_the_election_ends_gets_its_original_record(network: Network, how: str) -> None:
     async with network.gateway("one") as (_, api):
@@ -49,6 +50,7 @@ async def test_vote_resent_after_the_election_ends_gets_its_original_record(netw
         assert (await api.vote("ann", 1)).status_code == 503, "nobody can say that it does not stand"
 
 
+@pytest.mark.slow
 async def test_no_new_ballot_counts_if_accepted_in_an_outage_after_the_end(network: Network) -> None:
     """During an outage, a gateway with an empty disk accepts ballots for an election that has ended.
 
@@ -80,6 +82,7 @@ async def test_no_new_ballot_counts_if_accepted_in_an_outage_after_the_end(netwo
         assert (other["status"], other["reason"].partition(":")[0]) == ("rejected", "NULLIFIER_USED")
 
 
+@pytest.mark.slow
 async def test_many_late_votes_leave_connections_for_other_requests(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

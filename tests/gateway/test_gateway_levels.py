@@ -95,6 +95,7 @@ async def enter(api: Caller, load: Load, level: int) -> None:
             assert answer.status_code == (200 if level <= most else 503)
 
 
+@pytest.mark.slow
 async def test_every_level_is_entered_and_left_under_load(
     network: Network, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

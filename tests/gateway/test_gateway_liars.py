@@ -27,6 +27,7 @@ def claim_false_head(ahead: int) -> Any:
     return tamper
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ahead", [1, 500, 1_000_000])
 async def test_validator_that_claims_blocks_but_serves_none_does_not_stall_the_gateway(
     network: Network, ahead: int
@@ -165,6 +166,7 @@ JUNK = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("junk", JUNK, ids=range(len(JUNK)))
 async def test_junk_answers_do_not_stop_the_gateway(network: Network, junk: bytes) -> None:
     async with network.gateway() as (gateway, api):

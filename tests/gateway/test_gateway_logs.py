@@ -133,6 +133,7 @@ async def test_receipt_includes_a_checkpoint_older_than_the_record(network: Netw
         assert [one.header.number for one in found.head.sets] == [0, checkpoint.number]
 
 
+@pytest.mark.slow
 async def test_a_monitor_can_follow_a_log(network: Network) -> None:
     async with network.gateway() as (_, api):
         await open_election(api)
@@ -168,6 +169,7 @@ async def test_a_monitor_can_follow_a_log(network: Network) -> None:
         assert (await api.get("/log/anchors/leaves", **{"from": 0})).json()["leaves"] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "status", "code"),
     [
@@ -267,6 +269,7 @@ async def retry_get(api: Caller, where: str, query: dict[str, Any]) -> Any:
     return answer.json()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", LIES)
 async def test_lying_validators_cannot_cause_a_false_receipt(network: Network, method: str) -> None:
     """The gateway returns no false proof, even if all validators lie. One honest validator is enough for a proof."""

@@ -29,6 +29,7 @@ def counts(shown: dict[str, Any]) -> list[list[int]]:
     return [[one["count"] for one in question["results"]] for question in shown["questions"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["open", "secret"])
 async def test_weighted_meeting_has_winners_a_tie_a_motion_and_a_quorum(network: Network, kinds: str) -> None:
     trustees = Meeting(network.node)
@@ -236,6 +237,7 @@ async def test_client_holds_a_meeting_and_returns_what_http_returns(network: Net
         assert await results(api) | blocks == tally | blocks
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["open", "secret"])
 async def test_election_at_every_limit_at_once_is_counted(network: Network, kinds: str) -> None:
     sizes = [128, *[4] * 29, 6, 6]

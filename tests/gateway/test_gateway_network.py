@@ -56,6 +56,7 @@ async def test_vote_sent_over_http_appears_in_the_proven_tally(network: Network)
         assert (result["total"], result["sealed_count"], result["verified"], result["stale"]) == (2, 1, True, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "status"),
     [
@@ -192,6 +193,7 @@ def _lie_in(part: str) -> Any:
     return tamper
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["seals", "certificate", "header", "transactions", "receipts"])
 async def test_liar_cannot_confirm_a_vote_and_one_honest_validator_can(network: Network, part: str) -> None:
     for proxy in network.proxies:

@@ -32,6 +32,7 @@ async def audit(api: Caller) -> dict[str, Any]:
     return dict((await api.post("/api/votes/verify-blockchain?election_id=1", Prefer="wait=30")).json())
 
 
+@pytest.mark.slow
 async def test_recount_does_not_wait_for_the_whole_chain_whose_check_resumes(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -63,6 +64,7 @@ async def test_recount_does_not_wait_for_the_whole_chain_whose_check_resumes(
     assert walked == list(range(1, height + 1))
 
 
+@pytest.mark.slow
 async def test_recount_leaves_out_validators_that_name_other_blocks(network: Network) -> None:
     def skip(method: str, result: Any) -> Any:
         return result[1:] if method == "poa_getLogLeaves" else result
@@ -91,6 +93,7 @@ async def test_recount_leaves_out_validators_that_name_other_blocks(network: Net
         assert (shown["valid"], shown["validators"], shown["ballots_counted"]) == (True, ["validator-2"], 2)
 
 
+@pytest.mark.slow
 async def test_new_readers_and_old_receipts_work_when_all_validators_are_pruned(network: Network) -> None:
     node, anchor = network.node, {"batch_id": BATCH, "merkle_root": "ab" * 32, "product_count": 7}
     async with network.gateway() as (_, api):

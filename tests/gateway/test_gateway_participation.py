@@ -84,6 +84,7 @@ async def test_an_observer_and_one_address_named_twice_make_no_quorum(monkeypatc
     assert (pool.level(), pool.taking_part()) == (3, 1)
 
 
+@pytest.mark.slow
 async def test_a_validator_that_is_cut_off_delays_no_vote(network: Network) -> None:
     """The gateway stops following a validator that is cut off, and follows the others."""
     async with network.gateway() as (gateway, api):

@@ -99,6 +99,7 @@ async def test_proof_for_a_batch_of_one_product_verifies(network: Network) -> No
         assert not (await verdict(api, {"leaf": "b", "proof": [], "root": built["merkle_root"]}))["valid"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", trees.ALGORITHMS)
 async def test_proof_is_checked_with_the_anchors_algorithm(network: Network, name: str) -> None:
     how = trees.algorithm(name)

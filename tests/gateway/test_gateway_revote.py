@@ -32,6 +32,7 @@ def shift_clock(gateway: Gateway, monkeypatch: pytest.MonkeyPatch, by_s: float) 
     monkeypatch.setattr(gateway.follower, "now_s", lambda: time.time() + by_s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["open", "secret"])
 async def test_no_retry_brings_a_replaced_ballot_back(network: Network, kinds: str) -> None:
     trustees = Meeting(network.node)

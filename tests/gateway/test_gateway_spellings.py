@@ -31,6 +31,7 @@ def test_a_uuid_is_an_election_id_and_shown_as_one(one: uuid.UUID) -> None:
         assert show_election_id(one.int) == str(one)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["", "x", "-1", "0x", "1.0", "1 ", "１", "0x" + "f" * 65, str(ELECTION_ID_MAX + 1)])
 def test_invalid_election_id_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="expected a whole number"):
@@ -62,6 +63,7 @@ async def _elect(api: Caller, id_: Any, *options: str) -> Any:
     return made.json()
 
 
+@pytest.mark.slow
 async def test_an_election_is_made_found_and_voted_in_under_a_uuid(network: Network) -> None:
     async with network.gateway() as (_, api):
         assert (await _elect(api, BOARD.upper(), "Ada", "Grace"))["election_id"] == BOARD
@@ -79,6 +81,7 @@ async def test_an_election_is_made_found_and_voted_in_under_a_uuid(network: Netw
             assert (await api.get(f"/log/{id_}/head")).status_code == 200
 
 
+@pytest.mark.slow
 async def test_a_ballot_is_found_by_hashes_in_each_spelling(network: Network) -> None:
     async with network.gateway() as (_, api):
         await _elect(api, 42, "Ada", "Grace")
@@ -92,6 +95,7 @@ async def test_a_ballot_is_found_by_hashes_in_each_spelling(network: Network) ->
         assert (await api.get("/api/votes/receipt", election_id=42, **place)).status_code == 200
 
 
+@pytest.mark.slow
 async def test_an_option_is_chosen_by_each_spelling_of_its_name(network: Network) -> None:
     async with network.gateway() as (_, api):
         await _elect(api, 1, "Jos\u00e9", "Zoe\u0308")
@@ -106,6 +110,7 @@ async def test_an_option_is_chosen_by_each_spelling_of_its_name(network: Network
         assert (await api.post("/api/elections", again, Prefer="wait=20")).status_code == 200
 
 
+@pytest.mark.slow
 async def test_malformed_row_does_not_reject_the_rest_of_the_batch(network: Network) -> None:
     async with network.gateway() as (_, api):
         await _elect(api, 1, "Ada", "Grace")
@@ -139,6 +144,7 @@ async def test_meaningless_query_parameters_are_refused(network: Network) -> Non
             assert words in refused.json()["detail"]
 
 
+@pytest.mark.slow
 async def test_unexpected_request_body_is_refused(network: Network) -> None:
     async with network.gateway() as (_, api):
         await _elect(api, 1, "Ada", "Grace")

@@ -85,6 +85,7 @@ def test_unsafe_trees_are_named_as_such(name: str) -> None:
         list(check_any(replace(proof, index=0), None))
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.data())
 def test_no_bit_of_a_products_receipt_can_change(data: st.DataObject) -> None:
@@ -176,6 +177,7 @@ async def test_unsafe_trees_can_be_verified_but_not_built(network: Network) -> N
         assert not (await api.post("/v1/verify/proof", proof | {"proof": swapped})).json()["valid"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body"),
     [

@@ -142,14 +142,17 @@ def differences(altered_cases: dict[Case, tuple[str, str | None]], verdicts: dic
     ]
 
 
+@pytest.mark.slow
 def test_python_checker_agrees_on_every_altered_receipt(altered_cases: dict[Case, tuple[str, str | None]]) -> None:
     assert differences(altered_cases, {case: ask_python(case) for case in altered_cases}) == []
 
 
+@pytest.mark.slow
 def test_javascript_checker_agrees_on_every_altered_receipt(altered_cases: dict[Case, tuple[str, str | None]]) -> None:
     assert differences(altered_cases, ask_javascript(altered_cases)) == []
 
 
+@pytest.mark.slow
 def test_web_page_checker_agrees_on_every_altered_receipt(altered_cases: dict[Case, tuple[str, str | None]]) -> None:
     """Only one file of each kind is tested, because the web pages' own signature code is twenty times slower."""
     names = tuple(f"{path.parent.name}-{path.stem}-" for path in (*KINDS, DATA / "meeting" / "signed.json"))

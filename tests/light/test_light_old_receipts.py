@@ -77,6 +77,7 @@ def test_independent_checkers_accept_old_receipts(outsider: Model, cases: dict[s
     assert said.splitlines()[-1] == "the receipt is valid"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["open", "signed", "secret"])
 def test_independent_checkers_name_the_tracker_and_its_limit(
     outsider: Model, cases: dict[str, Case], kind: str

@@ -195,6 +195,7 @@ def refused(text: bytes) -> None:
         check(text, world().domain)
 
 
+@pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(st.data())
 def test_no_single_bit_can_change(data: st.DataObject) -> None:
@@ -203,6 +204,7 @@ def test_no_single_bit_can_change(data: st.DataObject) -> None:
     refused(bytes(text))
 
 
+@pytest.mark.slow
 def test_no_part_of_a_receipt_can_change() -> None:
     """Flip one bit in every seventh byte, so that every field is tested; a property test covers the rest."""
     text = texts()[0]
@@ -230,6 +232,7 @@ def paths(value: Any, at: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
             yield from paths(item, (*at, key))
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.data())
 def test_any_replaced_value_is_refused_without_a_crash(data: st.DataObject) -> None:

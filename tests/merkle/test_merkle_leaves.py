@@ -114,6 +114,7 @@ def test_a_number_reads_back_as_itself(value: float) -> None:
     assert float(number_text(value)) == value
 
 
+@pytest.mark.slow
 @given(VALUES)
 def test_leaf_parses_back_and_equals_sorted_compact_json_when_ascii(value: object) -> None:
     if not isinstance(value, str):

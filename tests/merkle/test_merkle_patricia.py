@@ -165,6 +165,7 @@ def reachable(stored: dict[bytes, bytes], root: bytes) -> set[bytes]:
     return found
 
 
+@pytest.mark.slow
 @settings(max_examples=200)
 @given(st.lists(changes, min_size=1, max_size=6), st.lists(keys, max_size=4))
 def test_batched_updates_reads_and_proofs_agree_with_the_model(
@@ -185,6 +186,7 @@ def test_batched_updates_reads_and_proofs_agree_with_the_model(
         assert patricia.verify(root, key, patricia.prove(stored.get, root, key)) == model.get(key)
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(
     st.dictionaries(st.lists(st.sampled_from([0x00, 0x01]), min_size=3, max_size=3).map(bytes), values, min_size=1),

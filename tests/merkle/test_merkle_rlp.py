@@ -42,6 +42,7 @@ def test_rlp_agrees_with_the_library(item: Any) -> None:
     assert rlp.decode(encoded) == item
 
 
+@pytest.mark.slow
 @given(st.lists(items, max_size=5))
 def test_encode_list_joins_what_is_encoded(parts: list[Any]) -> None:
     assert rlp.encode_list([rlp.encode(part) for part in parts]) == rlp.encode(parts)

@@ -299,6 +299,7 @@ steps = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.lists(steps, max_size=60))
 def test_mempool_agrees_with_a_slow_model(script: list[tuple[Any, ...]]) -> None:

@@ -24,6 +24,7 @@ def versions(net: RuntimeNetwork) -> set[int]:
     return {node.ledger.rules.version for node in net.running()}
 
 
+@pytest.mark.slow
 async def test_the_rules_change_at_the_height_and_a_node_that_was_away_follows() -> None:
     net = network(4)
     net.start()
@@ -57,6 +58,7 @@ async def test_an_idle_network_hurries_to_near_rules_but_not_to_distant_ones() -
     assert await net.run(lambda: versions(net) == {2}, within_ms=1_000)
 
 
+@pytest.mark.slow
 async def test_the_rules_wait_for_a_quorum_that_is_ready_and_no_block_is_late() -> None:
     net = network(5, observers=0)
     # These validators tell their peers that they know only version 1, but each counts itself as ready for version 2.
@@ -89,6 +91,7 @@ def make_old(node: Node) -> None:
     node.runtime.handle = handle_as_old  # type: ignore[method-assign]
 
 
+@pytest.mark.slow
 async def test_a_validator_that_is_too_old_stops_at_the_height_and_says_why() -> None:
     net = network(4, observers=0)
     old = net.nodes[KEYS[3].address]

@@ -85,6 +85,7 @@ async def test_an_unknown_node_follows_from_block_zero_across_all_changes() -> N
     assert len(again.validator_changes(1, height)) == 3
 
 
+@pytest.mark.slow
 async def test_validator_that_was_offline_during_a_change_joins_the_new_set() -> None:
     net = network(4)
     net.start()
@@ -100,6 +101,7 @@ async def test_validator_that_was_offline_during_a_change_joins_the_new_set() ->
     net.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 async def test_random_votes_and_restarts_cause_no_fork(seed: int) -> None:
     """Random votes and node restarts cause neither a fork nor a wrong seal. Afterwards, the chain still advances."""

@@ -70,6 +70,7 @@ def some_answers(chance: random.Random, questions: tuple[Question, ...]) -> list
     return [some_answer(chance, question) for question in questions]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["open", "secret"])
 def test_a_page_makes_the_same_ballot_and_tracker_from_a_definition(kinds: str) -> None:
     chance, jobs, expected = random.Random(kinds), [], []
@@ -113,6 +114,7 @@ def rows_of(questions: tuple[Question, ...], ballots: list[tuple[bytes, int]]) -
     return tuple(Rows(counter) for counter, one in zip(found, questions, strict=True) if not one.is_summed)
 
 
+@pytest.mark.slow
 def test_the_recount_of_a_page_gives_the_result_of_the_chain() -> None:
     chance, jobs, expected = random.Random(1), [], []
     for _ in range(300):
@@ -139,6 +141,7 @@ def test_the_recount_of_a_page_gives_the_result_of_the_chain() -> None:
     assert run(*jobs) == expected
 
 
+@pytest.mark.slow
 def test_the_recount_of_a_page_breaks_ties_and_moves_surpluses_as_the_chain_does() -> None:
     chance, jobs, expected = random.Random(2), [], []
     for _ in range(1_200):

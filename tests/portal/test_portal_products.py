@@ -6,6 +6,8 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from chain.errors import CommandError
 from merkle import trees
 from merkle.leaves import leaf_of
@@ -56,6 +58,7 @@ def commands_products(path: Path, reading: dict[str, Any]) -> list[str] | None:
         return None
 
 
+@pytest.mark.slow
 def test_page_and_command_read_the_same_products_or_both_refuse(tmp_path: Path) -> None:
     dice = random.Random(1)
     files = [text.encode(how) for text in AWKWARD for how in ("utf-8", "utf-8-sig", "utf-16")]

@@ -38,6 +38,7 @@ async def routes_showing(api: Caller, fact: str, values: dict[str, object], head
     return {one.path for one in READING if fact in await ask(api, one, values, headers)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["transaction_id", "record_id"])
 async def test_only_a_key_leads_from_a_ballots_id_to_its_place(network: Network, name: str) -> None:
     async with network.gateway(api_keys=KEYS) as (_, api):
@@ -49,6 +50,7 @@ async def test_only_a_key_leads_from_a_ballots_id_to_its_place(network: Network,
         assert (await api.get("/api/search", q=vote[name])).json() == {"found": []}
 
 
+@pytest.mark.slow
 async def test_only_whoever_may_read_the_leaves_sees_a_ballots_content(network: Network) -> None:
     public = tuple(path for path in PUBLIC if path != "/log/{log}/leaves")
     async with network.gateway(api_keys=KEYS, pages=PagesConfig(public=public)) as (_, api):
@@ -59,6 +61,7 @@ async def test_only_whoever_may_read_the_leaves_sees_a_ballots_content(network: 
         assert await routes_showing(api, fact, values, {}) == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", LOOKUPS)
 async def test_a_search_finds_only_what_its_caller_may_look_up(network: Network, kind: str) -> None:
     pages = PagesConfig(public=("/api/search", LOOKUPS[kind]))

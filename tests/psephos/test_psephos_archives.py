@@ -28,6 +28,7 @@ def rows_in(verdict: dict[str, Any], archive: bytes) -> list[list[int]] | None:
     return [[one["blank_count"]] * asked.blank + [option["count"] for option in one["results"]] for asked, one in pairs]
 
 
+@pytest.mark.slow
 @needs_samples
 @pytest.mark.parametrize("name", sample_names("cases", "bel"))
 def test_each_small_case_gets_its_verdict(name: str, tmp_path: Path) -> None:
@@ -38,6 +39,7 @@ def test_each_small_case_gets_its_verdict(name: str, tmp_path: Path) -> None:
         assert rows_in(verdict, archive) == case["result"]
 
 
+@pytest.mark.slow
 @needs_samples
 @pytest.mark.parametrize("name", sample_names("questions", "bel"))
 def test_several_questions_weights_and_second_ballots_get_their_verdicts(name: str, tmp_path: Path) -> None:
@@ -54,6 +56,7 @@ def test_several_questions_weights_and_second_ballots_get_their_verdicts(name: s
         assert rows_in(verdict, archive) == [list(map(int, row)) for row in case["result"]]
 
 
+@pytest.mark.slow
 @needs_samples
 @pytest.mark.parametrize("name", sample_names("elections", "json"))
 def test_whole_elections_give_their_results_and_their_ballots_survive_packing(name: str, tmp_path: Path) -> None:

@@ -162,6 +162,7 @@ def _after_an_override(chain: Chain, forger: SigningKey) -> dict[bytes, bytes]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "forgery", ["seals", "validators", "network", "height", "path", "override", "block 0", "first set", "garbage"]
 )

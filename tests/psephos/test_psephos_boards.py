@@ -33,6 +33,7 @@ def rewritten(events: list[Event]) -> bytes:
     return b"".join(write_archive(1, events))
 
 
+@pytest.mark.slow
 async def test_the_record_proves_the_count_and_no_stage_before_it(tmp_path: Path) -> None:
     ranking = Ranking()
     for advance in (ranking.shuffle_and_decrypt, ranking.attest):
@@ -69,12 +70,14 @@ def test_the_archive_has_only_the_uploads_that_count(record: bytes, tmp_path: Pa
     assert (bare["exit"], bare["rows"][0]) == (3, [[0, 0, 0], [0, 1, 1], [1, 0, 2], [2, 1, 0], [2, 1, 0]])
 
 
+@pytest.mark.slow
 def test_belenios_tool_accepts_the_archive(record: bytes) -> None:
     said = ask_belenios(archive_in(record))
     assert "all checks passed" in said
     assert "no result" not in said
 
 
+@pytest.mark.slow
 def test_a_change_of_the_board_or_of_its_order_is_false(record: bytes, tmp_path: Path) -> None:
     listed, uploads = entries_of(record)["board"], entries_of(record)["uploads"]
     boards = [b"", listed[:-38], listed + b"\0", listed[38:76] + listed[:38] + listed[76:]]
@@ -86,6 +89,7 @@ def test_a_change_of_the_board_or_of_its_order_is_false(record: bytes, tmp_path:
             assert (verdict["exit"], "upload" in verdict["fault"]) == (1, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lie", ["another hash", "one shuffle", "nothing"])
 async def test_a_count_that_the_trustees_only_attest_is_false(lie: str, tmp_path: Path) -> None:
     ranking = Ranking()
@@ -102,6 +106,7 @@ async def test_a_count_that_the_trustees_only_attest_is_false(lie: str, tmp_path
     assert (verdict["exit"], words in verdict["fault"], "questions" in verdict) == (1, True, False)
 
 
+@pytest.mark.slow
 def test_an_archive_needs_enough_shufflers_and_its_own_result(record: bytes, tmp_path: Path) -> None:
     events = events_of(archive_in(record))
     before, (first, second, end), result = events[:9], events[9:12], json.loads(events[-1].texts[0])

@@ -21,6 +21,7 @@ eth_abi.abi.decode = functools.partial(eth_abi.abi.decode, strict=False)
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "fault", "advice"),
     [

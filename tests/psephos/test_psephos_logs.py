@@ -17,6 +17,7 @@ def logs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "data" / "logs"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["", "\n", "a", "a\n", "a\n\nbcdefg\nh\n", "a\nbcdefg\nunfinished"])
 def test_the_last_lines_are_printed(
     logs: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, text: str

@@ -300,6 +300,7 @@ def test_export_refuses_unknown_kinds_and_heights(chain: Chain, capsysbinary: py
         assert message in capsysbinary.readouterr().err.decode()
 
 
+@pytest.mark.slow
 def test_memory_does_not_grow_with_what_is_exported(tmp_path: Path) -> None:
     """Exporting forty thousand ballots in eighty blocks needs no more memory than exporting the first few."""
     (tmp_path / "node").mkdir()

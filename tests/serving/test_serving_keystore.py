@@ -53,6 +53,7 @@ def quick_keystore() -> dict[str, Any]:
     return json.loads(json.dumps(made))  # type: ignore[no-any-return]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kdf", sorted(VECTORS))
 def test_keystore_test_vectors_decrypt(kdf: str) -> None:
     document = {"crypto": VECTORS[kdf] | {"cipher": "aes-128-ctr", "kdf": kdf}, "id": "x", "version": 3}
@@ -68,6 +69,7 @@ def test_keystore_written_by_eth_account_is_readable(tmp_path: Path, caplog: pyt
     assert PASSWORD.decode() not in caplog.text
 
 
+@pytest.mark.slow
 def test_eth_account_reads_our_keystore(tmp_path: Path) -> None:
     key = create_key(tmp_path / "node.key", PASSWORD)
     text = (tmp_path / "node.key").read_text()

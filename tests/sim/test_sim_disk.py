@@ -118,6 +118,7 @@ def test_scan_includes_the_lower_bound_in_both_directions(tmp_path: Path) -> Non
     real.close()
 
 
+@pytest.mark.slow
 def test_the_guard_can_be_read_after_a_power_loss_during_any_sync(monkeypatch: pytest.MonkeyPatch) -> None:
     """At each sync of the guard, this test simulates a power loss on copies of the disk.
 

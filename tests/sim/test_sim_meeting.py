@@ -8,6 +8,7 @@ from cluster.sim.world import World
 from tests.sim.meeting import Meeting
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, 8])
 def test_the_last_ballot_counts_under_faults(first: int) -> None:
     seen: set[Outcome] = set()

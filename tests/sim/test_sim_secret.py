@@ -7,6 +7,7 @@ from cluster.sim.run import run_plan
 from tests.sim.tellers import SecretElection
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_a_secret_election_is_counted_under_faults(seed: int) -> None:
     result = run_plan(draw_plan(seed), SecretElection)

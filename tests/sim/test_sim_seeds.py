@@ -18,6 +18,7 @@ REGRESSIONS = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(1_000, 1_000 + SEEDS, SEEDS_A_TEST))
 def test_seeds_hold_every_invariant(first: int) -> None:
     for seed in range(first, first + SEEDS_A_TEST):

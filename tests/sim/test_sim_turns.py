@@ -26,6 +26,7 @@ def _busy_world(nodes: int, *faults: Fault, first_sync_us: int = 1_000) -> World
     return world
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "cost_us", "sync_us"), [(3, 1_000, 2_000), (4, 500, 20_000)], ids=["half speed", "slow disk"]
 )
@@ -39,6 +40,7 @@ def test_a_slow_validator_takes_its_turns(nodes: int, cost_us: int, sync_us: int
     assert miners.count(slow.key.address) >= SHARE * len(miners) / nodes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check_ms", [1_500, 5_000])
 def test_blocks_become_final_although_every_check_outlasts_the_first_round(check_ms: int) -> None:
     plan = Plan(3, 3, 30, links=LinkQuality(jitter_us=100), erratic_ballots=12)
@@ -51,6 +53,7 @@ def test_blocks_become_final_although_every_check_outlasts_the_first_round(check
     assert 1 <= sum(final) <= 29_000 // check_ms
 
 
+@pytest.mark.slow
 def test_paused_validator_delays_blocks_by_less_than_a_round() -> None:
     world = _busy_world(3, Fault("pause", ("validator-1",), 2.5))
     seen = {world.referee.height: 0}

@@ -60,6 +60,7 @@ class UpgradingWorld(World):
         return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_the_rules_change_under_faults(seed: int) -> None:
     world = UpgradingWorld(draw_plan(seed), FirstRules)

@@ -48,6 +48,7 @@ pool.map(time.sleep, [10_000] * 8, chunksize=1)
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command", [["-m", "psephos", "sim", "--seeds", "1000000"], ["-c", LONG]], ids=["sim", "a long task"]
 )

@@ -112,6 +112,7 @@ def count_pixels(picture: bytes, colour: str) -> int:
     return int((abs(pixels - to_rgb(colour)) < 0.002).all(axis=2).sum())
 
 
+@pytest.mark.slow
 def test_chart_shows_curves_and_fault_bands() -> None:
     panel = Panel("height", [Curve("v", [(0, 5), (50, 10), (100, 20)], RED)])
     without = draw("t", [panel], ["v"], [], [], 100.0)
@@ -130,6 +131,7 @@ def test_chart_without_matplotlib_says_how_to_install_it(monkeypatch: pytest.Mon
 # -- the command -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_chaos_explains_a_missing_network_and_invalid_options(tmp_path: Path) -> None:
     def psephos(*arguments: str) -> subprocess.CompletedProcess[str]:
         command = [sys.executable, "-P", "-m", "psephos", *arguments, "--data-dir", str(tmp_path / "d")]

@@ -94,6 +94,7 @@ def pending_numbers(disk: Disk) -> list[int]:
     return [item.accepted.received_at_ms for item in found if item.pending]
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(
     off_at=st.integers(1, 60),

@@ -35,6 +35,7 @@ def chaos(network: Network, duration_ms: int) -> None:
         network.run(draw.randint(1, 400))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block_of_seeds", range(8))
 def test_no_fork_under_faults_and_progress_after_them(block_of_seeds: int) -> None:
     for seed in range(block_of_seeds * 16, block_of_seeds * 16 + 16):
@@ -113,6 +114,7 @@ def test_an_isolated_validator_catches_up_and_signs_again() -> None:
     assert network.run(5_000, lambda: min(network.heights()[1:]) >= height + 3)
 
 
+@pytest.mark.slow
 def test_chain_resumes_after_all_nodes_lose_power_at_once() -> None:
     for seed in range(20):
         network = Network(1 + seed % 5, seed)

@@ -140,6 +140,7 @@ def test_document_without_exactly_the_record_fields_is_refused(document: object)
         parse_record(document, DOMAIN)
 
 
+@pytest.mark.slow
 @given(st.recursive(st.none() | st.booleans() | st.integers() | st.text(), lambda inner: st.lists(inner), max_leaves=5))
 def test_arbitrary_field_value_parses_unchanged_or_is_refused(value: object) -> None:
     for field in record_document(record_of(1)):

@@ -128,6 +128,7 @@ async def test_idle_connection_is_evicted_for_a_new_one(fast_lane: list[bytes]) 
             one.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_read", [True, False])
 async def test_pipelined_calls_wait_until_the_client_reads_its_response(fast_lane: list[bytes], is_read: bool) -> None:
     calls = Calls()
@@ -209,6 +210,7 @@ async def test_pending_call_is_answered_during_shutdown(
             one.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wait_ms", [0, 300])
 async def test_large_response_is_sent_completely_during_shutdown(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch, wait_ms: int

@@ -69,6 +69,7 @@ def test_invalid_token_is_refused_with_a_reason(header: str | None, reason: str)
         check_token(header, SECRET, now_s=NOW_S)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=80))
 def test_arbitrary_text_is_refused_as_a_token(text: str) -> None:
     with pytest.raises(BadToken):

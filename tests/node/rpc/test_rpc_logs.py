@@ -114,6 +114,7 @@ async def test_logs_are_filtered_by_block_address_and_topic(rpc: Caller, busy: L
     assert len(await rpc("eth_getLogs", either)) == 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "code", "message"),
     [

@@ -149,6 +149,7 @@ async def test_anchors_are_a_log_of_their_own(rpc: Caller, node: LoneNode) -> No
     assert [entry["value"] for entry in proved["storageProof"]] == ["0x5", hex(int(head["root"], 16))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "params", "words"),
     [

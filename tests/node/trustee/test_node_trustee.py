@@ -49,6 +49,7 @@ def test_trustees_make_a_key_and_count_with_one_trustee_missing(network: Trustee
     assert network.work() == []
 
 
+@pytest.mark.slow
 def test_trustees_find_counts_of_millions_where_voters_have_weights(network: Trustees) -> None:
     network.work()
     network.vote(7, [0, 1, 1, 0], weights=[1, 45_000_000, 999_999, 1])
@@ -202,6 +203,7 @@ def test_after_a_rollback_the_same_sum_is_decrypted_again_and_no_other(
     assert caplog.messages == [describe_refusal(7)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shares", [{}, {1: 12345}], ids=["none", "a wrong one"])
 def test_a_missing_share_is_a_concern_for_as_long_as_it_is_needed(network: Trustees, shares: dict[int, int]) -> None:
     network.work()
@@ -240,6 +242,7 @@ class CountingReader:
         return self._database.get(key)
 
 
+@pytest.mark.slow
 def test_neither_a_start_nor_a_block_walks_the_elections(network: Trustees) -> None:
     network.work()
     chain, kept = network.chain, network.kept(VALIDATORS[0])
@@ -261,6 +264,7 @@ def test_neither_a_start_nor_a_block_walks_the_elections(network: Trustees) -> N
     assert reads(planner) <= at_first
 
 
+@pytest.mark.slow
 def test_elections_that_end_together_share_blocks_of_bounded_work(network: Trustees) -> None:
     network.work()
     for id_ in range(30):

@@ -84,6 +84,7 @@ class FaultyTrusteeScenario:
         raise AssertionError(f"no {goal} after {STEPS_MAX} steps")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_faulty_trustee_can_delay_but_not_falsify_the_count(tmp_path: Path, seed: int) -> None:
     scenario = FaultyTrusteeScenario(tmp_path, seed)

@@ -111,6 +111,7 @@ def test_only_the_last_ballot_of_a_voter_is_shuffled(network: Board) -> None:
     network.verified({b"\1\0": 2, b"\0\1": 2})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dead", [1, 2, 3])
 def test_a_dead_trustee_is_waited_for_at_most_once(ended: Board, dead: int) -> None:
     assert ended.run(*{1, 2, 3} - {dead}) < 4
@@ -125,6 +126,7 @@ def test_nobody_waits_for_a_trustee_whose_shuffle_was_false(ended: Board, caplog
     assert "trustee 2's upload for step 1 of election 7 does not count" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_restarted_trustee_goes_on_with_its_upload(ended: Board) -> None:
     """`work` starts a trustee anew for every chunk."""
     done = ended.work(*VALIDATORS[1:])
@@ -140,6 +142,7 @@ def test_a_trustee_does_not_go_on_with_other_bytes(ended: Board, caplog: pytest.
     assert "leaves step 1 of election 7 to the others" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("false_step", [1, 2])
 def test_no_trustee_opens_a_ballot_that_a_shuffle_brings_from_another_election(ended: Board, false_step: int) -> None:
     """Two trustees shuffle, with true proofs, a list into which they have put a ballot of an election that is open."""
