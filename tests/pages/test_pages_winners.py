@@ -1,4 +1,4 @@
-"""What statutes ask of a winner, from the form to the minutes, in a real browser."""
+"""Tests what statutes ask of a winner, from the form to the minutes, in a real browser."""
 
 import pytest
 from playwright.sync_api import expect
