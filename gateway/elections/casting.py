@@ -182,8 +182,11 @@ class _BallotBox:
                 raise Unavailable("no-validator", "No validator can provide the election now: try again.")
             raise EarlierBallot(other, "record-id-taken", "This transaction_id belongs to another voter's ballot.")
         if is_keyless:
-            has_own_rate = gateway.config.rates.voter_per_minute > 0
-            require_room(ballot, ballots.all_of(self._id, nullifier), has_own_rate=has_own_rate)
+            known = [one for one in ballots.all_of(self._id, nullifier) if one.refusal is None]
+            if (original := next((one for one in known if one.record.content == content), None)) is not None:
+                ballots.alias(ballot.record_id, original)  # a copy is free, so it must take no room
+                return Cast(original, transaction_id, is_retry=True)
+            require_room(ballot, known, has_own_rate=gateway.config.rates.voter_per_minute > 0)
         gateway.touched.add(self._id)
         return Cast(gateway.outbox.add(ballot), transaction_id, is_retry=False)
 

@@ -15,13 +15,9 @@ PENDING_RETRY_S = 5.0
 def require_room(ballot: Ballot, known: Iterable[Entry[Ballot]], *, has_own_rate: bool) -> None:
     """Raise RateLimited if a voter whose ballots so far are `known` may not add this one now.
 
-    Anybody can copy a ballot from the chain. So a copy is free if the original is known, or once the chain has said so.
+    Anybody can copy a ballot from the chain. So one that the chain has called a repeat does not count.
     """
-    newest_first = sorted(known, key=lambda one: -one.record.cast_at)
-    originals = {one.record.content: one for one in newest_first if one.refusal is None}
-    if ballot.content in originals:
-        return
-    own = [one for one in originals.values() if one.outcome not in REPEATS]
+    own = [one for one in known if one.outcome not in REPEATS]
     if sum(one.pending for one in own) >= PENDING_MAX:
         detail = f"This voter already has {PENDING_MAX} ballots that are not final. This one was not taken: try later."
         raise RateLimited("too-many-requests", detail, retry_after_s=PENDING_RETRY_S)

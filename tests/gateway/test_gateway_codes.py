@@ -172,6 +172,16 @@ async def test_the_last_times_that_the_chain_stores_crash_no_reader(
     assert "10680" in capsys.readouterr().out
 
 
+async def test_copies_under_new_ids_take_no_room(network: Network) -> None:
+    meeting = Meeting(network.node).create("open", (1,), revote=True)
+    bodies = [made(meeting, meeting.ballot(0).content) for _ in range(2)] * 3
+    async with network.gateway() as (gateway, api):
+        sent = [await cast(api, **body, code=write_code(0), transaction_id=f"t{at}") for at, body in enumerate(bodies)]
+        assert [one.status_code for one in sent] == [200] * 6
+        assert [bool(one.json().get("superseded")) for one in sent[2:]] == [True, False] * 2
+        assert len(gateway.ballots.all_of(1, meeting.key_of(0))) == 2
+
+
 async def test_a_copied_ballot_takes_up_no_transaction_id(network: Network) -> None:
     meeting = Meeting(network.node)
     async with network.gateway() as (_, api):
