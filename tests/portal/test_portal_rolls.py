@@ -27,6 +27,9 @@ REFUSED = {
     "Mitglied;Stimmen\nAnn;3": 1,
     "name,weight,votes\nAnn,1,2": 1,
     "name,votes\n,2": 2,
+    "Voter Name, Voting Power\nAnn, 3": 1,
+    "Mitglieder\nAnn": 1,
+    "Name;Email\nAnn;a@b.c\nName;Email\nBo;b@b.c": 3,
     'name,votes\n"Ann,2\nBo,1': 2,
 }
 

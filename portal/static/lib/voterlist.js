@@ -8,7 +8,10 @@ import { csvLines, delimiterOf } from './csv.js'
 export const WEIGHT_MAX = 10 ** 10
 /** The columns that the table and the file of links add to a voter's. */
 export const OUR_COLUMNS = ['number', 'credential', 'revoked', 'pending', 'code', 'link', 'election', 'network']
-const HEADING = /^((full |first |last |sur)?names?|weight|votes|e-?mail|members?|voters?|shares|nom|nombre)$/
+const HEADING = new RegExp(
+  '^(((full|first|last|member|voter)[ _]|sur)?names?|weight|votes|e-?mail' +
+    '|members?|voters?|shares|nom|nombre|mitglied(er)?)$',
+)
 const COLUMNS = new Map(OUR_COLUMNS.map((name) => [name, `voter_${name}`]))
   .set('votes', 'weight')
   .set('e-mail', 'email')
@@ -53,7 +56,7 @@ export function readVoters(text) {
     named = hasHeading ? columnsOf(head.line, head.cells) : [],
     columns = named.length > 1 ? named : ['name', 'weight'],
     lines = named.length > 1 ? [...csvLines(text)].slice(1) : [...typedLines(text, hasHeading ? head.line : 0)],
-    seen = new Map()
+    seen = new Map(hasHeading ? [['name', head.line]] : []) // a repeated heading is no voter
   return lines.map(({ line, cells }) => {
     const stray = cells.find((cell, at) => cell && !columns[at])
     if (stray) throw fault(line, `'${stray}' is in no column. Write weights without commas. ${NAME_COLUMNS}`)

@@ -11,7 +11,10 @@ from psephos.commands.election.votertable import SLIP_COLUMNS, TABLE_COLUMNS, Ro
 from psephos.helpers.output import printable
 
 SHOWN_MAX = 50
-_HEADING = re.compile("(full |first |last |sur)?names?|weight|votes|e-?mail|members?|voters?|shares|nom|nombre")
+_HEADING = re.compile(
+    "((full|first|last|member|voter)[ _]|sur)?names?|weight|votes|e-?mail"
+    "|members?|voters?|shares|nom|nombre|mitglied(er)?"
+)
 _COLUMNS = {"votes": "weight", "e-mail": "email"} | {
     name: f"voter_{name}" for name in (*TABLE_COLUMNS, *SLIP_COLUMNS) if name not in ("name", "weight")
 }
@@ -35,7 +38,7 @@ def parse_voters(text: str) -> list[Row]:
         lines = list(csv_lines(text))[1:]
     else:
         columns, lines = ["name", "weight"], list(_typed_lines(text, first if has_heading else 0))
-    voters, seen = [], dict[str, int]()
+    voters, seen = [], {"name": first} if has_heading else {}  # a repeated heading is no voter
     for line, cells in lines:
         if stray := next((cell for at, cell in enumerate(cells) if cell and not any(columns[at : at + 1])), None):
             raise ValueError(f"line {line}: '{stray}' is in no column. Write weights without commas. {_NAME_COLUMNS}")
