@@ -50,18 +50,17 @@ def pytest_runtest_teardown(item: pytest.Function) -> Generator[None]:
         is_shared, deadline = _shares_a_fixture(item), time.monotonic() + CLOSED_WITHIN_S
         while not is_shared and _still_open() and time.monotonic() < deadline:
             time.sleep(0.01)
-        places = {id(one): f"{one}, made at:\n{''.join(_made[one].format())}" for one in _still_open()}
-        hook, sys.unraisablehook = sys.unraisablehook, lambda _: None  # else the next test would get these warnings
+        places = [f"{one}, made at:\n{''.join(_made[one].format())}" for one in _still_open()]
+        leaks: list[str] = []  # Python's warnings, which the next test must not get
+        hook, sys.unraisablehook = sys.unraisablehook, lambda found: leaks.append(repr(found.exc_value))
         try:
             gc.collect()
         finally:
             sys.unraisablehook = hook
-        for one in _still_open():
-            if is_shared:
-                places.pop(id(one), None)
-            else:
-                one.close()
-        if places:
-            pytest.fail("This test has left sockets open:\n\n" + "\n".join(places.values()), pytrace=False)
+        for one in () if is_shared else _still_open():
+            leaks.append(f"still in use: {one}")
+            one.close()
+        if leaks:
+            pytest.fail("\n".join(["This test has left sockets open:", *leaks, "", *places]), pytrace=False)
     finally:
         _made.clear()
