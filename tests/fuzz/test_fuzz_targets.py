@@ -1,18 +1,27 @@
 """Runs the fuzz targets on valid inputs, on slightly damaged inputs, and on every input that once caused a crash."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.fuzz.rpc_targets import RPC_TARGETS
+from tests.fuzz.rpc_targets import RPC_TARGETS, _world
 from tests.fuzz.run import FOUND, NAMES
 from tests.fuzz.secret_targets import SECRET_TARGETS
 from tests.fuzz.targets import TARGETS
 
 ALL = TARGETS | RPC_TARGETS | SECRET_TARGETS
 CRASHERS = sorted(path for path in FOUND.glob("*/*"))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _shared_world() -> Iterator[None]:
+    """The targets share one node. Its event loop is closed after the last test."""
+    yield
+    _world().loop.close()
+    _world.cache_clear()
 
 
 def test_fuzz_command_lists_every_target() -> None:
