@@ -5,7 +5,7 @@ import asyncio
 import json
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +15,7 @@ from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.commands.election.votertable import read_table
 from psephos.commands.election.working import seat_lines, working_lines
 from psephos.helpers.follow import add_source_options
-from psephos.helpers.gatewayclient import GatewayClient, add_gateway_options, find_gateway
+from psephos.helpers.gatewayclient import GatewayClient, GatewayFault, add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir
 from psephos.helpers.output import add_json, printable
 
@@ -74,6 +74,9 @@ def _ask(gateway: GatewayClient, options: argparse.Namespace) -> tuple[Answer, C
         return gateway.get(path), _show
     if options.action == "results":
         election = gateway.get(path)
+        if election["kinds"] == "secret":
+            with suppress(GatewayFault):  # a gateway without pages tells only how many they are
+                election["trustee_names"] = gateway.get(f"/api/trustees?election_id={id_}")["names"]
         return gateway.get(f"/api/votes/results?election_id={id_}"), lambda result: _sheet(election, result)
     body = {"closes_at": parse_time("--closes", options.closes, time.time())} if options.action == "extend" else {}
     return gateway.post(f"{path}/{options.action}", body), _changed
@@ -154,6 +157,9 @@ def _show(election: Answer) -> Iterator[str]:
 
 def _sheet(election: Answer, result: Answer) -> Iterator[str]:
     yield from _heading(election | {"state": result["state"]})
+    if election["kinds"] == "secret":
+        names = ", ".join(election.get("trustee_names", ())) or election["trustees"]
+        yield f"Trustees     {election['trustees_needed']} of {names}"
     yield f"Voted        {result['total']:,} voters with the weight {result['total_weight']:,}"
     if result["quorum_met"] is not None:
         yield f"Quorum       {election['quorum']} of the roll's weight: {'met' if result['quorum_met'] else 'NOT met'}"
