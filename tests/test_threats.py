@@ -13,7 +13,7 @@ from typing import TypeVar
 
 import pytest
 
-from chain.contracts.elections import ballots as casting
+from chain.contracts.elections import ballots as contract_ballots
 from chain.contracts.elections import counting, roll, storage, voters
 from chain.contracts.elections.records import Outcome, Record, pack_record
 from chain.contracts.trustees import RECENT_CEREMONIES, is_trustee
@@ -456,7 +456,9 @@ async def test_sealed_blocks_do_not_make_false_sums_valid(
 ) -> None:
     meeting = Meeting().create(kinds)
     meeting.vote(YES)
-    monkeypatch.setattr(casting._BallotBox, "_add_encrypted" if kinds == "secret" else "_add_plain", lambda *_: None)
+    monkeypatch.setattr(
+        contract_ballots._BallotBox, "_add_encrypted" if kinds == "secret" else "_add_plain", lambda *_: None
+    )
     assert meeting.cast(meeting.ballot(1, NO)) == [Outcome.ACCEPTED]
     assert "not the sums" in fault_in(tmp_path, meeting, await meeting.record())
 

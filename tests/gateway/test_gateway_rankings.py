@@ -277,7 +277,7 @@ async def test_commands_create_an_election_and_show_its_rounds(
         assert "1. Council (rank, STV; seats: 2)" in await election("show", "1")
         assert "1. Venue (score 0 to 9, STAR; seats: 1)" in await election("show", "2")
         for voter in "abc":
-            await answer(api, voter, [{"Ada": 1, "Cy": 2}])
+            await answer(api, voter, [{"Ada": 1, "Cy": 2, "Bo": 3}])
         sheet = await election("results", "1")
     assert "Round 2: the surplus of Ada is transferred\n   Round 3: Bo is excluded. Elected: Cy\n" in sheet
     assert "Cy           0.00000  0.99999  0.99999" in sheet

@@ -15,7 +15,7 @@ async def test_changes_of_roll_and_end_and_deferred_ballots_are_described() -> N
     meeting.change_roll([(2, 0)], freeze=True)
     meeting.do("extend", 2_000_000_001)
     ballots = [meeting.ballot(voter) for voter in (1, 2, 1)]
-    meeting.cast(*ballots[:2], ballots[2]._replace(cast_at=1000 << 36))
+    meeting.cast(*ballots[:2], ballots[2]._replace(cast_at=1000 * 2_000_000_000))
 
     async def get(_: int) -> SimpleNamespace:
         return SimpleNamespace(definition=meeting.paper.definition)

@@ -149,7 +149,7 @@ async def test_no_stage_before_the_count_is_valid_and_none_is_false(tmp_path: Pa
     meeting.do("cancel")
     await expect("cancelled")
     meeting.id = 4
-    meeting.create("open", opens_at=3_000_000_000)
+    meeting.create("open", opens_at=1_999_999_999)
     await expect("the election is scheduled")
 
 

@@ -101,7 +101,7 @@ async def test_status_counts_final_ballots_and_anchors(rpc: Caller, node: LoneNo
         "mempool": "0x1",
         "ballots": "0x7",
         "anchors": "0x1",
-        "rules": {"version": "0x1", "newest": hex(NEWEST), "decided": None},
+        "rules": {"version": hex(NEWEST), "newest": hex(NEWEST), "decided": None},
         "syncing": False,
         "validator": True,
     }
