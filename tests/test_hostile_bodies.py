@@ -268,6 +268,7 @@ async def test_node(node: RpcServer, is_public: bool) -> None:
     await hold_to_budget(address[1], requests())
 
 
+@pytest.mark.slow
 async def test_bootnode(tmp_path: Path) -> None:
     (tmp_path / "genesis.json").write_text(json.dumps(genesis_document(LoneNode().chain.genesis)))
     bootnode = Bootnode(BootnodeConfig(data=tmp_path / "records.json", genesis=tmp_path / "genesis.json"))

@@ -32,6 +32,7 @@ def test_every_place_names_the_same_version(name: str, pattern: str) -> None:
     assert set(re.findall(pattern, (ROOT / name).read_text(), re.MULTILINE)) == {VERSION}
 
 
+@pytest.mark.slow
 def test_the_package_holds_every_file_of_the_product(tmp_path: Path) -> None:
     """`pipx install .` and `uv tool install .` install this wheel, while `make up` runs the checkout."""
     for room in ROOMS:

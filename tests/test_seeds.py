@@ -4,6 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[1]
 DRAWING = """
 import random
@@ -19,6 +21,7 @@ def test_dice():
 """
 
 
+@pytest.mark.slow
 def test_examples_change_only_with_a_given_seed(tmp_path: Path) -> None:
     (tmp_path / "test_drawing.py").write_text(DRAWING)
 

@@ -168,6 +168,7 @@ def test_a_code_cannot_change_a_ballot_where_the_first_counts() -> None:
     assert counts(meeting) == [1, 1, 0, 0, 1, 0]
 
 
+@pytest.mark.slow
 @cannot("whoever makes, prints or finds a code", "hide such a ballot from the code's voter")
 @both_kinds
 async def test_a_code_shows_what_was_cast_with_it(kinds: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -185,6 +186,7 @@ async def test_a_code_shows_what_was_cast_with_it(kinds: str, tmp_path: Path, mo
         verify(tmp_path, record, "--code")
 
 
+@pytest.mark.slow
 @cannot("an organiser", "hide from a voter that the weights so far are unequal")
 @pytest.mark.parametrize("weights", [(2, 1, 3), (2, 2, 2)])
 async def test_a_voter_is_warned_of_unequal_weights(
@@ -269,6 +271,7 @@ def test_a_ballot_from_the_future_does_not_block_its_voter() -> None:
     assert meeting.cast(ahead, meeting.ballot(0, NO)) == [Outcome.DEFERRED, Outcome.ACCEPTED]
 
 
+@pytest.mark.slow
 @cannot("any gateway", "leave out, add or reorder ballots in a record")
 @both_kinds
 async def test_a_record_has_exactly_the_chains_ballots(kinds: str, tmp_path: Path) -> None:
@@ -282,6 +285,7 @@ async def test_a_record_has_exactly_the_chains_ballots(kinds: str, tmp_path: Pat
         assert "the chain's log" in fault_in(tmp_path, meeting, forged)
 
 
+@pytest.mark.slow
 @cannot("any gateway", "swap the definition, the key, the roll, a weight, a decryption or the archive in a record")
 async def test_no_part_of_a_record_can_be_swapped(tmp_path: Path) -> None:
     """The other election has the same network, id, definition and voters, but other trustees, weights and votes."""
@@ -338,6 +342,7 @@ async def test_encrypt_takes_only_the_networks_key(tmp_path: Path, monkeypatch: 
             run_helper(encryption, tmp_path / "record", *meeting.genesis_option(tmp_path))
 
 
+@pytest.mark.slow
 @cannot("any gateway", "pass off another's ballot as that of a voter who knows the tracker")
 @both_kinds
 async def test_a_tracker_finds_only_its_own_ballot(kinds: str, tmp_path: Path) -> None:
@@ -424,6 +429,7 @@ def test_an_election_belongs_to_its_registrars(key: SigningKey) -> None:
     assert not meeting.send("delivered", 1, meeting.stored.closes_at, key=key).succeeded
 
 
+@pytest.mark.slow
 @cannot("a quorum of validators", "make a valid record with a forged, repeated or unlisted ballot")
 @both_kinds
 @pytest.mark.parametrize("attack", ["forged", "repeated", "unlisted"])
@@ -463,6 +469,7 @@ async def test_sealed_blocks_do_not_make_false_sums_valid(
     assert "not the sums" in fault_in(tmp_path, meeting, await meeting.record())
 
 
+@pytest.mark.slow
 @cannot("a quorum of validators", "make a valid record with a false decryption, even with all trustees")
 @pytest.mark.parametrize("forges", [False, True])
 async def test_sealed_blocks_do_not_make_a_false_count_valid(
@@ -609,6 +616,7 @@ def test_a_ranking_outside_the_group_gets_into_no_block(monkeypatch: pytest.Monk
     assert_no_block_takes(meeting, meeting.ballot(0, [{"Ada": 1}]))
 
 
+@pytest.mark.slow
 @cannot("a voter who ranks or scores", "make nonsense count, or stop the count with it")
 async def test_nonsense_in_a_ranking_is_counted_as_invalid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(encrypting, "marks_point", lambda row: points.marks_point(b"hidden" * (row == b"\0\1\1") + row))
@@ -619,6 +627,7 @@ async def test_nonsense_in_a_ranking_is_counted_as_invalid(tmp_path: Path, monke
     assert verdict["questions"][0]["pairs"]["Cy"] == {"Ada": 0, "Bo": 1, "Cy": 0}
 
 
+@pytest.mark.slow
 @cannot("fewer trustees than are needed, on the board", "replace a ballot in a shuffle")
 @cannot("fewer trustees than are needed, on the board", "spoil a ballot in a decryption")
 @cannot("fewer trustees than are needed, on the board", "stop the count")

@@ -75,6 +75,7 @@ def is_accepted_point(point: bytes) -> bool:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("y", [*range(20), *range(P - 2, P + 19)])
 @pytest.mark.parametrize("sign", [0, 1])
 def test_validity_of_edge_case_points_matches_libsodium(y: int, sign: int) -> None:
@@ -82,6 +83,7 @@ def test_validity_of_edge_case_points_matches_libsodium(y: int, sign: int) -> No
     assert is_accepted_point(point) == (group.is_valid_point(point) or point == group.IDENTITY)
 
 
+@pytest.mark.slow
 def test_validity_of_random_and_torsion_points_matches_libsodium() -> None:
     """Tries random byte strings (1 in 16 is a valid point), and a valid point plus each multiple of TORSION."""
     samples = [random.randbytes(32) for _ in range(100)]

@@ -49,6 +49,7 @@ def test_the_verdicts_are_those_that_release_1_0_0_gave() -> None:
     assert sha256(repr(found).encode()).hexdigest()[:32] == "f0638b9bca6e1f18ccd425fe5148c353"
 
 
+@pytest.mark.slow
 def test_keys_signatures_and_verdicts_are_those_of_coincurve() -> None:
     coincurve = pytest.importorskip("coincurve", reason="coincurve has no wheel for Python 3.14")
     for secret, digest in product(SECRETS, DIGESTS):

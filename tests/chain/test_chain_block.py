@@ -78,6 +78,7 @@ def test_this_chain_refuses_free_text_in_extra_data() -> None:
         decode_header(LONDON_HEADER)
 
 
+@pytest.mark.slow
 @given(headers)
 def test_header_hash_covers_all_sixteen_fields(header: Header) -> None:
     big = oracle.sedes.big_endian_int.serialize

@@ -111,6 +111,7 @@ actions = st.tuples(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.lists(actions, max_size=12), min_size=1, max_size=4))
 def test_blocks_agree_with_a_plain_model(blocks: list[list[Any]]) -> None:

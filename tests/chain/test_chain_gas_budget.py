@@ -179,6 +179,7 @@ def test_no_proof_is_checked_for_a_call_that_will_not_pay(chain: CostlyChain, mo
     assert len(checked) == 1 + len(block.transactions) == 1 + chain.genesis.gas_limit // 2 // price
 
 
+@pytest.mark.slow
 def test_an_estimate_is_exact_for_secret_ballots_that_are_no_points(chain: CostlyChain) -> None:
     (ballot,) = chain.packed_ballots(SMALL, 1)
     estimates = []

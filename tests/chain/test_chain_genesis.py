@@ -30,6 +30,7 @@ geneses = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(geneses)
 def test_genesis_survives_a_json_round_trip(genesis: Genesis) -> None:
     document = json.loads(json.dumps(genesis_document(genesis)))

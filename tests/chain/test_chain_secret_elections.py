@@ -57,6 +57,7 @@ def test_election_is_counted_without_decrypting_any_single_ballot(chain: SecretC
     assert read_trustees(text)[0].key == chain.election().key
 
 
+@pytest.mark.slow
 def test_verdicts_and_sum_do_not_depend_on_how_ballots_are_batched(chain: SecretChain) -> None:
     """Four voters cast one ballot each. Voter 1 also casts a different ballot, and then resends the original."""
     chain.create()

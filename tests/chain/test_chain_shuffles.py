@@ -95,6 +95,7 @@ def test_a_mixed_ballot_survives_packing_and_its_text() -> None:
     assert [list(answer)[1] for answer in json.loads(text)["answers"]] == ["proof", "individual_proofs", "proof"]
 
 
+@pytest.mark.slow
 def test_a_batch_refuses_a_change_in_any_word_of_a_mixed_ballot() -> None:
     good = [cast(MIXED, voter, 3, 1, 2, 0, 1, 0, 0, 0, 0) for voter in (1, 2)]
     assert batch._verify_batch(MIXED, good)
@@ -127,6 +128,7 @@ def test_a_ranking_cannot_be_copied_by_another_voter_or_into_another_election() 
 # --- the count ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("verifier")
 def test_each_voters_last_ballot_is_counted_and_nonsense_is_only_a_number(monkeypatch: pytest.MonkeyPatch) -> None:
     votes = [(1, 1, 1, 1, 1, 0, 0, 9, 9, 9), (2, 3, 1, 2, 0, 1, 0, 0, 0, 0), (3, 3, 1, 2, 0, 0, 1, 5, 0, 255)]

@@ -21,6 +21,7 @@ GAS = st.integers(0, (1 << 64) - 1) | st.sampled_from([0, 127, 128, 255, 256, 0x
 RECEIPTS = st.builds(make_receipt, st.sampled_from([0, 1, 2]), st.booleans(), GAS, st.lists(EVENT_LOGS, max_size=3))
 
 
+@pytest.mark.slow
 @given(st.lists(RECEIPTS, max_size=5))
 def test_receipts_are_stored_without_blooms_and_survive_a_round_trip(receipts: list[TransactionReceipt]) -> None:
     encoded = [receipt.encoded() for receipt in receipts]

@@ -229,6 +229,7 @@ def test_list_in_place_of_a_byte_string_is_refused(kind: int, at: int, item: Any
         decode_transaction(prefix + rlp.encode(fields))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("entry", [(bytes(20), ()), (bytes(20), (bytes(32),) * 100)])
 def test_an_access_list_may_fill_the_transaction(entry: tuple[bytes, tuple[bytes, ...]]) -> None:
     count = (TRANSACTION_BYTES_MAX - 200) // len(rlp.encode([entry[0], list(entry[1])]))

@@ -106,6 +106,7 @@ async def test_mirror_works_and_restarts_behind_pgbouncer(
     assert "cannot be written" not in caplog.text
 
 
+@pytest.mark.slow
 @on_postgres
 async def test_mirror_waits_while_the_server_is_read_only(
     network: Network, database: Database, caplog: pytest.LogCaptureFixture
@@ -127,6 +128,7 @@ async def test_mirror_waits_while_the_server_is_read_only(
     await operator.close()
 
 
+@pytest.mark.slow
 @on_postgres
 @pytest.mark.parametrize("frozen_at", [b"BEGIN", b"PGCOPY", b"COMMIT\0"])
 async def test_mirror_leaves_a_frozen_connection(
@@ -198,6 +200,7 @@ async def test_a_restart_does_not_wait_for_a_long_report(network: Network, datab
     assert await database.rows("SELECT count(*) FROM anchors") == [(2,)]
 
 
+@pytest.mark.slow
 async def test_mirror_waits_at_its_start_for_a_locked_file(
     network: Network, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

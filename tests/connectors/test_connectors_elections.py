@@ -55,6 +55,7 @@ async def test_a_meeting_is_mirrored_across_a_restart(kind: str, database: Datab
     assert await database.rows("SELECT blank_votes, passed FROM questions ORDER BY question") == [(0, None), (5, False)]
 
 
+@pytest.mark.slow
 async def test_a_shuffled_election_has_its_turnout_and_no_counts(database: Database) -> None:
     ranking = Ranking().shuffle_and_decrypt()
     ranking.attest()
@@ -79,6 +80,7 @@ async def test_the_count_of_a_secret_election_is_news() -> None:
         assert await fingerprint() != before
 
 
+@pytest.mark.slow
 async def test_rankings_and_scores_are_counted_by_their_methods(database: Database) -> None:
     node = held_openly().node
     await mirror(node, database, node.chain.head.number - 1)  # before voter 0 votes again

@@ -50,6 +50,7 @@ async def endpoint(public: tuple[LoneNode, str]) -> AsyncIterator[Endpoint]:
         await runner.cleanup()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "receipt", [NULL, LIMITED, 429, {"result": {"blockNumber": "0x0"}}], ids=["null", "error", "429", "outdated"]
 )
@@ -90,6 +91,7 @@ async def test_the_search_waits_for_a_missing_block_and_resumes_after_a_restart(
     assert (await harness.step(3)).startswith("✓ published block 1000 in block 4")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [LIMITED, 429, {"message": "slow down"}], ids=["error", "429", "proxy"])
 async def test_a_rate_limit_is_no_reason_to_raise_the_fee(endpoint: Endpoint, begin: Begin, limit: Any) -> None:
     endpoint.answers = {"eth_sendRawTransaction": limit}

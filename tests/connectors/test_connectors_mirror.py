@@ -109,6 +109,7 @@ async def check_roots(database: Database, node: LoneNode, *elections: int) -> No
     assert root_of(domain, anchors) == state.storage(ANCHORS, ROOT_SLOT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("network", [{"rules": 1}], indirect=True)
 async def test_mirror_copies_extreme_values_without_failing(network: Network, database: Database) -> None:
     """Extreme values: U+0000 in a title, an end date after the year 9999, non-UUID ids, and huge product counts."""
@@ -163,6 +164,7 @@ async def test_a_contract_is_mirrored_but_its_copy_of_an_event_is_no_anchor(
     assert await database.rows("SELECT recipient FROM transactions ORDER BY block_number") == [(ANCHORS,), (b"",)]
 
 
+@pytest.mark.slow
 async def test_published_anchors_have_the_public_transaction(network: Network, database: Database) -> None:
     """There are two publications. The mirror ignores the one that names a block which this chain does not have."""
     node = network.node
@@ -183,6 +185,7 @@ async def test_published_anchors_have_the_public_transaction(network: Network, d
     assert shown == [("completed", "polygon", 77, "0x" + "01" * 32), ("processing", None, None, None)]
 
 
+@pytest.mark.slow
 async def test_mirror_stores_each_record_once_despite_random_kills(
     network: Network, database: Database, tmp_path: Path
 ) -> None:

@@ -43,6 +43,7 @@ async def harness(
         yield one
 
 
+@pytest.mark.slow
 async def test_ballot_receipt_verifies_against_a_public_block(
     network: Network,
     public: tuple[LoneNode, str],
@@ -84,6 +85,7 @@ async def test_ballot_receipt_verifies_against_a_public_block(
     assert (holds, on_page.splitlines()[-2:]) == (True, steps[-2:])
 
 
+@pytest.mark.slow
 async def test_mismatched_receipt_or_publication_is_refused(
     network: Network,
     public: tuple[LoneNode, str],
@@ -185,6 +187,7 @@ async def test_an_anchor_is_completed_once_it_is_published(
         assert shown["block_number"] == published.block_number == public[0].chain.head.number
 
 
+@pytest.mark.slow
 async def test_any_changed_part_of_a_publication_is_noticed(
     network: Network, public: tuple[LoneNode, str], harness: PublisherHarness
 ) -> None:
@@ -215,6 +218,7 @@ async def test_any_changed_part_of_a_publication_is_noticed(
         check_publication(sound, Domain(domain.chain_id, DOMAIN.genesis_hash))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("network", [{}, {"evm": EvmSettings()}], indirect=True, ids=["plain", "evm"])
 async def test_every_change_of_state_is_news_but_an_empty_block_is_not(network: Network) -> None:
     node = network.node

@@ -33,6 +33,7 @@ def test_saved_crash_inputs_no_longer_crash(path: Path) -> None:
     ALL[path.parent.name].check(path.read_bytes())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_targets_accept_their_seed_inputs(name: str) -> None:
     for seed in ALL[name].seeds():

@@ -39,6 +39,7 @@ async def ask(api: Caller, method: str, path: str, key: str | None, **headers: s
     return await api.post(path, {}, **headers)
 
 
+@pytest.mark.slow
 async def test_every_call_needs_a_key_with_its_scope(network: Network) -> None:
     keys = {scope: key_for(scope) for scope in ("vote", "organise", "anchor", "read", "admin")}
     api_keys = tuple(ApiKeyConfig(**entry) for _, entry in keys.values())
@@ -60,6 +61,7 @@ async def test_every_call_needs_a_key_with_its_scope(network: Network) -> None:
         assert by_header.status_code == 200
 
 
+@pytest.mark.slow
 async def test_endpoints_that_the_pages_read_need_no_key(network: Network) -> None:
     key, entry = key_for("vote")
     async with network.gateway(api_keys=(ApiKeyConfig(**entry),)) as (_, api):
@@ -193,6 +195,7 @@ class Raw:
 HEAD = b"POST /api/votes/submit HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: 1000\r\n\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "drip"),
     [
@@ -240,6 +243,7 @@ async def test_malformed_request_gets_a_problem_document(network: Network, reque
         assert (await api.get("/health")).status_code == 200
 
 
+@pytest.mark.slow
 async def test_slow_body_gets_408_with_the_reason(network: Network) -> None:
     async with network.gateway(limits=LimitsConfig(sender_s=0.3)) as (_, api):
         raw = await Raw.open(api)
@@ -272,6 +276,7 @@ def is_ended(one: socket.socket) -> bool:
         return True
 
 
+@pytest.mark.slow
 async def test_idle_connections_do_not_stop_an_honest_client(network: Network) -> None:
     count = 2000 if raise_file_limit() > 5000 else 200
     limits = LimitsConfig(connections_max=count // 2, sender_s=60)

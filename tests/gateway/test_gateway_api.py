@@ -191,6 +191,7 @@ async def test_validators_are_shown_and_probed(network: Network) -> None:
         assert gateway.level() == 2
 
 
+@pytest.mark.slow
 async def test_two_gateways_with_keys_of_their_own_race_for_the_same_voters(network: Network) -> None:
     both = ["0x" + key.address.hex() for key in (GATEWAY_KEY, OTHER_KEY)]
     async with network.gateway("one") as (_, left), network.gateway("two", key=OTHER_KEY) as (_, right):
@@ -296,6 +297,7 @@ class Refusing:
         monkeypatch.setattr(network.node, "submit", refuse)
 
 
+@pytest.mark.slow
 async def test_refused_anchors_back_off_fail_and_are_tried_again(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -45,6 +45,7 @@ def files_of(network: Network) -> list[Path]:
     return sorted((network.folder / "gateway" / "records").iterdir())
 
 
+@pytest.mark.slow
 async def test_readers_share_one_file_which_outlives_a_restart(network: Network, written: list[int]) -> None:
     meeting = counted(network)
     async with network.gateway() as (gateway, api):
@@ -70,6 +71,7 @@ async def test_readers_share_one_file_which_outlives_a_restart(network: Network,
         assert (await api.get(ARCHIVE)).content == archive.content
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", [RECORD, ARCHIVE])
 async def test_ranges_and_etags(network: Network, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(record_files, "PART_BYTES", 1000)
@@ -96,6 +98,7 @@ async def test_ranges_and_etags(network: Network, path: str, monkeypatch: pytest
         assert (head.content, head.headers["Content-Length"], head.headers["ETag"]) == (b"", str(size), tag)
 
 
+@pytest.mark.slow
 async def test_a_record_follows_its_election_and_the_folder_keeps_its_size(
     network: Network, written: list[int]
 ) -> None:
@@ -142,6 +145,7 @@ async def test_a_large_record_delays_neither_votes_nor_small_records(
         assert verify(network.folder, (await large).content)["ballots"] == 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["poa_getLogLeaves", "eth_getProof"])
 async def test_lying_validators_spoil_no_record(network: Network, method: str) -> None:
     counted(network)

@@ -5,6 +5,7 @@ import hashlib
 import uuid
 
 import httpx
+import pytest
 
 from tests.support.gateway_network import Network, until
 
@@ -52,6 +53,7 @@ async def voting_service(gateway: httpx.AsyncClient, voters: int) -> dict[str, i
     return {option["name"]: option["count"] for option in results["results"]}
 
 
+@pytest.mark.slow
 async def test_voting_backend_casts_votes_and_reads_the_tally(network: Network) -> None:
     async with (
         network.gateway() as (_, api),
@@ -112,6 +114,7 @@ async def factory_service(gateway: httpx.AsyncClient, batches: int) -> int:
     return good
 
 
+@pytest.mark.slow
 async def test_factory_backend_anchors_all_its_batches(network: Network) -> None:
     async with (
         network.gateway() as (running, api),

@@ -46,6 +46,7 @@ async def test_a_field_named_twice_is_refused_in_the_fast_lane(network: Network,
     assert fast_lane.count("ann") == 1
 
 
+@pytest.mark.slow
 async def test_errors_are_bounded_in_number(network: Network) -> None:
     wrong = {f"unknown{number}": 0 for number in range(100)}
     async with network.gateway() as (_, api):

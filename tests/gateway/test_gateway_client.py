@@ -148,6 +148,7 @@ async def test_every_method_returns_what_its_route_answers(network: Network) -> 
             assert (set(one), without(one, *timed)) == (set(other), without(other, *timed))
 
 
+@pytest.mark.slow
 async def test_client_waits_out_an_outage_and_logs_it(network: Network, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     async with BlockchainClient(config=client_settings(network), submit_wait_s=0.2) as client:

@@ -109,6 +109,7 @@ async def test_ballot_from_the_voters_device_can_be_replaced_but_not_replayed(ne
         assert (shown["total"], shown["results"][2]["count"]) == (1, 1 if form is None else None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["open", "secret"])
 async def test_forged_ballots_are_refused_and_leave_the_voters_rate_limit_alone(network: Network, kinds: str) -> None:
     meeting = Meeting(network.node)
@@ -208,6 +209,7 @@ async def test_an_invented_code_creates_no_election_and_opens_none_without_codes
             assert (refused.status_code, "no codes" in refused.text) == (422, True)
 
 
+@pytest.mark.slow
 async def test_credential_is_only_for_a_listed_voter_of_an_open_election(network: Network) -> None:
     Meeting(network.node).make_key()
     async with network.gateway() as (gateway, api):

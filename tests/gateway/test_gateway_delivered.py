@@ -54,6 +54,7 @@ async def test_gateway_reports_for_an_election_that_it_was_never_asked_about(net
         assert (await answer(api, "late", ADA)).json()["state"] == "closed"
 
 
+@pytest.mark.slow
 async def test_promise_outlives_a_crash_an_outage_and_a_wrong_clock(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

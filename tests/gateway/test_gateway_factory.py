@@ -176,6 +176,7 @@ def test_no_checker_takes_an_interior_node_for_a_product(tmp_path: Path, is_prod
         assert holds if is_product else not holds and "interior node" in said, said
 
 
+@pytest.mark.slow
 async def test_secret_headers_reach_only_their_host(
     network: Network, receivers: tuple[Receiver, Receiver], caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -11,6 +11,7 @@ from gateway.config import ApiKeyConfig, CallbacksConfig, LimitsConfig
 from tests.support.gateway_network import Network, until
 
 
+@pytest.mark.slow
 async def test_one_election_or_caller_cannot_fill_the_journal(network: Network) -> None:
     keys = tuple(ApiKeyConfig(name=name, sha256=hash_api_key(name), scopes=("vote",)) for name in ("greedy", "modest"))
     limits = LimitsConfig(pending_max=200, pending_bytes_max=1 << 20)

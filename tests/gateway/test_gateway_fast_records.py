@@ -46,6 +46,7 @@ async def test_fast_lane_answer_matches_the_routers_answer(network: Network, fas
         writer.close()
 
 
+@pytest.mark.slow
 async def test_vote_is_answered_as_pending_when_its_wait_expires(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway(limits=LimitsConfig(idle_s=0.2)) as (_, api):
         await api.vote("first")
@@ -62,6 +63,7 @@ async def test_vote_is_answered_as_pending_when_its_wait_expires(network: Networ
         writer.close()
 
 
+@pytest.mark.slow
 async def test_second_ballot_of_a_voter_is_refused_as_already_cast(network: Network, fast_lane: list[str]) -> None:
     async with network.gateway("one") as (_, one), network.gateway("two") as (_, two):
         await one.vote("first")
@@ -332,6 +334,7 @@ async def test_votes_stay_in_the_lane_while_their_election_is_refreshed(network:
         writer.close()
 
 
+@pytest.mark.slow
 async def test_concurrent_requests_share_one_slow_check_of_the_gateways_membership(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -99,6 +99,7 @@ async def test_oversized_body_sent_in_one_write_is_refused(network: Network) -> 
         assert gateway.outbox.pending_count == 0
 
 
+@pytest.mark.slow
 async def test_waiting_caller_gets_its_refusal_during_shutdown(
     network: Network, fast_lane: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

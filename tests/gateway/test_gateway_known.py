@@ -34,6 +34,7 @@ async def test_a_vote_before_the_opening_is_refused_at_once(network: Network) ->
         assert gateway.outbox.pending_count == 0
 
 
+@pytest.mark.slow
 async def test_vote_waits_for_the_opening_if_the_gateways_clock_is_ahead(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -46,6 +47,7 @@ async def test_vote_waits_for_the_opening_if_the_gateways_clock_is_ahead(
         assert network.node.chain.head.timestamp >= opens_at
 
 
+@pytest.mark.slow
 async def test_clock_jump_does_not_reject_a_vote_that_waits_for_the_opening(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -99,6 +101,7 @@ async def test_a_gateway_that_starts_with_a_wrong_clock_goes_by_the_validators(
         await create(api, election_id=2, closes_at=now_s + 900)
 
 
+@pytest.mark.slow
 async def test_election_state_follows_the_clock(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         closes_at = int(time.time()) + 4

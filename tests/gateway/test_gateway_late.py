@@ -120,6 +120,7 @@ async def test_pending_election_has_a_warning_with_the_reason(network: Network) 
         assert "no quorum" in waits.json()["warning"]
 
 
+@pytest.mark.slow
 async def test_client_library_gets_the_same_answers_after_the_election_ends(network: Network) -> None:
     async with network.gateway() as (_, api):
         election = {"election_id": 1, "title": "t", "options": ["a", "b"]}

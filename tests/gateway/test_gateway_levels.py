@@ -142,6 +142,7 @@ async def test_every_level_is_entered_and_left_under_load(
     assert report.records["ballot final"] > 0
 
 
+@pytest.mark.slow
 async def test_vote_stays_pending_while_only_one_of_three_validators_runs(
     network: Network,
 ) -> None:

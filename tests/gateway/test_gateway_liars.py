@@ -45,6 +45,7 @@ async def test_validator_that_claims_blocks_but_serves_none_does_not_stall_the_g
         await until(lambda: gateway.follower.caught_up, "what it boasts of is not waited for")
 
 
+@pytest.mark.slow
 async def test_false_head_is_found_out_even_if_its_validator_was_slow_before(network: Network) -> None:
     async with network.gateway() as (gateway, _):
         liar = gateway.pool.validators[0]

@@ -52,6 +52,7 @@ def verified(network: Network, answer: httpx.Response, checkpoint: bytes | None 
     return found
 
 
+@pytest.mark.slow
 async def test_ballot_receipts_verify(network: Network) -> None:
     async with network.gateway() as (_, api):
         await open_election(api)

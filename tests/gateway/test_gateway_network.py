@@ -110,6 +110,7 @@ async def test_without_validators_votes_wait_in_the_journal_and_arrive_once_in_o
         assert [standing.index for standing in log if standing is not None] == list(range(1, 21))
 
 
+@pytest.mark.slow
 async def test_a_lost_journal_neither_counts_twice_nor_forgets_what_is_final(network: Network) -> None:
     async with network.gateway() as (_, api):
         record = (await api.vote("ann", 1, transaction_id="tx")).json()
@@ -246,6 +247,7 @@ async def test_a_gateway_with_another_secret_refuses_to_cast(network: Network) -
         assert (answer.status_code, answer.json()["code"]) == (409, "key-mismatch")
 
 
+@pytest.mark.slow
 async def test_ballot_refused_by_the_chain_gets_its_error_and_the_others_count(network: Network) -> None:
     async with network.gateway() as (gateway, api):
         await api.post("/api/elections", {"election_id": 1, "title": "t", "options": ["a", "b"]})

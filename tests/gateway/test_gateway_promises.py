@@ -32,6 +32,7 @@ class HeldDisk(Disk):
         super().sync(descriptor)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("road", ["one", "batch"])
 async def test_ballot_that_was_not_stored_causes_no_conflict(
     network: Network, road: str, monkeypatch: pytest.MonkeyPatch
@@ -69,6 +70,7 @@ async def test_ballot_that_was_not_stored_causes_no_conflict(
         assert (await api.vote("ann", 1, wait=20)).status_code == 200
 
 
+@pytest.mark.slow
 async def test_root_that_was_not_stored_causes_no_conflict(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = HeldDisk()
     body = {"batch_id": str(uuid.uuid4()), "merkle_root": "ab" * 32, "product_count": 1}
@@ -93,6 +95,7 @@ async def test_root_that_was_not_stored_causes_no_conflict(network: Network, mon
         assert (await api.post("/v1/anchor", body | {"merkle_root": "cd" * 32})).status_code == 202
 
 
+@pytest.mark.slow
 async def test_validators_that_hang_keep_no_caller_waiting(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     """If validators accept calls but never answer, the gateway asks other validators or relies on its journal."""
     monkeypatch.setattr(anchors, "LOOK_UP_S", 0.03)

@@ -61,6 +61,7 @@ async def test_what_statutes_ask_needs_version_2(network: Network) -> None:
                 assert f'"{field.rpartition(".")[2]}":' in json.dumps(made.json()["questions"])
 
 
+@pytest.mark.slow
 async def test_weighted_ballots_that_were_replaced_or_sealed_do_not_count(network: Network, tmp_path: Path) -> None:
     async with network.gateway() as (_, api):
         made = await create(api, questions=QUESTIONS, roll=True, revote=True)
@@ -104,6 +105,7 @@ async def test_a_code_signs_a_ranking_and_its_receipt_shows_it(network: Network)
         assert (await download(api, 0, "csv"))[1:] == ["1,7,7"] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["open", "secret"])
 async def test_outside_checkers_read_the_receipt_of_a_ranking(network: Network, kinds: str, tmp_path: Path) -> None:
     Meeting(network.node).make_key()
@@ -197,6 +199,7 @@ async def test_a_real_election_in_one_batch_gives_the_official_order(network: Ne
     assert sorted(lines) == sorted(",".join(str(one.get(name, 0)) for name in real.names) for one in real.answers)
 
 
+@pytest.mark.slow
 async def test_ballots_are_read_and_counted_once_however_many_ask(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -239,6 +242,7 @@ async def test_ballots_are_read_and_counted_once_however_many_ask(
     assert [one["blank_count"] for one in unknown["questions"]] == [None, 0, None, None]
 
 
+@pytest.mark.slow
 async def test_a_full_cache_forgets_the_oldest_count(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(counts, "KEPT_BYTES_MAX", 3_000)
     async with network.gateway() as (gateway, api):
@@ -262,6 +266,7 @@ async def test_the_client_ranks_and_a_cancelled_election_has_no_winner(network: 
     assert [(one["winners"], "rounds" in one) for one in shown["questions"]] == [([], False)] * 2
 
 
+@pytest.mark.slow
 async def test_commands_create_an_election_and_show_its_rounds(
     network: Network, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -78,6 +78,7 @@ async def test_ballots_of_one_voter_keep_their_order_in_a_batch(network: Network
         assert [(one["winners"], one["tied"], one["passed"]) for one in shown["questions"]] == [([], [], None)] * 2
 
 
+@pytest.mark.slow
 async def test_pending_ballots_survive_restarts_a_clock_set_back_and_a_replayed_journal(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

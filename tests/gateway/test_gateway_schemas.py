@@ -68,6 +68,7 @@ def reasons(model: type[BaseModel], document: object) -> list[str]:
     return []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", BODIES, ids=lambda model: model.__name__)
 @given(data=st.data())
 def test_body_is_accepted_if_and_only_if_its_schema_allows_it(model: type[Body], data: st.DataObject) -> None:
@@ -107,6 +108,7 @@ def test_schemas_forbid_bodies_that_are_always_refused(model: type[Body], docume
     assert not jsonschema_rs.is_valid(model.model_json_schema(), document)
 
 
+@pytest.mark.slow
 def test_examples_fit_their_schemas_and_have_no_placeholders() -> None:
     document = json.loads(json.dumps(openapi(OPERATIONS, body_bytes_max=1)))
     waiting, checked = [document["paths"]], 0

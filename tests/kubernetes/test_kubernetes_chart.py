@@ -190,6 +190,7 @@ def test_guards_are_resumed_only_on_request_and_on_the_validators_own_volume(net
     assert "--yes --above 12345678 ||" in pod_of(above)["spec"]["initContainers"][0]["command"][-1]
 
 
+@pytest.mark.slow
 def test_network_policies_open_the_pods_ports_and_keep_strangers_from_json_rpc(network: Path) -> None:
     objects = render(network, "networkPolicy.rpcFrom[0].ipBlock.cidr=192.0.2.0/24")
     policies = [found["spec"] for (kind, _), found in objects.items() if kind == "NetworkPolicy"]
@@ -206,6 +207,7 @@ def test_network_policies_open_the_pods_ports_and_keep_strangers_from_json_rpc(n
         assert "NetworkPolicy" not in {kind for kind, _ in render(network, off)}
 
 
+@pytest.mark.slow
 def test_gateways_are_rewound_only_on_request_and_on_their_own_volume(network: Path) -> None:
     assert "initContainers" not in pod_of(render(network)["StatefulSet", "gateway"])["spec"]
     pod = pod_of(render(network, "gateway.rewind=true")["StatefulSet", "gateway"])["spec"]

@@ -103,6 +103,7 @@ async def test_a_secret_election_is_followed_from_no_key_to_its_checked_count(tm
     assert (load_state(*arguments).elections.find(1), list(load_state(*arguments).tallies)) == (None, [1])
 
 
+@pytest.mark.slow
 @EACH_KIND
 async def test_a_receipt_is_bound_to_its_tracker(kind: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     meeting = Meeting(node := LoneNode(), kind)

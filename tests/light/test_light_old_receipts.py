@@ -70,6 +70,7 @@ def outsider(request: pytest.FixtureRequest) -> Model:
     return model
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", OLD, ids=named)
 def test_independent_checkers_accept_old_receipts(outsider: Model, cases: dict[str, Case], path: Path) -> None:
     holds, said = outsider(cases[named(path)])

@@ -208,6 +208,7 @@ def test_old_roots_stay_readable(data: st.DataObject) -> None:
     assert {key: patricia.get(stored.get, old_root, key) for key in before} == before
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_mutated_proof_is_refused(data: st.DataObject) -> None:
     content = data.draw(st.dictionaries(keys, values, min_size=1, max_size=20))

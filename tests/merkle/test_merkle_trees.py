@@ -84,6 +84,7 @@ ORACLES: dict[str, Callable[[list[str]], str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", trees.ALGORITHMS)
 def test_roots_and_proofs_are_correct_for_all_small_sizes(name: str) -> None:
     how = trees.algorithm(name)
@@ -165,6 +166,7 @@ def test_proof_for_the_copy_of_a_repeated_leaf_is_refused() -> None:
             trees.leaf_index(how, copy, 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", trees.ALGORITHMS)
 @pytest.mark.parametrize("size", [*range(1, 18), 33])
 def test_proof_steps_determine_the_leaf_index(name: str, size: int) -> None:

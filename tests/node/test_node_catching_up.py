@@ -74,6 +74,7 @@ def watch_syncs(monkeypatch: pytest.MonkeyPatch, node: Node, before: Callable[[M
     monkeypatch.setattr(node, "commit", commit)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("per_answer", [64, 7])
 async def test_one_sync_stores_over_fifty_blocks_and_nothing_is_shown_before_it(
     image: dict[bytes, bytes], per_answer: int, monkeypatch: pytest.MonkeyPatch

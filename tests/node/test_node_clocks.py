@@ -26,6 +26,7 @@ async def height_after(net: RuntimeNetwork, duration_ms: int) -> int:
     return max(node.height for node in net.running())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error_s", [6, HOUR_S, 30 * HOUR_S, -HOUR_S])
 async def test_one_wrong_clock_does_not_slow_the_chain_and_its_node_measures_the_error(error_s: int) -> None:
     right, wrong = network(0, 0, 0), network(error_s, 0, 0)
@@ -40,6 +41,7 @@ async def test_one_wrong_clock_does_not_slow_the_chain_and_its_node_measures_the
     wrong.check()
 
 
+@pytest.mark.slow
 async def test_clock_skew_without_a_majority_costs_about_as_much_as_a_dead_proposer() -> None:
     """Two of three validators are running, and their clocks disagree. No majority can show which clock is right."""
     dead, wrong = network(0, 0, 0), network(HOUR_S, 0, 0)

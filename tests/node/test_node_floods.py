@@ -37,6 +37,7 @@ async def submit(network: RuntimeNetwork, transactions: list[Transaction]) -> in
     return taken
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flood", FLOODS)
 async def test_flood_does_not_delay_other_senders(flood: str) -> None:
     network = RuntimeNetwork(GENESIS, VALIDATORS)

@@ -148,6 +148,7 @@ async def test_an_override_of_a_quorum_that_was_not_lost_is_a_fork(won: int, los
     assert not observer.forks, "without the override's file, nothing certifies the other block"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [KEYS[2:3], KEYS[2:4], [KEYS[2], KEYS[2]]])
 async def test_a_chain_without_a_quorum_is_no_fork_and_costs_few_requests(keys: list[SigningKey]) -> None:
     net = forked(20, 10, 30, keys)

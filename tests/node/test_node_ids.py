@@ -116,6 +116,7 @@ def anchor_of(batch_id: bytes) -> bytes:
     return anchors.ABI.encode_call("anchor", batch_id, batch_id[::-1], 3, "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_no_id_is_used_twice(tmp_path: Path, genesis: Genesis, seed: int) -> None:
     random = Random(seed)
@@ -159,6 +160,7 @@ def test_no_id_is_used_twice(tmp_path: Path, genesis: Genesis, seed: int) -> Non
     subject.database.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_log_with_several_ballots_of_one_voter_survives_restarts(tmp_path: Path, genesis: Genesis, seed: int) -> None:
     random = Random(seed)

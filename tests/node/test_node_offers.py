@@ -1,5 +1,7 @@
 """Transactions reach the validators over any number of hops, in any order, even if messages are lost."""
 
+import pytest
+
 from chain.genesis import Genesis
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
@@ -62,6 +64,7 @@ async def test_nonces_submitted_out_of_order_to_different_nodes_become_final() -
     assert await network.run(lambda: network.are_final(make(0), make(1), make(2)))
 
 
+@pytest.mark.slow
 async def test_transaction_lost_in_gossip_is_sent_again() -> None:
     network = LineNetwork()
     network.start()

@@ -168,6 +168,7 @@ async def test_repeated_hashes_are_served_once_and_serving_stops_at_a_full_queue
     assert node.peers.refused == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block_bytes_max", BLOCK_BYTES_MAX_RANGE)
 async def test_no_answer_exceeds_the_size_limit_of_its_frame_kind(
     open_database: Callable[[], LevelDB], genesis: Genesis, block_bytes_max: int

@@ -175,6 +175,7 @@ async def prepared_and_stuck() -> tuple[RuntimeNetwork, int]:
     return net, heights.pop()
 
 
+@pytest.mark.slow
 async def test_survivors_continue_after_an_override_despite_a_prepared_block() -> None:
     net, height = await prepared_and_stuck()
     survivors = [net.nodes[key.address] for key in (KEYS[0], KEYS[1], KEYS[4])]

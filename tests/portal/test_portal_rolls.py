@@ -4,6 +4,8 @@ import random
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from psephos.commands.election.voterlist import parse_voters
 from psephos.commands.election.votertable import Slip, read_table, write_table
 from tests.support.scripts import NEEDS_NODE, run
@@ -53,6 +55,7 @@ def test_lists_are_read_or_refused_with_their_line() -> None:
             assert read == READ[text] if text in READ else str(read).startswith(f"Line {REFUSED[text]}: "), text
 
 
+@pytest.mark.slow
 def test_page_and_command_agree_on_random_lists() -> None:
     draw = random.Random(45)
     heads = ["", "", "Name\n", "name,Votes\n", "code;name;weight\n", "\nname\t\temail\r\n"]

@@ -28,6 +28,7 @@ def test_the_test_vectors_give_the_same_ballots_and_codes() -> None:
     assert [outcome["made"] for outcome in read] == [case["code"] for case in VECTORS["codes"]]
 
 
+@pytest.mark.slow
 @needs_samples
 @pytest.mark.parametrize("name", sample_names("elections", "json"))
 def test_ballots_for_a_belenios_election_verify(name: str) -> None:
@@ -111,6 +112,7 @@ FULL += [
 ]
 
 
+@pytest.mark.slow
 def test_qr_codes_match_segno() -> None:
     texts = [("é" + "x" * size)[: size - 1] for size in FULL]
     outcomes = run(*({"job": "qr", "text": text, "mask": at % 8} for at, text in enumerate(texts)))

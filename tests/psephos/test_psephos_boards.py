@@ -61,6 +61,7 @@ async def test_an_election_without_a_key_or_without_ballots_is_unproven_and_not_
     assert verify(tmp_path, archive_in(record))["exit"] == 3
 
 
+@pytest.mark.slow
 def test_the_archive_has_only_the_uploads_that_count(record: bytes, tmp_path: Path) -> None:
     owned = [
         (one.kind, json.loads(one.texts[1])["owner"]) for one in events_of(archive_in(record))[9:] if one.texts[1:]

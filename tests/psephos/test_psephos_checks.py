@@ -123,6 +123,7 @@ def batch(tmp_path: Path) -> Path:
 
 
 class TestMerkle:
+    @pytest.mark.slow
     def test_build_prove_and_verify_produce_a_valid_product_receipt(
         self, batch: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
     ) -> None:

@@ -70,6 +70,7 @@ def test_old_settings_do_not_hide_that_a_folder_is_old(old: Path, capsys: pytest
     check_refused(old, (NODE, GATEWAY), capsys, READER)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "target", "commands"),
     [

@@ -30,6 +30,7 @@ def hex_key(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_a_new_keystore_is_used_with_its_password_file(
     tmp_path: Path, password: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -47,6 +48,7 @@ def test_a_new_keystore_is_used_with_its_password_file(
         assert "sesame" not in text
 
 
+@pytest.mark.slow
 def test_import_from_geth_and_export_to_it(tmp_path: Path, password: Path, capsys: pytest.CaptureFixture[str]) -> None:
     geths = tmp_path / "UTC--2026-01-01T00-00-00.000000000Z--1"
     geths.write_text(json.dumps(Account.encrypt(SECRET, "open sesame", iterations=2)))

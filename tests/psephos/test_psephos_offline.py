@@ -174,6 +174,7 @@ def test_tally_that_differs_from_its_ballots_is_a_fault(chain: Chain, monkeypatc
     assert "add up to Sums(marks=(1, 0, 1)" in fault
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_meeting_is_recounted_inspected_and_exported(
     kind: str, tmp_path: Path, capsysbinary: pytest.CaptureFixture[bytes]

@@ -52,6 +52,7 @@ def hold(rules: int = NEWEST, **fields: Any) -> tuple[Meeting, list[Record]]:
     return meeting, ballots
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_finished_election_is_valid_from_a_pruned_validator(kind: str, tmp_path: Path) -> None:
     meeting, ballots = hold(**KINDS[kind])
@@ -73,6 +74,7 @@ async def test_a_finished_election_is_valid_from_a_pruned_validator(kind: str, t
         assert (bare["exit"], counts_in(bare)) == (3, counts_in(verdict))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.startswith("secret")])
 @pytest.mark.parametrize("rules", [1, 2])
 async def test_belenios_tool_accepts_our_archives(kind: str, rules: int) -> None:
@@ -121,6 +123,7 @@ async def test_sealed_ballots_are_proven_and_not_counted(tmp_path: Path) -> None
     assert "1 of the ballots are sealed" in verdict["notes"][0]
 
 
+@pytest.mark.slow
 async def test_no_stage_before_the_count_is_valid_and_none_is_false(tmp_path: Path) -> None:
     meeting = Meeting().create(weights=(1,) * 5, keyed=False)
 
@@ -164,6 +167,7 @@ async def test_a_record_names_its_network_and_is_false_for_another(tmp_path: Pat
     assert (other["exit"], other["fault"][:12]) == (1, "the network:")
 
 
+@pytest.mark.slow
 async def test_every_part_of_a_record_is_covered() -> None:
     """Changes one byte at each end of each entry, and at places all over the file. Also cuts and extends the file."""
     meeting, _ = hold(weights=(1, 2, 3, 4, 5, 6))
@@ -206,6 +210,7 @@ def endless_list(state: StorageReader, contract: bytes, slot: int) -> list[int]:
 # --- encrypt -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["secret", "open"])
 async def test_encrypt_makes_a_ballot_that_counts_under_the_tracker_that_it_shows(
     kinds: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

@@ -23,6 +23,7 @@ DOCUMENTS = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(DOCUMENTS)
 @example('{"a":1,"a":"\\u003a"}')
 @example('{"a":{"b":1,"b":2}}')

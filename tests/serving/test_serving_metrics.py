@@ -109,6 +109,7 @@ async def test_client_that_sends_half_a_request_is_disconnected(
         writer.close()
 
 
+@pytest.mark.slow
 async def test_client_that_does_not_read_the_answer_is_disconnected(
     server: MetricsServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:

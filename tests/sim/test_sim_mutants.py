@@ -28,6 +28,7 @@ def test_mutant_of_removed_code_raises_stale_mutant() -> None:
         Change("chain.finality:quorum", "no such line", "pass").apply()
 
 
+@pytest.mark.slow
 def test_mutation_reaches_every_module_that_imported_the_function() -> None:
     with workers(1) as pool:
         assert pool.apply(_quorum_after_change) == [99, 99, 99]
@@ -40,6 +41,7 @@ def _quorum_after_change() -> list[int]:
     return [module.quorum(4) for module in known]
 
 
+@pytest.mark.slow
 def test_a_planted_bug_is_caught() -> None:
     with workers(1) as pool:
         verdict = pool.apply(hunt, ("acknowledged at the mempool", 3))

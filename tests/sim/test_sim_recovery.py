@@ -18,6 +18,7 @@ def _plan(nodes: int, kind: str) -> Plan:
     return Plan(nodes, nodes, OUTAGE_S, faults=faults, links=LinkQuality(jitter_us=1_000), erratic_ballots=40)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", range(2, 8))
 @pytest.mark.parametrize("kind", ["shatter", "blackout", "partition"])
 def test_the_next_block_comes_soon_after_a_long_outage(nodes: int, kind: str) -> None:
@@ -28,6 +29,7 @@ def test_the_next_block_comes_soon_after_a_long_outage(nodes: int, kind: str) ->
     assert world.next_block_us - world.reconnected_us <= BASE_TIMEOUTS_US
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "victims"), [(1, 1), (2, 1), (3, 2), (3, 3), (4, 2), (7, 3), (7, 7)])
 @pytest.mark.parametrize("variant", [2, 3])  # 3: in the middle of a round, and with old copies of the chain
 def test_the_chain_goes_on_after_several_lost_guards_are_resumed(nodes: int, victims: int, variant: int) -> None:

@@ -41,6 +41,7 @@ def test_invariants_hold_for_every_network_size(nodes: int) -> None:
     assert result.nodes == nodes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", range(4, 8))
 def test_invariants_hold_when_two_nodes_share_a_key(nodes: int) -> None:
     plan = draw_plan(nodes, nodes=nodes, twins=True)
@@ -49,6 +50,7 @@ def test_invariants_hold_when_two_nodes_share_a_key(nodes: int) -> None:
     assert not result.invariant, result.detail
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CHANGES)
 def test_planned_set_changes_and_quorum_losses_really_happen(kind: str) -> None:
     """The planned changes must really happen. Otherwise the invariants about them would prove nothing."""

@@ -19,6 +19,7 @@ def run(chosen: list[Case]) -> Counter[str]:
     return counts
 
 
+@pytest.mark.slow
 def test_sample_of_ethereum_state_tests_passes() -> None:
     chosen = [case for case in cases() if not any(name in case.name for name in SLOW)][::SAMPLE]
     assert run(chosen)["passed"] > 300

@@ -5,6 +5,8 @@ from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from gateway.config import BatchConfig
 from gateway.elections.ballots import BallotKind
 from gateway.outbox.journal import Journal
@@ -19,6 +21,7 @@ OWN = make_ballot(1)
 STANDING = OWN._replace(record_id=b"\x55" * 32)
 
 
+@pytest.mark.slow
 async def test_restart_remembers_which_duplicate_is_on_the_chain(network: Network) -> None:
     async def known(api: Any, transaction_id: str) -> tuple[Any, ...]:
         answer = await api.get("/api/votes/transaction-status", election_id=1, transaction_id=transaction_id)

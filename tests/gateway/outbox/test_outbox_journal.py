@@ -193,6 +193,7 @@ async def test_nothing_is_acknowledged_until_a_disk_is_writable_again(
     assert {n for n, entry in found.items() if entry.pending} >= {1, 2, 6}
 
 
+@pytest.mark.slow
 @settings(max_examples=120, deadline=None)
 @given(
     seed=st.integers(0, 2**32),

@@ -47,6 +47,7 @@ records = st.tuples(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(records, min_size=1, max_size=20), st.integers(0, 2**40))
 def test_events_survive_encoding(accepted: list[tuple[str, int, bytes, int, bytes, bytes]], first: int) -> None:
     settled = Settled(LOCATION, "repeated", ((first, 5), (first + 1, 0)))
@@ -186,6 +187,7 @@ def segments(tmp_path: Path, count: int = 3) -> list[Path]:
     return sorted(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_a_changed_byte_anywhere_but_in_the_last_frame_is_refused(tmp_path: Path) -> None:
     files = segments(tmp_path)
     for path in files[:-1]:

@@ -102,6 +102,7 @@ def test_a_restart_or_a_compaction_anywhere_changes_nothing(steps: list[Step], a
         assert again == reborn
 
 
+@pytest.mark.slow
 @given(st.lists(signing_attempts(), min_size=8, max_size=20), st.data())
 def test_a_torn_tail_is_cut_to_the_last_whole_record(steps: list[Step], data: st.DataObject) -> None:
     image = create_records(SIGNERS.domain, ME)
@@ -432,6 +433,7 @@ def test_connecting_validator_is_sent_its_own_newest_statement() -> None:
     assert change.bare in shown
 
 
+@pytest.mark.slow
 def test_a_validator_with_a_stale_guard_rejoins_and_never_contradicts_itself() -> None:
     for seed in range(12):
         network = Network(4, seed)
@@ -508,6 +510,7 @@ def test_a_restart_resumes_its_round_and_makes_the_same_promises() -> None:
     assert len(ready.sign[0].attachments.prepares) == 3
 
 
+@pytest.mark.slow
 def test_guard_record_with_the_largest_block_is_not_read_as_torn() -> None:
     """If this record were read as torn, the guard would forget a COMMIT. Genesis allows blocks of up to 64 MiB."""
     key = SigningKey(b"\1" * 32)

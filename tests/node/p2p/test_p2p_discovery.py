@@ -250,6 +250,7 @@ async def other_json(_request: web.Request) -> web.Response:
     return web.json_response([1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("answer", [flood, no_json, other_json])
 async def test_a_bad_bootnode_does_no_harm(
     peer_group: PeerGroup, answer: Respond, tmp_path: Path, caplog: pytest.LogCaptureFixture

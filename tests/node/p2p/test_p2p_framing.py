@@ -65,6 +65,7 @@ def test_the_cap_is_checked_on_the_header_alone(kind: FrameKind) -> None:
         decoder.next_frame(caps)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", sorted(set(range(256)) - set(FrameKind)))
 def test_unknown_kinds_are_refused(number: int) -> None:
     decoder = FrameDecoder()

@@ -139,6 +139,7 @@ async def test_malformed_frames_end_the_session(peer_group: PeerGroup, data: byt
     peer.close()
 
 
+@pytest.mark.slow
 async def test_frozen_peer_is_dropped_after_the_silence_limit(peer_group: PeerGroup) -> None:
     """The peer acts like a process frozen by SIGSTOP: its socket stays open, but it neither reads nor answers."""
     first = await peer_group.start(1)
@@ -151,6 +152,7 @@ async def test_frozen_peer_is_dropped_after_the_silence_limit(peer_group: PeerGr
     peer.close()
 
 
+@pytest.mark.slow
 async def test_a_quiet_peer_that_answers_is_kept(peer_group: PeerGroup) -> None:
     first, second = await pair(peer_group)
     await asyncio.sleep(3 * QUICK.session.silence_ms_max / 1000)
@@ -158,6 +160,7 @@ async def test_a_quiet_peer_that_answers_is_kept(peer_group: PeerGroup) -> None:
     assert second.lost() == []
 
 
+@pytest.mark.slow
 async def test_a_peer_that_never_says_hello_is_dropped(peer_group: PeerGroup) -> None:
     first = await peer_group.start(1)
     peer = HandMadePeer(first.port, client_context(7))
@@ -174,6 +177,7 @@ async def chatter(peer: HandMadePeer) -> None:
         await asyncio.sleep(0.05)
 
 
+@pytest.mark.slow
 async def test_a_peer_that_reads_nothing_is_dropped(peer_group: PeerGroup) -> None:
     """The peer keeps sending pings but never reads. Once its send queue is full, bulk messages are refused."""
     first = await peer_group.start(1, policy=replace(QUICK, lane_bytes_max=8 * 1024 * 1024))
@@ -203,6 +207,7 @@ async def test_a_peer_that_does_not_keep_up_with_consensus_is_dropped(peer_group
     peer.close()
 
 
+@pytest.mark.slow
 async def test_a_peer_that_talks_too_fast_is_slowed_down_and_not_dropped(peer_group: PeerGroup) -> None:
     slow = replace(QUICK, session=replace(QUICK.session, frames_per_s_max=1000, silence_ms_max=5000))
     first = await peer_group.start(1, policy=slow)
@@ -263,6 +268,7 @@ async def test_second_process_with_the_same_key_is_refused_until_the_first_ends(
     assert [info.direction for info in first.network.peers()] == ["in"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("_time", range(3))
 async def test_simultaneous_dials_leave_one_working_connection(peer_group: PeerGroup, _time: int) -> None:
     """Whichever connection wins, both sides keep the same one, and it works."""

@@ -210,6 +210,7 @@ async def test_messages_are_ignored_unless_a_hello_comes_first(peer_group: PeerG
     assert server.events == []
 
 
+@pytest.mark.slow
 async def test_dialler_refuses_a_peer_other_than_the_one_dialled(peer_group: PeerGroup) -> None:
     """Member 3 answers where member 2 was expected. Its certificate is good, but this session is refused."""
     other = await peer_group.start(3)

@@ -106,6 +106,7 @@ async def test_revert_error_includes_the_decoded_reason(rpc: Caller, node: LoneN
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limits", [Limits(code_timeout_s=0.5)])
 async def test_endless_call_runs_out_of_gas_or_times_out(rpc: Caller, node: LoneNode) -> None:
     spinner = await create(rpc, node, SPINNER)
@@ -182,6 +183,7 @@ async def test_traces_show_instructions_and_calls(rpc: Caller, operator: Caller,
 # --- missing features fail by name ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", [0, 1, 3])
 @pytest.mark.parametrize(("number", "name"), [(8, "ecPairing"), (9, "blake2f"), (17, "BLS12_MAP_FP2_TO_G2")])
 async def test_a_missing_precompile_fails_everything_and_is_named(

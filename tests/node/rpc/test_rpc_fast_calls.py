@@ -94,6 +94,7 @@ async def test_pending_call_times_out_at_its_deadline(fast_lane: list[bytes]) ->
         writer.close()
 
 
+@pytest.mark.slow
 async def test_connection_with_a_pending_call_is_neither_timed_out_nor_evicted(fast_lane: list[bytes]) -> None:
     limits = Limits(idle_timeout_s=0.8, sender_timeout_s=0.8, connections_max=2, connections_per_address_max=1)
     async with served(limits) as server:
@@ -152,6 +153,7 @@ async def test_pipelined_calls_wait_until_the_client_reads_its_response(fast_lan
         writer.close()
 
 
+@pytest.mark.slow
 async def test_a_connection_that_is_used_is_not_idle(fast_lane: list[bytes]) -> None:
     async with served(Limits(idle_timeout_s=2.0)) as server:
         reader, writer = await open_connection(server)
@@ -185,6 +187,7 @@ async def test_call_completes_after_its_caller_disconnects(
     assert not [record for record in caplog.records if record.levelno >= logging.WARNING]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("shutdown_s", "wait_ms"), [(10.0, 300), (1.5, 2_200)])
 async def test_pending_call_is_answered_during_shutdown(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch, shutdown_s: float, wait_ms: int
@@ -247,6 +250,7 @@ async def test_idle_connection_does_not_delay_shutdown(fast_lane: list[bytes], m
         writer.close()
 
 
+@pytest.mark.slow
 async def test_shutdown_cancels_a_call_that_outlasts_the_grace_period(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -87,6 +87,7 @@ USUAL: dict[str, Form] = {
 }
 
 
+@pytest.mark.slow
 async def test_fast_lane_and_aiohttp_answer_raw_requests_identically(
     fast_lane: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -31,6 +31,7 @@ async def error_of(rpc: Caller, document: Any) -> tuple[int, Any]:
     return answer["error"]["code"], answer["id"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("id_", [1, 0, -3, "a", "", "1", 1.5, 2**53, None])
 async def test_response_echoes_the_request_id(rpc: Caller, id_: Any) -> None:
     assert await answer_to(rpc, call(id=id_)) == {"jsonrpc": "2.0", "id": id_, "result": "0x1e5a"}
@@ -41,6 +42,7 @@ async def test_id_of_an_invalid_type_is_an_invalid_request(rpc: Caller, id_: Any
     assert await error_of(rpc, call(id=id_)) == (-32600, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [
@@ -57,6 +59,7 @@ async def test_invalid_json_is_a_parse_error(rpc: Caller, body: bytes) -> None:
     assert await error_of(rpc, body) == (-32700, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("document", "id_"),
     [
@@ -166,6 +169,7 @@ class TestLimits:
             second["error"]["code"] == third["error"]["code"] == -32003
         )
 
+    @pytest.mark.slow
     async def test_incomplete_body_times_out_with_408(self, server_url: str, rpc: Caller) -> None:
         host, port = server_url.removeprefix("http://").split(":")
         reader, writer = await asyncio.open_connection(host, int(port))
@@ -188,6 +192,7 @@ async def test_non_json_content_type_gets_415(rpc: Caller) -> None:
     assert (await rpc.http.post(rpc.url, content=body, headers=charset)).json()["result"] == "0x1e5a"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "params", "message"),
     [
@@ -245,6 +250,7 @@ REQUESTS = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.slow
 @given(JSON | REQUESTS | st.lists(REQUESTS, max_size=3))
 def test_parser_returns_well_typed_requests_for_any_json(document: Any) -> None:
     body = json.dumps(document, ensure_ascii=True).encode("utf-8", "replace")

@@ -287,6 +287,7 @@ async def test_connections_are_limited_in_total_and_per_address(rpc: Caller, ser
     assert await rpc("eth_chainId") == "0x1e5a"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limits", [Limits(sender_timeout_s=0.4, connections_max=2, connections_per_address_max=2)])
 async def test_connection_with_a_pending_call_is_not_evicted(node: LoneNode, server_url: str) -> None:
     """Two long polls reach the connection limit. A third connection is refused, and the polls continue."""
@@ -304,6 +305,7 @@ async def test_connection_with_a_pending_call_is_not_evicted(node: LoneNode, ser
             assert answer.json()["result"] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limits", [Limits(sender_timeout_s=0.5)])
 @pytest.mark.parametrize(
     "sent",
@@ -343,6 +345,7 @@ def test_default_limits_disconnect_a_slow_sender_within_ten_seconds() -> None:
     assert Limits().sender_timeout_s + SWEEP_S < 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limits", [Limits(sender_timeout_s=0.3)])
 async def test_idle_websocket_is_exempt_from_the_sender_timeout(server_url: str) -> None:
     async with aiohttp.ClientSession() as session, session.ws_connect(server_url) as socket_:
@@ -377,6 +380,7 @@ HANDSHAKE = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limits", [Limits(sender_timeout_s=0.5)])
 @pytest.mark.parametrize(
     ("at_once", "again"),
@@ -414,6 +418,7 @@ async def test_slow_websocket_sender_is_disconnected(
     writer.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limits", [Limits(sender_timeout_s=0.5, calls_at_once_max=1)])
 async def test_websocket_under_back_pressure_is_exempt_from_the_sender_timeout(node: LoneNode, server_url: str) -> None:
     poll = {"jsonrpc": "2.0", "id": 0, "method": "poa_getBlocks", "params": [9, 1, 2_000]}

@@ -167,6 +167,7 @@ async def test_a_poll_waits_for_the_next_block(rpc: Caller, node: LoneNode) -> N
     assert await rpc("poa_getBlocks", 2, 4, 1) == []
 
 
+@pytest.mark.slow
 async def test_a_poll_does_not_keep_the_server_from_stopping(node: LoneNode) -> None:
     server = RpcServer(node, ("127.0.0.1", 0))
     host, port = await server.start()

@@ -131,6 +131,7 @@ def test_another_networks_guard_is_refused(path: Path, domain: Domain) -> None:
         GuardFile(path, domain, ADDRESS)
 
 
+@pytest.mark.slow
 @settings(deadline=None)  # a sync may take long
 @given(cut=st.integers(min_value=1, max_value=400))
 def test_a_torn_tail_is_cut_and_only_the_last_record_goes(tmp_path_factory: pytest.TempPathFactory, cut: int) -> None:

@@ -86,6 +86,7 @@ def reachable_by_brute_force(database: Mapping[bytes, bytes], root: bytes) -> se
     return found
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(
     st.lists(st.integers(0, 4), min_size=1, max_size=14), st.integers(1, 16), st.lists(st.integers(0, 4), max_size=4)
@@ -139,6 +140,7 @@ class FailingDatabase:
             self._database.delete([key])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch", [1, 7])
 def test_interrupted_pruning_leaves_a_usable_database_and_finishes_at_the_next_start(
     batch: int, monkeypatch: pytest.MonkeyPatch

@@ -73,6 +73,7 @@ OTHERS = st.dictionaries(st.binary(min_size=1, max_size=3).map(lambda key: b"q" 
 BLOCKS = st.lists(st.tuples(IDS, OTHERS, st.sampled_from(["stored", "lost", "restart", "fill"])), max_size=12)
 
 
+@pytest.mark.slow
 @settings(deadline=None)  # the test's database sorts all its keys for each search
 @given(BLOCKS, st.integers(1, 40), st.lists(st.sampled_from([0, 1, 7]), min_size=1, max_size=3, unique=True))
 def test_index_agrees_with_a_dictionary(
@@ -167,6 +168,7 @@ def test_filters_stay_effective_for_blocks_larger_than_a_run(again: bool) -> Non
     assert database.searched < 100
 
 
+@pytest.mark.slow
 def test_index_works_with_several_groups_of_runs() -> None:
     database = CountingDatabase()
     index = RecordIndex(database, run_keys=2)

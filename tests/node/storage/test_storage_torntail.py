@@ -55,6 +55,7 @@ def test_any_damage_to_the_last_batch_is_cut_off(written: tuple[Path, list[int]]
         assert ends_early or torn == log[:end]
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(data=st.data())
 def test_damage_before_the_last_batch_is_no_torn_tail(written: tuple[Path, list[int]], data: st.DataObject) -> None:

@@ -91,6 +91,7 @@ def ended(network: Board) -> Board:
     return network
 
 
+@pytest.mark.slow
 def test_two_trustees_count_without_waiting_and_the_third_does_no_work(ended: Board) -> None:
     assert ended.run(1, 2, 3) == 0
     assert ended.verified() == [(2, 1), (3, 2), (2, 3), (3, 3)]
