@@ -25,7 +25,7 @@ from gateway.elections.endings import Endings, mark_account
 from gateway.elections.keys import ElectionKeys
 from gateway.elections.prerequisites import Prerequisites
 from gateway.elections.registry import Elections
-from gateway.outbox.disk import FileLock
+from gateway.outbox.disk import FileLock, shut_out_first_release
 from gateway.outbox.journal import Journal, Storage
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Sender
@@ -44,7 +44,7 @@ from serving.fairness import Budget
 from serving.forks import Forks
 from serving.logs import fields
 from serving.stopping import StopSignal
-from serving.tasks import BackgroundTasks, cancel_and_wait, wait_at_most
+from serving.tasks import BackgroundTasks, cancel_and_wait, in_thread, wait_at_most
 
 log = logging.getLogger(__name__)
 
@@ -180,6 +180,8 @@ class Gateway:
             await self.anchors.start()
             self._tasks.spawn(self._maintain_periodically(), forever=True)
             self._tasks.spawn(self.concerns.run(), forever=True)
+            if self._genesis.rules == 1:
+                self._tasks.spawn(self._await_later_rules())
             endings = Endings(self.chain, self.follower, self._state, self.elections, self.outbox, self.address)
             self._tasks.spawn(endings.run(), forever=True)
         self.outbox.delivery.start()
@@ -290,6 +292,19 @@ class Gateway:
                 log.log(importance, "level %d: %s%s", level, meaning, changed, extra=extra)
                 before, said = level, meaning
             await wait_at_most(1.0, self.pool.changed())
+
+    async def _await_later_rules(self) -> None:
+        """Once version 1 of the rules has ended, keep release 1.0.0 from this folder."""
+        read_at = None
+        while True:
+            with contextlib.suppress(NoValidator, OSError):  # the level reports both
+                if (height := self.follower.head.header.number) != read_at:
+                    await self.elections.read_rules()
+                    read_at = height
+                if self.elections.rules.version > 1:
+                    await in_thread(shut_out_first_release, self.config.journal)
+                    return
+            await asyncio.sleep(SAVE_INTERVAL_S)
 
     async def _maintain_periodically(self) -> None:
         while True:

@@ -229,11 +229,16 @@ class Elections:
         """Return the total number of elections, and up to `limit` elections starting at `first`. Raises NoValidator."""
         return await self._chain.election_page(first, limit, self._state.elections)
 
+    async def read_rules(self) -> None:
+        """Learn whether newer rules are in force by now. Raises NoValidator."""
+        if self._state.rules < NEWEST:
+            version = await self._chain.rules_version()
+            self._state.rules = max(self._state.rules, version)
+
     async def _read(self, id_: int) -> ProvenElection | None:
         height = self._follower.head.header.number
         try:
-            if self._state.rules < NEWEST:  # newer rules may be in force by now
-                self._state.rules = max(self._state.rules, await self._chain.rules_version())
+            await self.read_rules()
             election = self.known(id_)
             if election is None or self._heights.get(id_) != height:
                 election = await self._chain.election(id_, election)
