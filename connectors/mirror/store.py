@@ -8,6 +8,9 @@ from connectors.mirror.rows import Rows
 from light.publication import Published
 
 VERSION = 3  # version of the tables; a change needs a new database
+# The same tables, once the validators have decided on later rules. Release 1.0.0 refuses this number. It would count
+# every election by version 1 of the rules.
+VERSION_WITH_LATER_RULES = 4
 # Columns that came after release 1.0.0: table, name and type. A mirror adds those that its database lacks.
 LATER_COLUMNS = (
     ("elections", "rules_version", "integer NOT NULL DEFAULT 1"),
@@ -58,7 +61,7 @@ class MirrorStore(Protocol):
 def check_origin(found: tuple[int, int, bytes], domain: Domain) -> None:
     """Raise MirrorError unless the database's version, chain id and genesis hash (`found`) match this mirror."""
     version, *network = found
-    if version != VERSION:
+    if version not in (VERSION, VERSION_WITH_LATER_RULES):
         raise MirrorError(
             f"the tables have version {version}, but this program needs {VERSION}: mirror into a new database"
         )
