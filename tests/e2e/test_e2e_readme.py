@@ -62,7 +62,6 @@ def test_readme_commands_work(cluster: Cluster) -> None:
     assert (results["total"], results["verified"]) == (1, True)
     assert anchor["status"] in ("pending", "processing", "completed")
     assert "validator-3" in next(output for line, output in outputs.items() if line.endswith("status"))
-    cluster.verb("resume", "gateway")
     until(lambda: all(row["healthy"] for row in cluster.status().values()), 60, "all five are well again")
 
 
@@ -86,3 +85,9 @@ def test_readme_still_has_the_commands_that_other_tests_cover() -> None:
     assert set(commands()) >= ELSEWHERE
     assert command("up")[-1] == "up"
     assert build_parser().parse_args(BENCH.split()[1:]).clients == 2048
+
+
+def test_each_kind_of_user_finds_a_first_command_on_two_screens() -> None:
+    top = "\n".join((ROOT / "README.md").read_text().splitlines()[:60])
+    for first in ("make up", "docker compose up", "/api/votes/submit", "w3.eth.get_block", "psephos kill"):
+        assert first in top
