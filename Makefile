@@ -4,7 +4,7 @@
 #   ARGS="--validators 4"         arguments for the command, such as `psephos up`
 #   TESTS="tests/merkle -k log"   arguments for pytest
 .PHONY: bench-targets bench-peers help up down status check test test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz sbom compose clean environment environment-dev
-.PHONY: test-all
+.PHONY: test-all test-upgrade
 .DEFAULT_GOAL := help
 # With this variable, which many images set, each process would compile our code anew at each start.
 unexport PYTHONDONTWRITEBYTECODE
@@ -21,6 +21,7 @@ help:
 	@echo "make test-evm      all of Ethereum's public state tests, and random contracts compared with its specification: half a minute"
 	@echo "make test-netns    partitions between real processes (needs root, ip and iptables)"
 	@echo "make test-power    cut the power of real processes and after commands (needs FUSE; SHORT=1 for a part)"
+	@echo "make test-upgrade  replace the processes of a running network of release 1.0.0, and change its rules (needs git)"
 	@echo "make test-kubernetes  the Helm chart on a real cluster, while pods and hosts die (needs kubectl and helm)"
 	@echo "make test-long     kill a validator at each disk sync, and kill processes 200 times (15 minutes)"
 	@echo "make sim      simulate whole networks with faults, from new seeds (or ARGS='--seeds 1000 --from 0')"
@@ -79,6 +80,9 @@ test-netns: environment-dev
 test-power: environment-dev
 	.venv/bin/python -m tests.power.disk
 	.venv/bin/pytest -m "power$(if $(SHORT), and not long)" tests/power $(TESTS)
+
+test-upgrade: environment-dev
+	.venv/bin/pytest -s -m upgrade tests/e2e/test_e2e_upgrade.py $(TESTS)
 
 test-kubernetes: environment-dev
 	.venv/bin/python -m tests.kubernetes.run $(ARGS)

@@ -13,6 +13,7 @@ _COMMANDS = {
     "states": "make test-evm",
     "netns": "make test-netns",
     "power": "make test-power",
+    "upgrade": "make test-upgrade",
     "slow": "make test-all",
 }
 _OTHERS = "test-clients, test-kubernetes, fuzz, search and mutants"

@@ -1,0 +1,300 @@
+"""Upgrades a running network of the real release 1.0.0 under load. It also goes back, in time and too late."""
+
+import json
+import re
+import sqlite3
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+from uuid import UUID
+
+import httpx
+import pytest
+
+from tests.support.kept_network import CHOOSE, TREES, done
+from tests.support.organiser import Organiser, in_process
+from tests.support.processes import ROOT, Cluster, until
+from tests.support.publishing import KEY
+from tests.support.releases import CHECKOUT, WITHIN_S, Release, Services, install_release
+
+pytestmark = [
+    pytest.mark.upgrade,
+    pytest.mark.timeout(1200),
+    pytest.mark.skipif(sys.version_info >= (3, 14), reason="NOT RUN: release 1.0.0 needs Python 3.11 to 3.13"),
+]
+
+LOAD, BACKEND, RANKED, EARLIER, LATER = range(11, 16)
+VALIDATORS = ("validator-1", "validator-2", "validator-3")
+
+
+def say(step: str) -> None:
+    print(time.strftime("%X"), step, flush=True)  # noqa: T201
+
+
+def wait(what: str, condition: Callable[[], object]) -> None:
+    """Wait for a condition that asks a process which may still be starting."""
+
+    def holds() -> bool:
+        with suppress(httpx.TransportError, sqlite3.OperationalError):
+            if condition():
+                return True
+        time.sleep(0.2)
+        return False
+
+    until(holds, WITHIN_S, what)
+
+
+def contents(folder: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+class Upgrade:
+    """A network with every kind of process, and all that it has acknowledged."""
+
+    def __init__(self, cluster: Cluster, folder: Path, old: Release) -> None:
+        self.cluster, self.folder, self.old, self.data = cluster, folder, old, cluster.data_dir
+        self.services, self.api = Services(self.data / "logs"), Organiser(cluster, LOAD)
+        self.votes = self.anchors = self.rankings = 0
+        self._has_inherited: set[Release] = set()  # the releases that have taken over a journal with pending records
+        self.documents: list[tuple[str, ...]] = []  # the commands that verify them
+        self.nodes = dict(zip(VALIDATORS, cluster.rpc_urls, strict=True)) | {"trustee": cluster.rpc_url(16)}
+
+    def begin(self, public_url: str) -> None:
+        """Make and start the network with the old release. No secret election is counted without the trustee's node."""
+        data, folder, port, where = self.data, self.folder, self.cluster.first_port, ("--data-dir", self.data)
+        self.old.run("init", *self.cluster.up_arguments[1:], "--dev")
+        joins = "--genesis", data / "genesis.json", "--bootnode", f"http://127.0.0.1:{port + 15}"
+        ports = "--rpc-port", port + 16, "--p2p-port", port + 18
+        said = self.old.run("trustee", "init", "--folder", data / "trustee", *joins, *ports)
+        (folder / "confirmed").touch()
+        (folder / "publisher.key").touch(0o600)
+        (folder / "publisher.key").write_text("0x" + KEY.secret.hex())
+        (folder / "publish.toml").write_text(
+            f'endpoints = ["{public_url}"]\nchain_id = 137\ninterval_s = 2\ngateways = ["{self.cluster.gateway_url}"]\n'
+        )
+        commands: dict[str, tuple[object, ...]] = {
+            **{name: (name, "--config", data / name / f"{name}.toml") for name in ("bootnode", "gateway")},
+            **{name: ("node", "--config", data / name / "node.toml") for name in self.nodes},
+            "mirror": ("mirror", f"sqlite:///{folder}/mirror.db", *where),
+            "publisher": ("publish", "--config", folder / "publish.toml", *where),
+        }
+        for name, words in commands.items():
+            self.services.lines[name] = "-m", "psephos", *words
+            self.services.start(name, self.old)
+        for name in VALIDATORS:
+            self.await_work(name, self.old)
+        wait("the first key", lambda: "Key 1 is in force" in in_process(self.cluster, "trustees", "list"))
+        members = self.cluster.call(1, "poa_status")["address"], *re.findall(r"^  (0x[0-9a-f]{40})$", said, re.M)
+        self.old.run("trustees", "propose", *members, *where)
+        wait("the trustees' key", lambda: "Key 2 is in force" in in_process(self.cluster, "trustees", "list"))
+        wait("the gateway is ready", lambda: self.api.get("/ready?max_level=2").is_success)
+        for id_ in (LOAD, BACKEND):
+            done(self.api.post("/api/elections", election_id=id_, **CHOOSE), 201)
+        question = CHOOSE | {"type": "rank", "method": "schulze"}
+        Organiser(self.cluster, RANKED).create(options=None, questions=[question])
+        program = ROOT / "tests" / "support" / "voting_backend.py"
+        self.services.lines["backend"] = program, data / "client.toml", BACKEND, folder / "confirmed"
+        self.services.start("backend", self.old)
+
+    def acknowledge(self, path: str, **body: Any) -> httpx.Response:
+        """Send a record until a gateway answers. It is never sent again, so nothing hides its loss."""
+        url, deadline = self.cluster.gateway_url + path, time.monotonic() + WITHIN_S
+        while time.monotonic() < deadline:
+            with suppress(httpx.TransportError):
+                answer = self.cluster.http.post(url, json=body, headers={"prefer": "wait=0"})
+                if answer.status_code != 503:
+                    assert answer.is_success, answer.text
+                    return answer
+            time.sleep(0.2)
+        raise AssertionError(f"no gateway takes {body}")
+
+    def vote(self, election: int, number: int, **ballot: Any) -> httpx.Response:
+        ids = {"election_id": election, "voter_id": f"voter {number}", "transaction_id": f"t{number}"}
+        return self.acknowledge("/api/votes/submit", **ids, **ballot)
+
+    def rank(self) -> httpx.Response:
+        """Cast a secret ranked ballot. Two of three put the elm first."""
+        self.rankings += 1
+        ranks = (2, 3, 1) if self.rankings % 3 else (1, 2, 3)
+        return self.vote(RANKED, self.rankings, answers=[dict(zip(TREES, ranks, strict=True))])
+
+    @contextmanager
+    def load(self) -> Iterator[None]:
+        """Send votes and anchors meanwhile, in bursts."""
+        stop = threading.Event()
+
+        def send() -> None:
+            while not stop.wait(0.4):
+                for _ in range(3):
+                    for choice in range(len(TREES)):
+                        self.vote(LOAD, self.votes, choice=choice)
+                        self.votes += 1
+                batch = str(UUID(int=self.anchors + 1))
+                self.acknowledge("/v1/anchor", batch_id=batch, merkle_root="ab" * 32, product_count=7)
+                self.anchors += 1
+
+        with ThreadPoolExecutor(1) as thread:
+            sending = thread.submit(send)
+            try:
+                yield
+            finally:
+                stop.set()
+            sending.result()
+
+    def mirrored(self, query: str, file: str = "mirror.db") -> list[Any]:
+        with closing(sqlite3.connect(self.folder / file, timeout=WITHIN_S)) as database:
+            return database.execute(query).fetchall()
+
+    def confirmed(self) -> int:
+        """The number of votes that `BlockchainClient` has confirmed."""
+        return len((self.folder / "confirmed").read_text().split())
+
+    def await_work(self, name: str, release: Release) -> None:
+        """Wait until a process that was just started does its work."""
+        http, height = self.cluster.http, self.cluster.height(2)
+        if name in self.nodes:
+            wait(f"{name} is ready", lambda: http.get(f"{self.nodes[name]}/ready").is_success)
+            status = http.post(self.nodes[name], json={"jsonrpc": "2.0", "id": 1, "method": "poa_status"}).json()
+            assert (status["result"]["rules"]["newest"] == "0x1") == (release is self.old)
+        elif name == "gateway":
+            votes = self.votes
+            wait("the gateway delivers", lambda: self.api.results().get("total", 0) > votes)
+        elif name == "mirror":
+            wait("the mirror goes on", lambda: self.mirrored(f"SELECT 1 FROM blocks WHERE number > {height}"))
+        elif name == "publisher":
+            files = self.folder / "publications"
+            wait("a new block is published", lambda: any(int(one.stem) > height for one in files.glob("*.json")))
+        elif name == "backend":
+            before = self.confirmed()
+            wait("the backend votes", lambda: self.confirmed() > before)
+        else:
+            wait("the bootnode answers", lambda: http.get(f"{self.cluster.rpc_url(15)}/health").is_success)
+
+    def replace(self, release: Release, *names: str) -> None:
+        """Replace processes one at a time, each followed by a ranked ballot."""
+        for name in names:
+            say(f"{name} goes to {release.name}")
+            if name == "gateway" and release not in self._has_inherited:
+                self._has_inherited.add(release)
+                self.stop_with_pending_ballots()
+            else:
+                self.services.stop(name)
+            self.services.start(name, release)
+            self.await_work(name, release)
+            self.rank()
+
+    def stop_with_pending_ballots(self) -> None:
+        """Stop the gateway with records that only its journal has. A validator that ran would have them, too."""
+        for name in VALIDATORS:
+            self.services.stop(name)
+        anchors = self.anchors
+        assert done(self.rank(), 202)["status"] == "pending"
+        wait("more records are pending", lambda: self.anchors > anchors + 1)
+        self.services.stop("gateway")
+        for name in VALIDATORS:
+            self.services.start(name, self.services.releases[name])
+        for name in VALIDATORS:
+            self.await_work(name, self.services.releases[name])
+
+    def keep(self, path: str, *command: str) -> None:
+        """Save a document, which `command` must verify at the end."""
+        wait(f"{path} is served", lambda: self.api.get(path).status_code == 200)
+        (file := self.folder / f"document-{len(self.documents)}").write_bytes(self.api.get(path).content)
+        self.documents.append((*command, str(file), "--genesis", str(self.data / "genesis.json")))
+
+    def keep_receipts(self) -> None:
+        for query in (f"{LOAD}&choice=1", f"{LOAD}&choice=1&checkpoint=published", RANKED):
+            self.keep(f"/api/votes/receipt?transaction_id=t1&election_id={query}", "verify")
+        self.keep(f"/v1/anchor/{UUID(int=1)}/receipt", "verify")
+        self.keep(f"/api/elections/{EARLIER}/record", "election", "verify")
+
+    def hold(self, id_: int) -> None:
+        """Hold a whole secret election."""
+        election = Organiser(self.cluster, id_).create()
+        self.vote(id_, 0, choice=1)
+        assert election.count() == [0, 1, 0]
+
+    def change_rules(self) -> None:
+        say("the validators vote for version 2")
+        wait("all are ready", lambda: in_process(self.cluster, "rules").count("  ready") == len(VALIDATORS))
+        assert "decided" in in_process(self.cluster, "rules", "propose", "--rules-version", "2")
+        wait("the rules change", lambda: "version 2 of the rules is in force" in in_process(self.cluster, "rules"))
+        wait("the gateway knows that", (self.data / "gateway" / "journal" / "rules.journal").exists)
+        self.await_work("mirror", CHECKOUT)
+
+    def refuse(self, name: str, reason: str, stored: Callable[[], object]) -> None:
+        """The old release must end with this reason, and leave what is stored. Then the process must work again."""
+        say(f"{name} must not go back")
+        self.services.stop(name)
+        before = stored()
+        said = self.old.run(*self.services.lines[name][2:], code=1)
+        assert (reason in said, "Traceback" in said) == (True, False), said
+        assert stored() == before
+        self.services.start(name, CHECKOUT)
+        self.await_work(name, CHECKOUT)
+
+    def node_state(self) -> object:
+        """The guard, the shares and the head of validator-1, after all its blocks were executed again."""
+        node = self.data / "validator-1"
+        shown = json.loads(in_process(None, "inspect", "--data-dir", str(node), "--verify", "--json"))
+        return shown["head"], (node / "guard").read_bytes(), (node / "trustee.json").read_bytes()
+
+    def tables(self, file: str = "mirror.db") -> list[list[Any]]:
+        names = "mirror", "elections", "options", "ballots", "anchors"
+        return [sorted(self.mirrored(f"SELECT * FROM {name}", file), key=repr) for name in names]
+
+    def check_counts(self) -> None:
+        """Each acknowledged record counts once, on the chain and in the mirror."""
+        (self.folder / "confirmed.stop").touch()
+        assert self.services.running["backend"].wait(WITHIN_S) == 0
+        totals = {LOAD: self.votes, BACKEND: self.confirmed(), RANKED: self.rankings, EARLIER: 1, LATER: 1}
+        for id_, total in totals.items():
+            election = Organiser(self.cluster, id_)
+            result = election.final()
+            assert (result["total"], result["verified"]) == (total, True), result
+            assert election.show()["rules_version"] == (2 if id_ == LATER else 1)
+            self.keep(f"{election.path}/record", "election", "verify")
+        assert [row["count"] for row in self.api.results()["results"]] == [self.votes // 3] * 3
+        (question,) = Organiser(self.cluster, RANKED).results()["questions"]
+        assert (question["order"], question["invalid_count"]) == ([["elm"], ["ash"], ["birch"]], 0)
+        wait("all anchors are final", lambda: self.mirrored("SELECT count(*) FROM anchors") == [(self.anchors,)])
+        self.cluster.verb("mirror", f"sqlite:///{self.folder}/new.db", "--until", "head")
+        wait("the upgraded mirror equals a new one", lambda: self.tables() == self.tables("new.db"))
+        assert dict(self.mirrored("SELECT CAST(election AS integer), count(*) FROM ballots GROUP BY 1")) == totals
+        say(f"{sum(totals.values())} ballots and {self.anchors} anchors count once")
+
+
+def test_a_running_network_is_upgraded_and_loses_nothing(cluster: Cluster, tmp_path: Path, public_url: str) -> None:
+    old = install_release("1.0.0")
+    network = Upgrade(cluster, tmp_path, old)
+    say(f"starting a network of {old.name}; its logs are in {cluster.data_dir / 'logs'}")
+    with closing(network.services):
+        network.begin(public_url)
+        with network.load():
+            network.hold(EARLIER)
+            network.rank()
+            network.keep_receipts()
+            network.await_work("backend", old)
+
+            # Helm and compose keep no order, so each release meets the other one's validators.
+            network.replace(CHECKOUT, "gateway", "mirror", "publisher", "bootnode", *VALIDATORS, "trustee", "backend")
+            network.replace(old, "validator-1", "gateway", "mirror", "publisher")  # one can still go back
+            network.replace(CHECKOUT, "gateway", "mirror", "publisher", "validator-1")
+
+            network.change_rules()
+            network.refuse("validator-1", "run a newer psephos", network.node_state)
+            network.refuse("gateway", "run the newer one", lambda: contents(network.data / "gateway"))
+            network.refuse("mirror", "the tables have version 4", network.tables)
+            network.replace(old, "publisher")  # no rule concerns it
+            network.replace(CHECKOUT, "publisher")
+            network.hold(LATER)
+        network.check_counts()
+        network.keep_receipts()
+        assert [name for name, one in network.services.running.items() if one.poll() is not None] == ["backend"]
+    for command in network.documents:
+        in_process(None, *command)

@@ -1,0 +1,80 @@
+"""Runs each process of a network with a release of its own: an earlier one from the history, or this checkout."""
+
+import shutil
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.support.environments import BUILD, install
+from tests.support.processes import ENVIRONMENT, ROOT
+
+COMMITS = {"1.0.0": "ea1944b77f0014f80d57e5d11bff03f96807aab3"}
+WITHIN_S = 180
+
+
+@dataclass(frozen=True)
+class Release:
+    """An installed psephos."""
+
+    name: str
+    python: Path
+    source: Path
+
+    @property
+    def environment(self) -> dict[str, str]:
+        return ENVIRONMENT | {"PYTHONPATH": str(self.source)}
+
+    def run(self, *words: object, code: int = 0) -> str:
+        """Run `psephos`, check its exit code, and return all that it printed."""
+        line = [str(word) for word in (self.python, "-P", "-m", "psephos", *words)]
+        done = subprocess.run(line, env=self.environment, capture_output=True, text=True, timeout=WITHIN_S, check=False)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+
+CHECKOUT = Release("this checkout", Path(sys.executable), ROOT)
+
+
+def install_release(version: str) -> Release:
+    """Install a release with its own lock file into `build/`, once. Skips the test in a clone without its commit."""
+    commit, git = COMMITS[version], ["git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT)]  # CI runs as root
+    if not shutil.which("git") or subprocess.run([*git, "cat-file", "-e", commit], check=False).returncode:
+        pytest.skip(f"NOT RUN: git finds no commit {commit[:8]} (release {version}) here: run `git fetch --unshallow`")
+    if not (source := BUILD / f"source-{commit[:8]}").is_dir():
+        (unpacked := source.with_suffix(".new")).mkdir(parents=True, exist_ok=True)
+        archive = subprocess.run([*git, "archive", commit], stdout=subprocess.PIPE, check=True).stdout
+        subprocess.run(["tar", "-x", "-f", "-", "-C", unpacked], input=archive, check=True)
+        unpacked.rename(source)
+    return Release(version, install(source / "requirements.lock", f"release-{version}"), source)
+
+
+class Services:
+    """Starts and stops processes by name, as a service manager does. `lines` has the arguments of each one's Python."""
+
+    def __init__(self, logs: Path) -> None:
+        self.lines: dict[str, tuple[object, ...]] = {}
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self.releases: dict[str, Release] = {}  # at each one's last start
+        self._logs = logs
+
+    def start(self, name: str, release: Release) -> None:
+        self.releases[name] = release
+        self._logs.mkdir(exist_ok=True)
+        with (self._logs / f"{name}.log").open("a") as log:
+            print(f"--- {release.name}", file=log, flush=True)
+            line = [str(word) for word in (release.python, "-P", *self.lines[name])]
+            self.running[name] = subprocess.Popen(line, env=release.environment, stdout=log, stderr=log)
+
+    def stop(self, name: str) -> None:
+        assert self.running[name].poll() is None, f"{name} has ended by itself"
+        self.running[name].terminate()
+        self.running[name].wait(WITHIN_S)
+        del self.running[name]
+
+    def close(self) -> None:
+        for process in self.running.values():
+            process.kill()
+            process.wait()

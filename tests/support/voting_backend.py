@@ -1,0 +1,33 @@
+"""A program that votes through the `BlockchainClient` of any release. Arguments: client.toml, an election, a file.
+
+It appends a line to the file for each confirmed vote. After a restart, it repeats the vote that was not confirmed.
+"""
+
+import asyncio
+import sys
+from pathlib import Path
+
+from gateway.blockchain_client import BlockchainClient, NoValidator, Unavailable
+
+
+async def vote(client: BlockchainClient, election: int, voter: str) -> bool:
+    await asyncio.sleep(0.5)
+    try:
+        return (await client.submit_vote(voter, election, "c2VhbGVk", voter))["status"] == "confirmed"
+    except (NoValidator, Unavailable):
+        return False
+
+
+def main(config: Path, election: int, confirmed: Path) -> None:
+    client = BlockchainClient(config=config)
+    while not confirmed.with_suffix(".stop").exists():
+        voter = f"backend-{len(confirmed.read_text().split())}"
+        while not asyncio.run(vote(client, election, voter)):
+            continue
+        with confirmed.open("a") as file:
+            file.write(f"{voter}\n")
+    asyncio.run(client.close())
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), int(sys.argv[2]), Path(sys.argv[3]))
