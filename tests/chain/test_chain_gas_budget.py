@@ -166,6 +166,7 @@ def test_small_batches_of_secret_ballots_pay_as_much_for_their_time_as_large_one
         assert budget.excess(in_block(batch_of(chain, id_, (ballots * 6)[:count]))) <= 1, f"{count} ballots"
 
 
+@pytest.mark.slow
 def test_no_proof_is_checked_for_a_call_that_will_not_pay(chain: CostlyChain, monkeypatch: pytest.MonkeyPatch) -> None:
     made, checked = batch_of(chain, SCHEDULED, chain.packed_ballots(SCHEDULED, 4)), list[object]()
     monkeypatch.setattr(proofs, "check_ballots", lambda *arguments: checked.append(arguments))

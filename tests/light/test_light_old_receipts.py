@@ -89,6 +89,7 @@ def test_independent_checkers_name_the_tracker_and_its_limit(
     assert "may have replaced" in said
 
 
+@pytest.mark.slow
 def test_independent_checkers_support_checkpoints(outsider: Model, cases: dict[str, Case]) -> None:
     assert outsider(cases["checkpoint own"])[0]
     assert outsider(cases["checkpoint set"])[0]
@@ -97,6 +98,7 @@ def test_independent_checkers_support_checkpoints(outsider: Model, cases: dict[s
     assert "checkpoint" in said
 
 
+@pytest.mark.slow
 def test_independent_checkers_refuse_another_genesis(outsider: Model, cases: dict[str, Case]) -> None:
     holds, said = outsider(cases["another network"])
     assert not holds
@@ -104,6 +106,7 @@ def test_independent_checkers_refuse_another_genesis(outsider: Model, cases: dic
 
 
 @pytest.mark.parametrize("name", sorted(FORGERIES))
+@pytest.mark.slow
 def test_independent_checkers_refuse_forgeries(outsider: Model, cases: dict[str, Case], name: str) -> None:
     one, receipt = forged(FORGERIES[name][1])
     with pytest.raises(InvalidReceipt):
