@@ -6,9 +6,14 @@ that input to tests/data/fuzz/TARGET/, so that the test suite runs it as a regre
 """
 
 import argparse
+import contextlib
+import io
+import multiprocessing
+import os
 import secrets
 import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -36,16 +41,18 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--seed", type=int, default=secrets.randbelow(2**31) + 1, help="default: a new one")
     parser.add_argument("--no-properties", action="store_true", help="skip the property tests, as --target does")
     parser.add_argument("--play", type=Path, metavar="FILE", help="run --target once with this file as input")
-    parser.add_argument("--inside", help=argparse.SUPPRESS)  # set in the process that runs libFuzzer
     options = parser.parse_args(arguments)
     names = tuple(options.target or NAMES)
-    if options.inside:
-        return _fuzz_inside(options.inside, options.folder, options.seconds, options.seed)
     if options.play:
         _targets()[names[0]].check(options.play.read_bytes())
         console.print(f"{names[0]}: {options.play} passes")
         return 0
     console.print(f"seed {options.seed}; to use it again: --seed {options.seed}")
+    import atheris
+
+    rooms = ["merkle", "chain", "light", "node", "bootnode", "gateway"]
+    with contextlib.redirect_stderr(io.StringIO()), atheris.instrument_imports(include=rooms):  # it names each module
+        _targets()  # once for all targets, since it takes longer than a short run
     crashed = [name for name in names if not _fuzz(name, options.folder, options.seconds, options.seed)]
     if crashed:
         console.print(f"crashed: {', '.join(crashed)}; the bytes are in {options.folder}, named after their target")
@@ -64,13 +71,17 @@ def _properties_hold(seed: int) -> bool:
 def _fuzz(name: str, folder: Path, seconds: int, seed: int) -> bool:
     """Run one target in a separate process, since libFuzzer ends the process that it runs in."""
     began = time.monotonic()
-    options = ["--inside", name, "--folder", str(folder), "--seconds", str(seconds), "--seed", str(seed)]
-    command = [sys.executable, "-m", "tests.fuzz.run", *options]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    last = [line for line in done.stderr.splitlines() if line.startswith("Done ")]
+    with tempfile.TemporaryFile() as output:
+        arguments = (name, folder, seconds, seed, output.fileno())
+        process = multiprocessing.get_context("fork").Process(target=_fuzz_inside, args=arguments)
+        process.start()
+        process.join()
+        output.seek(0)
+        said = output.read().decode(errors="replace")
+    last = [line for line in said.splitlines() if line.startswith("Done ")]
     console.print(f"{name:12} {time.monotonic() - began:6.0f} s  {last[-1] if last else 'did not finish'}")
-    if done.returncode != 0 or not last:
-        console.print(done.stdout[-2_000:], done.stderr[-6_000:], sep="\n")
+    if process.exitcode != 0 or not last:
+        console.print(said[-8_000:])
         return False
     return True
 
@@ -84,11 +95,12 @@ def _targets() -> "dict[str, Target]":
     return TARGETS | RPC_TARGETS | SECRET_TARGETS
 
 
-def _fuzz_inside(name: str, folder: Path, seconds: int, seed: int) -> int:
+def _fuzz_inside(name: str, folder: Path, seconds: int, seed: int, output: int) -> None:
     import atheris
 
-    with atheris.instrument_imports(include=["merkle", "chain", "light", "node", "bootnode", "gateway"]):
-        target = _targets()[name]
+    os.dup2(output, 1)
+    os.dup2(output, 2)
+    target = _targets()[name]
     corpus = folder / name
     corpus.mkdir(parents=True, exist_ok=True)
     for position, example in enumerate(target.seeds()):
@@ -96,7 +108,6 @@ def _fuzz_inside(name: str, folder: Path, seconds: int, seed: int) -> int:
     limits = [f"-seed={seed}", f"-max_total_time={seconds}", "-timeout=10", "-rss_limit_mb=2048", "-max_len=8192"]
     atheris.Setup([sys.argv[0], str(corpus), f"-artifact_prefix={folder}/{name}-", *limits], target.check)
     atheris.Fuzz()
-    return 0
 
 
 if __name__ == "__main__":
