@@ -208,7 +208,7 @@ def test_the_form_refuses_what_cannot_be_ranked_in_secret(network: Cluster, open
 
     def faults() -> str:
         found: str = form.evaluate(
-            "[...document.querySelectorAll(':invalid')].map((one) => one.validationMessage).join('')"
+            "[...document.querySelectorAll(':invalid:not([form=copy])')].map((one) => one.validationMessage).join('')"
         )
         return found
 
