@@ -200,8 +200,12 @@ def scan(data: bytes, name: str) -> Scan | None:
     link = start.link
     for position, (body, stored) in enumerate(frames):
         link = next_link(link, body)
-        if link != stored:
+        if link == stored:
+            continue
+        # The checksum does not cover the link. If the last write was torn there, its body is whole, and is kept.
+        if position < len(frames) - 1 or any(byte not in (0, right) for byte, right in zip(stored, link, strict=True)):
             raise JournalCorrupt(f"journal segment {name} is broken: frame {position} does not follow the previous one")
+        frames[position] = body, link
     return Scan(start, tuple(frames))
 
 

@@ -20,10 +20,12 @@ from gateway.outbox.format import (
     JournalCorrupt,
     Rejected,
     Settled,
+    Start,
     decode_body,
     encode_accepted,
     encode_rejected,
     encode_settled,
+    encode_start,
     frame,
     scan,
 )
@@ -258,9 +260,17 @@ def test_missing_swapped_and_foreign_segments_are_refused(tmp_path: Path) -> Non
     assert len(replay_folder(tmp_path, DOMAIN, Disk()).records) == 12
 
 
-def test_a_reordered_frame_breaks_the_chain() -> None:
-    from gateway.outbox.format import Start, encode_start
+def test_a_write_that_is_torn_inside_its_link_keeps_its_record() -> None:
+    start, link = frame([encode_start(Start(DOMAIN, 0, 0, 3, bytes(32)))], bytes(32), 0)
+    one, link = frame([ballot_event(make_ballot(1), 1)], link, 3)
+    two, _ = frame([ballot_event(make_ballot(2), 2)], link, 3)
+    for lost in range(1, 33):
+        assert scan(start + one[:-lost] + bytes(lost), "x") == scan(start + one, "x")
+    with pytest.raises(JournalCorrupt, match="frame 1 does not follow"):
+        scan(start + one[:-8] + bytes(8) + two, "x")
 
+
+def test_a_reordered_frame_breaks_the_chain() -> None:
     start, link = frame([encode_start(Start(DOMAIN, 0, 0, 3, bytes(32)))], bytes(32), 0)
     one, link_one = frame([ballot_event(make_ballot(1), 1)], link, 3)
     two, _ = frame([ballot_event(make_ballot(2), 2)], link_one, 3)
