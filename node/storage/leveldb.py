@@ -12,7 +12,7 @@ from typing import Any
 
 from chain.errors import OperatorError
 from chain.formats import FORMAT, UNNUMBERED, check_format
-from node.storage.torntail import cut_torn_tail
+from node.storage.torntail import cut_torn_tail, without_last_edit
 from serving.files import SHARED, delete, make_folder, sync_folder, write_atomically
 
 try:
@@ -220,13 +220,29 @@ def _open(path: Path) -> plyvel.DB:
     )
     try:
         return open_()
-    except plyvel.CorruptionError:
+    except plyvel.CorruptionError as error:
         if _is_unborn(path):
             log.warning("the first start left the database %s unfinished and empty: it is made anew", path)
             delete(path / "CURRENT")
             return open_()
         cut = sum(map(cut_torn_tail, [*_logs(path)[-1:], *path.glob("MANIFEST-*[0-9]")]))
-        if not cut:
+        if cut:
+            log.warning("the end of the database %s was torn: removed %d bytes of an unfinished write", path, cut)
+        if "missing files" not in str(error):
+            if not cut:
+                raise
+            return open_()
+        # A MANIFEST's last edit can reach the disk before the name of the table that it adds. That edit was not
+        # synced, so LevelDB has not yet deleted the files from which it made the table. It checks that they are there.
+        manifest = path / (path / "CURRENT").read_text().strip()
+        whole, earlier = manifest.read_bytes(), without_last_edit(manifest)
+        if earlier is None:
             raise
-        log.warning("the end of the database %s was torn: removed %d bytes of an unfinished write", path, cut)
-        return open_()
+        write_atomically(manifest, earlier)
+        try:
+            database = open_()
+        except plyvel.Error:
+            write_atomically(manifest, whole)
+            raise error from None
+        log.warning("a power cut interrupted the database %s while it added a table: that step is undone", path)
+        return database

@@ -61,6 +61,13 @@ def cut_torn_tail(path: Path) -> int:
     return len(data) - end
 
 
+def without_last_edit(manifest: Path) -> bytes | None:
+    """A MANIFEST's bytes before its last batch. None if the log that they need is gone. Raises OSError."""
+    data = manifest.read_bytes()
+    end = find_torn_tail(data[:-1])
+    return data[:end] if end and _has_log(manifest.parent, data[:end]) else None
+
+
 def find_torn_tail(data: bytes) -> int | None:
     """The offset of the log's last batch if it is damaged. None if the log is intact or is damaged earlier."""
     position = batch = 0

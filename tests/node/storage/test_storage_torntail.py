@@ -158,3 +158,26 @@ async def test_corruption_found_at_runtime_stops_the_node_with_advice(flushed: t
         with pytest.raises(DatabaseError, match=remedy):
             await watch
     database.close()
+
+
+@pytest.mark.parametrize("has_log", [True, False])
+def test_a_missing_table_is_made_anew_only_while_its_log_exists(tmp_path: Path, has_log: bool) -> None:
+    folder = tmp_path / "chain"
+    database = LevelDB(folder)
+    database.write({b"key": b"value"})
+    log = max(folder.glob("*.log"))
+    logged = log.read_bytes()
+    database.compact()
+    database.close()
+    (table,), (manifest,) = folder.glob("*.ldb"), folder.glob("MANIFEST-*")
+    table.unlink()
+    before = manifest.read_bytes()
+    if has_log:
+        log.write_bytes(logged)
+        database = LevelDB(folder)
+        assert database.get(b"key") == b"value"
+        database.close()
+    else:
+        with pytest.raises(DatabaseError, match="missing files"):
+            LevelDB(folder)
+        assert manifest.read_bytes() == before
