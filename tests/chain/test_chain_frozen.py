@@ -17,7 +17,7 @@ ROOT = Path(__file__).resolve().parents[2]
 DECLARED = Path(__file__).with_name("executing.txt")
 FIRST_MODULES = ("chain.execution", "chain.genesis", "chain.finality", "chain.override")
 # For each released version: how many parameters `Rules` had then, and a digest of their values. Never change a line.
-RELEASED = {1: (10, "577ae026f4e8")}
+RELEASED = {1: (10, "577ae026f4e8"), 2: (17, "ef148145483c")}
 # A parameter that came after a release is off in that version: False, 0 or None. These are the exceptions.
 ON_BEFORE = {"validators_create": True}
 

@@ -110,6 +110,21 @@ def test_trustees_are_kept_until_their_last_election_has_ended(version: int) -> 
     assert not trustees.is_trustee(chain.state(), TRUSTED[0].address)
 
 
+@both_versions
+def test_a_registrar_releases_the_trustees_of_a_lapsed_election_once(version: int) -> None:
+    chain = SecretChain(version)
+    chain.propose(KEYS[:2])
+    chain.make_key()
+    chain.create(1)
+    for key in KEYS[:2] * trustees.RECENT_CEREMONIES:
+        chain.send(key, TRUSTEES, "propose", [GATEWAY.address], 1)
+    election = chain.stored()
+    chain.now = election.closes_at + election.delivery_grace_s
+    assert chain.send(GATEWAY, ELECTIONS, "delivered", 1, election.closes_at).succeeded == (version == 2)
+    assert chain.refusal(GATEWAY, ELECTIONS, "delivered", 1, election.closes_at)[0] == "ElectionNotOpen"
+    assert (trustees.is_trustee(chain.state(), TRUSTED[0].address), chain.stored()) == (False, election)
+
+
 def test_an_election_keeps_its_version_and_a_call_of_version_1_succeeds_after_the_switch() -> None:
     chain = SecretChain(1)
     chain.propose(KEYS[:2])

@@ -220,13 +220,31 @@ def delivered(call: Call, id_: int, closes_at: int) -> None:
 
     When every registrar with a journal has said so, the election is closed at once. The call names the end, so that it
     cannot close an election that was extended without the registrar's knowledge.
+
+    If the grace of a secret election ran out with too few voters, one such call releases its trustees.
     """
     state, election = call.block.state, require_own(call, id_)
+    released = account_slot(bytes(20), election.base + storage.DELIVERED)  # no sender has this address
+    if _has_lapsed(call, election) and not state.storage(ELECTIONS, released):
+        state.set_storage(ELECTIONS, released, 1)
+        storage.release_trustees(state, election)
+        return
     require_state(call, election, (ElectionState.DELIVERING,))
     if closes_at != election.closes_at:
         raise ABI.revert("OtherEnd", id_, election.closes_at)
     state.set_storage(ELECTIONS, account_slot(call.sender, election.base + storage.DELIVERED), 1)
     ABI.emit(call, "Delivered", id_, call.sender, _end_delivery_if_done(state, election))
+
+
+def _has_lapsed(call: Call, election: Election) -> bool:
+    """Whether an election that keeps its trustees has ended by the time alone, and is never decrypted."""
+    return (
+        election.rules.keeps_trustees
+        and election.is_secret
+        and Flag.DELIVERED not in election.flags
+        and election.state_at(call.block.timestamp) is ElectionState.CLOSED
+        and storage.read_turnout(call.block.state, election).voters < election.ballots_min
+    )
 
 
 def _end_delivery_if_done(state: State, election: Election) -> bool:
