@@ -41,6 +41,7 @@ from gateway.metrics import METRICS, fill
 from gateway.outbox.disk import FileLock, InUse
 from gateway.outbox.format import JournalCorrupt
 from gateway.outbox.journal import open_journal
+from gateway.outbox.outbox import RECENT_MAX
 from gateway.service import Gateway
 from light.logs import Logs
 from serving.connections import ConnectionGuard, fit_connections
@@ -186,7 +187,8 @@ def run(config_path: Path, log_format: Format | None, load_pages: Callable[[], M
         return 1
     configure(config.name, config.log.level, log_format or config.log.format)
     check_libraries()
-    tune_interpreter(gc_threshold=200_000)
+    # A remembered ballot is about five objects. A collection that these set off frees nothing, and takes 0.2 s.
+    tune_interpreter(gc_threshold=10 * RECENT_MAX)
     try:
         uvloop.run(supervise(serve(config, load_pages() if config.pages.enabled else NO_MOUNT)))
     except (OperatorError, InUse, JournalCorrupt) as error:
