@@ -3,8 +3,7 @@
 #   PYTHON=/path/to/python3.11    the interpreter
 #   ARGS="--validators 4"         arguments for the command, such as `psephos up`
 #   TESTS="tests/merkle -k log"   arguments for pytest
-.PHONY: bench-targets bench-peers help up down status check test test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz sbom compose clean environment environment-dev
-.PHONY: test-all test-upgrade
+.PHONY: bench-targets bench-peers help up down status check test test-all test-upgrade test-clients test-pages test-evm test-netns test-power test-kubernetes test-long sim search mutants fuzz sbom compose clean environment environment-dev
 .DEFAULT_GOAL := help
 # With this variable, which many images set, each process would compile our code anew at each start.
 unexport PYTHONDONTWRITEBYTECODE
@@ -88,7 +87,7 @@ test-kubernetes: environment-dev
 	.venv/bin/python -m tests.kubernetes.run $(ARGS)
 
 test-long: environment-dev
-	.venv/bin/pytest -m long tests/e2e
+	.venv/bin/pytest -m long tests/e2e tests/sim $(TESTS)
 
 sim: environment
 	.venv/bin/psephos sim --from $(strip $(shell od -An -N4 -tu4 /dev/urandom)) $(ARGS)

@@ -10,6 +10,7 @@ from cluster.bench.age import NEW_BLOCKS, NEW_ELECTIONS, ROWS
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1800)
 def test_an_old_network_has_every_figure() -> None:
     words = ["bench", "age", "--blocks", "2000", "--elections", "60", "--evm", "--json"]
     done = subprocess.run([sys.executable, "-m", "psephos", *words], capture_output=True, text=True, check=False)

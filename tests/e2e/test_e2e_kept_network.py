@@ -1,4 +1,4 @@
-"""This version opens the network that release 1.0.0 made. If a test here fails, mend the code, never the archive."""
+"""This version opens the network that each release made. If a test here fails, mend the code, never the archive."""
 
 import json
 import tarfile
@@ -13,13 +13,11 @@ from tests.support.processes import ROOT, Cluster, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(420)]
 
-ARCHIVE = ROOT / "tests" / "data" / "release-1.0.0" / "network.tar.xz"
 
-
-@pytest.fixture
-def facts(tmp_path: Path) -> Any:
+@pytest.fixture(params=["1.0.0", "1.1.0"])
+def facts(tmp_path: Path, request: pytest.FixtureRequest) -> Any:
     """Unpacks the archive, so that its network is that of the fixture `cluster`. Returns the answers that it gave."""
-    with tarfile.open(ARCHIVE) as archive:
+    with tarfile.open(ROOT / "tests" / "data" / f"release-{request.param}" / "network.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python before 3.11.4 has no filters
         archive.extractall(tmp_path)
     return json.loads((tmp_path / "facts.json").read_text())

@@ -1,6 +1,6 @@
 """Makes the small network that is kept in tests/data, so that later versions prove that they open it.
 
-Run by hand, once for a release: `python -m tests.support.kept_network tests/data/release-1.0.0/network.tar.xz`.
+Run by hand, once for a release: `python -m tests.support.kept_network tests/data/release-VERSION/network.tar.xz`.
 The archive holds `data` (the stopped network), `backup`, `receipts`, `records` and `facts.json`.
 """
 
@@ -32,6 +32,7 @@ RANK_AND_SCORE = [
     CHOOSE | {"type": "rank", "method": "schulze"},
     CHOOSE | {"type": "rank", "method": "stv", "seats": 2},
     CHOOSE | {"type": "score", "method": "star"},
+    CHOOSE | {"type": "rank", "method": "schulze", "none_of_the_above": 1},
 ]
 STORE = assemble("0 CALLDATALOAD 0 SSTORE  7 0 0 LOG1 STOP")  # stores its input in slot 0, and emits an event
 PENDING_BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
