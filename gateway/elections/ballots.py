@@ -108,7 +108,7 @@ class BallotKind(Kind[Ballot]):
         return 0 if last is None else max(last.record.cast_at, self._later_at.get(voter, 0))
 
     def is_plain(self, entry: Entry[Ballot]) -> bool:
-        """Whether no later ballot here replaces this one, and the chain has not said that it knows it or a later one."""
+        """Whether no ballot here replaces this one, and the chain has not said that it knows it or a later one."""
         if entry.outcome not in ("", "accepted"):
             return False
         election = self._elections.known(entry.record.election)
