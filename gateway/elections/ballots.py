@@ -108,13 +108,8 @@ class BallotKind(Kind[Ballot]):
         return 0 if last is None else max(last.record.cast_at, self._later_at.get(voter, 0))
 
     def is_plain(self, entry: Entry[Ballot]) -> bool:
-        """Whether no ballot here replaces this one, and the chain has not said that it knows it or a later one."""
-        if entry.outcome not in ("", "accepted"):
-            return False
-        election = self._elections.known(entry.record.election)
-        if election is not None and not election.definition.revote:  # saves a slow lookup among all recent voters
-            return True
-        return self._last.get(entry.record[:2]) is entry
+        """Whether a ballot is its voter's latest here, and the chain has not said that it knows it or a later one."""
+        return entry.outcome in ("", "accepted") and self._last.get(entry.record[:2]) is entry
 
     def as_sent(self, ballot: Ballot) -> Ballot:
         """A ballot as it will be sent, as far as that is known. See `contents.completed`."""
