@@ -120,9 +120,23 @@ def test_a_registrar_releases_the_trustees_of_a_lapsed_election_once(version: in
         chain.send(key, TRUSTEES, "propose", [GATEWAY.address], 1)
     election = chain.stored()
     chain.now = election.closes_at + election.delivery_grace_s
+    assert not chain.send(GATEWAY, ELECTIONS, "delivered", 1, 0).succeeded, "gateways send this as a call that fails"
     assert chain.send(GATEWAY, ELECTIONS, "delivered", 1, election.closes_at).succeeded == (version == 2)
     assert chain.refusal(GATEWAY, ELECTIONS, "delivered", 1, election.closes_at)[0] == "ElectionNotOpen"
     assert (trustees.is_trustee(chain.state(), TRUSTED[0].address), chain.stored()) == (False, election)
+
+
+def test_a_late_call_releases_no_trustees_who_must_count_or_were_released() -> None:
+    chain = SecretChain()
+    chain.propose(KEYS[:2])
+    chain.make_key()
+    chain.create(1)
+    chain.cast(*(chain.ballot(voter, [0]) for voter in range(1, 6)))
+    chain.create(2)
+    chain.close(2)
+    chain.now = START + 2 * HOUR
+    for id_ in (1, 2):
+        assert chain.refusal(GATEWAY, ELECTIONS, "delivered", id_, chain.stored(id_).closes_at)[0] == "ElectionNotOpen"
 
 
 def test_an_election_keeps_its_version_and_a_call_of_version_1_succeeds_after_the_switch() -> None:

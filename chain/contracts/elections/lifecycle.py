@@ -225,7 +225,7 @@ def delivered(call: Call, id_: int, closes_at: int) -> None:
     """
     state, election = call.block.state, require_own(call, id_)
     released = account_slot(bytes(20), election.base + storage.DELIVERED)  # no sender has this address
-    if _has_lapsed(call, election) and not state.storage(ELECTIONS, released):
+    if closes_at == election.closes_at and _has_lapsed(call, election) and not state.storage(ELECTIONS, released):
         state.set_storage(ELECTIONS, released, 1)
         storage.release_trustees(state, election)
         return
