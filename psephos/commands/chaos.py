@@ -7,6 +7,7 @@ import secrets
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import cast
 
 import uvloop
 from rich.console import Console
@@ -90,6 +91,10 @@ def run(options: argparse.Namespace) -> int:
             raise CommandError(f"--{name} {value:g}: must be at least {least:g}")
     if options.clients is not None and not 1 <= options.clients <= 200:
         raise CommandError(f"--clients {options.clients}: must be from 1 to 200")
+    if options.attack and options.compose:
+        raise CommandError(
+            "--attack does not work with --compose: Docker hides the attackers' addresses and the p2p ports"
+        )
     console = Console(highlight=False, stderr=options.json)
     if options.plan is not None and {options.duration, options.faults, options.every, options.attack} != {None}:
         raise PlanError("--duration, --faults, --every and --attack do not go with --plan: edit the plan instead")
@@ -158,20 +163,17 @@ def _run_faults(chaos: Chaos, options: argparse.Namespace, plan: Plan, seed: int
 
 def _run_attacks(chaos: Chaos, options: argparse.Namespace, plan: Plan, seed: int, names: Sequence[str]) -> RunResult:
     """Run attacks under load."""
-    if not isinstance(chaos.table, ProcessTable):
-        raise CommandError(
-            "--attack does not work with --compose: Docker hides the attackers' addresses and the p2p ports"
-        )
+    table = cast(ProcessTable, chaos.table)  # `run` has refused --compose
     key = SigningKey(secrets.token_bytes(32))
     target = attack_target_of(chaos.network, chaos.genesis, key.secret)
     if BALLOTS in names:
-        home = chaos.table.folder(chaos.network.of_kind("validator")[0])
+        home = table.folder(chaos.network.of_kind("validator")[0])
         target = replace(target, validator=load_key(home / KEY_FILES["validator"]).secret)
     chaos.print_progress(f"chaos: seed {seed}, {plan.duration_s:g} s, attacks: {', '.join(names)}")
     with contextlib.ExitStack() as stack:
         if OBSERVER in names:
             chaos.print_progress("the validators restart, one after the other, to admit the attacking observer …")
-            stack.enter_context(admitted(key.address, chaos.network, chaos.table))
+            stack.enter_context(admitted(key.address, chaos.network, table))
         runner = AttackRunner(
             Attackers(target), names, options.attack != TOGETHER, plan.duration_s, chaos.print_progress
         )

@@ -15,6 +15,7 @@ from psephos.helpers import elsewhere
     [
         ("host", "status", "`psephos up --data-dir data` makes one"),
         ("host", "status --compose", "needs the command `docker`"),
+        ("host", "chaos --compose --attack all", "--attack does not work with --compose"),
         ("host", "election list", "runs elsewhere, give --gateway URL"),
         ("container", "validators list", "only one process: give --rpc URL"),
         ("container", "status", "the folder of the compose file"),
