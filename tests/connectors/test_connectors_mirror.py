@@ -36,7 +36,7 @@ from psephos.commands.mirror import open_store
 from tests.support.databases import Database
 from tests.support.elections import document, one_of
 from tests.support.gateway_network import Network
-from tests.support.lone_node import ALICE, GATEWAY_KEY, LoneNode
+from tests.support.lone_node import ALICE, GATEWAY_KEY, VALIDATOR_KEYS, LoneNode
 from tests.support.processes import ENVIRONMENT, command
 from tests.support.records import DOMAIN
 
@@ -107,6 +107,25 @@ async def check_roots(database: Database, node: LoneNode, *elections: int) -> No
         for batch, root, count, algorithm in await database.rows(ANCHORS_KEPT)
     ]
     assert root_of(domain, anchors) == state.storage(ANCHORS, ROOT_SLOT)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("network", [{"rules": 1}], indirect=True)
+async def test_tables_are_closed_to_release_1_0_0_by_a_decision_on_rules(network: Network, database: Database) -> None:
+    node = network.node
+
+    async def version_after_copying() -> int:
+        await Mirror(source(network), open_store(database.url), until=node.chain.head.number).run()
+        return int((await database.rows("SELECT version FROM mirror"))[0][0])
+
+    create(node, 1)
+    for key, version in zip(VALIDATOR_KEYS[:2], (3, 4), strict=True):  # the second vote decides
+        node.include(node.call_contract(key, "Validators", "proposeRules", 2, 500))
+        assert await version_after_copying() == version
+    cast(node, [ballot(1)])
+    anchor(node, bytes(range(32)))
+    assert await version_after_copying() == 4
+    await check_roots(database, node, 1)
 
 
 @pytest.mark.slow
