@@ -63,6 +63,10 @@ class NoValidator(RuntimeError):
     """No validator, or too few, gave a usable answer. The message says what each one answered."""
 
 
+class NewerElection(NoValidator):
+    """No validator's answer is usable, because the election keeps rules that this program does not know."""
+
+
 class StatePruned(NoValidator):
     """No validator gave a proof, and at least one says that it has deleted the state that the proof needs."""
 

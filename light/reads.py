@@ -24,7 +24,7 @@ from chain.contracts.trustees import document_parts, group_of, read_ceremony
 from chain.election.state import ElectionState
 from chain.finality import quorum
 from chain.receipt import decode_receipt
-from chain.rules import VERSION_SLOT
+from chain.rules import NEWEST, VERSION_SLOT, UnknownRules
 from chain.secret.ballot import BallotForm, Ciphertext
 from chain.secret.ceremony import trustees_text
 from chain.secret.trustees import (
@@ -41,7 +41,7 @@ from chain.transaction import decode_transaction
 from light.contents import accepted_ballots, read_anchored
 from light.definitions import ProvenElection, ProvenSlots, ProvenTally, read_election, read_tally
 from light.follower import BLOCKS_MAX, Follower
-from light.pool import REVERTED, NoValidator, Pool, Validator
+from light.pool import REVERTED, NewerElection, NoValidator, Pool, Validator
 from light.proofs import (
     FinalBlock,
     NotProven,
@@ -139,7 +139,8 @@ class ChainReader:
         """An election at the verified head; None if it is proven not to exist.
 
         If `known` holds what was proven earlier, only the mutable fields are read.
-        Raises NoValidator if a validator reports the election, but its block does not arrive within HEAD_WAIT_S.
+        Raises NoValidator if a validator reports the election, but its block does not arrive within HEAD_WAIT_S, and
+        its subclass NewerElection.
         """
         loop = asyncio.get_running_loop()
         end_s = loop.time() + HEAD_WAIT_S
@@ -157,6 +158,8 @@ class ChainReader:
 
     async def _document(self, election: Election) -> bytes:
         """Fetch the document of an election's definition, and check it against its proven hash."""
+        if election.version > NEWEST:
+            raise NewerElection(str(UnknownRules(election.version)))
 
         async def ask(validator: Validator) -> bytes:
             (document,) = await self.view_at(validator, ELECTIONS_ABI, "definition", election.id)

@@ -22,7 +22,7 @@ from gateway.timestamps import format_time
 from gateway.views import is_superseded, standing_view, vote_answer
 from light.definitions import ProvenElection
 from light.identifiers import show_election_id
-from light.pool import NoValidator
+from light.pool import NewerElection, NoValidator
 from light.reads import ChainRecord
 from light.records import Ballot, Refusal, same_ballot
 
@@ -108,6 +108,8 @@ async def _election(gateway: Gateway, id_: int, doubt_roll: bool) -> ProvenElect
             async with asyncio.timeout(CREATE_S):
                 await elections.ensure(id_)
             election = await elections.get(id_)
+    except NewerElection as error:  # a stored ballot would wait for an upgrade, while another gateway can take it now
+        raise Unavailable("no-validator", f"This gateway cannot read the election: {error}.") from None
     except (NoValidator, TimeoutError):
         return None
     if election is None:

@@ -5,6 +5,7 @@ import contextlib
 import heapq
 import logging
 from collections import OrderedDict
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 
@@ -18,7 +19,7 @@ from gateway.outbox.outbox import Outbox
 from gateway.problems import Problem
 from light.definitions import ProvenSlots
 from light.follower import JUMP_HEIGHTS, Follower
-from light.pool import NoValidator
+from light.pool import NewerElection, NoValidator
 from light.proofs import FinalBlock
 from light.reads import ChainReader
 from light.records import CallRecord, election_call
@@ -145,7 +146,8 @@ class Endings:
         for id_, call in list(islice(self._due.items(), AT_ONCE)):
             self._due.move_to_end(id_)
             if not self._elections.pending_ballots(id_) and not (call is not None and call.pending):
-                await self._report(id_)
+                with suppress(NewerElection):  # it stays due for an upgraded gateway, and must not delay the others
+                    await self._report(id_)
 
     async def _report(self, id_: int) -> None:
         election = await self._elections.get(id_, fresh=True)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import uvloop
 
+from chain.election.definition import InvalidDefinition
 from chain.errors import CommandError, as_command_error
 from connectors.metrics import MIRRORED, serve_metric
 from connectors.mirror.mirror import HEAD, Mirror
@@ -51,7 +52,7 @@ def run(options: argparse.Namespace) -> int:
         file = options.api_key_file
         api_key = None if file is None else api_key_in(file, read_private(file, "the API key"))
         publications = PublicationReader(options.gateway, source.domain, api_key)
-    with as_command_error(MirrorError, StoreUnavailable, prefix="the mirror stopped: "):
+    with as_command_error(MirrorError, StoreUnavailable, InvalidDefinition, prefix="the mirror stopped: "):
         mirror = Mirror(source, store, until=options.until, publications=publications)
         uvloop.run(run_until_stopped(_serve(mirror, options.metrics)))
     return 0

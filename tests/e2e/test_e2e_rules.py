@@ -1,6 +1,7 @@
 """Updates a network under load to a later release, whose validators vote for newer rules. No ballot may be lost."""
 
 import os
+import time
 
 import httpx
 import pytest
@@ -63,3 +64,35 @@ def test_a_network_changes_its_rules_and_loses_no_vote(cluster: Cluster, monkeyp
     url = f"{cluster.gateway_url}/api/votes/results?election_id={ELECTION}"
     total = len(voters.acknowledged) + 1
     until(lambda: httpx.get(url, trust_env=False).json()["total"] == total, 30, f"{total} ballots are counted")
+    monkeypatch.undo()
+    check_programs_that_missed_the_upgrade(cluster)
+
+
+def check_programs_that_missed_the_upgrade(cluster: Cluster) -> None:
+    """They refuse an election of newer rules, and say why. A gateway goes on serving the older elections."""
+
+    def post(path: str, **body: object) -> httpx.Response:
+        return cluster.http.post(f"{cluster.gateway_url}/api/{path}", json=body, headers={"prefer": "wait=20"})
+
+    def get(path: str) -> httpx.Response:
+        return cluster.http.get(f"{cluster.gateway_url}/api/{path}")
+
+    cluster.verb("kill", "gateway")
+    cluster.verb("start", "gateway")
+    newer, end = ELECTION + 1, int(time.time()) + 8
+    made = post("elections", election_id=newer, title="Newer", options=["a", "b"], closes_at=end)
+    assert made.status_code == 201, made.text
+    votes = [{"election_id": id_, "voter_id": "late", "choice": 0} for id_ in (newer, ELECTION)]
+    for answer in (post("votes/submit", **votes[0]), get(f"votes/results?election_id={newer}"), get("elections")):
+        assert answer.status_code == 503, answer.text
+        assert "run a newer psephos that knows version 3" in answer.text
+    assert [one["status"] for one in post("votes/batch", votes=votes).json()["results"]] == ["not_taken", "confirmed"]
+    database = f"sqlite:///{cluster.data_dir}/mirror.db"
+    mirror = cluster.psephos("mirror", database, "--data-dir", str(cluster.data_dir), "--until", "head", check=False)
+    assert mirror.returncode == 1
+    assert "run a newer psephos" in mirror.stderr
+    assert "Traceback" not in mirror.stderr
+    # The gateway reports the ends in their order, so it meets the newer election first.
+    until(lambda: time.time() > end + 1, 30, "the newer election has ended")
+    assert post(f"elections/{ELECTION}/close").is_success
+    until(lambda: get(f"elections/{ELECTION}").json()["state"] == "closed", 30, "the older election is closed")
