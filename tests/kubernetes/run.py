@@ -25,15 +25,15 @@ from tests.kubernetes.votes import RATE, Voting
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs" / "KUBERNETES.md"
-# Restarts the validators, one at a time, as a later release that also knows the next version of the rules.
+# Restarts the pods of $kind, one at a time, as a later release that also knows the next version of the rules.
 NEXT_RELEASE = f"""
 {{ cat {shlex.quote(str(ROOT / "tests" / "support" / "next_rules.py"))}; echo 'know_rules(NEXT)'; }} > sitecustomize.py
-kubectl create configmap next-release --from-file=sitecustomize.py
-kubectl patch statefulset/validator --patch 'spec: {{template: {{spec: {{
-  volumes: [{{name: next, configMap: {{name: next-release}}}}],
-  containers: [{{name: validator, env: [{{name: PYTHONPATH, value: "/app:/next"}}],
-    volumeMounts: [{{name: next, mountPath: /next}}]}}]}}}}}}'
-kubectl rollout status statefulset/validator --timeout=5m
+kubectl create configmap next-$kind --from-file=sitecustomize.py
+kubectl patch statefulset/$kind --patch "spec: {{template: {{spec: {{
+  volumes: [{{name: next, configMap: {{name: next-$kind}}}}],
+  containers: [{{name: $kind, env: [{{name: PYTHONPATH, value: '/app:/next'}}],
+    volumeMounts: [{{name: next, mountPath: /next}}]}}]}}}}}}"
+kubectl rollout status statefulset/$kind --timeout=5m
 """
 NEWER_RULES = """
 for n in 1 2; do
@@ -65,7 +65,7 @@ kubectl wait --for=delete pod/gateway-2 --timeout=1m"""
 LEFT_BEHIND = """
 helm uninstall psephos --ignore-not-found --wait
 kubectl delete secret --ignore-not-found validator-keys gateway-keys
-kubectl delete configmap --ignore-not-found next-release
+kubectl delete configmap --ignore-not-found next-validator next-gateway
 kubectl delete pvc --selector app.kubernetes.io/part-of=psephos
 kubectl delete namespace --ignore-not-found org-1 org-2 org-3
 """
@@ -186,10 +186,9 @@ async def run_steps(harness: KubernetesHarness) -> None:
     await harness.votes("all volumes lost, and a backup restored before", 10)
     assert harness.shell(FIRST_TOTAL) == f"{10 * RATE:.0f}", "the backup had all ballots of the first election"
     harness.reclaim_volumes()
-    await harness.votes("rolling restart of the validators", 90, lambda: harness.shell(NEXT_RELEASE))
+    await harness.votes("rolling restart of the validators", 90, lambda: harness.shell(f"kind=validator{NEXT_RELEASE}"))
+    await harness.votes("rolling restart of two gateways", 45, lambda: harness.shell(f"kind=gateway{NEXT_RELEASE}"))
     await harness.votes("newer rules decided, and in force", 45, lambda: harness.shell(NEWER_RULES))
-    restart = "kubectl rollout restart statefulset/gateway && kubectl rollout status statefulset/gateway --timeout=5m"
-    await harness.votes("rolling restart of two gateways", 45, lambda: harness.shell(restart))
     await harness.votes("a host drained, and back after 10 s", 45, lambda: harness.shell(DRAIN))
     harness.shell(ONE_GATEWAY)
     await harness.votes("restart of a single gateway", 45, lambda: harness.shell("kubectl delete pod gateway-1"))
