@@ -74,6 +74,7 @@ def number_of_text(text: str) -> int | None:
     return int(text, 16) if _HEX.fullmatch(text) else None
 
 
+@lru_cache(maxsize=1024)
 def show_election_id(id_: int) -> int | str:
     """Format an election id for JSON.
 
