@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import logging
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -56,6 +57,8 @@ from light.rolls import Voters
 from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
 from merkle.keccak import keccak256
 from serving.workers import compute
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 _Find = Callable[[Any], Awaitable["ChainRecord"]]  # reads a record from the block that a view's answer names
@@ -120,6 +123,7 @@ class ChainReader:
         self._rolls: OrderedDict[int, tuple[Voters, asyncio.Lock]] = OrderedDict()  # the one read longest ago is first
         self._roll_entries = 0  # in all of them
         self._trustees: dict[int, tuple[TrusteeGroup, str]] = {}  # by ceremony
+        self._has_met_newer = False
 
     @property
     def block_time_s(self) -> float:
@@ -159,7 +163,11 @@ class ChainReader:
     async def _document(self, election: Election) -> bytes:
         """Fetch the document of an election's definition, and check it against its proven hash."""
         if election.version > NEWEST:
-            raise NewerElection(str(UnknownRules(election.version)))
+            reason = UnknownRules(election.version)
+            if not self._has_met_newer:
+                self._has_met_newer = True
+                log.error("election %d cannot be read, so its pending records wait: %s", election.id, reason)
+            raise NewerElection(str(reason))
 
         async def ask(validator: Validator) -> bytes:
             (document,) = await self.view_at(validator, ELECTIONS_ABI, "definition", election.id)

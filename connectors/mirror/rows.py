@@ -12,9 +12,10 @@ from uuid import UUID
 
 from chain.block import Header
 from chain.contracts.elections.lifecycle import version_created
+from chain.contracts.elections.storage import parse_paper
 from chain.contracts.proposals import ProposalKind
 from chain.contracts.validators import ABI as VALIDATORS_ABI
-from chain.election.definition import Definition, read_definition
+from chain.election.definition import Definition
 from chain.receipt import TransactionReceipt, decode_receipt
 from chain.transaction import Transaction, decode_transaction
 from light.contents import read_anchored, read_cast, read_roll_change
@@ -176,8 +177,7 @@ class Rows:
             name, arguments = ELECTIONS_ABI.decode_event(event_log) or ("", ())
             if name == "ElectionCreated":  # the event lacks the definition
                 begin, end = ELECTIONS_ABI.tail_bytes(transaction.data, 2)
-                self._add_election(header, arguments[0], transaction.data[begin:end])
-                self.news[arguments[0]].columns["rules_version"] = version_created(event_log.data)
+                self._add_election(header, arguments[0], transaction.data[begin:end], version_created(event_log.data))
             elif name in ("ElectionClosed", "ElectionEnds", "ElectionExtended"):
                 end = header.timestamp if name == "ElectionClosed" else arguments[-1]
                 self.news[arguments[0]].columns["closes_at"] = _time(end)
@@ -190,9 +190,10 @@ class Rows:
                 news.roll += [(voter, weight, header.number) for voter, weight in change[1].items()]
                 news.columns["roll_frozen"] = arguments[3]
 
-    def _add_election(self, header: Header, number: int, document: bytes) -> None:
-        one, id_ = read_definition(document), Decimal(number)
+    def _add_election(self, header: Header, number: int, document: bytes, version: int) -> None:
+        one, id_ = parse_paper(document, None, version).definition, Decimal(number)
         self.news[number] = News()  # so that its empty result is written
+        self.news[number].columns["rules_version"] = version
         more = storable(one.description), one.credentials, one.roll, one.revote, one.quorum, document.decode()
         self.tables["elections"].append((id_, *_summary(one), _time(header.timestamp), header.number, *more))
         for place, asked in enumerate(one.questions):

@@ -10,7 +10,7 @@ from typing import Literal
 from chain.contracts.elections.storage import Flag
 from chain.election.definition import Definition, write_definition
 from chain.election.state import ElectionState
-from chain.rules import NEWEST
+from chain.rules import NEWEST, UnknownRules
 from chain.secret.group import read_point
 from gateway import answers
 from gateway.access import Need
@@ -20,7 +20,7 @@ from gateway.elections.contents import voter_key
 from gateway.elections.organisers import is_anothers, organiser_for, require_organiser
 from gateway.elections.registry import state_name
 from gateway.outbox.entry import Entry
-from gateway.problems import Conflict, Invalid, Problem, election_exists, key_mismatch, not_valid, refused
+from gateway.problems import Conflict, Invalid, Problem, Unavailable, election_exists, key_mismatch, not_valid, refused
 from gateway.requests import ElectionBody, RollBody
 from gateway.service import Gateway
 from gateway.views import election_view, location_view
@@ -60,6 +60,8 @@ async def create(
             return await _existing(gateway, body, definition, caller), False  # in doubt, this raises NoValidator
         if body.closes_at and body.closes_at <= gateway.follower.now_s():
             raise not_valid("closes_at", body.closes_at, "a time in the future")
+        if (version := await gateway.chain.rules_version()) > NEWEST:
+            raise Unavailable("no-validator", f"This gateway could not serve a new election: {UnknownRules(version)}.")
     entry = await _send(gateway, create_call(id_, definition), wait_s)
     if entry.refusal is None:
         return await _changed(gateway, id_, entry), entry.outcome != "repeated"

@@ -5,7 +5,6 @@ import contextlib
 import heapq
 import logging
 from collections import OrderedDict
-from contextlib import suppress
 from functools import partial
 from itertools import islice
 
@@ -146,8 +145,10 @@ class Endings:
         for id_, call in list(islice(self._due.items(), AT_ONCE)):
             self._due.move_to_end(id_)
             if not self._elections.pending_ballots(id_) and not (call is not None and call.pending):
-                with suppress(NewerElection):  # it stays due for an upgraded gateway, and must not delay the others
+                try:
                     await self._report(id_)
+                except NewerElection:
+                    del self._due[id_]  # `state.ends` keeps it for the upgraded program
 
     async def _report(self, id_: int) -> None:
         election = await self._elections.get(id_, fresh=True)

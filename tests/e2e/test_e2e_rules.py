@@ -77,13 +77,15 @@ def check_programs_that_missed_the_upgrade(cluster: Cluster) -> None:
     def get(path: str) -> httpx.Response:
         return cluster.http.get(f"{cluster.gateway_url}/api/{path}")
 
-    cluster.verb("kill", "gateway")
-    cluster.verb("start", "gateway")
-    newer, end = ELECTION + 1, int(time.time()) + 8
+    newer, end = ELECTION + 1, int(time.time()) + 20
     made = post("elections", election_id=newer, title="Newer", options=["a", "b"], closes_at=end)
     assert made.status_code == 201, made.text
+    cluster.verb("kill", "gateway")
+    cluster.verb("start", "gateway")
+    until(lambda: "newer psephos" in get(f"elections/{newer}").text, 30, "the gateway has caught up")
+    another = post("elections", election_id=newer + 1, title="Another", options=["a", "b"])
     votes = [{"election_id": id_, "voter_id": "late", "choice": 0} for id_ in (newer, ELECTION)]
-    for answer in (post("votes/submit", **votes[0]), get(f"votes/results?election_id={newer}"), get("elections")):
+    for answer in (post("votes/submit", **votes[0]), get("elections"), another):
         assert answer.status_code == 503, answer.text
         assert "run a newer psephos that knows version 3" in answer.text
     assert [one["status"] for one in post("votes/batch", votes=votes).json()["results"]] == ["not_taken", "confirmed"]
@@ -96,3 +98,4 @@ def check_programs_that_missed_the_upgrade(cluster: Cluster) -> None:
     until(lambda: time.time() > end + 1, 30, "the newer election has ended")
     assert post(f"elections/{ELECTION}/close").is_success
     until(lambda: get(f"elections/{ELECTION}").json()["state"] == "closed", 30, "the older election is closed")
+    assert cluster.verb("logs", "gateway", "--lines", "1000").count("run a newer psephos") == 1
