@@ -181,7 +181,7 @@ def test_restarts_keep_small_segments(segment_bytes: int, kept: int) -> None:
 
 
 def segments(tmp_path: Path, count: int = 3) -> list[Path]:
-    journal = Segments(tmp_path, DOMAIN, disk=Disk(), segment_bytes=1)
+    journal = Segments(tmp_path, DOMAIN, disk=Disk(), segment_bytes=1, salt=lambda: 5)
     for n in range(count):
         write_ballots(journal, range(2 * n, 2 * n + 2))
         write_ballots(journal, range(100 + n, 101 + n))
@@ -190,18 +190,23 @@ def segments(tmp_path: Path, count: int = 3) -> list[Path]:
 
 
 @pytest.mark.slow
-def test_a_changed_byte_anywhere_but_in_the_last_frame_is_refused(tmp_path: Path) -> None:
+def test_a_changed_byte_in_a_closed_segment_is_refused_unless_it_looks_like_a_torn_link(tmp_path: Path) -> None:
+    """A crash can leave zeros in the last link of any segment, since the next start begins a new one."""
     files = segments(tmp_path)
+    whole = replay_folder(tmp_path, DOMAIN, Disk())
+    assert len(whole.records) == 9
     for path in files[:-1]:
         sound = path.read_bytes()
-        for position in range(0, len(sound), 7):
-            broken = bytearray(sound)
-            broken[position] ^= 1
-            path.write_bytes(broken)
-            with pytest.raises(JournalCorrupt):
-                replay_folder(tmp_path, DOMAIN, Disk())
+        for position, right in enumerate(sound):
+            for wrong in {right ^ 1, 0} - {right}:
+                path.write_bytes(sound[:position] + bytes([wrong]) + sound[position + 1 :])
+                if wrong == 0 and position >= len(sound) - len(whole.link):
+                    assert replay_folder(tmp_path, DOMAIN, Disk()) == whole
+                    continue
+                is_format_number = position in (2, 3) and wrong != 0
+                with pytest.raises(FormatError if is_format_number else JournalCorrupt):
+                    replay_folder(tmp_path, DOMAIN, Disk())
         path.write_bytes(sound)
-    assert len(replay_folder(tmp_path, DOMAIN, Disk()).records) == 9
 
 
 def test_a_cut_tail_of_the_last_segment_loses_only_its_last_group(tmp_path: Path) -> None:
