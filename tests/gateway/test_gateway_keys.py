@@ -89,7 +89,8 @@ async def test_random_key_works_on_one_gateway_and_is_erased_when_the_tally_is_f
         assert (await api.vote("ann", 1, transaction_id="ann's", wait=20)).json()["record_id"] == record["record_id"]
         assert (await api.post("/api/elections/1/close", Prefer="wait=20")).status_code == 200
         network.node.mine()
-        await until(lambda: not file.exists(), "the key is erased")
+        await until(lambda: gateway.elections.keys.random(1) is None, "the key is erased")
+        assert not file.exists()
         assert (await api.get("/api/elections/1")).json()["voter_key"] == "elsewhere"
         assert (await status(api, record["record_id"]))["status"] == "confirmed"
         result = (await api.get("/api/votes/results", election_id=1)).json()
