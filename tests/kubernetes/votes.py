@@ -11,6 +11,7 @@ import httpx
 CALLERS = 16
 RATE = 20.0  # ballots a second
 COUNTED_WITHIN_S = 60.0
+ROUTED_WITHIN_S = 30.0
 
 
 @dataclass
@@ -31,8 +32,7 @@ class Voting:
         """
         headers = {"x-api-key": self.api_key, "prefer": "wait=2"}
         async with httpx.AsyncClient(base_url=self.url, headers=headers, timeout=5, trust_env=False) as http:
-            body = {"election_id": str(self.election), "title": "Trial", "options": ["yes", "no"]}
-            made = await http.post("/api/elections", json=body, timeout=30)
+            made = await self._create(http)
             assert made.status_code in (200, 201), made.text
             count = int(self.seconds * RATE)
             numbers, began_s = iter(range(count)), time.monotonic()
@@ -50,6 +50,18 @@ class Voting:
         moments = [0.0, *sorted(self.confirmed_s)]
         pause_s = max(later - earlier for earlier, later in itertools.pairwise(moments))
         return f"{count} counted | {pause_s:.1f} s | {self.sent_again}"
+
+    async def _create(self, http: httpx.AsyncClient) -> httpx.Response:
+        """Create the election. A Service refuses connections for a moment after its first pod has become ready."""
+        body = {"election_id": str(self.election), "title": "Trial", "options": ["yes", "no"]}
+        deadline_s = time.monotonic() + ROUTED_WITHIN_S
+        while True:
+            try:
+                return await http.post("/api/elections", json=body, timeout=30)
+            except httpx.ConnectError:
+                if time.monotonic() > deadline_s:
+                    raise
+                await asyncio.sleep(0.3)
 
     async def _caller(self, http: httpx.AsyncClient, numbers: Iterator[int], began_s: float) -> None:
         for number in numbers:
