@@ -3,7 +3,6 @@
 import contextlib
 import os
 import signal
-import threading
 import time
 from collections.abc import Iterator
 from types import FrameType
@@ -25,6 +24,7 @@ from node.warnings import TOO_FEW_SIGN
 from serving.settings import load_genesis
 
 TICK_S = 1.0
+SIGNAL_POLL_S = 0.05
 BLOCKED_S = 10.0  # stop waiting for readiness once lost sign guards have blocked the chain for this long
 PLAIN_STATUS_S = 30.0
 GATEWAY_LEVEL_QUORUM = 2  # a gateway's highest degradation `level` that still counts as ready: a quorum answers
@@ -35,13 +35,11 @@ class Interrupts:
 
     def __init__(self) -> None:
         self.count = 0
-        self._event = threading.Event()
 
     def _handle(self, number: int, _frame: FrameType | None) -> None:
         if number == signal.SIGHUP and self.count:  # a closing terminal sends several, and means no hurry
             return
         self.count += 1
-        self._event.set()
 
     @contextlib.contextmanager
     def installed(self, *, hangups: bool = True) -> Iterator[None]:
@@ -65,8 +63,11 @@ class Interrupts:
         return self.count > 1
 
     def wait(self, seconds: float) -> None:
-        """Sleep for `seconds`, or until a signal arrives."""
-        self._event.wait(seconds)
+        """Sleep for `seconds`, or until a signal has come, which is noticed within SIGNAL_POLL_S."""
+        # Not a threading.Event: the handler runs in this thread, perhaps while `Event.wait` holds the event's lock.
+        deadline = time.monotonic() + seconds
+        while not self.stop and (left_s := deadline - time.monotonic()) > 0:
+            time.sleep(min(left_s, SIGNAL_POLL_S))
 
 
 @contextlib.contextmanager

@@ -12,15 +12,35 @@ from pathlib import Path
 from cluster.processes import ROOT
 
 PROGRAM = """
-import os, signal, sys
+import os
+from cluster.supervisor import Interrupts
 from cluster.terminal import own_foreground
-stopped = []
-signal.signal(signal.SIGINT, lambda *_: stopped.append(1))
-with own_foreground():
+interrupts = Interrupts()
+with own_foreground(), interrupts.installed():
     print("waiting", os.getpgrp() == os.getpid(), flush=True)
-    while not stopped:
-        signal.pause()
+    interrupts.wait(3600)
 print("given back", os.tcgetpgrp(0) != os.getpgrp(), flush=True)
+"""
+# Sends Ctrl-C before the first line that `wait` runs, then before the second, and so on, in the standard library too.
+AT_EVERY_LINE = """
+import faulthandler, itertools, signal, sys
+from cluster.supervisor import Interrupts
+faulthandler.dump_traceback_later(20, exit=True)
+def trace(*_):
+    if next(steps) == chosen:
+        signal.raise_signal(signal.SIGINT)
+    return trace
+for chosen in itertools.count():
+    interrupts, steps = Interrupts(), itertools.count()
+    with interrupts.installed():
+        sys.settrace(trace)
+        interrupts.wait(0.05)
+        sys.settrace(None)
+    if next(steps) <= chosen:
+        break
+    assert interrupts.stop and not interrupts.hurry
+    interrupts.wait(3600)
+assert chosen > 2
 """
 
 
@@ -52,6 +72,10 @@ def test_ctrl_c_through_make_ends_with_success(tmp_path: Path) -> None:
         assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 0
     finally:
         os.close(terminal)
+
+
+def test_ctrl_c_ends_the_wait_at_whatever_line_it_comes() -> None:
+    subprocess.run([sys.executable, "-c", AT_EVERY_LINE], cwd=ROOT, check=True)
 
 
 def test_process_group_is_unchanged_without_a_terminal() -> None:
