@@ -124,7 +124,7 @@ async def test_random_key_of_a_refused_election_is_erased(network: Network, monk
         monkeypatch.setattr(registry, "UNUSED_S", 3_600)
         assert (await api.post("/api/elections", RANDOM, Prefer="wait=0")).status_code == 202
         monkeypatch.setattr(registry, "UNUSED_S", 0)
-        await asyncio.sleep(0.5)  # in this time, the gateway looks for unused keys several times
+        await gateway.elections.erase_old_keys()
         assert gateway.elections.keys.next_random_ids(9) == [1], "an election with this key is on its way"
         network.mining = True
         await until(lambda: not gateway.outbox.pending_count, "the election is there")
