@@ -49,10 +49,13 @@ kubectl drain $host --delete-emptydir-data --timeout=3m
 sleep 10
 kubectl uncordon $host
 """
-# Waits until each of the pods in $pods runs again, on an empty volume.
+# Waits until each of the pods in $pods runs again, on an empty volume. kubectl 1.34 must not do the waiting: if a pod
+# was replaced before its turn came, kubectl waits for the new pod's end (kubernetes/kubernetes#135562).
 LOSE_VOLUMES = """
 for pod in $pods; do kubectl delete pvc data-$pod --wait=false; done
-kubectl delete pod $pods
+old=$(kubectl get pod $pods --no-headers -o custom-columns=:.metadata.uid)
+kubectl delete pod $pods --wait=false
+until now=$(kubectl get pod -o custom-columns=:.metadata.uid) && ! grep -qF "$old" <<< "$now"; do sleep 1; done
 for pod in $pods; do until kubectl exec $pod -- true 2>/dev/null; do sleep 1; done; done
 """
 FIRST_TOTAL = """kubectl exec -i gateway-1 -- python - "$(cat api-key)" <<'END'
@@ -173,7 +176,7 @@ async def run_steps(harness: KubernetesHarness) -> None:
     """Run every step of the test, in order."""
     harness.page("From nothing to a network")
     await harness.votes("in peace", 10)
-    kill = "kubectl delete pod validator-2 --grace-period=0 --force"
+    kill = "kubectl delete pod validator-2 --grace-period=0 --force --wait=false"
     await harness.votes("a validator's pod killed", 30, lambda: harness.shell(kill))
     if harness.engine:
         await harness.votes("a host cut off for 20 s, with all that it has", 45, harness.cut_off)
