@@ -1,6 +1,5 @@
 """Tests elections that use a random key. Also tests that a gateway finds records by id after losing its data."""
 
-import asyncio
 import json
 import shutil
 from pathlib import Path
