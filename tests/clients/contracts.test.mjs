@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { test } from "node:test";
 import { promisify } from "node:util";
-import { ContractFactory, JsonRpcProvider, NonceManager, Wallet } from "ethers";
+import { ContractFactory, JsonRpcProvider, Wallet } from "ethers";
 import { createPublicClient, createWalletClient, defineChain, http } from "viem";
 import { privateKeyToAccount } from "viem/accounts";
 import { ballotBox, token } from "./compiled.mjs";
@@ -28,8 +28,9 @@ const start = (name, args) => run(tool(name), args, { cwd: here, env: environmen
 const chainId = Number(await call("eth_chainId"));
 
 test("ethers: an ERC-20 and a ballot box", async () => {
-  const provider = new JsonRpcProvider(url, undefined, { staticNetwork: true, pollingInterval: 50 });
-  const [me, other] = [account(40), account(41)].map(({ privateKey }) => new NonceManager(new Wallet(privateKey, provider)));
+  // With its cache, ethers could reuse the gas estimate of the first vote for the second, and so miss the refusal.
+  const provider = new JsonRpcProvider(url, undefined, { staticNetwork: true, pollingInterval: 50, cacheTimeout: -1 });
+  const [me, other] = [account(40), account(41)].map(({ privateKey }) => new Wallet(privateKey, provider));
   const coin = await new ContractFactory(token.abi, token.bytecode, me).deploy(1000n);
   await coin.waitForDeployment();
   const receipt = await (await coin.transfer(account(41).address, 9n)).wait();

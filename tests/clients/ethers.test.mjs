@@ -12,7 +12,7 @@ const elections = new Contract(contracts.Elections.address, contracts.Elections.
 let socket;
 
 before(async () => {
-  socket = new WebSocketProvider(wsUrl);
+  socket = new WebSocketProvider(wsUrl, undefined, { cacheTimeout: -1 });
   await socket.ready;
 });
 after(async () => {

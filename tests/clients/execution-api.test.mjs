@@ -110,7 +110,7 @@ let socket;
 
 /** Send the transactions that the tests query: a transfer of each type, a new election, a ballot, a refused ballot. */
 before(async () => {
-  socket = new WebSocketProvider(wsUrl);
+  socket = new WebSocketProvider(wsUrl, undefined, { cacheTimeout: -1 });
   await socket.ready;
   const id = fresh();
   const ballot = [id, word(fresh()), word(fresh()), 0, "0x0001"];

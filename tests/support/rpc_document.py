@@ -110,7 +110,7 @@ Both listeners are protected against:
 - If a client reads a WebSocket too slowly, the node closes the connection with code 1008. The close frame gives the
   reason.
 - The ethers library caches answers for 250 ms. A new block can arrive within that time and make a cached nonce stale.
-  To avoid this, set `cacheTimeout: -1`, or use the `NonceManager` of ethers.
+  The same holds for calls and gas estimates. To avoid this, set `cacheTimeout: -1`.
 
 | code | meaning |
 |---|---|
