@@ -18,6 +18,7 @@ COPY gateway /app/gateway
 COPY portal /app/portal
 COPY connectors /app/connectors
 COPY cluster /app/cluster
+COPY laboratory /app/laboratory
 COPY psephos /app/psephos
 COPY LICENSE pyproject.toml /app/
 # Compile the code now, since a container cannot write to its root file system.

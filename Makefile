@@ -52,8 +52,8 @@ check: environment-dev
 	.venv/bin/ruff check .
 	.venv/bin/mypy
 	.venv/bin/lint-imports
-	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive merkle chain serving light bootnode node gateway portal connectors cluster psephos bench scripts --exclude cluster/sim
-	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive cluster/sim --skip B311  # its chance must repeat
+	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive merkle chain serving light bootnode node gateway portal connectors cluster laboratory psephos bench scripts --exclude laboratory/sim
+	.venv/bin/bandit --quiet --configfile pyproject.toml --recursive laboratory/sim --skip B311  # its chance must repeat
 	.venv/bin/pytest -q tests/test_architecture.py
 
 test: environment-dev
@@ -87,7 +87,7 @@ test-kubernetes: environment-dev
 	.venv/bin/python -m tests.kubernetes.run $(ARGS)
 
 test-long: environment-dev
-	.venv/bin/pytest -m long tests/e2e tests/sim $(TESTS)
+	.venv/bin/pytest -m long tests/e2e tests/laboratory/sim $(TESTS)
 
 sim: environment
 	.venv/bin/psephos sim --from $(strip $(shell od -An -N4 -tu4 /dev/urandom)) $(ARGS)
@@ -96,7 +96,7 @@ search: environment-dev
 	.venv/bin/python -m tests.search.run $(ARGS)
 
 mutants: environment-dev
-	.venv/bin/python -m tests.sim.mutants
+	.venv/bin/python -m tests.laboratory.sim.mutants
 
 fuzz: environment-dev
 	.venv/bin/python -m tests.fuzz.run $(ARGS)

@@ -10,13 +10,13 @@ from pathlib import Path
 import uvloop
 from rich.console import Console
 
-from cluster.bench.testbed import fresh_network
-from cluster.chaos.chaos import Chaos
-from cluster.chaos.result import record_of
-from cluster.lab import report
-from cluster.lab.plan import Plan
-from cluster.lab.record import Record
-from cluster.sim.run import record_plan
+from laboratory import report
+from laboratory.bench.testbed import fresh_network
+from laboratory.chaos.chaos import Chaos
+from laboratory.chaos.result import record_of
+from laboratory.plan import Plan
+from laboratory.record import Record
+from laboratory.sim.run import record_plan
 
 DOCUMENT = Path(__file__).resolve().parent.parent / "docs" / "LABORATORY.md"
 SIZES, DELAYS_MS = (4, 7, 16, 31), (1, 50, 150)

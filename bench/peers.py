@@ -23,11 +23,11 @@ import uvloop
 
 from bench import tables
 from chain.errors import CommandError
-from cluster.bench import testbed, transactions
-from cluster.bench.run import SendingPace, measure
-from cluster.bench.testbed import Testbed
-from cluster.bench.wire import RpcFailed
 from cluster.ports import free_ports
+from laboratory.bench import testbed, transactions
+from laboratory.bench.run import SendingPace, measure
+from laboratory.bench.testbed import Testbed
+from laboratory.bench.wire import RpcFailed
 from node.rpc.dev_accounts import COUNT as ACCOUNTS
 from node.rpc.dev_accounts import MNEMONIC
 from psephos.helpers.output import add_json, result

@@ -4,7 +4,7 @@ import datetime
 from collections.abc import Sequence
 from pathlib import Path
 
-from cluster.bench import machine, report
+from laboratory.bench import machine, report
 from serving.files import write_atomically
 
 

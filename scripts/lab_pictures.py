@@ -7,9 +7,9 @@ from pathlib import Path
 from pictures import open_page, save_screenshot
 from playwright.sync_api import sync_playwright
 
-from cluster.lab import folder
-from cluster.lab.planfile import SHIPPED, read_plan
-from cluster.sim.run import record_plan
+from laboratory import folder
+from laboratory.planfile import SHIPPED, read_plan
+from laboratory.sim.run import record_plan
 
 WIDTH = 1_000
 OVER_TIME = ("split", "slow-link")  # the others show their first diagram

@@ -2,6 +2,7 @@
 
 import gc
 import logging
+import socket
 from collections.abc import Iterator
 
 import pytest
@@ -55,3 +56,11 @@ def next_rules() -> Iterator[None]:
     """This process acts as a later release, which also knows the next version of the rules."""
     with knowing_rules(NEXT):
         yield
+
+
+@pytest.fixture
+def unused_port() -> int:
+    """A port of 127.0.0.1 that was free just now."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port: int = server.getsockname()[1]
+        return port

@@ -223,7 +223,7 @@ def private_names(tree: ast.Module) -> set[str]:
 def test_private_names_of_a_dependency_are_in_one_file_and_its_version_is_bounded() -> None:
     """Each of these files checks the names at start-up, and falls back to the library's public ones."""
     # The simulator checks the insides of our own engine.
-    modules = [path for path in MODULES if shown(path) != "cluster/sim/node.py"]
+    modules = [path for path in MODULES if shown(path) != "laboratory/sim/node.py"]
     found = {shown(path): names for path in modules if (names := private_names(parsed(path)))}
     assert found == {"serving/fast_requests.py": set(PRIVATE_NAMES)}
     assert graph().find_modules_that_directly_import("wasmtime") == {"chain.secret.edwards"}
@@ -308,7 +308,9 @@ def test_pages_never_insert_text_as_html_or_load_from_other_hosts(path: Path) ->
 def test_no_server_closes_a_file_under_a_running_thread() -> None:
     """Use `serving.tasks.in_thread` for files and databases: it waits for its thread, even if it is cancelled."""
     users = {shown(path) for path in MODULES if "to_thread(" in path.read_text()}
-    assert {name for name in users if not name.startswith(("cluster/", "psephos/"))} == THREADS_ONLY_COMPUTE
+    assert {
+        name for name in users if not name.startswith(("cluster/", "laboratory/", "psephos/"))
+    } == THREADS_ONLY_COMPUTE
 
 
 def test_no_message_relies_on_an_exception_being_false() -> None:

@@ -24,7 +24,9 @@ from aiohttp import web
 from bootnode.config import BootnodeConfig
 from bootnode.server import Bootnode
 from chain.genesis import genesis_document
-from cluster.chaos.attacks.hostile import (
+from gateway.config import ValidatorCallsConfig
+from gateway.server import make_app
+from laboratory.chaos.attacks.hostile import (
     UPGRADE,
     Hostile,
     compressed,
@@ -33,8 +35,6 @@ from cluster.chaos.attacks.hostile import (
     tiny_chunks,
     tiny_frames,
 )
-from gateway.config import ValidatorCallsConfig
-from gateway.server import make_app
 from node.rpc.limits import Limits
 from node.rpc.server import Operators, RpcServer
 from portal.mount import PORTAL

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.machine import ProcessUsage, parse_ps
 from cluster.processes import ROOT, ask_ps
+from laboratory.bench.machine import ProcessUsage, parse_ps
 from serving import interpreter
 from serving.connections import raise_file_limit
 from tests.support.processes import ENVIRONMENT, command

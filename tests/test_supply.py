@@ -13,7 +13,19 @@ import pytest
 from packaging.requirements import Requirement
 
 ROOT = Path(__file__).resolve().parents[1]
-PRODUCT = ("merkle", "chain", "serving", "light", "bootnode", "node", "gateway", "cluster", "psephos", "scripts")
+PRODUCT = (
+    "merkle",
+    "chain",
+    "serving",
+    "light",
+    "bootnode",
+    "node",
+    "gateway",
+    "cluster",
+    "laboratory",
+    "psephos",
+    "scripts",
+)
 
 
 @pytest.fixture(scope="module")

@@ -14,12 +14,12 @@ from rich.console import Console
 from chain.contracts.elections.lifecycle import BALLOTS_MIN
 from chain.errors import CommandError
 from chain.evm.settings import EvmSettings
-from cluster.bench import age, catchup, growth, ranked, report
-from cluster.bench.run import Run, SendingPace, measure, reserve_files
-from cluster.bench.secretvotes import FORMS
-from cluster.bench.testbed import Testbed, existing_network, fresh_network
-from cluster.bench.workloads import SIZES, workload_of
-from cluster.chart import require_library
+from laboratory.bench import age, catchup, growth, ranked, report
+from laboratory.bench.chart import require_library
+from laboratory.bench.run import Run, SendingPace, measure, reserve_files
+from laboratory.bench.secretvotes import FORMS
+from laboratory.bench.testbed import Testbed, existing_network, fresh_network
+from laboratory.bench.workloads import SIZES, workload_of
 from psephos.helpers.output import add_json
 from serving.files import writing_output
 

@@ -14,24 +14,24 @@ from rich.console import Console
 
 from chain.errors import CommandError
 from chain.signing import SigningKey
-from cluster.chaos.attacks import verdict
-from cluster.chaos.attacks.admission import admitted
-from cluster.chaos.attacks.attacker import Attackers
-from cluster.chaos.attacks.catalogue import BALLOTS, OBSERVER, TOGETHER, parse_attacks
-from cluster.chaos.attacks.runner import AttackRunner
-from cluster.chaos.attacks.target import attack_target_of
-from cluster.chaos.chaos import Chaos
-from cluster.chaos.faults import DRAWS, draw_faults, parse_kinds
-from cluster.chaos.injector import LINK_KINDS, Injector
-from cluster.chaos.load import Load
-from cluster.chaos.result import RunResult, record_of
 from cluster.compose import ComposeProject
 from cluster.creation import KEY_FILES
-from cluster.lab import folder, report
-from cluster.lab.plan import Plan
-from cluster.lab.planfile import PlanError, check_names, read_plan
 from cluster.network import LOCAL, NODES, Network
 from cluster.processes import ProcessTable
+from laboratory import folder, report
+from laboratory.chaos.attacks import verdict
+from laboratory.chaos.attacks.admission import admitted
+from laboratory.chaos.attacks.attacker import Attackers
+from laboratory.chaos.attacks.catalogue import BALLOTS, OBSERVER, TOGETHER, parse_attacks
+from laboratory.chaos.attacks.runner import AttackRunner
+from laboratory.chaos.attacks.target import attack_target_of
+from laboratory.chaos.chaos import Chaos
+from laboratory.chaos.faults import DRAWS, draw_faults, parse_kinds
+from laboratory.chaos.injector import LINK_KINDS, Injector
+from laboratory.chaos.load import Load
+from laboratory.chaos.result import RunResult, record_of
+from laboratory.plan import Plan
+from laboratory.planfile import PlanError, check_names, read_plan
 from psephos.helpers.output import add_json
 from psephos.helpers.target import add_target, open_target
 from serving.keyfiles import load_key

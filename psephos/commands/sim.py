@@ -9,12 +9,12 @@ from pathlib import Path
 
 from rich.console import Console
 
-from cluster.lab import folder, report
-from cluster.lab.plan import VALIDATORS_MAX, Plan
-from cluster.lab.planfile import SHIPPED, PlanError, dump_plan, read_plan
-from cluster.sim.faults import draw_plan
-from cluster.sim.run import Result, record_plan, run_plan, shrink
-from cluster.sim.workers import workers
+from laboratory import folder, report
+from laboratory.plan import VALIDATORS_MAX, Plan
+from laboratory.planfile import SHIPPED, PlanError, dump_plan, read_plan
+from laboratory.sim.faults import draw_plan
+from laboratory.sim.run import Result, record_plan, run_plan, shrink
+from laboratory.sim.workers import workers
 from psephos.helpers.output import add_json
 from psephos.helpers.progress import progress
 from serving.files import write_atomically

@@ -12,8 +12,8 @@ import pytest
 
 from bench import peers, tables, targets
 from chain.errors import CommandError
-from cluster.bench import speed
-from cluster.bench.speed import Speed, SpeedProbe, work
+from laboratory.bench import speed
+from laboratory.bench.speed import Speed, SpeedProbe, work
 
 
 def test_target_table_compares_each_median_with_its_bound() -> None:

@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from cluster.chaos.chaos import Chaos
-from cluster.chaos.injector import Injector
-from cluster.chaos.load import Load
-from cluster.chaos.result import RunResult
-from cluster.chaos.sampler import Usage
-from cluster.lab.history import ACKNOWLEDGED
-from cluster.lab.plan import Fault
-from cluster.lab.planfile import read_plan
 from cluster.network import require
 from cluster.processes import ProcessTable, stop_all
+from laboratory.chaos.chaos import Chaos
+from laboratory.chaos.injector import Injector
+from laboratory.chaos.load import Load
+from laboratory.chaos.result import RunResult
+from laboratory.chaos.sampler import Usage
+from laboratory.history import ACKNOWLEDGED
+from laboratory.plan import Fault
+from laboratory.planfile import read_plan
 from tests.support.laboratory import check_split, commands
 from tests.support.processes import Cluster
 

@@ -12,13 +12,13 @@ import httpx
 import pytest
 from rich.console import Console
 
-from cluster.chaos.chaos import Chaos
-from cluster.chaos.injector import Injector
-from cluster.chaos.load import Load
-from cluster.lab.plan import Fault
 from cluster.network import require
 from cluster.processes import ProcessTable, stop_all
 from gateway.blockchain_client import BlockchainClient
+from laboratory.chaos.chaos import Chaos
+from laboratory.chaos.injector import Injector
+from laboratory.chaos.load import Load
+from laboratory.plan import Fault
 from tests.support.processes import ROOT, Cluster, until
 
 pytestmark = pytest.mark.e2e

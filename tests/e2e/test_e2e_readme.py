@@ -13,7 +13,7 @@ from tests.support.processes import ENVIRONMENT, ROOT, Cluster, command, until, 
 
 pytestmark = [pytest.mark.e2e, pytest.mark.essential]
 
-# The commands in ELSEWHERE are tested by test_e2e_up.py and tests/cluster/bench/test_bench_run.py instead.
+# The commands in ELSEWHERE are tested by test_e2e_up.py and tests/laboratory/bench/test_bench_run.py instead.
 # The network in docker-compose.yml is checked by scripts/compose-check.sh.
 BENCH = ".venv/bin/psephos bench votes --clients 2048"
 ELSEWHERE = {"make up", BENCH}

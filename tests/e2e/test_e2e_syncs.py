@@ -10,11 +10,11 @@ from collections.abc import Awaitable, Callable, Sequence
 import pytest
 from rich.console import Console
 
-from cluster.chaos.chaos import Chaos
-from cluster.chaos.injector import Injector
-from cluster.chaos.load import Load
 from cluster.network import CONFIG_FILES, require
 from cluster.processes import ProcessTable, stop_all
+from laboratory.chaos.chaos import Chaos
+from laboratory.chaos.injector import Injector
+from laboratory.chaos.load import Load
 from node.storage.leveldb import LevelDB
 from node.storage.store import Store
 from tests.support.processes import ENVIRONMENT, Cluster

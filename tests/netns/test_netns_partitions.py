@@ -13,12 +13,12 @@ from rich.console import Console
 
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
-from cluster.chaos.chaos import Chaos
-from cluster.chaos.injector import Injector
-from cluster.chaos.load import Load
-from cluster.chaos.result import RunResult
 from cluster.network import Network, require
 from cluster.processes import ProcessTable
+from laboratory.chaos.chaos import Chaos
+from laboratory.chaos.injector import Injector
+from laboratory.chaos.load import Load
+from laboratory.chaos.result import RunResult
 from tests.support.namespaces import Namespaces
 
 pytestmark = [pytest.mark.e2e, pytest.mark.netns, pytest.mark.timeout(300)]

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from cluster.lab.report import OUTCOMES
+from laboratory.report import OUTCOMES
 from psephos.cli import main
 from tests.support.browser import AXE, PHONE, OpenPage, axe_findings
 

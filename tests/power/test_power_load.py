@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from cluster.chaos.chaos import Chaos
-from cluster.chaos.injector import Injector
-from cluster.chaos.load import Load
 from cluster.network import require
 from cluster.probe import wait_for_start
 from cluster.processes import ProcessTable, stop_all
+from laboratory.chaos.chaos import Chaos
+from laboratory.chaos.injector import Injector
+from laboratory.chaos.load import Load
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import KEEP_MIN
 from node.storage.store import Store

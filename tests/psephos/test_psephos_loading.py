@@ -15,7 +15,7 @@ atexit.register(lambda: print(*sys.modules))
 runpy.run_module("psephos")
 """
 SERVERS = "node gateway portal light bootnode connectors chain.contracts chain.secret aiohttp pydantic eth_abi"
-NEVER = "matplotlib eth_keyfile asyncpg cluster.sim cluster.bench cluster.chaos"
+NEVER = "matplotlib eth_keyfile asyncpg laboratory.sim laboratory.bench laboratory.chaos"
 
 
 @pytest.fixture(scope="module")

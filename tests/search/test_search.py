@@ -2,11 +2,11 @@
 
 import pytest
 
+from tests.laboratory.sim.mutants import MUTANTS
+from tests.laboratory.sim.mutation import Change
 from tests.search.explorer import Explorer
 from tests.search.run import SHORT
 from tests.search.scenario import FORK, UNSEALED, Scenario
-from tests.sim.mutants import MUTANTS
-from tests.sim.mutation import Change
 
 BUGS = MUTANTS | {
     "every peer at height 0 is new": (Change("node.consensus.peers:PeerTable.note_status", "status.is_new", "True"),),

@@ -1,0 +1,57 @@
+"""The folder of a run (`--out`): its plan, its history and its report."""
+
+import json
+from collections.abc import Iterator
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+from laboratory import page, report
+from laboratory.plan import Plan
+from laboratory.planfile import dump_plan
+from laboratory.record import Record
+from serving.files import make_folder, write_atomically
+
+PLAN, SHRUNK, HISTORY, REPORT, PAGE = "plan.toml", "shrunk.toml", "history.jsonl", "report.json", "report.html"
+
+
+def begin(folder: Path, plan: Plan, source: str | None = None) -> None:
+    """Write the plan before it is played, and remove the results of an earlier run. Raises OSError.
+
+    The file `source`, from which the plan was read, stays as its author wrote it.
+    """
+    make_folder(folder)
+    played = Path(source).resolve() if source else None
+    for name in (PLAN, SHRUNK, HISTORY, REPORT, PAGE):
+        if (folder / name).resolve() != played:
+            (folder / name).unlink(missing_ok=True)
+    if not (folder / PLAN).exists():
+        write_atomically(folder / PLAN, dump_plan(plan))
+
+
+def finish(folder: Path, record: Record) -> report.Report:
+    """Write the history and the report, and return the content of report.json. Raises OSError."""
+    lines = sorted(_history(record), key=lambda line: line["at_s"])
+    write_atomically(folder / HISTORY, "".join(json.dumps(_plain(line)) + "\n" for line in lines))
+    document = report.make(record)
+    write_atomically(folder / REPORT, json.dumps(document, indent=2) + "\n")
+    write_atomically(folder / PAGE, page.render(record, document))
+    return document
+
+
+def _history(record: Record) -> Iterator[dict[str, Any]]:
+    for one in record.injected:
+        for event, at_s in (("begin", one.began_s), ("end", one.ended_s), ("back", one.back_s)):
+            if at_s is not None:
+                yield {"at_s": at_s, "fault": one.fault.kind, "nodes": one.fault.nodes, "event": event}
+    for request in record.requests:
+        yield {"at_s": request.started_s, **asdict(request)}
+
+
+def _plain(value: object) -> object:
+    """Prepare a value for JSON: bytes become hex, and times are rounded."""
+    if isinstance(value, bytes):
+        return "0x" + value.hex()
+    if isinstance(value, dict):
+        return {name: _plain(item) for name, item in value.items()}
+    return round(value, 4) if isinstance(value, float) else value

@@ -1,0 +1,171 @@
+"""Reads and writes plans as TOML. All that a runner cannot play is refused here, before anything runs."""
+
+import json
+import tomllib
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import fields
+from pathlib import Path
+from typing import Any
+
+from chain.errors import CommandError
+from laboratory.plan import ANY_PROCESS, KINDS, LIES, VALIDATORS_MAX, Fault, Hardware, LinkQuality, Plan, Runner
+from serving.links import DELAY_MS_MAX
+
+SHIPPED = {path.stem: path for path in sorted(Path(__file__).with_name("plans").glob("*.toml"))}
+SECONDS_MAX = 30 * 86_400
+SIMULATED_RATE_MAX = 1_000
+_ALWAYS_WRITTEN = ("validators", "seed", "duration_s", "delay_ms", "at_s")
+_FOR_BOTH = ("validators", "seed", "duration_s", "delay_ms", "rate", "faults")
+_RANGES: Mapping[str, tuple[float, float]] = {
+    "validators": (1, VALIDATORS_MAX),
+    "seed": (-(2**63), 2**63 - 1),
+    "duration_s": (1, SECONDS_MAX),
+    "rate": (0.1, 100_000),
+    "observers": (0, 8),
+    "erratic_ballots": (0, 50),
+    "amount": (1, 1_000),
+    "skew_s": (-50, 50),  # after the faults, the chain has a minute to go on
+    "clock_rate": (0.5, 2),
+    **dict.fromkeys(("at_s", "for_s"), (0, SECONDS_MAX)),
+    **dict.fromkeys(("delay_ms", "ms"), (0, DELAY_MS_MAX)),
+    **dict.fromkeys(("jitter_us", "sync_us"), (0, 1_000_000)),
+    **dict.fromkeys(("loss", "duplication", "spike", "prepare_loss", "commit_loss"), (0, 1)),
+}
+
+
+class PlanError(CommandError):
+    """A plan that cannot be played as it is given. Like other wrong usage, it ends a command with exit code 2."""
+
+    exit_code = 2
+
+
+def read_plan(source: str, runner: Runner) -> Plan:
+    """Read the file `source`, or else the shipped plan of that name. Raises PlanError."""
+    path = Path(source) if Path(source).is_file() else SHIPPED.get(source, Path(source))
+    try:
+        return parse_plan(path.read_text(encoding="utf-8-sig"), runner)
+    except OSError as error:
+        raise PlanError(f"--plan {source}: {error.strerror}; expected a file, or one of {', '.join(SHIPPED)}") from None
+    except (PlanError, UnicodeDecodeError) as error:
+        raise PlanError(f"{source}: {error}") from None
+
+
+def parse_plan(text: str, runner: Runner) -> Plan:
+    """The plan in this TOML. Raises PlanError. `chaos` must also call `check_names`, once it knows its network."""
+    try:
+        document = tomllib.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise PlanError(f"expected TOML: {error}") from None
+    if runner == "chaos":
+        for name in (one.name for one in fields(Plan) if one.name in document and one.name not in _FOR_BOTH):
+            raise PlanError(f"only `psephos sim` plays `{name}`; expected one of {', '.join(_FOR_BOTH)}")
+        document = {name: value for name, value in document.items() if name not in ("validators", "seed")}
+    plan = Plan(**_scalars(document, Plan, "", _FOR_BOTH if runner == "chaos" else ()))
+    if not isinstance(listed := document.get("faults", []), list):
+        raise PlanError(f"faults is {listed!r:.80}; expected tables that each begin with [[faults]]")
+    plan.faults = [_fault(table, f"fault {number}: ", plan, runner) for number, table in enumerate(listed, 1)]
+    if runner == "sim":
+        _read_simulated(document, plan)
+        check_names(plan, plan.nodes, plan.gateways)
+    return plan
+
+
+def check_names(plan: Plan, nodes: Sequence[str], others: Sequence[str]) -> None:
+    """Raise PlanError unless each fault can act on its processes, in a network of `nodes` and `others`."""
+    for number, fault in enumerate(plan.faults, 1):
+        accepted = [*nodes, *others] if fault.kind in ANY_PROCESS else nodes
+        for name in fault.nodes:
+            _one_of(name, accepted, f"fault {number}: {fault.kind} cannot act on")
+        if fault.kind == "partition" and len(fault.nodes) == len(nodes):
+            raise PlanError(f"fault {number}: {', '.join(nodes)} are all nodes; expected those on one side of the cut")
+
+
+def _read_simulated(document: Mapping[str, Any], plan: Plan) -> None:
+    if plan.rate > SIMULATED_RATE_MAX:
+        raise PlanError(f"rate is {plan.rate:g}; expected at most {SIMULATED_RATE_MAX} in `psephos sim`")
+    if plan.rate and plan.erratic_ballots:
+        raise PlanError("rate and erratic_ballots both set the load; expected only one of them")
+    plan.links = LinkQuality(**_scalars(document.get("links", {}), LinkQuality, "links: "))
+    for name, table in _table(document.get("machines", {}), "machines: ").items():
+        _one_of(name, plan.nodes, "machines: unknown node")
+        plan.machines[name] = Hardware(**_scalars(table, Hardware, f"machines.{name}: "))
+    for name, lie in _table(document.get("liars", {}), "liars: ").items():
+        _one_of(name, plan.nodes[: plan.validators], "liars: unknown validator")
+        plan.liars[name] = _one_of(lie, LIES, f"liars.{name}: unknown lie")
+    if len(plan.liars) == plan.validators:
+        raise PlanError("liars: all validators lie; expected at least one honest validator, whose chain is checked")
+
+
+def _fault(value: object, where: str, plan: Plan, runner: Runner) -> Fault:
+    table = _table(value, where)
+    playable = [name for name, kind in KINDS.items() if kind.only in (None, runner)]
+    if "kind" not in table:
+        raise PlanError(f"{where}`kind` is missing among {list(table)}; expected one of {', '.join(playable)}")
+    known = KINDS.get(str(table["kind"]))
+    kind = _one_of(table["kind"], playable, where + (f"only `psephos {known.only}` plays" if known else "unknown kind"))
+    taken = ("kind", "at_s", *KINDS[kind].fields)
+    numbers, nodes = _scalars(table, Fault, where, taken), table.get("nodes", [])
+    for name in ("nodes", "ms"):
+        if name in taken and name not in table:
+            raise PlanError(f"{where}`{name}` is missing; {kind} takes {', '.join(taken)}")
+    are_names = isinstance(nodes, list) and all(isinstance(name, str) for name in nodes)
+    if "nodes" in taken and not (are_names and 0 < len(nodes) == len(set(nodes))):
+        raise PlanError(f'{where}nodes is {nodes!r:.80}; expected a list of different names, like ["validator-1"]')
+    if kind == "one-way-cut" and len(nodes) != 2:
+        raise PlanError(f"{where}nodes is {nodes!r:.80}; expected two: the sender, and the node that does not hear it")
+    fault = Fault(kind, tuple(nodes), **numbers)
+    if fault.at_s > plan.duration_s:
+        raise PlanError(f"{where}at_s is {fault.at_s:g}; expected at most duration_s, which is {plan.duration_s:g}")
+    return fault
+
+
+def _table(value: object, where: str) -> dict[str, Any]:
+    if not isinstance(value, dict):
+        raise PlanError(f"{where}found {value!r:.80}; expected a table")
+    return value
+
+
+def _one_of(value: object, accepted: Collection[str], complaint: str) -> str:
+    if not isinstance(value, str) or value not in accepted:
+        raise PlanError(f"{complaint} {value!r:.80}; expected one of {', '.join(accepted)}")
+    return value
+
+
+def _scalars(table: object, shape: type[Any], where: str, accepted: Sequence[str] = ()) -> dict[str, Any]:
+    """The checked numbers and truth values of a table, whose keys must be `accepted`, or else fields of `shape`."""
+    types, found = {one.name: one.type for one in fields(shape)}, {}
+    for name, value in _table(table, where).items():
+        wanted = types[_one_of(name, accepted or types, f"{where}unknown field")]
+        if wanted is bool:
+            is_right, expected = type(value) is bool, "true or false"
+        elif name in _RANGES:
+            low, high = _RANGES[name]
+            is_right = type(value) in (int, wanted) and low <= value <= high
+            expected = f"a {'whole ' * (wanted is int)}number from {low} to {high}"
+        else:
+            continue
+        if not is_right:
+            raise PlanError(f"{where}{name} is {value!r:.80}; expected {expected}")
+        found[name] = value
+    return found
+
+
+def dump_plan(plan: Plan) -> str:
+    """The TOML from which `parse_plan` makes the same plan. Most fields with their default value are left out."""
+    tables = [
+        *(("[[faults]]", _assignments(fault)) for fault in plan.faults),
+        ("[liars]", "".join(f'{name} = "{lie}"\n' for name, lie in plan.liars.items())),
+        ("[links]", _assignments(plan.links)),
+        *((f"[machines.{name}]", _assignments(hardware)) for name, hardware in plan.machines.items()),
+    ]
+    return _assignments(plan) + "".join(f"\n{heading}\n{lines}" for heading, lines in tables if lines)
+
+
+def _assignments(part: Plan | Fault | LinkQuality | Hardware) -> str:
+    needed = (*_ALWAYS_WRITTEN, "ms") if isinstance(part, Fault) and part.kind == "delay" else _ALWAYS_WRITTEN
+    return "".join(
+        f"{one.name} = {json.dumps(value)}\n"
+        for one in fields(part)
+        if isinstance(value := getattr(part, one.name), (int, float, str, tuple))
+        and (value != one.default or one.name in needed)
+    )

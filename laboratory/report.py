@@ -1,0 +1,212 @@
+"""Judges the record of a run, makes report.json of it, and shows that in a terminal."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+from rich.console import Console
+
+from chain.finality import quorum, tolerance
+from laboratory.plan import KINDS
+from laboratory.record import Record
+
+Report = dict[str, Any]
+
+SHOWN_MAX = 20
+LISTED_MAX = 1_000
+OUTCOMES: Mapping[str, str] = {
+    "ok": "the ballot is final, and the answer says in which block",
+    "pending": "the gateway has stored the ballot, and promises to deliver it",
+    "replaced": "the chain has seen the ballot, but a later one of its voter counts",
+    "refused": "the ballot will not count: some voters try to vote twice, on purpose",
+    "absent": "asked about a ballot, the gateway did not know it",
+    "unknown": "no answer, or one that promises nothing, as when the gateway is down; the ballot may count or not",
+}
+RECOVERS = "the network recovers after the faults"
+BOUND = "bound: "  # begins the name of each rule about an attack
+WITHIN_LIMITS = "Each attack alone stays within its limits"
+BEHAVES = "Honest processes keep their own rules"  # for every rule that is not listed below
+# Each promise, and the rules that check it: those of `history.py`, and the invariants of the simulator's referee.
+PROMISES: Mapping[str, tuple[str, ...]] = {
+    "No acknowledged record is lost": (
+        "an acknowledged ballot is on each disk exactly once",
+        "an acknowledged anchor is on each disk exactly once",
+        "no answer contradicts an earlier acknowledgement",
+        "each disk can be read and is consistent",
+        "acknowledged is on the chain",
+        "durable before shown",
+    ),
+    "Nothing is counted twice, or wrongly": (
+        "each voter and each record counts once",
+        "a voter's last ballot counts",
+        "the tally matches the ballots in the log",
+        "every ballot on a disk was sent by a client",
+        "a refused ballot is on no disk",
+        "tallies never fall",
+        "a reported tally matches the ballots up to its block",
+        "once",
+        "tally",
+        "contracts",
+    ),
+    "The chain does not fork": ("all validators have the same chain", "agreement", "one chain, one database"),
+    "The chain goes on after the faults": (RECOVERS, "liveness", "recovery", "work is done at once"),
+}
+
+
+def make(record: Record) -> Report:
+    """The content of report.json, which docs/LABORATORY.md describes."""
+    plan, figures = record.plan, record.traces.figures()
+    violations = [{"promise": _promise_of(one.rule), **one._asdict()} for one in record.violations]
+    broken = {one["promise"] for one in violations}
+    # The simulator stops at the first violation, so it cannot vouch for the other promises.
+    others = "open" if broken and record.runner == "sim" else "kept"
+    promises = [*PROMISES, BEHAVES, *([WITHIN_LIMITS] if record.further.get("attacks") else [])]
+    confirmed = [one for one in record.requests if one.kind == "submit" and one.outcome == "ok"]
+    # Heights that began after the plan's end had neither its faults nor its delays.
+    last = 1 + max((one.height for one in record.heights if one.at_s <= plan.duration_s), default=0)
+    final = [one for one in figures if one.round is not None and one.height <= last]
+    longest_s, at_s = _longest_wait(record)
+    return {
+        "runner": record.runner,
+        "verdict": "broken" if violations else "kept",
+        "promises": {promise: "broken" if promise in broken else others for promise in promises},
+        "violations": violations[:LISTED_MAX],
+        "violations_count": len(violations),
+        "beyond_tolerance": plan.is_beyond_tolerance,
+        "notes": [*_beyond_tolerance(record), *record.notes],
+        "validators": len(record.validators),
+        "seed": plan.seed,
+        "duration_s": plan.duration_s,
+        "faults": dict(Counter(injected.fault.kind for injected in record.injected)),
+        "liars": plan.liars,
+        "evidence": [one._asdict() for one in record.evidence[:LISTED_MAX]],
+        "requests": len(record.requests),
+        "outcomes": dict(Counter(request.outcome for request in record.requests).most_common()),
+        "confirmed_ms": _spread(1000 * (one.ended_s - one.started_s) for one in confirmed),
+        "final_ms": _spread(one.duration_ms for one in final),
+        "messages_a_block": _spread(one.messages for one in final),
+        "heights_traced": len(final),
+        "heights_with_round_change": sum(bool(one.round) for one in final),
+        "slowest_heights": [one._asdict() for one in record.traces.slowest()],
+        "heights": {name: height for name, (height, _) in sorted(record.disks.items())},
+        "ballots": {name: ballots for name, (_, ballots) in sorted(record.disks.items())},
+        "longest_wait_for_a_block_s": round(longest_s, 2),
+        "longest_wait_began_s": round(at_s, 2),
+        "without_quorum_s": round(sum(end - begin for begin, end in without_quorum(record)), 2),
+        "settled_s": None if record.settled_s is None else round(record.settled_s, 2),
+        **record.further,
+    }
+
+
+def _promise_of(rule: str) -> str:
+    listed = (promise for promise, rules in PROMISES.items() if rule in rules)
+    return next(listed, WITHIN_LIMITS if rule.startswith(BOUND) else BEHAVES)
+
+
+def _beyond_tolerance(record: Record) -> list[str]:
+    count, liars = len(record.validators), len(record.plan.liars)
+    note = (
+        f"This plan is beyond what the network tolerates: of {count} validators, {tolerance(count) or 'none'} may lie, "
+        f"and the plan has {liars}. That takes {3 * liars + 1} validators."
+    )
+    return [note] if record.plan.is_beyond_tolerance else []
+
+
+def _spread(values: Iterable[float]) -> dict[str, int | None]:
+    ranked = sorted(values)
+    places = {"p50": len(ranked) // 2, "p99": int(len(ranked) * 0.99), "max": -1}
+    return {name: round(ranked[place]) if ranked else None for name, place in places.items()}
+
+
+def _longest_wait(record: Record) -> tuple[float, float]:
+    """The longest period in which no validator reported a new height, as (duration, start)."""
+    highest, since, longest = -1, 0.0, (0.0, 0.0)
+    for sample in record.heights:
+        if sample.height > highest:
+            longest = max(longest, (sample.at_s - since, since))
+            highest, since = sample.height, sample.at_s
+    return max(longest, (record.ended_s - since, since))
+
+
+def without_quorum(record: Record) -> list[tuple[float, float]]:
+    """The periods in which stopped processes and cuts left no quorum together. Empty if the validators may change."""
+    if record.plan.kinds & {"set-change", "quorum-lost"}:
+        return []
+    spans = [
+        (one.began_s, one.over_s(name, record.ended_s), one.fault, name)
+        for one in record.injected
+        for name in one.fault.nodes
+    ]
+    periods: list[tuple[float, float]] = []
+    for begin, end in pairwise(sorted({moment for span in spans for moment in span[:2]})):
+        active = [(fault, name) for began_s, over_s, fault, name in spans if began_s <= begin < over_s]
+        away = {name for fault, name in active if KINDS[fault.kind].stops}
+        cuts = [fault.nodes for fault, _ in active if fault.kind == "partition"]
+        cuts += [(name,) for fault, name in active if fault.kind == "shatter"]
+        sides = Counter(tuple(name in cut for cut in cuts) for name in record.validators if name not in away)
+        if max(sides.values(), default=0) < quorum(len(record.validators)):
+            periods.append((periods.pop()[0] if periods and periods[-1][1] == begin else begin, end))
+    return periods
+
+
+def findings(report: Report) -> list[tuple[str, str]]:
+    """The figures of a report in words, each with its subject."""
+
+    def spread(name: str) -> str:
+        return "{p50:,} ms (median), {p99:,} ms (99th percentile), {max:,} ms (longest)".format(**report[name])
+
+    found = []
+    if report["confirmed_ms"]["p50"] is not None:
+        found.append(("confirmed", f"from a ballot's request to the answer `ok`: {spread('confirmed_ms')}"))
+    if traced := report["heights_traced"]:
+        found.append(("consensus", f"from a height's first message until it is final: {spread('final_ms')}"))
+        changed, messages = report["heights_with_round_change"], report["messages_a_block"]["p50"]
+        found.append(
+            ("rounds", f"{changed} of {traced} blocks needed a round change; the median took {messages} messages")
+        )
+    wait = "the longest wait for a block was {longest_wait_for_a_block_s} s, from second {longest_wait_began_s}"
+    wait += "; the faults left no quorum for {without_quorum_s} s" if report["without_quorum_s"] else ""
+    found.append(("blocks", wait.format(**report)))
+    if report["settled_s"] is not None:
+        found.append(
+            ("recovery", f"all nodes had a new ballot, and none waited, {report['settled_s']} s after the end")
+        )
+    alike: dict[tuple[int, int], list[str]] = {}
+    for name, height in report["heights"].items():
+        alike.setdefault((report["ballots"][name], height), []).append(name)
+    for (ballots, height), names in alike.items():
+        where = f"{len(names)} nodes" if len(names) > 3 else ", ".join(names)
+        found.append(("on disk", f"{where}: height {height}, ballots {ballots}"))
+    for liar, first in {one["validator"]: one for one in reversed(report["evidence"])}.items():
+        proof = "signed two different {step}s at height {height}, round {round}; {held_by} holds the evidence"
+        found.append(("caught", f"{liar} {proof.format(**first)}"))
+    if "anchors" in report:
+        found.append(("also checked", "{anchors} anchors, and {tallies_read} readings of the tally".format(**report)))
+    for name, usage in report.get("usage", {}).items():
+        (before, after), (few, many) = usage["resident_mib"], usage["descriptors"]
+        found.append((name, f"started {usage['lives']}×; {before} → {after} MiB of memory, {few} → {many} open files"))
+    return found
+
+
+def show(console: Console, report: Report, folder: Path) -> None:
+    """Print the figures and the verdict of a run."""
+
+    def say(text: str = "", style: str | None = None) -> None:
+        console.print(text, style=style, soft_wrap=True, markup=False)
+
+    say()
+    answers = [(f"{count} {outcome}", OUTCOMES[outcome]) for outcome, count in report["outcomes"].items()]
+    rows = [("requests", f"{report['requests']} about ballots, with these answers:"), *answers, *findings(report)]
+    for subject, text in [*rows, *(("note", note) for note in report["notes"]), ("report", folder / "report.html")]:
+        say(f"  {subject:>12}  {text}")
+    say()
+    for violation in report["violations"][:SHOWN_MAX]:
+        say(f"✗ {violation['rule']}: {violation['detail']}", "red")
+    if (more := report["violations_count"] - SHOWN_MAX) > 0:
+        say(f"… and {more} more in report.json", "red")
+    if broken := [f"“{promise}”" for promise, verdict in report["promises"].items() if verdict == "broken"]:
+        say(f"BROKEN: {', '.join(broken)}", "bold red")
+    else:
+        say("KEPT: all promises hold for every request and every disk", "bold green")

@@ -1,0 +1,283 @@
+"""Byzantine validators ("liars"): real nodes with a wrapper that alters their outgoing messages and adds false ones.
+
+A liar signs false messages with its own key, replays other validators' messages, or sends messages that were signed for
+another network. Twins (two honest nodes that share one key) need no code here.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from random import Random
+from typing import Protocol
+
+from chain.block import Block, pack_block
+from chain.domain import Domain
+from chain.finality import Certificate, Statement, pack_certificate, proposer
+from chain.finality import MessageKind as Step
+from chain.signing import SigningKey
+from laboratory.sim.foundation import Foundation
+from laboratory.sim.network import SimNetwork
+from laboratory.sim.node import Process
+from laboratory.sim.override import OLD_PREPARES_LIE, QuorumLoss
+from laboratory.sim.scheduler import Scheduler
+from node import payloads
+from node.consensus.codec import decode_message, encode_message
+from node.consensus.messages import NOTHING_ATTACHED, Attachments, Message, SignedStatement, Unsigned
+from node.p2p.kinds import FrameKind
+from node.ports import Peers
+
+REPLAY_US = 60_000
+
+
+class WorldView(Protocol):
+    """The parts of the simulated world that a liar knows."""
+
+    random: Random
+    scheduler: Scheduler
+    network: SimNetwork
+    foundation: Foundation
+    overheard: list[tuple[bytes, bytes]]
+    round_changes: dict[tuple[int, int], dict[bytes, SignedStatement]]
+    proposed: dict[bytes, Block]
+    quorum_loss: QuorumLoss
+
+
+class Liar:
+    """Wraps the `Peers` of a Byzantine node, and alters or adds outgoing messages. `lie` names the kind of attack."""
+
+    def __init__(self, world: WorldView, process: Process, peers: Peers, lie: str) -> None:
+        self._world = world
+        self._process = process
+        self._peers = peers
+        self._random = world.random
+        self._key: SigningKey = process.machine.key
+        self._domain = world.foundation.domain
+        self._others: dict[tuple[int, int], Block] = {}  # (height, round) → the block that the liar has made up
+        self._speak: Callable[[Message, bytes], None] = {
+            "equivocate": self._equivocate,
+            "backdate": self._backdate,
+            "bad-justification": self._justify_badly,
+            OLD_PREPARES_LIE: self._send_with_old_prepares,
+        }.get(lie, self._say)
+        self._uses_old_prepares = lie == OLD_PREPARES_LIE
+        self._is_bad_server = lie == "bad-blocks"
+        if lie == "replay":
+            world.scheduler.after(REPLAY_US, self._replay)
+        elif lie == "foreign":
+            world.scheduler.after(REPLAY_US, self._send_for_other_networks)
+
+    # -- the port ------------------------------------------------------------------------------------------------
+
+    def send(self, peer: bytes, kind: FrameKind, payload: bytes) -> bool:
+        if kind is FrameKind.BLOCKS and self._is_bad_server:
+            payload = self._corrupt_blocks(payload)
+        if kind is FrameKind.CONSENSUS and self._uses_old_prepares:
+            payload = self._claim_old_prepares(decode_message(payload).statement) or payload
+        return self._peers.send(peer, kind, payload)
+
+    def broadcast(self, kind: FrameKind, payload: bytes) -> None:
+        if kind is FrameKind.CONSENSUS:
+            self._speak(decode_message(payload), payload)
+        else:
+            self._peers.broadcast(kind, payload)
+
+    def drop(self, peer: bytes, reason: str) -> None:
+        self._peers.drop(peer, reason)
+
+    # -- ways to lie ---------------------------------------------------------------------------------------------
+
+    def _say(self, _message: Message, payload: bytes) -> None:
+        self._peers.broadcast(FrameKind.CONSENSUS, payload)
+
+    def _sign(self, statement: Statement, attachments: Attachments = NOTHING_ATTACHED) -> bytes:
+        unsigned = Unsigned(statement, attachments)
+        return encode_message(unsigned.signed(self._key.sign(unsigned.digest(self._domain))))
+
+    def _equivocate(self, message: Message, payload: bytes) -> None:
+        """Propose two blocks in one round, one to each half of the other validators, and vote for both.
+
+        Every second time, each half first gets the votes for its own block. That forks a chain which tolerates no liar.
+        """
+        statement, attached = message.statement, message.attachments
+        at = (statement.height, statement.round)
+        if statement.kind is Step.PROPOSAL and attached.block is not None and not attached.prepares:
+            other = self._another(attached.block)
+            if other is not None:
+                self._others[at] = other
+                changed = Attachments(other, attached.round_changes)
+                first, second = [payload], [self._sign(Statement(Step.PROPOSAL, *at, other.hash), changed)]
+                if len(self._others) % 2:
+                    first, second = first + self._votes(at, attached.block), second + self._votes(at, other)
+                self._send_to_halves(first, second)
+                for vote in self._votes(at, other):
+                    self._peers.broadcast(FrameKind.CONSENSUS, vote)
+                return
+        elif statement.kind in (Step.PREPARE, Step.COMMIT) and at in self._others:
+            self._send_to_halves([payload], [self._sign(Statement(statement.kind, *at, self._others[at].hash))])
+            return
+        self._say(message, payload)
+
+    def _backdate(self, message: Message, payload: bytes) -> None:
+        """Give each new block its parent's time, and vote for it."""
+        statement, attached, ledger = message.statement, message.attachments, self._process.ledger
+        at, block = (statement.height, statement.round), attached.block
+        is_new = statement.kind is Step.PROPOSAL and not attached.prepares and at[0] == ledger.head.number + 1
+        if is_new and block is not None and block.header.timestamp > ledger.head.timestamp:
+            built = ledger.build(block.transactions, miner=block.header.miner, timestamp=ledger.head.timestamp)
+            other = self._others[at] = built.executed.block
+            proposal = self._sign(Statement(Step.PROPOSAL, *at, other.hash), Attachments(other, attached.round_changes))
+            lies = [proposal, *self._votes(at, other)]
+            self._send_to_halves(lies, lies)
+        elif statement.kind is Step.ROUND_CHANGE or at not in self._others:
+            self._say(message, payload)
+
+    def _votes(self, at: tuple[int, int], block: Block) -> list[bytes]:
+        return [self._sign(Statement(kind, *at, block.hash)) for kind in (Step.PREPARE, Step.COMMIT)]
+
+    def _another(self, block: Block) -> Block | None:
+        """Another valid block for the same height, with one transaction fewer or a later timestamp."""
+        ledger = self._process.ledger
+        if block.number != ledger.head.number + 1:
+            return None
+        transactions = block.transactions[:-1]
+        return ledger.build(
+            transactions, miner=block.header.miner, timestamp=block.header.timestamp + (not block.transactions)
+        ).executed.block
+
+    def _send_to_halves(self, first: list[bytes], second: list[bytes]) -> None:
+        peers = sorted(self._world.network.peers_of(self._process))
+        self._random.shuffle(peers)
+        for position, peer in enumerate(peers):
+            for payload in first if position % 2 else second:
+                self._process.runtime.trace.sent(decode_message(payload).signed)  # so that the diagram shows it
+                self._peers.send(peer, FrameKind.CONSENSUS, payload)
+
+    def _justify_badly(self, message: Message, payload: bytes) -> None:
+        """Send validly signed statements that break the protocol. Drop half of the proposals to force round changes."""
+        statement = message.statement
+        if statement.kind is not Step.PROPOSAL or self._random.random() < 0.5:
+            self._say(message, payload)
+        ledger = self._process.ledger
+        if statement.height == ledger.head.number + 1:
+            for round_ in (statement.round, statement.round + 1):
+                lie = self._random.choice((self._proposal_in_a_stolen_turn, self._unjustified, self._claim))
+                self._peers.broadcast(FrameKind.CONSENSUS, self._sign(*lie(statement.height, round_)))
+
+    def _send_with_old_prepares(self, message: Message, payload: bytes) -> None:
+        self._say(message, self._claim_old_prepares(message.statement) or payload)
+
+    def _claim_old_prepares(self, statement: Statement) -> bytes | None:
+        """Build a ROUND-CHANGE for a block that received PREPAREs before the network lost its quorum.
+
+        The message claims that the block is prepared. As proof, it carries the old PREPAREs of the remaining
+        validators, which may form a quorum of the new validator set. Returns None if there is no such block.
+        """
+        if statement.kind is not Step.ROUND_CHANGE:
+            return None
+        for block_hash, votes in self._world.quorum_loss.prepares.items():
+            block = self._world.proposed.get(block_hash)
+            prepared = min(vote.statement.round for vote in votes.values())
+            if block is None or block.number != statement.height or prepared >= statement.round:
+                continue
+            own = Statement(Step.PREPARE, statement.height, prepared, block_hash)
+            all_votes = votes | {self._key.address: SignedStatement(own, self._key.sign(own.digest(self._domain)))}
+            going_on = self._process.ledger.next_validators
+            prepares = [all_votes[each] for each in going_on if each in all_votes]
+            prepares = [each for each in prepares if each.statement == own]
+            claim = Statement(Step.ROUND_CHANGE, statement.height, statement.round, block_hash, prepared)
+            return self._sign(claim, Attachments(block, (), tuple(prepares)))
+        return None
+
+    def _own_block(self, miner: bytes) -> Block:
+        ledger = self._process.ledger
+        return ledger.build((), miner=miner, timestamp=ledger.head.timestamp).executed.block
+
+    def _proposal_in_a_stolen_turn(self, height: int, round_: int) -> tuple[Statement, Attachments]:
+        """Propose out of turn, with genuine ROUND-CHANGEs. The block's miner is the rightful proposer or the liar."""
+        whose_turn = proposer(self._process.ledger.next_validators, height, round_)
+        block = self._own_block(self._random.choice((whose_turn, self._key.address)))
+        changes = self._world.round_changes.get((height, round_), {})
+        return Statement(Step.PROPOSAL, height, round_, block.hash), Attachments(block, tuple(changes.values()))
+
+    def _unjustified(self, height: int, round_: int) -> tuple[Statement, Attachments]:
+        """Propose a new block that is justified only by the liar's own ROUND-CHANGE, attached zero or more times."""
+        block = self._own_block(self._key.address)
+        statement = Statement(Step.ROUND_CHANGE, height, max(1, round_), None)
+        change = SignedStatement(statement, self._key.sign(statement.digest(self._domain)))
+        count = self._random.choice((0, 1, len(self._world.foundation.keys)))
+        return Statement(Step.PROPOSAL, height, round_, block.hash), Attachments(block, (change,) * count)
+
+    def _claim(self, height: int, round_: int) -> tuple[Statement, Attachments]:
+        """Return a false statement, chosen at random.
+
+        It is a ROUND-CHANGE with repeated or forged PREPAREs, a vote for a block that was never proposed, or a
+        ROUND-CHANGE for a much later round.
+        """
+        block = self._own_block(self._key.address)
+        statement = Statement(Step.PREPARE, height, round_, block.hash)
+        prepare = SignedStatement(statement, self._key.sign(statement.digest(self._domain)))
+        forged = [replace(prepare, signature=key.sign(bytes(32))) for key in self._world.foundation.keys]
+        claim = Statement(Step.ROUND_CHANGE, height, round_ + 1, block.hash, round_)
+        return self._random.choice(
+            [
+                (claim, Attachments(block, (), (prepare,) * len(forged))),
+                (claim, Attachments(block, (), tuple(forged))),
+                (statement, NOTHING_ATTACHED),
+                (Statement(Step.COMMIT, height, round_, block.hash), NOTHING_ATTACHED),
+                (Statement(Step.ROUND_CHANGE, height, round_ + 50, None), NOTHING_ATTACHED),
+            ]
+        )
+
+    def _corrupt_blocks(self, payload: bytes) -> bytes:
+        """Corrupt the blocks that are sent to a peer: swap in blocks that were never final, or damage certificates."""
+        items: list[tuple[bytes, list[bytes], object]] = []
+        for block, certificate in payloads.unpack_blocks(payload):
+            seals = certificate.seals
+            match self._random.randrange(4):
+                case 0:
+                    seals = seals[:-1]
+                case 1:
+                    seals = (seals[0],) * len(seals)
+                case 2:
+                    block = self._another(block) or block
+            header, raws = pack_block(block)
+            assert isinstance(header, bytes)
+            assert isinstance(raws, list)
+            spoilt = Certificate(certificate.height, certificate.round, certificate.block_hash, seals)
+            items.append((header, raws, pack_certificate(spoilt)))
+        return payloads.pack_blocks(items)
+
+    def _replay(self) -> None:
+        """Replay an old message: broadcast it if the liar signed it, and otherwise send it back to its signer.
+
+        Occasionally, broadcast the message even though another validator signed it. The peers then disconnect the liar.
+        """
+        if not self._process.is_running:
+            return
+        self._world.scheduler.after(self._random.randint(1, 2 * REPLAY_US), self._replay)
+        if self._world.overheard:
+            signer, payload = self._random.choice(self._world.overheard)
+            if signer == self._key.address or self._random.random() < 0.05:
+                self._peers.broadcast(FrameKind.CONSENSUS, payload)
+            else:
+                self._peers.send(signer, FrameKind.CONSENSUS, payload)
+
+    def _send_for_other_networks(self) -> None:
+        """Send statements that the same keys signed for other networks, with another chain id or genesis."""
+        if not self._process.is_running:
+            return
+        self._world.scheduler.after(self._random.randint(1, 2 * REPLAY_US), self._send_for_other_networks)
+        domains = (
+            Domain(self._domain.chain_id + 1, self._domain.genesis_hash),
+            Domain(self._domain.chain_id, bytes(32)),
+        )
+        domain, height = self._random.choice(domains), self._process.runtime.engine.height
+        kind = self._random.choice((Step.PREPARE, Step.COMMIT, Step.ROUND_CHANGE))
+        round_ = self._random.randint(1, 9) if kind is Step.ROUND_CHANGE else 0
+        block_hash = None if kind is Step.ROUND_CHANGE else self._random.randbytes(32)
+        statement = Statement(kind, height, round_, block_hash)
+        for key in self._world.foundation.keys:
+            payload = encode_message(Message(SignedStatement(statement, key.sign(statement.digest(domain)))))
+            if key is self._key:
+                self._peers.broadcast(FrameKind.CONSENSUS, payload)
+            elif self._random.random() < 0.1:
+                self._peers.send(key.address, FrameKind.CONSENSUS, payload)

@@ -1,0 +1,137 @@
+"""Draws the plan of a random run from its seed. Removing one fault does not change the others."""
+
+from collections.abc import Iterable
+from dataclasses import replace
+from random import Random
+from typing import Any
+
+from chain.finality import quorum, tolerance
+from laboratory.plan import KINDS, LIES, Fault, Hardware, LinkQuality, Plan
+
+NODES_WEIGHTS = {1: 1, 2: 1, 3: 4, 4: 5, 5: 2, 6: 2, 7: 2}
+NODES_MAX = 7
+CHANGES = ("set-change", "quorum-lost")
+ISOLATED_PROPOSERS = "lonely-proposers"
+SEVERAL_GUARDS = "lose-several-guards"
+# Faults that destroy data. At most (n - quorum) nodes may be recovering from such faults at the same time.
+DATA_LOSS_FAULTS = ("wipe", "lose-guard", "stale-guard")
+
+Draw = tuple[str, int, int, str]  # the kind, its shortest and longest duration in ms, and whom it hits
+_DRAWS: tuple[Draw, ...] = (
+    ("blackout", 50, 3_000, "all"),
+    ("kill", 0, 0, "a gateway"),
+    ("clock-jump", 0, 0, "one"),
+    _CRASH := ("crash-at-disk-operation", 1, 2_000, "one"),
+    ("disk-full", 100, 4_000, "one"),
+    ("failing-sync", 0, 0, "one"),
+    _ISOLATE := ("partition", 3_000, 30_000, "one"),
+    _KILL := ("kill", 1, 3_000, "one"),
+    _LOSE_GUARD := ("lose-guard", 10, 1_000, "one"),
+    ("one-way-cut", 100, 8_000, "two"),
+    ("partition", 100, 12_000, "some"),
+    _PAUSE := ("pause", 50, 9_000, "one"),
+    ("power-loss", 50, 8_000, "one"),
+    ("restart-storm", 20, 500, "some"),  # so long for each restart
+    ("shatter", 100, 8_000, "all"),
+    _SLOW := ("slow", 200, 6_000, "one"),
+    ("stale-guard", 10, 1_000, "one"),
+    ("wipe", 10, 1_000, "one"),
+)
+
+
+def draw_plan(seed: int, *, nodes: int | None = None, twins: bool = False) -> Plan:
+    """The plan for a seed. `nodes` and `twins` override what the seed would choose."""
+    random, changes = Random(f"plan {seed}"), Random(f"changes {seed}")
+    drawn = random.choices(list(NODES_WEIGHTS), list(NODES_WEIGHTS.values()))[0]
+    loses_quorum = changes.random() < 0.15
+    if loses_quorum and changes.random() < 0.5:
+        # If three of seven validators fail, the quorum is lost. The other four form a new set that tolerates one liar.
+        drawn = NODES_MAX
+    count = nodes or (max(4, drawn) if twins else drawn)
+    plan = Plan(count, seed, duration_s=random.choice((4, 8, 12, 20)))
+    validators = plan.nodes
+    plan.links = _draw_link_quality(random, Random(f"steps {seed}"))
+    plan.machines = _draw_machines(random, validators, skews_s=(3, 40))
+    plan.erratic_ballots = random.choice((6, 12, 20))
+    if tolerance(count) and (twins or random.random() < 0.5):
+        for liar in random.sample(validators, random.randint(1, tolerance(count))):
+            plan.liars[liar] = "twin" if twins else random.choice(("twin", *LIES[:-1]))
+            if not twins and Random(f"backdate {seed} {liar}").random() < 0.1:  # apart, so that seeds keep their faults
+                plan.liars[liar] = LIES[-1]
+    draws = random.sample(_DRAWS, random.randint(1, len(_DRAWS)))  # each seed uses only some kinds
+    for _ in range(random.choice((0, 2, 4, 8, 16))):
+        draw = random.choice(draws)
+        if (count == quorum(count) and draw[0] in DATA_LOSS_FAULTS) or (count == 1 and draw[3] == "two"):
+            continue
+        plan.faults.append(_draw_fault(random, draw, plan))
+    if "stale-guard" in plan.kinds and seed % 4:
+        plan.links = replace(plan.links, loss=0.0, prepare_loss=0.0, commit_loss=0.0, in_order=True)
+    _draw_changes(changes, plan, loses_quorum=loses_quorum)
+    if count >= 3 and (lonely := Random(f"lonely {seed}")).random() < 0.1:
+        plan.faults.append(_fault(ISOLATED_PROPOSERS, (), _moment(lonely, plan, 0.5), lonely.randint(8_000, 16_000)))
+    if not plan.liars and (guards := Random(f"guards {seed}")).random() < 0.2:
+        victims = guards.sample(validators, guards.randint(count - quorum(count) + 1, count))
+        at_ms, for_ms = _moment(guards, plan), guards.randint(50, 6_000)
+        plan.faults.append(_fault(SEVERAL_GUARDS, victims, at_ms, for_ms, guards.randint(1, 12)))
+    if count >= 2 and (far := Random(f"delay {seed}")).random() < 0.1:
+        plan.faults.append(replace(_draw_fault(far, ("delay", 200, 8_000, "some"), plan), ms=far.randint(20, 800)))
+    plan.faults = [one for one in plan.faults if one.kind != "partition" or len(one.nodes) < len(plan.nodes)]
+    plan.faults.sort(key=lambda fault: fault.at_s)
+    return plan
+
+
+def _draw_changes(random: Random, plan: Plan, *, loses_quorum: bool) -> None:
+    """In half of the runs, add validator set changes. If `loses_quorum` is set, add a permanent loss of the quorum."""
+    if random.random() < 0.5:
+        plan.observers = random.randint(0, min(2, max(0, NODES_MAX - plan.validators)))
+        plan.empty_observers = random.random() < 0.5
+        for _ in range(random.choice((1, 2, 4, 8))):
+            plan.faults.append(_fault("set-change", (), _moment(random, plan), 0, random.randint(1, 12)))
+        for _ in range(random.choice((0, 0, 1, 2)) if plan.observers else 0):
+            fault = _draw_fault(random, random.choice((_KILL, _ISOLATE, _PAUSE, _CRASH, _SLOW, _LOSE_GUARD)), plan)
+            plan.faults.append(replace(fault, nodes=(random.choice(plan.nodes[plan.validators :]),)))
+    if loses_quorum and plan.validators >= 2:
+        plan.faults.append(_fault("quorum-lost", (), _moment(random, plan, 0.75), 50 + random.randint(0, 3_000)))
+    plan.machines |= _draw_machines(random, plan.nodes[plan.validators :], skews_s=(3,))
+
+
+def _draw_machines(random: Random, names: list[str], skews_s: tuple[int, ...]) -> dict[str, Hardware]:
+    skews = [random.choice((0.0, *(random.uniform(-most, most) for most in skews_s))) for _ in names]
+    rates = [random.choice((1.0, random.uniform(0.9, 1.1))) for _ in names]
+    syncs = [random.choice((500, 2_000, 20_000)) for _ in names]
+    return dict(zip(names, map(Hardware, skews, rates, syncs), strict=True))
+
+
+def _draw_link_quality(random: Random, by_step: Random) -> LinkQuality:
+    return LinkQuality(
+        loss=random.choice((0.0, 0.0, 0.01, 0.1, 0.3)),
+        duplication=random.choice((0.0, 0.05, 0.3)),
+        jitter_us=random.choice((300, 1_000, 5_000, 40_000)),
+        spike=random.choice((0.0, 0.0, 0.01)),
+        in_order=random.random() < 0.5,
+        prepare_loss=by_step.choice((0.0, 0.0, 0.0, 0.0, 0.3)),
+        commit_loss=by_step.choice((0.0, 0.0, 0.0, 0.0, 0.5, 0.9)),
+    )
+
+
+def _moment(random: Random, plan: Plan, share: float = 1) -> int:
+    """A time in milliseconds, within the first `share` of the plan."""
+    return random.randint(0, int(1000 * plan.duration_s * share))
+
+
+def _draw_fault(random: Random, draw: Draw, plan: Plan) -> Fault:
+    at_ms = _moment(random, plan)
+    kind, low_ms, high_ms, whom = draw
+    for_ms = int(low_ms * (high_ms / low_ms) ** random.random()) if low_ms else 0
+    everyone = plan.nodes[: plan.validators]
+    random.shuffle(everyone)
+    count = {"one": 1, "two": 2, "some": random.randint(1, plan.validators)}.get(whom)
+    amount = random.randint(1, 12)
+    nodes = [plan.gateways[amount % 2]] if whom == "a gateway" else everyone[:count]
+    return _fault(kind, nodes, at_ms, for_ms * amount if kind == "restart-storm" else for_ms, amount)
+
+
+def _fault(kind: str, nodes: Iterable[str], at_ms: int, for_ms: int, amount: int = 1) -> Fault:
+    """A fault with those of these values that its kind takes."""
+    values: dict[str, Any] = {"nodes": tuple(nodes), "for_s": for_ms / 1000, "amount": amount}
+    return Fault(kind, at_s=at_ms / 1000, **{name: values[name] for name in values if name in KINDS[kind].fields})

@@ -1,0 +1,151 @@
+"""Simulates the permanent loss of a quorum: the lost machines never return, and an override names new validators."""
+
+from random import Random
+from typing import Protocol
+
+from chain.block import Block
+from chain.finality import MessageKind, proposed_by_round, quorum, tolerance
+from chain.override import Override
+from laboratory.plan import Fault
+from laboratory.sim.budget import FaultBudget
+from laboratory.sim.foundation import RUN_KEYS, Foundation
+from laboratory.sim.governor import Governor
+from laboratory.sim.network import SimNetwork
+from laboratory.sim.node import Machine
+from laboratory.sim.referee import Referee
+from laboratory.sim.scheduler import Scheduler
+from node.consensus.messages import SignedStatement
+from node.storage.ledger import Ledger
+
+# How long to wait for a block to be in its PREPARE phase. After this time, the quorum is destroyed in any phase.
+PATIENCE_US = 4_000_000
+DRAWS = 30  # number of random survivor sets to draw; the one most vulnerable to a liar is used
+OLD_PREPARES_LIE = "clings to what the lost prepared"
+
+
+class WorldView(Protocol):
+    """The part of the simulated world that this module uses."""
+
+    random: Random
+    scheduler: Scheduler
+    network: SimNetwork
+    referee: Referee
+    foundation: Foundation
+    machines: list[Machine]
+    budget: FaultBudget
+    governor: Governor
+    lies: dict[int, str]
+    proposed: dict[bytes, Block]
+    faults_ended: bool
+
+
+class QuorumLoss:
+    """Destroys the quorum while a block is being prepared, and then resumes the chain with an override.
+
+    If at least four validators survive, one of them may become a liar. It claims that the block was already prepared.
+    """
+
+    def __init__(self, world: WorldView) -> None:
+        self._world = world
+        self.awaited: Fault | None = None
+        # The PREPAREs for the next height, by block hash and then by signer.
+        self.prepares: dict[bytes, dict[bytes, SignedStatement]] = {}
+        self.happened = False
+
+    def await_moment(self, fault: Fault) -> None:
+        """Destroy the quorum soon, preferably while the PREPAREs for a block are in transit."""
+        self.awaited = fault
+        self._world.scheduler.after(PATIENCE_US, lambda: self._destroy_quorum(at_last=True))
+
+    def overhear(self, signer: bytes, signed: SignedStatement) -> None:
+        """Record a PREPARE for the next height, from any node."""
+        statement = signed.statement
+        if self.awaited is None or statement.kind is not MessageKind.PREPARE or statement.block_hash is None:
+            return
+        if statement.height != self._world.referee.height + 1:
+            return
+        signers = self.prepares.setdefault(statement.block_hash, {})
+        signers[signer] = signed
+        if len(signers) >= 2 and len(signers) > len(self._world.referee.validators) // 2:
+            self._world.scheduler.after(self._world.random.randint(0, 3_000), self._destroy_quorum)
+
+    def _destroy_quorum(self, *, at_last: bool = False) -> None:
+        world, fault = self._world, self.awaited
+        if fault is None or world.faults_ended:
+            return
+        members = [each for each in world.machines if each.key.address in world.referee.validators]
+        survivors = self._survivors(members)
+        if not survivors or not (at_last or tolerance(len(survivors)) == 0 or self._could_forge_quorum(survivors)):
+            return
+        self.awaited, self.happened = None, True
+        liar = None
+        if tolerance(len(survivors)) > 0 and world.random.random() < 0.8:
+            liar = world.random.choice(survivors)
+        world.governor.retire()
+        for machine in world.machines:
+            machine.is_gone = not machine.honest or (machine in members and machine not in survivors)
+            machine.down_us = world.random.randint(50_000, 50_000 + fault.for_us)
+            if machine is liar:
+                machine.down_us = 1  # starts before all others
+            machine.kill(silently=True)
+        world.network.reset()
+        self._resume(survivors)
+        if liar is not None:
+            liar.honest = False
+            world.referee.faulty.add(liar.key.address)
+            world.lies[liar.index] = OLD_PREPARES_LIE
+
+    def _survivors(self, members: list[Machine]) -> list[Machine]:
+        """Choose the healthy machines that survive, or return [] if no choice is possible.
+
+        The survivors must be too few for a quorum, and at least one of them must hold all final blocks.
+        """
+        world = self._world
+        unhealthy = world.budget.unhealthy()
+        healthy = [machine for machine in members if machine.honest and machine.index not in unhealthy]
+        most = min(len(healthy), quorum(len({each.key.address for each in members})) - 1)
+        if most < 1:
+            return []
+        can_bear_liar = tolerance(most) > 0  # a survivor may lie only if the new set tolerates a liar
+        size = most if world.random.random() < (0.9 if can_bear_liar else 0.6) else world.random.randint(1, most)
+        highest = max(machine.storage.database.head_height for machine in healthy)
+        draws = [world.random.sample(healthy, size) for _ in range(DRAWS)]
+        draws = [draw for draw in draws if any(each.storage.database.head_height == highest for each in draw)]
+        if not draws or highest < world.referee.height:
+            return []
+        return next((draw for draw in draws if self._could_forge_quorum(draw)), draws[0])
+
+    def _could_forge_quorum(self, machines: list[Machine]) -> bool:
+        """Whether these machines' old PREPAREs for a block, plus one from a liar, would be a quorum of the new set."""
+        validators = sorted(machine.key.address for machine in machines)
+        for block_hash, votes in self.prepares.items():
+            block, round_ = self._world.proposed.get(block_hash), min(vote.statement.round for vote in votes.values())
+            signers = [each for each in validators if each in votes and votes[each].statement.round == round_]
+            enough = tolerance(len(validators)) > 0 and len(signers) + 1 >= quorum(len(validators))
+            if block is not None and enough and block.number == self._world.referee.height + 1:
+                return proposed_by_round(validators, block.header.miner, block.number, round_)
+        return False
+
+    def _resume(self, survivors: list[Machine]) -> None:
+        world = self._world
+        # A survivor's disk may hold a final block that the referee has not seen yet.
+        heads = {machine.index: self._look_at(machine) for machine in survivors}
+        head = max(heads.values(), key=lambda ledger: ledger.head.number).head
+        others = [machine for machine in world.machines if not machine.is_gone and machine not in survivors]
+        others = [machine for machine in others if machine.index not in world.budget.unhealthy()]
+        if self._could_forge_quorum(survivors):
+            others = []
+        chosen = [*survivors, *others[: world.random.randint(0, len(others))]]
+        addresses = tuple(sorted(machine.key.address for machine in chosen))
+        override = Override(world.foundation.domain, head.number, head.hash, addresses)
+        for machine in chosen:
+            override = override.signed(machine.key)
+        for machine in world.machines:
+            machine.overrides = (override,)
+        world.referee.override(addresses)
+
+    def _look_at(self, machine: Machine) -> Ledger:
+        world, database = self._world, machine.storage.database
+        ledger = Ledger(database, world.foundation.genesis, run_keys=RUN_KEYS)
+        world.referee.booted(machine.name, ledger, database.head_height)
+        return ledger

@@ -1,0 +1,142 @@
+"""`psephos sim --plan`: the experiments of docs/LABORATORY.md show what it says, and faults do what a plan says."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+import pytest
+
+from bench.laboratory import simulated_row
+from laboratory.plan import KINDS, LIES, Fault, Plan
+from laboratory.planfile import SHIPPED, dump_plan, parse_plan, read_plan
+from laboratory.sim.clock import WALL_START_S
+from laboratory.sim.run import record_plan
+from laboratory.sim.world import World
+from psephos.cli import main
+from tests.support.laboratory import TOUR, check_split, commands, read_run
+
+pytestmark = pytest.mark.slow
+ONE = ("validator-1",)
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def play(out: str, exit_code: int = 0) -> tuple[dict[str, Any], list[dict[str, Any]]]:
+    """Run the tour's command that writes to `out`."""
+    (command,) = [one for one in commands("sim") if one[-1] == out]
+    assert main(command) == exit_code
+    return read_run(Path(out))
+
+
+def test_a_dead_proposer_costs_one_round() -> None:
+    report, _ = play("dead-proposer")
+    assert {one["round"] for one in report["slowest_heights"]} == {1}
+    assert "no PROPOSAL of validator-2" in Path("dead-proposer/report.html").read_text()
+
+
+def test_a_split_stops_the_chain_until_it_heals() -> None:
+    report, history = play("split")
+    check_split(Path("split"))
+    assert report["without_quorum_s"] == 8
+    assert "stand-in without a journal" in report["notes"][0]
+    assert {line["outcome"] for line in history if 7 < line["at_s"] < 8} == {"unknown"}
+    assert parse_plan(TOUR.split("```toml")[1].split("```")[0], "sim") == read_plan("split", "sim")
+
+
+def test_a_slow_link_hurts_most_when_the_quorum_needs_it() -> None:
+    _, history = play("slow-link")
+    answers = [(line["at_s"], line["ended_s"] - line["at_s"]) for line in history if "outcome" in line]
+    near, far, needed = (median(took for at_s, took in answers if 0 < at_s - begin < 3) for begin in (0, 4, 9))
+    assert near <= far < 0.2 < needed
+
+
+def test_a_liar_among_four_is_caught() -> None:
+    report, _ = play("liar-among-four")
+    assert {one["validator"] for one in report["evidence"]} == {"validator-4"}
+    assert not report["beyond_tolerance"]
+
+
+def test_a_liar_among_three_forks_the_chain() -> None:
+    report, _ = play("liar-among-three", 1)
+    assert report["beyond_tolerance"]
+    assert [one["promise"] for one in report["violations"]] == ["The chain does not fork"]
+
+
+def test_a_failure_writes_a_smaller_plan_that_fails_too() -> None:
+    plan = Plan(3, 5, 5, faults=[Fault("pause", ONE, 4, 0.5)], liars={"validator-2": "equivocate"})
+    Path("plan.toml").write_text(text := "# mine\n" + dump_plan(plan))
+    assert main(["sim", "--plan", "plan.toml", "--out", "."]) == 1
+    assert Path("plan.toml").read_text() == text
+    assert read_plan("shrunk.toml", "sim").kinds == {"equivocate"}
+    assert main(["sim", "--plan", "shrunk.toml"]) == 1
+
+
+@pytest.mark.parametrize("first", ["drawn", "liar-among-four"])
+def test_a_written_plan_gives_the_same_bytes_in_a_process_without_test_libraries(first: str) -> None:
+    assert len(play(first)[1]) > 10
+    absent = ("tests", "hypothesis", "pytest", "matplotlib")
+    script = f"import sys; sys.modules.update(dict.fromkeys({absent})); from psephos.cli import main; sys.exit(main())"
+    again = [word.replace("drawn", first) for word in commands("sim")[-1]]
+    subprocess.run([sys.executable, "-c", script, *again], env={**os.environ, "PYTHONHASHSEED": "12345"}, check=True)
+    for name in ("plan.toml", "history.jsonl", "report.html"):
+        assert Path(first, name).read_bytes() == Path("again", name).read_bytes(), name
+
+
+@pytest.mark.parametrize("kinds", [("kill", "kill"), ("pause", "pause"), ("kill", "pause"), ("pause", "kill")])
+def test_a_process_stays_away_until_its_last_fault_ends(kinds: tuple[str, str]) -> None:
+    _, record = record_plan(Plan(1, duration_s=4, faults=[Fault(kinds[0], ONE, 0, 2), Fault(kinds[1], ONE, 1)]))
+    assert not record.violations
+    assert [one.back_s for one in record.injected] == pytest.approx([4, 4], abs=0.02)
+    assert min(one.ended_s for one in record.requests) > 4
+
+
+@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.only != "chaos"])
+def test_each_kind_can_last_until_the_end(kind: str) -> None:
+    nodes = ("validator-1", "validator-2") if "nodes" in KINDS[kind].fields else ()
+    _, record = record_plan(Plan(duration_s=2, rate=2, faults=[Fault(kind, nodes, 1, ms=60_000)]))
+    assert not record.violations
+    assert [one.fault.kind for one in record.injected] == [kind]
+
+
+def test_too_many_liars_who_do_no_harm_break_no_promise() -> None:
+    _, record = record_plan(Plan(duration_s=1, liars={"validator-1": "bad-blocks", "validator-2": "bad-blocks"}))
+    assert not record.violations
+
+
+@pytest.mark.parametrize("validators", [4, pytest.param(31, marks=pytest.mark.long)])
+def test_the_table_is_what_the_simulator_says(validators: int) -> None:
+    def numbers(row: str) -> list[int]:
+        return [int(cell.replace(",", "").split()[0]) for cell in row.strip("|").split("|")]
+
+    (row,) = [line for line in TOUR.splitlines() if line.startswith(f"| {validators}, simulated")]
+    assert numbers(row) == pytest.approx(numbers(simulated_row(validators)), abs=3), "run bench.laboratory"
+
+
+def test_the_tour_names_every_plan_kind_and_lie() -> None:
+    assert set(SHIPPED) <= {command[2] for command in commands("sim")}
+    assert [name for name in (*KINDS, *LIES) if f"`{name}`" not in TOUR] == []
+
+
+@pytest.mark.parametrize("is_checked", [True, False])
+def test_a_backdated_block_is_final_only_without_the_check(is_checked: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The liar proposes block 2, whose parent is 999 s old."""
+    if not is_checked:
+        monkeypatch.setattr("node.runtime.STRICT_TURNS", 0)
+    world = World(Plan(duration_s=1, liars={"validator-3": "backdate"}))
+    world.run()
+    header = world.honest_processes()[0].ledger.header(2)
+    assert world.has_recovered
+    assert header is not None
+    assert (header.timestamp >= WALL_START_S) == is_checked
+
+
+@pytest.mark.parametrize("kind", ["set-change", "quorum-lost"])
+def test_the_report_admits_a_fault_that_could_not_happen(kind: str) -> None:
+    _, record = record_plan(parse_plan(f'validators = 1\nduration_s = 1\nfaults = [{{kind = "{kind}"}}]', "sim"))
+    assert f"`{kind}` at 0 s spared all" in record.notes[-1]

@@ -1,0 +1,63 @@
+"""The report's judgement of handwritten records, and the heights that it keeps of a long run."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import laboratory
+from laboratory import page, report
+from laboratory.heights import OPEN_MAX, TracedHeights
+from laboratory.history import Violation
+from laboratory.plan import Fault, Plan, Runner
+from laboratory.record import InjectedFault, Record
+from light.traces import Event, event_view
+
+ADDRESS = "0x" + "11" * 20
+
+
+def record_of(runner: Runner) -> Record:
+    return Record(runner, Plan(), Plan().nodes, TracedHeights(lambda _: {ADDRESS: "validator-1"}), ended_s=30)
+
+
+@pytest.mark.parametrize(("runner", "others"), [("chaos", "kept"), ("sim", "open")])
+def test_a_violation_breaks_its_promise_and_is_shown_as_text(runner: Runner, others: str) -> None:
+    record = record_of(runner)
+    record.violations = [Violation("agreement", "<script>"), Violation("a new rule", "")]
+    made = report.make(record)
+    broken = {promise for promise, verdict in made["promises"].items() if verdict != others}
+    assert (made["violations_count"], broken) == (2, {"The chain does not fork", report.BEHAVES})
+    assert "&lt;script&gt;" in page.render(record, made)
+
+
+def test_each_rule_of_a_promise_is_one_that_a_runner_checks() -> None:
+    root = Path(laboratory.__file__).parent
+    code = "".join(path.read_text() for path in (root / "history.py", *root.glob("sim/*.py")))
+    assert [rule for rules in report.PROMISES.values() for rule in rules if f'"{rule}"' not in code] == [
+        report.RECOVERS
+    ]
+
+
+def test_a_cut_and_a_kill_take_the_quorum_only_together() -> None:
+    record = record_of("chaos")
+    record.injected = [
+        InjectedFault(Fault("partition", ("validator-1",)), 1, 20),
+        InjectedFault(Fault("kill", ("validator-1", "gateway")), 2, 3, {"validator-1": 4, "gateway": 4}),
+        InjectedFault(Fault("kill", ("validator-2", "gateway")), 6, 8, {"validator-2": 9, "gateway": 15}),
+        InjectedFault(Fault("delay", ("validator-3",)), 7, 12),
+    ]
+    assert report.without_quorum(record) == [(6, 9)]
+
+
+def test_the_slowest_height_outlasts_a_long_run_and_a_restart() -> None:
+    def trace(height: int, kind: str, time_ms: int) -> dict[str, Any]:
+        return {"height": hex(height), "events": [event_view(Event(time_ms, kind, 0, ADDRESS, None))]}
+
+    traces = record_of("chaos").traces
+    for height in range(10 * OPEN_MAX):
+        traces.add(ADDRESS, trace(height, "proposal", 0))
+        traces.add(ADDRESS, trace(height, "final", 900 if height == 5 else 10))
+    why, slowest = traces.shown()[0]
+    assert (why, slowest.height, slowest.duration_ms) == ("the slowest", 5, 900)
+    assert len(traces.figures()) == 10 * OPEN_MAX
+    assert len(traces._events) <= 2 * OPEN_MAX
