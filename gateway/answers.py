@@ -11,7 +11,7 @@ from pydantic import Field, with_config
 from typing_extensions import TypeAliasType, TypedDict
 
 from chain.election.result import METHODS
-from light.identifiers import ELECTION_ID_PATTERN, JSON_SAFE_MAX
+from light.checking.identifiers import ELECTION_ID_PATTERN, JSON_SAFE_MAX
 
 HASH = "0x3f1c9a1f6d0e4f5b8a7c6d5e4f3a2b1c0d9e8f7a6b5c4d3e2f1a0b9c8d7e6f5a"
 BLOCK = "0x9d3b5c7e1f2a4b6c8d0e2f4a6b8c0d2e4f6a8b0c2d4e6f8a0b2c4d6e8f0a2b4c"

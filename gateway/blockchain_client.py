@@ -37,8 +37,8 @@ from gateway.problems import Conflict, Forbidden, Invalid, NotFound, Problem, Un
 from gateway.requests import ElectionBody, ExtendBody, RollBody, VoteRequest, read_vote
 from gateway.service import Gateway
 from gateway.views import audit_view, shown_election, validators_view, vote_status
-from light.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
-from light.records import Ballot
+from light.checking.records import Ballot
+from light.following.pool import DEFAULT_VALIDATORS, NoValidator, ValidatorNode, ValidatorStatus
 from serving.fallbacks import report_fallbacks
 from serving.keyfiles import SecretError, load_key, read_master_secret
 from serving.settings import ConfigError, load_genesis

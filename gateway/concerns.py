@@ -4,9 +4,9 @@ import asyncio
 import contextlib
 import logging
 
-from light.follower import Follower
-from light.pool import NoValidator, Pool
-from light.reads import ChainReader
+from light.following.follower import Follower
+from light.following.pool import NoValidator, Pool
+from light.reading.reads import ChainReader
 
 log = logging.getLogger(__name__)
 

@@ -3,7 +3,7 @@
 import time
 
 from gateway.service import Gateway
-from light.pool import ValidatorStatus
+from light.following.pool import ValidatorStatus
 from serving.connections import ConnectionGuard
 from serving.histogram import Calls
 from serving.metrics import COMMON, DISK_FREE, FORK_DETECTED, INFO, Metric, Page, disk_free_bytes

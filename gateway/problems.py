@@ -10,7 +10,7 @@ from typing import Any
 
 import orjson
 
-from light.records import Anchor, Location, Record, Refusal, anchor_difference, anchor_fields
+from light.checking.records import Anchor, Location, Record, Refusal, anchor_difference, anchor_fields
 
 TITLES = {
     400: "Bad request",

@@ -53,7 +53,7 @@ from gateway.bodies import Body, invalid_body
 from gateway.elections.nullifier import ID_BYTES_MAX
 from gateway.elections.texts import TEXTS_SCHEMA, check_texts
 from gateway.problems import Problem
-from light.identifiers import (
+from light.checking.identifiers import (
     ADDRESS_PATTERN,
     HASH_PATTERN,
     JSON_SAFE_MAX,
@@ -66,7 +66,7 @@ from light.identifiers import (
     uuid_text,
     whole_number,
 )
-from light.records import UNSPECIFIED
+from light.checking.records import UNSPECIFIED
 from merkle import trees
 
 VOTES_MAX = 1_000

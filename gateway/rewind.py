@@ -16,13 +16,13 @@ from gateway.outbox.disk import lock_folder
 from gateway.outbox.format import Accepted
 from gateway.outbox.rewinding import StoppedJournal
 from gateway.requests import show_batch_id
-from light.agreed import AgreedChain, Loss
-from light.overrides import load_overrides
-from light.pool import ValidatorNode
-from light.publication_files import newest_published, set_aside
-from light.reads import prove_account
+from light.following.agreed import AgreedChain, Loss
+from light.following.overrides import load_overrides
+from light.following.pool import ValidatorNode
+from light.following.publication_files import newest_published, set_aside
+from light.reading.reads import prove_account
+from light.reading.state import genesis_state, load_state
 from light.source import Source
-from light.state import genesis_state, load_state
 from serving.files import sync_folder
 from serving.forks import Forks
 from serving.keyfiles import load_key

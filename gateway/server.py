@@ -43,7 +43,7 @@ from gateway.outbox.format import JournalCorrupt
 from gateway.outbox.journal import open_journal
 from gateway.outbox.outbox import RECENT_MAX
 from gateway.service import Gateway
-from light.logs import Logs
+from light.reading.logs import Logs
 from serving.connections import ConnectionGuard, fit_connections
 from serving.cors import Cors
 from serving.endpoint import parse_bind

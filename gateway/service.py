@@ -30,16 +30,16 @@ from gateway.outbox.journal import Journal, Storage
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Sender
 from gateway.problems import refused
-from light.follower import Follower
-from light.history import History
-from light.overrides import load_overrides
-from light.pool import NoValidator, Pool, ValidatorNode
-from light.proofs import FinalBlock
-from light.reads import ChainReader
-from light.records import Anchor, Refusal, anchor_call
-from light.recount import Auditor
-from light.rpc_client import RpcClient
-from light.state import VerifiedState, genesis_state, load_state
+from light.checking.proofs import FinalBlock
+from light.checking.records import Anchor, Refusal, anchor_call
+from light.following.follower import Follower
+from light.following.history import History
+from light.following.overrides import load_overrides
+from light.following.pool import NoValidator, Pool, ValidatorNode
+from light.following.rpc_client import RpcClient
+from light.reading.reads import ChainReader
+from light.reading.recount import Auditor
+from light.reading.state import VerifiedState, genesis_state, load_state
 from serving.fairness import Budget
 from serving.forks import Forks
 from serving.logs import fields

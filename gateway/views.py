@@ -24,13 +24,13 @@ from gateway.outbox.entry import Entry
 from gateway.problems import key_mismatch
 from gateway.service import Gateway
 from gateway.timestamps import format_time
-from light.definitions import ProvenElection
-from light.identifiers import hash_or_none, show_election_id
-from light.pool import NoValidator, Pool, Validator
-from light.proofs import receipt_at
-from light.reads import ChainRecord
-from light.records import Ballot, Location, ballots_of
-from light.recount import Audit, WholeChain
+from light.checking.identifiers import hash_or_none, show_election_id
+from light.checking.proofs import receipt_at
+from light.checking.records import Ballot, Location, ballots_of
+from light.following.pool import NoValidator, Pool, Validator
+from light.reading.definitions import ProvenElection
+from light.reading.reads import ChainRecord
+from light.reading.recount import Audit, WholeChain
 
 UNKNOWN = (
     "No ballot of this election has this id. If the voter sent the same ballot earlier under another id, only the "

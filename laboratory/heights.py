@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from light.traces import MergedTrace, merge
+from light.following.traces import MergedTrace, merge
 
 SLOWEST = 3
 OPEN_MAX = 64  # so many of the newest heights still take traces; so do those that are kept

@@ -11,7 +11,7 @@ from laboratory.plan import KINDS
 from laboratory.planfile import dump_plan
 from laboratory.record import Record
 from laboratory.report import OUTCOMES, SHOWN_MAX, Report, findings
-from light.traces import OWN_WORD, explain
+from light.following.traces import OWN_WORD, explain
 from portal import diagram
 
 _VERDICTS = {"kept": ("✓", "kept"), "broken": ("✗", "broken"), "open": ("–", "open")}

@@ -6,13 +6,13 @@ from collections.abc import AsyncIterator, Sequence
 from chain.block import Header
 from chain.genesis import Genesis, domain_of
 from chain.override import Override
-from light.agreed import AgreedChain, find_agreed
-from light.follower import Follower
-from light.history import History, Trail
-from light.pool import NoValidator, Pool, ValidatorNode
-from light.reads import ChainReader
-from light.rpc_client import RpcClient
-from light.state import genesis_state
+from light.following.agreed import AgreedChain, find_agreed
+from light.following.follower import Follower
+from light.following.history import History, Trail
+from light.following.pool import NoValidator, Pool, ValidatorNode
+from light.following.rpc_client import RpcClient
+from light.reading.reads import ChainReader
+from light.reading.state import genesis_state
 from serving.forks import Forks
 
 TIMEOUT_S = 10.0  # a call for many large blocks may take long on a busy machine

@@ -19,7 +19,7 @@ from chain.outcome import Executed
 from chain.rules import NEWEST
 from chain.signing import SigningKey
 from chain.transaction import Transaction
-from light.overrides import read_overrides
+from light.following.overrides import read_overrides
 from node import memory, payloads
 from node.ballotchecks import BallotChecks
 from node.config import NodeConfig, load_config

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from chain.finality import Certificate, MessageKind
-from light.traces import EVENTS_MAX, HEIGHTS_KEPT, Event, event_view
+from light.following.traces import EVENTS_MAX, HEIGHTS_KEPT, Event, event_view
 from node.consensus.messages import SignedStatement
 
 AHEAD_MAX = 3  # messages are kept for this many heights beyond the one in progress

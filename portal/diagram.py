@@ -13,7 +13,7 @@ from itertools import accumulate, pairwise
 from statistics import median_low
 from typing import NamedTuple
 
-from light.traces import MESSAGES, Event, MergedTrace
+from light.following.traces import MESSAGES, Event, MergedTrace
 
 # Lengths are in pixels.
 LEFT, PLOT, RIGHT = 104, 690, 206  # the widths of the names, of the time between, and of the outcomes

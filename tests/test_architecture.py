@@ -38,10 +38,10 @@ READS_PACKAGE_DATA = {"chain/contracts/contract.py", "chain/secret/edwards.py"}
 # A thread of `asyncio.to_thread` runs on after a cancellation. In these modules, it touches no file and no database.
 THREADS_ONLY_COMPUTE = {
     "connectors/mirror/mirror.py",
-    "light/board.py",
-    "light/reads.py",
-    "light/recount.py",
-    "light/walk.py",
+    "light/reading/board.py",
+    "light/reading/reads.py",
+    "light/reading/recount.py",
+    "light/following/walk.py",
     "serving/bodies.py",
     "serving/metrics.py",
 }

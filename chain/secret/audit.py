@@ -5,7 +5,7 @@ ballots and the exact text of the encrypted sum, and it detects missing events. 
 shuffled by as many trustees as it takes to decrypt.
 
 An archive that passes is consistent, but its decryption is not proven: a trustee can forge Belenios' proofs of it. The
-second proofs, which refuse that, are only in an election's record (`light.record_check`).
+second proofs, which refuse that, are only in an election's record (`light.checking.record_check`).
 """
 
 import json

@@ -9,11 +9,11 @@ from chain.block import decode_header
 from connectors.mirror.publications import PublicationReader
 from connectors.mirror.rows import Rows
 from connectors.mirror.store import MirrorError, MirrorStore, StoreNotFound, StoreUnavailable
-from light.pool import NoValidator
-from light.proofs import NotProven
-from light.publication import Published
+from light.checking.proofs import NotProven
+from light.checking.publication import Published
+from light.following.pool import NoValidator
+from light.following.walk import Walk
 from light.source import Source
-from light.walk import Walk
 from serving.forks import Forks
 
 log = logging.getLogger(__name__)

@@ -8,8 +8,8 @@ import httpx
 
 from chain.domain import Domain
 from chain.errors import describe
-from light.publication import DOCUMENT_BYTES_MAX, Published, check_publication, parse_publication
-from light.receipt import InvalidReceipt
+from light.checking.publication import DOCUMENT_BYTES_MAX, Published, check_publication, parse_publication
+from light.checking.receipt import InvalidReceipt
 from serving.documents import parse_json
 from serving.fetching import fetch_async
 

@@ -18,11 +18,11 @@ from chain.contracts.validators import ABI as VALIDATORS_ABI
 from chain.election.definition import Definition
 from chain.receipt import TransactionReceipt, decode_receipt
 from chain.transaction import Transaction, decode_transaction
-from light.contents import read_anchored, read_cast, read_roll_change
-from light.identifiers import anchor_id
-from light.proofs import FinalBlock
-from light.publication import Published, network_name
-from light.records import ELECTIONS_ABI, UNSPECIFIED, Ballot
+from light.checking.identifiers import anchor_id
+from light.checking.proofs import FinalBlock
+from light.checking.publication import Published, network_name
+from light.checking.records import ELECTIONS_ABI, UNSPECIFIED, Ballot
+from light.reading.contents import read_anchored, read_cast, read_roll_change
 
 Row = tuple[Any, ...]
 

@@ -28,7 +28,7 @@ from connectors.mirror.store import (
     check_origin,
     concurrent_mirror_error,
 )
-from light.publication import Published
+from light.checking.publication import Published
 
 T = TypeVar("T")
 

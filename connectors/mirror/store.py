@@ -5,7 +5,7 @@ from typing import Protocol
 
 from chain.domain import Domain
 from connectors.mirror.rows import Rows
-from light.publication import Published
+from light.checking.publication import Published
 
 VERSION = 3  # version of the tables; a change needs a new database
 # The same tables, once the validators have decided on later rules. Release 1.0.0 refuses this number. It would count

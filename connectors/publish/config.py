@@ -7,7 +7,7 @@ from pydantic import Field
 from pydantic_settings import SettingsConfigDict
 
 from chain.genesis import CHAIN_ID_MAX
-from light.publication import network_name
+from light.checking.publication import network_name
 from serving.settings import Bind, LogConfig, Settings
 
 Url = Annotated[str, Field(pattern=r"^https?://[^\s]+$")]

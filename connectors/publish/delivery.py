@@ -10,7 +10,7 @@ import httpx
 
 from chain.errors import describe
 from connectors.publish.endpoints import host_of
-from light.identifiers import JSON_SAFE_MAX
+from light.checking.identifiers import JSON_SAFE_MAX
 from serving.documents import parse_json
 from serving.fetching import fetch_async
 

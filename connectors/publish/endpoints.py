@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from light.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int
+from light.following.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int
 
 TIMEOUT_S = 10.0
 ANSWER_BYTES_MAX = 32 << 20  # the largest blocks, with their transactions, are a few megabytes in size

@@ -7,7 +7,7 @@ encoding is checked against the hashes in the block, so nothing here depends on 
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from light.publication import Publication
+from light.checking.publication import Publication
 from merkle import patricia, rlp
 from merkle.keccak import keccak256
 

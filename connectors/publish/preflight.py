@@ -9,8 +9,8 @@ from connectors.publish.evidence import BadEvidence
 from connectors.publish.fees import GWEI
 from connectors.publish.publisher import read_publication
 from connectors.publish.state import FinalTransaction
-from light.publication import BlockName
-from light.rpc_client import RpcFailure, ValidatorRefusal, hex_int
+from light.checking.publication import BlockName
+from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_int
 
 YEAR_S = 365 * 86_400
 

@@ -23,10 +23,10 @@ from connectors.publish.endpoints import Endpoints, NoMajority, host_of
 from connectors.publish.evidence import BadEvidence, encode_transaction, kind_of, make_publication
 from connectors.publish.fees import GWEI, Market, Offer, choose_offer
 from connectors.publish.state import FinalTransaction, SignedPublication, load_state
-from light.pool import NoValidator
-from light.publication import BlockName, Publication, publication_document
-from light.publication_files import LOST
-from light.rpc_client import ValidatorRefusal, hex_bytes, hex_int
+from light.checking.publication import BlockName, Publication, publication_document
+from light.following.pool import NoValidator
+from light.following.publication_files import LOST
+from light.following.rpc_client import ValidatorRefusal, hex_bytes, hex_int
 from merkle.keccak import keccak256
 from serving.files import make_folder, write_atomically
 

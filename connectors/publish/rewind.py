@@ -2,8 +2,8 @@
 
 from connectors.publish.config import PublishConfig
 from connectors.publish.state import PublisherState
-from light.agreed import Loss
-from light.publication_files import newest_published, set_aside
+from light.following.agreed import Loss
+from light.following.publication_files import newest_published, set_aside
 from light.source import Source
 from serving.forks import Forks
 

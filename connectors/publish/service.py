@@ -12,9 +12,9 @@ from connectors.publish.config import PublishConfig
 from connectors.publish.delivery import Deliveries
 from connectors.publish.endpoints import Endpoints
 from connectors.publish.publisher import Candidate, Publisher
-from light.pool import NoValidator
-from light.publication import BlockName
-from light.publication_files import published_blocks
+from light.checking.publication import BlockName
+from light.following.pool import NoValidator
+from light.following.publication_files import published_blocks
 from light.source import CATCH_UP_S, Source
 from serving.forks import Forks
 

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from chain.transaction import decode_transaction
-from light.history import BlockId
-from light.publication import decode_block_name
+from light.checking.publication import decode_block_name
+from light.following.history import BlockId
 from serving.files import write_atomically
 from serving.settings import ConfigError
 

@@ -13,8 +13,8 @@ from gateway.outbox.delivery import WORDS_CHARS_MAX
 from gateway.outbox.entry import Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind
 from gateway.outbox.sender import Included, PendingTransaction
-from light.reads import ChainReader
-from light.records import Anchor, Refusal, anchor_call, anchor_difference, anchored_index, call_gas
+from light.checking.records import Anchor, Refusal, anchor_call, anchor_difference, anchored_index, call_gas
+from light.reading.reads import ChainReader
 
 log = logging.getLogger(__name__)
 

@@ -3,8 +3,8 @@
 import asyncio
 from collections.abc import Sequence
 
-from light.pool import Pool
-from light.rpc_client import RpcFailure, ValidatorRefusal
+from light.following.pool import Pool
+from light.following.rpc_client import RpcFailure, ValidatorRefusal
 from serving.batcher import Batcher
 
 LOOKUPS_MAX = 250  # the maximum number of batch ids to look up in one RPC call

@@ -12,10 +12,16 @@ from typing import Any
 
 from chain.domain import Domain
 from gateway.problems import Conflict, Invalid
-from light.history import Trail
-from light.publication import Publication, Published, check_publication, parse_publication, publication_document
-from light.reads import ChainReader
-from light.receipt import InvalidReceipt
+from light.checking.publication import (
+    Publication,
+    Published,
+    check_publication,
+    parse_publication,
+    publication_document,
+)
+from light.checking.receipt import InvalidReceipt
+from light.following.history import Trail
+from light.reading.reads import ChainReader
 from serving.files import make_folder, write_atomically
 
 log = logging.getLogger(__name__)

@@ -20,11 +20,11 @@ from gateway.outbox.outbox import Outbox
 from gateway.problems import Invalid, anchor_exists
 from gateway.requests import show_batch_id
 from gateway.timestamps import format_time
-from light.identifiers import anchor_id, job_id
-from light.pool import NoValidator, Pool
-from light.publication import network_name
-from light.reads import ChainReader, ChainRecord
-from light.records import UNSPECIFIED, Anchor, Location, anchor_difference, anchor_fields
+from light.checking.identifiers import anchor_id, job_id
+from light.checking.publication import network_name
+from light.checking.records import UNSPECIFIED, Anchor, Location, anchor_difference, anchor_fields
+from light.following.pool import NoValidator, Pool
+from light.reading.reads import ChainReader, ChainRecord
 from serving.tasks import BackgroundTasks
 
 log = logging.getLogger(__name__)

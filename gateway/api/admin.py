@@ -9,7 +9,7 @@ from gateway.api.common import GATEWAY, Json, answer
 from gateway.api.operations import operation
 from gateway.timestamps import format_time
 from gateway.views import validators_view
-from light.pool import ValidatorStatus
+from light.following.pool import ValidatorStatus
 
 
 @operation("GET /api/admin/validators/health", "admin", "admin", answers.ValidatorsHealth)

@@ -11,8 +11,8 @@ from gateway.api.operations import Parameter, Reply, in_path, in_query, number, 
 from gateway.problems import Problem, not_valid
 from gateway.requests import AnchorBody, parse_batch_id, show_batch_id
 from gateway.service import Gateway
-from light.identifiers import UUID_PATTERN, anchor_id, job_id, parse_hash
-from light.records import Anchor
+from light.checking.identifiers import UUID_PATTERN, anchor_id, job_id, parse_hash
+from light.checking.records import Anchor
 
 LOOK_UP_S = 0.03  # timeout of the chain lookup: a new anchor must be acknowledged within 60 ms
 MESSAGE = "Anchor request received. Processing in background."

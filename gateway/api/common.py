@@ -19,9 +19,9 @@ from gateway.api.operations import Handler, Operation, Parameter
 from gateway.bodies import Body
 from gateway.problems import SHOWN_MAX, Problem, not_valid, unknown_name
 from gateway.service import Gateway
-from light.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
-from light.logs import Logs
-from light.pool import NoValidator
+from light.checking.identifiers import ELECTION_ID_EXPECTED, HASH_EXPECTED, election_id_of_text, parse_hash
+from light.following.pool import NoValidator
+from light.reading.logs import Logs
 from serving.bodies import ACCEPTED_ENCODINGS, UNKNOWN_ENCODING, BodyRefused, BodyTooLarge
 from serving.bodies import read_body as read_body_bytes
 from serving.connections import ConnectionGuard

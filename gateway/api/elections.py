@@ -19,7 +19,7 @@ from gateway.problems import Conflict, Invalid, key_mismatch, not_valid
 from gateway.requests import ElectionBody, ExtendBody, RollBody, TextId
 from gateway.service import Gateway
 from gateway.views import election_view, shown_election
-from light.pool import NoValidator
+from light.following.pool import NoValidator
 
 _CURSOR = re.compile(r"\d{1,10}", re.ASCII)
 

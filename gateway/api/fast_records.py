@@ -31,7 +31,7 @@ from gateway.problems import Problem
 from gateway.requests import BALLOT_BODY_BYTES_MAX, AnchorBody, VoteBody, read_plain_vote
 from gateway.service import Gateway
 from gateway.views import vote_answer
-from light.records import Anchor
+from light.checking.records import Anchor
 from serving.batcher import UNLIMITED, Batcher
 from serving.fast_requests import FastHandler, PendingRequest
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER, new_request_id, read_request_id

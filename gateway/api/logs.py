@@ -20,12 +20,12 @@ from gateway.problems import Invalid, Problem, key_mismatch
 from gateway.requests import VoteBody, VoteRequest, read_vote, show_batch_id
 from gateway.service import Gateway
 from gateway.views import record_ids_of
-from light.identifiers import ELECTION_ID_FORM, HASH_PATTERN, show_election_id
-from light.logs import LEAVES_MAX, OutOfRange, UnknownBlock, UnknownLog
-from light.pool import StatePruned
-from light.reads import ChainRecord
-from light.receipt import Receipt, head_document, receipt_document, without_record
-from light.records import Ballot
+from light.checking.identifiers import ELECTION_ID_FORM, HASH_PATTERN, show_election_id
+from light.checking.receipt import Receipt, head_document, receipt_document, without_record
+from light.checking.records import Ballot
+from light.following.pool import StatePruned
+from light.reading.logs import LEAVES_MAX, OutOfRange, UnknownBlock, UnknownLog
+from light.reading.reads import ChainRecord
 
 # A special checkpoint value. It selects the first published block whose state includes the record.
 PUBLISHED = b"published"
@@ -56,7 +56,8 @@ _CHECKPOINT = in_query(
     answers.HASH,
     "the hash of a block that you trust, or `published` for the first published block at or after the record",
 )
-# Heads and receipts are formats of `light.receipt`, which writes and reads them. Only their first fields are here.
+# Heads and receipts are formats of `light.checking.receipt`, which writes and reads them.
+# Only their first fields are here.
 _Document = dict[str, Any]
 _FIRST_FIELDS = {
     "format": {"type": "string"},

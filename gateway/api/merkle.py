@@ -25,12 +25,12 @@ from gateway.requests import (
     show_batch_id,
 )
 from gateway.service import Gateway
-from light.identifiers import parse_hash
-from light.product import explain_mismatch, steps_for
-from light.receipt import InvalidReceipt, Receipt, parse
-from light.receipt_check import verify_receipt
-from light.records import UNSPECIFIED, Anchor
-from light.strictjson import Malformed, loads
+from light.checking.identifiers import parse_hash
+from light.checking.product import explain_mismatch, steps_for
+from light.checking.receipt import InvalidReceipt, Receipt, parse
+from light.checking.receipt_check import verify_receipt
+from light.checking.records import UNSPECIFIED, Anchor
+from light.checking.strictjson import Malformed, loads
 from merkle import trees
 from merkle.errors import InvalidProof
 from merkle.leaves import leaf_of

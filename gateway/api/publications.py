@@ -12,9 +12,9 @@ from gateway.api.operations import Reply, example_of, number, operation
 from gateway.bodies import Body
 from gateway.problems import Problem
 from gateway.requests import Count, FirstVersion, Integer, Size
-from light.identifiers import JSON_SAFE_MAX
-from light.publication import DOCUMENT_BYTES_MAX, PROOF_NODES_MAX, parse_publication
-from light.receipt import InvalidReceipt
+from light.checking.identifiers import JSON_SAFE_MAX
+from light.checking.publication import DOCUMENT_BYTES_MAX, PROOF_NODES_MAX, parse_publication
+from light.checking.receipt import InvalidReceipt
 
 PAGE_MAX = 100
 _Data = Annotated[str, Field(pattern="^0x([0-9a-f]{2})*$")]

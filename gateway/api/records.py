@@ -13,9 +13,9 @@ from gateway.api.operations import Reply, operation
 from gateway.elections.record_files import RecordFile, RecordFiles
 from gateway.problems import Problem
 from gateway.service import Gateway
-from light.definitions import ProvenElection
-from light.record_format import archive_name
-from light.record_writer import RecordWriter
+from light.checking.record_format import archive_name
+from light.reading.definitions import ProvenElection
+from light.reading.record_writer import RecordWriter
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
 
 log = logging.getLogger(__name__)

@@ -23,10 +23,10 @@ from gateway.problems import Problem
 from gateway.requests import VerifyChainBody, show_batch_id
 from gateway.timestamps import format_time
 from gateway.views import audit_view, confirmations
-from light.identifiers import HASH_PATTERN, show_election_id
-from light.proofs import receipt_at
-from light.records import Anchor, anchor_difference
-from light.recount import Audit, Busy
+from light.checking.identifiers import HASH_PATTERN, show_election_id
+from light.checking.proofs import receipt_at
+from light.checking.records import Anchor, anchor_difference
+from light.reading.recount import Audit, Busy
 from serving.tasks import wait_at_most
 
 _JOB = Parameter(

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from gateway.config import ElectionsConfig
-from light.pool import DEFAULT_VALIDATORS, ValidatorNode
+from light.following.pool import DEFAULT_VALIDATORS, ValidatorNode
 from serving.settings import ConfigError
 
 CONFIG_VARIABLE = "PSEPHOS_CLIENT_CONFIG"

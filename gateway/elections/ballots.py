@@ -22,10 +22,7 @@ from gateway.outbox.entry import Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
 from gateway.outbox.linger import Linger
 from gateway.outbox.sender import Included, PendingTransaction
-from light.definitions import ProvenElection
-from light.pool import NoValidator
-from light.reads import ChainReader, ChainRecord
-from light.records import (
+from light.checking.records import (
     Ballot,
     Location,
     Refusal,
@@ -36,6 +33,9 @@ from light.records import (
     same_ballot,
     unpack_ballots,
 )
+from light.following.pool import NoValidator
+from light.reading.definitions import ProvenElection
+from light.reading.reads import ChainReader, ChainRecord
 
 OPENING_S = 15.0  # tolerated clock skew: ballots are retried if their election opens within this time
 DEFERRED_S_MAX = 30.0  # a deferred ballot waits at most this long before it is sent again

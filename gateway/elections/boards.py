@@ -1,7 +1,7 @@
 """The gateway's own check of the count of a shuffled election. It is made once, and its verdict is kept in a file.
 
 The chain calls such an election counted when enough trustees attest the same hash. They could agree on a false one. So
-the gateway shows only the ballots that it has found on the board itself (`light.board`).
+the gateway shows only the ballots that it has found on the board itself (`light.reading.board`).
 """
 
 import asyncio
@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from chain.election.result import Rows, Sums
-from light.board import BoardReader
-from light.definitions import ProvenElection, ProvenTally
-from light.follower import Follower
-from light.pool import NoValidator, Pool
-from light.reads import ChainReader
-from light.record_format import Disputed
+from light.checking.record_format import Disputed
+from light.following.follower import Follower
+from light.following.pool import NoValidator, Pool
+from light.reading.board import BoardReader
+from light.reading.definitions import ProvenElection, ProvenTally
+from light.reading.reads import ChainReader
 from serving.files import SHARED, make_folder, write_atomically
 from serving.tasks import cancel_and_wait, in_thread
 

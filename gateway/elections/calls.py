@@ -8,9 +8,9 @@ from chain.contracts.elections.storage import Flag, read_election
 from gateway.outbox.entry import Entry
 from gateway.outbox.kind import ENTRY_BYTES, Kind
 from gateway.outbox.sender import PendingTransaction
-from light.definitions import ProvenSlots
-from light.reads import ChainReader
-from light.records import ELECTIONS_ABI, CallRecord, Location, Refusal, call_gas, election_call
+from light.checking.records import ELECTIONS_ABI, CallRecord, Location, Refusal, call_gas, election_call
+from light.reading.definitions import ProvenSlots
+from light.reading.reads import ChainReader
 
 
 class CallKind(Kind[CallRecord]):

@@ -20,11 +20,11 @@ from gateway.requests import VoteRequest
 from gateway.service import Gateway
 from gateway.timestamps import format_time
 from gateway.views import is_superseded, standing_view, vote_answer
-from light.definitions import ProvenElection
-from light.identifiers import show_election_id
-from light.pool import NewerElection, NoValidator
-from light.reads import ChainRecord
-from light.records import Ballot, Refusal, same_ballot
+from light.checking.identifiers import show_election_id
+from light.checking.records import Ballot, Refusal, same_ballot
+from light.following.pool import NewerElection, NoValidator
+from light.reading.definitions import ProvenElection
+from light.reading.reads import ChainRecord
 
 T = TypeVar("T")
 

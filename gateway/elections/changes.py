@@ -24,10 +24,10 @@ from gateway.problems import Conflict, Invalid, Problem, Unavailable, election_e
 from gateway.requests import ElectionBody, RollBody
 from gateway.service import Gateway
 from gateway.views import election_view, location_view
-from light.definitions import ProvenElection
-from light.identifiers import show_election_id
-from light.pool import NoValidator
-from light.records import CallRecord, Refusal, create_call, election_call, roll_call
+from light.checking.identifiers import show_election_id
+from light.checking.records import CallRecord, Refusal, create_call, election_call, roll_call
+from light.following.pool import NoValidator
+from light.reading.definitions import ProvenElection
 from serving.workers import compute
 
 RARE_BELOW = 5  # a weight that fewer voters share is rare

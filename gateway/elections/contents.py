@@ -15,8 +15,8 @@ from chain.secret.packed import check_and_pack, decode_packed, encrypt_and_pack,
 from gateway.elections.nullifier import ElectionKey
 from gateway.problems import Invalid, Problem, Unavailable
 from gateway.requests import VoteRequest
-from light.definitions import option_number
-from light.records import Ballot
+from light.checking.records import Ballot
+from light.reading.definitions import option_number
 from serving.batcher import Batcher
 from serving.keyfiles import random_scalar
 from serving.workers import compute

@@ -19,11 +19,11 @@ from chain.election.result import Result, rows_of
 from chain.election.state import ElectionState
 from gateway.elections.registry import TallyResult
 from gateway.problems import Unavailable
-from light.definitions import ProvenTally
-from light.follower import Follower
-from light.logs import Logs
-from light.pool import NoValidator, Pool
-from light.reads import ChainReader
+from light.following.follower import Follower
+from light.following.pool import NoValidator, Pool
+from light.reading.definitions import ProvenTally
+from light.reading.logs import Logs
+from light.reading.reads import ChainReader
 from merkle.log import Frontier
 from serving.fairness import CLIENT, Budget, FairSlots
 from serving.tasks import cancel_and_wait

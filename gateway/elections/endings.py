@@ -16,13 +16,13 @@ from gateway.elections.registry import Elections
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import Outbox
 from gateway.problems import Problem
-from light.definitions import ProvenSlots
-from light.follower import JUMP_HEIGHTS, Follower
-from light.pool import NewerElection, NoValidator
-from light.proofs import FinalBlock
-from light.reads import ChainReader
-from light.records import CallRecord, election_call
-from light.state import VerifiedState, Watch
+from light.checking.proofs import FinalBlock
+from light.checking.records import CallRecord, election_call
+from light.following.follower import JUMP_HEIGHTS, Follower
+from light.following.pool import NewerElection, NoValidator
+from light.reading.definitions import ProvenSlots
+from light.reading.reads import ChainReader
+from light.reading.state import VerifiedState, Watch
 
 log = logging.getLogger(__name__)
 

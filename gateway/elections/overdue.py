@@ -13,9 +13,9 @@ from chain.contracts.elections import board, counting, storage
 from chain.contracts.elections.storage import Election, Flag
 from chain.contracts.layout import StorageReader
 from chain.election.state import ElectionState
-from light.definitions import ProvenElection, ProvenTally
-from light.pool import NoValidator
-from light.reads import ChainReader
+from light.following.pool import NoValidator
+from light.reading.definitions import ProvenElection, ProvenTally
+from light.reading.reads import ChainReader
 
 OVERDUE_S = 30.0
 ELECTIONS_KEPT = 1_000

@@ -16,9 +16,9 @@ from gateway.elections.calls import document_of, election_of
 from gateway.elections.registry import Elections
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import Outbox
-from light.definitions import ProvenSlots
-from light.reads import ChainReader
-from light.records import Ballot, CallRecord, Refusal
+from light.checking.records import Ballot, CallRecord, Refusal
+from light.reading.definitions import ProvenSlots
+from light.reading.reads import ChainReader
 
 log = logging.getLogger(__name__)
 

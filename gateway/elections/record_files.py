@@ -1,4 +1,4 @@
-"""Keeps elections' records (`light.record_format`) as files in the gateway's data folder, within a set size.
+"""Keeps elections' records (`light.checking.record_format`) as files in the gateway's data folder, within a set size.
 
 Anybody may ask for a record, and a large one takes hundreds of megabytes. So the work is bounded. A record is written
 only if its election has changed, and all who wait for it share it. Records are written one at a time, with a rest after
@@ -18,9 +18,9 @@ from pathlib import Path
 from chain.contracts.elections.storage import Election
 from chain.election.state import ElectionState
 from chain.secret.archive import BLOCK_BYTES, InvalidArchive, read_entry
-from light.definitions import ProvenElection, ProvenTally
-from light.record_format import END, FORMAT
-from light.record_writer import RecordWriter, Snapshot, content_hash
+from light.checking.record_format import END, FORMAT
+from light.reading.definitions import ProvenElection, ProvenTally
+from light.reading.record_writer import RecordWriter, Snapshot, content_hash
 from serving.files import sync_file
 from serving.tasks import cancel_and_wait, in_thread
 

@@ -23,13 +23,13 @@ from gateway.elections.overdue import OverdueTrustees
 from gateway.outbox.outbox import Outbox
 from gateway.problems import Conflict, Invalid, Problem, election_exists, key_mismatch, unknown_election
 from gateway.requests import ElectionBody
-from light.definitions import ProvenElection, ProvenTally
-from light.follower import Follower
-from light.pool import NoValidator
-from light.reads import ChainReader
-from light.records import Ballot, CallRecord, create_call
-from light.rolls import Voters
-from light.state import VerifiedState
+from light.checking.records import Ballot, CallRecord, create_call
+from light.following.follower import Follower
+from light.following.pool import NoValidator
+from light.reading.definitions import ProvenElection, ProvenTally
+from light.reading.reads import ChainReader
+from light.reading.rolls import Voters
+from light.reading.state import VerifiedState
 from serving.batcher import Batcher
 from serving.tasks import cancel_and_wait, wait_at_most
 

@@ -13,7 +13,7 @@ from gateway import answers
 from gateway.problems import Unavailable, unknown_election
 from gateway.service import Gateway
 from gateway.views import results_view
-from light.pool import NoValidator
+from light.following.pool import NoValidator
 from serving.fairness import CLIENT, Budget, FairSlots
 from serving.tasks import cancel_and_wait
 

@@ -8,7 +8,7 @@ import math
 
 from chain.election.content import KIND_SECRET
 from gateway.outbox.sender import PendingTransaction
-from light.records import Ballot
+from light.checking.records import Ballot
 
 # The limit on secret-ballot transactions in flight. With a limit of 2, validators can check one transaction while
 # they finalise the other.

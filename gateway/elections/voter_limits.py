@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from gateway.elections.ballots import REPEATS
 from gateway.outbox.entry import Entry
 from gateway.problems import RateLimited
-from light.records import Ballot
+from light.checking.records import Ballot
 
 PENDING_MAX = 4
 PER_MINUTE = 20  # unless the operator has set `rates.voter_per_minute`

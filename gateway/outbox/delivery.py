@@ -16,9 +16,9 @@ from gateway.outbox.journal import Journal
 from gateway.outbox.kind import Kind, Queue
 from gateway.outbox.sender import Included, PendingTransaction, Sender
 from gateway.problems import Problem
-from light.pool import NoValidator
-from light.reads import ChainReader
-from light.records import Location, Refusal
+from light.checking.records import Location, Refusal
+from light.following.pool import NoValidator
+from light.reading.reads import ChainReader
 from serving.histogram import Histogram
 from serving.tasks import BackgroundTasks, wait_at_most
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 from weakref import WeakKeyDictionary
 
 from gateway.problems import Unavailable
-from light.records import Location, Refusal
+from light.checking.records import Location, Refusal
 from serving.batcher import Batch
 from serving.tasks import call_later
 

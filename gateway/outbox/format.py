@@ -26,7 +26,7 @@ from itertools import starmap
 
 from chain.domain import Domain
 from chain.formats import FORMAT, UNNUMBERED, check_format
-from light.records import Location, Refusal
+from light.checking.records import Location, Refusal
 
 MAGIC = b"PS%02d" % FORMAT
 FRAME_BODY_BYTES_MAX = 64 << 20

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 from chain.block import Header
 from gateway.outbox.entry import Entry
 from gateway.outbox.sender import Included, PendingTransaction
-from light.records import Refusal
+from light.checking.records import Refusal
 
 if TYPE_CHECKING:
     from gateway.outbox.delivery import Delivery

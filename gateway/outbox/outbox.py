@@ -14,7 +14,7 @@ from gateway.outbox.journal import Journal
 from gateway.outbox.kind import Kind
 from gateway.outbox.sender import Sender
 from gateway.problems import Unavailable
-from light.reads import ChainReader
+from light.reading.reads import ChainReader
 
 log = logging.getLogger(__name__)
 

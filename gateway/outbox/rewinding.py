@@ -14,8 +14,8 @@ from gateway.outbox.disk import Disk
 from gateway.outbox.format import Accepted, Start, encode_start, frame
 from gateway.outbox.journal import newer_in_spool
 from gateway.outbox.segments import Replayed, Segments, copy_events, segment_name
-from light.history import BlockId, Trail
-from light.records import Refusal
+from light.checking.records import Refusal
+from light.following.history import BlockId, Trail
 from serving.files import write_atomically
 
 WITHDRAWN = Refusal.unnamed("it was meant for a history that is lost")

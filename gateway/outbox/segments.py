@@ -25,9 +25,9 @@ from gateway.outbox.format import (
     frame,
     scan,
 )
-from light.follower import JUMP_HEIGHTS
-from light.history import BlockId, Trail
-from light.records import Location, Refusal
+from light.checking.records import Location, Refusal
+from light.following.follower import JUMP_HEIGHTS
+from light.following.history import BlockId, Trail
 
 SEGMENT_BYTES = 32 << 20
 SEGMENTS_KEPT = 2

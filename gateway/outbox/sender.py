@@ -15,12 +15,12 @@ from chain.receipt import TransactionReceipt, decode_receipt
 from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from gateway.outbox.entry import Entry
-from light.follower import Follower
-from light.pool import NoValidator, Pool, Validator
-from light.proofs import FinalBlock, receipt_at
-from light.reads import prove_account
-from light.records import Location, Refusal
-from light.rpc_client import RpcFailure, ValidatorRefusal
+from light.checking.proofs import FinalBlock, receipt_at
+from light.checking.records import Location, Refusal
+from light.following.follower import Follower
+from light.following.pool import NoValidator, Pool, Validator
+from light.following.rpc_client import RpcFailure, ValidatorRefusal
+from light.reading.reads import prove_account
 from serving.tasks import call_later, cancel_and_wait, spawn, wait_at_most
 
 log = logging.getLogger(__name__)

@@ -21,7 +21,7 @@ from chain.signing import SigningKey
 from chain.transaction import Transaction, sign_transaction
 from cluster.creation import KEY_FILES
 from laboratory.bench.testbed import Testbed
-from light.records import cast_batch
+from light.checking.records import cast_batch
 from node.rpc.dev_accounts import MNEMONIC, derive
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB

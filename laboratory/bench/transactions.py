@@ -16,7 +16,7 @@ from laboratory.bench.generator import Generator, Requests
 from laboratory.bench.run import Workload
 from laboratory.bench.testbed import Testbed
 from laboratory.bench.wire import HttpTarget, RpcCaller, RpcFailed
-from light.rpc_client import rpc_call
+from light.following.rpc_client import rpc_call
 from merkle.keccak import keccak256
 from node.rpc.dev_accounts import COUNT as SENDERS
 from node.rpc.dev_accounts import MNEMONIC, derive

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 import orjson
 
 from chain.errors import CommandError
-from light.rpc_client import rpc_call
+from light.following.rpc_client import rpc_call
 
 ANSWER_BYTES_MAX = 256 << 20
 CONNECT_AT_ONCE = 64

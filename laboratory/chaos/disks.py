@@ -17,7 +17,7 @@ from chain.genesis import Genesis, domain_of
 from chain.receipt import TransactionReceipt
 from chain.state import State
 from laboratory.history import DiskContents, LoggedAnchor, LoggedBallot
-from light.contents import read_anchored, read_cast
+from light.reading.contents import read_anchored, read_cast
 from merkle import log
 from node.storage.leveldb import DatabaseError, LevelDB
 from node.storage.recordindex import RecordIndex

@@ -11,8 +11,8 @@ from cluster.network import Network, Process
 from laboratory.chaos.load import Load
 from laboratory.heights import TracedHeights
 from laboratory.record import HeightSample
-from light.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int
-from light.traces import HEIGHTS_KEPT
+from light.following.rpc_client import RpcClient, RpcFailure, ValidatorRefusal, hex_int
+from light.following.traces import HEIGHTS_KEPT
 from serving.interpreter import resident_bytes
 
 INTERVAL_S = 0.2

@@ -8,7 +8,7 @@ from chain.evm.budget import failure_of
 from chain.finality import ROUND_MAX, sealers
 from chain.hexes import data, quantity
 from chain.processing import revert_data_of
-from light.traces import KINDS
+from light.following.traces import KINDS
 from node.consensus.evidence import Evidence
 from node.consensus.messages import SignedStatement
 from node.p2p.connection import monotonic_ms

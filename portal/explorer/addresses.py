@@ -5,7 +5,7 @@ from chain.contracts.contract import Abi
 from chain.contracts.elections.storage import is_client
 from chain.hexes import data as hex_of
 from gateway.service import Gateway
-from light.definitions import ProvenSlots
+from light.reading.definitions import ProvenSlots
 from portal.explorer import answers
 from portal.explorer.blocks import CONTRACTS
 

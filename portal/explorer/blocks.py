@@ -12,9 +12,9 @@ from chain.receipt import EventLog, TransactionReceipt
 from chain.rules import NEWEST
 from chain.transaction import Transaction, decode_transaction
 from gateway.service import Gateway
-from light.identifiers import batch_text, show_election_id
-from light.pool import NoValidator
-from light.proofs import FinalBlock, receipt_at
+from light.checking.identifiers import batch_text, show_election_id
+from light.checking.proofs import FinalBlock, receipt_at
+from light.following.pool import NoValidator
 from portal.explorer import answers
 from portal.explorer.live import seals_view
 

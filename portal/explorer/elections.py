@@ -17,8 +17,8 @@ from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.operations import election_in, in_path, number, operation
 from gateway.problems import Problem, not_valid
 from gateway.service import Gateway
-from light.definitions import ProvenElection
-from light.records import Ballot
+from light.checking.records import Ballot
+from light.reading.definitions import ProvenElection
 from portal.explorer.lookups import EXPLORER
 from serving.hosts import is_loopback
 

@@ -11,8 +11,8 @@ import orjson
 from chain.block import Header
 from chain.finality import Certificate, proposer, quorum, sealers
 from gateway.service import Gateway
-from light.pool import Validator
-from light.proofs import FinalBlock
+from light.checking.proofs import FinalBlock
+from light.following.pool import Validator
 from merkle.patricia import EMPTY_ROOT
 from portal.explorer import answers
 from serving.fairness import FairSlots

@@ -12,9 +12,9 @@ from gateway.answers import ADDRESS, HASH
 from gateway.api.common import GATEWAY, LOGS, Json, answer, hash_of, may_read, number_of
 from gateway.api.operations import Parameter, in_path, number, number_or_name, operation
 from gateway.problems import Problem, not_valid
-from light.identifiers import ADDRESS_PATTERN, HASH_PATTERN, number_of_text
-from light.logs import UnknownBlock
-from light.proofs import FinalBlock
+from light.checking.identifiers import ADDRESS_PATTERN, HASH_PATTERN, number_of_text
+from light.checking.proofs import FinalBlock
+from light.reading.logs import UnknownBlock
 from portal.explorer import answers
 from portal.explorer.addresses import address_view
 from portal.explorer.blocks import block_view, summarise_block

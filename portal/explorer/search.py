@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Collection
 
 from gateway.elections.nullifier import InvalidId
 from gateway.service import Gateway
-from light.identifiers import (
+from light.checking.identifiers import (
     ADDRESS_PATTERN,
     batch_text,
     election_id_of_text,
@@ -16,8 +16,8 @@ from light.identifiers import (
     parse_uuid,
     show_election_id,
 )
-from light.logs import Logs, UnknownBlock
-from light.records import Anchor
+from light.checking.records import Anchor
+from light.reading.logs import Logs, UnknownBlock
 from portal.explorer.answers import Hit, HitKind
 
 ELECTIONS_SEARCHED = 100  # a ballot's id is looked up only in this many of the newest elections

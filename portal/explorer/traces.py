@@ -14,9 +14,9 @@ from gateway.api.common import GATEWAY, Json
 from gateway.api.operations import number_or_name, operation
 from gateway.problems import Problem, not_valid
 from gateway.service import Gateway
-from light.pool import Validator
-from light.rpc_client import RpcFailure, ValidatorRefusal
-from light.traces import HEIGHTS_KEPT, OWN_WORD, explain, merge
+from light.following.pool import Validator
+from light.following.rpc_client import RpcFailure, ValidatorRefusal
+from light.following.traces import HEIGHTS_KEPT, OWN_WORD, explain, merge
 from portal.diagram import drawing
 from portal.explorer import answers
 from portal.explorer.lookups import EXPLORER, TRANSACTION_PRICE

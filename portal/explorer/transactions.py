@@ -10,7 +10,7 @@ from chain.hexes import data as hex_of
 from chain.receipt import EventLog
 from chain.transaction import Transaction, decode_transaction
 from gateway.service import Gateway
-from light.proofs import FinalBlock, receipt_at
+from light.checking.proofs import FinalBlock, receipt_at
 from portal.explorer import answers
 from portal.explorer.blocks import CONTRACTS, EVENTS_MAX, cut, function_called, named, native_event, transaction_view
 from portal.explorer.live import seals_view

@@ -17,8 +17,8 @@ from chain.errors import CommandError, LedgerError
 from chain.receipt import TransactionReceipt
 from chain.state import State
 from chain.transaction import Transaction
-from light.contents import read_anchored, read_cast
-from light.records import ELECTIONS_ABI
+from light.checking.records import ELECTIONS_ABI
+from light.reading.contents import read_anchored, read_cast
 from psephos.commands.inspect import Document, block_line, head_of
 from psephos.helpers.offline import StoppedNode, open_stopped_node
 from psephos.helpers.options import add_database_options

@@ -24,7 +24,7 @@ from chain.finality import sealers
 from chain.state import State
 from cluster.view import make_console
 from gateway.timestamps import format_time
-from light.contents import read_anchored, read_cast
+from light.reading.contents import read_anchored, read_cast
 from node.storage.store import KEY_CLASSES
 from psephos.helpers.integrity import Verdict, verify
 from psephos.helpers.offline import StoppedNode, open_stopped_node

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from chain.errors import CommandError
-from light.product import (
+from light.checking.product import (
     ProductReceipt,
     check_match,
     check_proof,
@@ -14,8 +14,8 @@ from light.product import (
     product_document,
     proof_document,
 )
-from light.receipt import InvalidReceipt, Receipt, checking
-from light.strictjson import Malformed, loads
+from light.checking.receipt import InvalidReceipt, Receipt, checking
+from light.checking.strictjson import Malformed, loads
 from merkle import trees
 from merkle.errors import InvalidProof
 from merkle.leaves import leaf_of

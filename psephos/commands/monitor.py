@@ -12,11 +12,11 @@ import httpx
 
 from chain.domain import Domain
 from chain.errors import CommandError, describe
-from light.identifiers import parse_hash
-from light.overrides import load_overrides
-from light.product import parse_any
-from light.receipt import DOCUMENT_BYTES_MAX, InvalidReceipt, LogHead
-from light.receipt_check import verify_head
+from light.checking.identifiers import parse_hash
+from light.checking.product import parse_any
+from light.checking.receipt import DOCUMENT_BYTES_MAX, InvalidReceipt, LogHead
+from light.checking.receipt_check import verify_head
+from light.following.overrides import load_overrides
 from merkle.errors import InvalidProof
 from merkle.log import verify_consistency
 from psephos.helpers.output import Document, add_json, result

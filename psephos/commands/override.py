@@ -8,7 +8,7 @@ from chain import hexes
 from chain.address import parse_address
 from chain.errors import CommandError, as_command_error
 from chain.override import Override, OverrideError, verify_override
-from light.overrides import read_overrides
+from light.following.overrides import read_overrides
 from node.config import load_config, override_text
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB

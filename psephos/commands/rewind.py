@@ -15,9 +15,9 @@ from gateway.outbox.disk import FileLock, InUse
 from gateway.outbox.format import JournalCorrupt
 from gateway.rewind import Report, rewind_gateway
 from gateway.timestamps import format_time
-from light.agreed import Loss
-from light.identifiers import show_election_id
-from light.pool import NoValidator
+from light.checking.identifiers import show_election_id
+from light.following.agreed import Loss
+from light.following.pool import NoValidator
 from node.config import load_config as load_node_config
 from node.storage.restoring import unused
 from psephos.helpers.follow import add_source_options, open_source
@@ -49,7 +49,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     """Report what is lost, and with --yes accept it."""
     kind, path = _configuration(options.folder)
-    logging.getLogger("light.pool").addHandler(logging.NullHandler())  # the error says who is missing, if it matters
+    # The error says who is missing, if it matters.
+    logging.getLogger("light.following.pool").addHandler(logging.NullHandler())
     with result(options, has_progress=kind == "node") as document:
         try:
             report = {"gateway": _gateway, "publish": _publisher, "node": _node}[kind](path, options)

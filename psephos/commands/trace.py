@@ -9,9 +9,9 @@ from typing import Any
 from chain.errors import CommandError
 from chain.hexes import data
 from cluster.network import NODES, Network, Process
-from light.identifiers import number_of_text
-from light.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int, hex_list
-from light.traces import MESSAGES, OWN_WORD, Event, MergedTrace, event_view, explain, merge
+from light.checking.identifiers import number_of_text
+from light.following.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int, hex_list
+from light.following.traces import MESSAGES, OWN_WORD, Event, MergedTrace, event_view, explain, merge
 from psephos.helpers.output import add_json, result
 from psephos.helpers.target import add_target, open_target
 

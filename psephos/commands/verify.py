@@ -11,13 +11,13 @@ from rich.markup import escape
 
 from chain.domain import Domain
 from chain.errors import CommandError
-from light.identifiers import batch_text
-from light.overrides import load_overrides
-from light.product import Checkable, ProductReceipt, TreeProof, check_any, check_match, parse_any
-from light.publication import Published, check_publication, parse_publication
-from light.receipt import InvalidReceipt, LogHead, Receipt
-from light.receipt_check import Step, check_tracker
-from light.records import Anchor, Ballot
+from light.checking.identifiers import batch_text
+from light.checking.product import Checkable, ProductReceipt, TreeProof, check_any, check_match, parse_any
+from light.checking.publication import Published, check_publication, parse_publication
+from light.checking.receipt import InvalidReceipt, LogHead, Receipt
+from light.checking.receipt_check import Step, check_tracker
+from light.checking.records import Anchor, Ballot
+from light.following.overrides import load_overrides
 from psephos.helpers.output import Document, add_json, result
 from psephos.helpers.trust import add_trust_options, parse_hash, parse_proof, read_document, trusted_domain
 

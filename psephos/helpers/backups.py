@@ -16,8 +16,8 @@ from chain.finality import InvalidCertificate, verify_certificate
 from chain.formats import check_format
 from chain.genesis import Genesis, domain_of, validators_hash
 from chain.override import Override, OverrideError, override_after
-from light.overrides import read_overrides
-from light.validator_sets import required_sealers
+from light.checking.validator_sets import required_sealers
+from light.following.overrides import read_overrides
 from node.config import NodeConfig
 from node.storage.ledger import Ledger
 from node.storage.leveldb import DatabaseError, LevelDB

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from chain.errors import CommandError
-from light.product import TreeProof, proof_document
+from light.checking.product import TreeProof, proof_document
 from merkle import trees
 from merkle.leaves import leaf_of
 from psephos.helpers.leaffile import LeafFile

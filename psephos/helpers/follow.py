@@ -6,8 +6,8 @@ from pathlib import Path
 from chain.errors import CommandError
 from chain.genesis import domain_of
 from cluster.network import NODES, require
-from light.overrides import load_overrides
-from light.pool import ValidatorNode
+from light.following.overrides import load_overrides
+from light.following.pool import ValidatorNode
 from light.source import Source
 from psephos.helpers.options import add_data_dir
 from serving.settings import ConfigError, load_genesis

@@ -13,7 +13,7 @@ from chain.errors import LedgerError, PeerError
 from chain.finality import verify_certificate
 from chain.outcome import Executed
 from chain.transaction import decode_transaction
-from light.recount import Recount
+from light.reading.recount import Recount
 from node.storage.ledger import Ledger
 from node.storage.leveldb import LevelDB
 from node.storage.pruning import kept_nodes, oldest_state

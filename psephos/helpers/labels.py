@@ -14,7 +14,7 @@ from urllib.parse import quote
 import segno
 
 from chain.errors import CommandError
-from light.identifiers import uuid_text
+from light.checking.identifiers import uuid_text
 from merkle import trees
 from merkle.leaves import leaf_of
 from psephos.helpers.batchfile import Batch

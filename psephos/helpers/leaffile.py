@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO
 
 from chain.errors import CommandError
-from light.strictjson import loads
+from light.checking.strictjson import loads
 
 LINE_CHARS_MAX = 16 << 20
 ARRAY_BYTES_MAX = 1 << 30

@@ -16,7 +16,7 @@ from chain.signing import SigningKey
 from chain.transaction import sign_transaction
 from cluster.network import Network, load, require
 from cluster.processes import ProcessTable
-from light.rpc_client import ANSWER_BYTES_MAX, ANSWER_VALUES_MAX
+from light.following.rpc_client import ANSWER_BYTES_MAX, ANSWER_VALUES_MAX
 from serving.documents import parse_json
 from serving.fetching import fetch
 

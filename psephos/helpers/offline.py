@@ -11,7 +11,7 @@ from chain.errors import CommandError, LedgerError, PeerError, as_command_error
 from chain.genesis import Genesis, domain_of
 from chain.override import Override, OverrideError
 from cluster.network import NODES, load, require
-from light.overrides import read_overrides
+from light.following.overrides import read_overrides
 from node.config import NodeConfig, load_config
 from node.storage.leveldb import DatabaseError, LevelDB
 from node.storage.restoring import finish_restore

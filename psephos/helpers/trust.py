@@ -8,8 +8,8 @@ from pathlib import Path
 from chain.domain import Domain
 from chain.errors import CommandError
 from chain.genesis import domain_of
-from light.product import ProductReceipt, TreeProof, parse_any
-from light.receipt import DOCUMENT_BYTES_MAX
+from light.checking.product import ProductReceipt, TreeProof, parse_any
+from light.checking.receipt import DOCUMENT_BYTES_MAX
 from serving.settings import load_genesis
 
 

@@ -17,7 +17,7 @@ from chain.errors import CommandError
 from connectors.mirror import mirror, postgres
 from connectors.mirror.mirror import Mirror
 from connectors.mirror.store import MirrorError, StoreNotFound
-from light.pool import ValidatorNode
+from light.following.pool import ValidatorNode
 from light.source import Source
 from psephos.commands.mirror import open_store
 from tests.support.databases import Database

@@ -6,7 +6,7 @@ import pytest
 
 from connectors.mirror.mirror import Mirror
 from connectors.publish.service import last_block
-from light.records import election_call
+from light.checking.records import election_call
 from psephos.commands.mirror import open_store
 from tests.support.boards import Ranking
 from tests.support.databases import Database

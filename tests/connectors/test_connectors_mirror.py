@@ -24,12 +24,12 @@ from connectors.mirror.mirror import Mirror
 from connectors.mirror.rows import Rows
 from connectors.mirror.sqlite import SqliteStore
 from connectors.mirror.store import MirrorError, StoreUnavailable
-from light.identifiers import anchor_id
-from light.pool import ValidatorNode
-from light.proofs import FinalBlock
-from light.publication import BlockName, Published
-from light.receipt_check import leaf_data
-from light.records import Anchor, Ballot, cast_batch
+from light.checking.identifiers import anchor_id
+from light.checking.proofs import FinalBlock
+from light.checking.publication import BlockName, Published
+from light.checking.receipt_check import leaf_data
+from light.checking.records import Anchor, Ballot, cast_batch
+from light.following.pool import ValidatorNode
 from light.source import Source
 from merkle.log import Frontier, leaf_hash
 from psephos.commands.mirror import open_store

@@ -17,9 +17,9 @@ from connectors.publish.preflight import check_endpoints
 from connectors.publish.rewind import rewind_publisher
 from connectors.publish.service import last_block
 from gateway.config import AnchorsConfig
-from light.pool import ValidatorNode
-from light.publication import NETWORKS, Publication, check_publication, parse_publication, publication_document
-from light.receipt import InvalidReceipt
+from light.checking.publication import NETWORKS, Publication, check_publication, parse_publication, publication_document
+from light.checking.receipt import InvalidReceipt
+from light.following.pool import ValidatorNode
 from light.source import Source
 from psephos.cli import main
 from tests.support.gateway_network import Network, until

@@ -24,10 +24,10 @@ sys.exit(main(sys.argv[3:]))
 @pytest.mark.parametrize(
     ("owner", "worker", "words"),
     [
-        ("light.follower:Follower", "_run", "gateway --config gateway/gateway.toml"),
+        ("light.following.follower:Follower", "_run", "gateway --config gateway/gateway.toml"),
         ("node.p2p.network:PeerNetwork", "_tick_forever", "node --config validator-1/node.toml"),
         ("serving.connections:ConnectionGuard", "_sweep", "bootnode --config bootnode/bootnode.toml"),
-        ("light.pool:Pool", "_watch", "mirror sqlite:///mirror.db --data-dir ."),
+        ("light.following.pool:Pool", "_watch", "mirror sqlite:///mirror.db --data-dir ."),
     ],
 )
 def test_a_dead_worker_ends_its_process(cluster: Cluster, owner: str, worker: str, words: str) -> None:

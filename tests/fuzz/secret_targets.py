@@ -27,7 +27,7 @@ from chain.secret.ballot import (
 from chain.secret.group import GENERATOR
 from chain.secret.packed import check_packed, unpack_ballot
 from chain.secret.trustees import InvalidDecryption, InvalidTrustees, parse_decryption, read_trustees
-from light.record_check import check_record
+from light.checking.record_check import check_record
 from tests.fuzz.targets import Target
 from tests.support.belenios import events_of
 from tests.support.elections import document, question

@@ -22,7 +22,7 @@ from chain.errors import InvalidBlock, InvalidTransaction, PeerError
 from chain.finality import Certificate, MessageKind, Statement, pack_certificate
 from chain.signing import SigningKey
 from chain.transaction import decode_transaction, sign_transaction
-from light.strictjson import Malformed, loads
+from light.checking.strictjson import Malformed, loads
 from merkle import rlp
 from merkle.keccak import keccak256
 from merkle.patricia import ordered_root

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from gateway.anchors import service as anchors
 from gateway.config import CallbacksConfig
 from gateway.requests import parse_batch_id, show_batch_id
-from light.identifiers import anchor_id, job_id
-from light.records import Anchor, anchor_call
+from light.checking.identifiers import anchor_id, job_id
+from light.checking.records import Anchor, anchor_call
 from tests.support.gateway_network import Network, until
 from tests.support.lone_node import ADDRESSES, GATEWAY_KEY
 

@@ -9,7 +9,7 @@ import pytest
 from gateway.config import LimitsConfig
 from gateway.elections import record_files
 from gateway.service import Gateway
-from light.record_writer import RecordWriter, Snapshot
+from light.reading.record_writer import RecordWriter, Snapshot
 from tests.support.gateway_network import Network, key_for, until
 from tests.support.meeting import NO, YES, Meeting, entries_of, verify
 
@@ -175,7 +175,7 @@ async def test_a_record_leaves_room_for_the_journal(network: Network, monkeypatc
         assert (await api.get(RECORD)).status_code == 200
         meeting.vote(YES)
         await caught_up(gateway, network)
-        monkeypatch.setattr("light.record_writer.FREE_BYTES_MIN", 1 << 62)
+        monkeypatch.setattr("light.reading.record_writer.FREE_BYTES_MIN", 1 << 62)
         assert ((await api.get(RECORD)).json()["code"], files_of(network)) == ("no-room", [])
 
 

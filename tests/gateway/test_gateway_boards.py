@@ -8,8 +8,8 @@ import pytest
 from chain.contracts.elections import board, counting
 from chain.election.result import Sums
 from gateway.elections import boards
-from light.board import BoardReader
-from light.definitions import ProvenElection
+from light.reading.board import BoardReader
+from light.reading.definitions import ProvenElection
 from tests.support.boards import ORDER, SCORES, Ranking
 from tests.support.gateway_meetings import results
 from tests.support.gateway_network import Network

@@ -9,7 +9,7 @@ import pytest
 from pydantic import ValidationError
 
 from gateway.requests import VoteBody
-from light.rpc_client import ANSWER_VALUES_MAX, RpcClient, RpcFailure
+from light.following.rpc_client import ANSWER_VALUES_MAX, RpcClient, RpcFailure
 from tests.support.gateway_network import Network
 from tests.support.rpc_requests import post
 

@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 from chain.contracts.addresses import ANCHORS
 from chain.receipt import EventLog, decode_receipt, make_receipt
 from gateway.anchors.lookups import AnchorLookups
-from light import records
-from light.contents import read_anchored
-from light.pool import Pool
-from light.records import Anchor
-from light.rpc_client import RpcFailure, ValidatorRefusal
+from light.checking import records
+from light.checking.records import Anchor
+from light.following.pool import Pool
+from light.following.rpc_client import RpcFailure, ValidatorRefusal
+from light.reading.contents import read_anchored
 from tests.support.gateway_network import until
 
 PATIENCE_S = 60.0

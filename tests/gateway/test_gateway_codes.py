@@ -17,8 +17,8 @@ from chain.secret.group import point_text
 from chain.secret.packed import packed_text
 from gateway.config import RatesConfig
 from gateway.elections.texts import ENGLISH, known_texts
-from light.receipt import Receipt, parse
-from light.receipt_check import verify_receipt
+from light.checking.receipt import Receipt, parse
+from light.checking.receipt_check import verify_receipt
 from psephos.cli import main
 from tests.support.gateway_meetings import MEETING, change, create, results
 from tests.support.gateway_network import Caller, Network, key_for

@@ -8,7 +8,7 @@ import pytest
 from chain.contracts.elections import storage
 from gateway.elections import endings
 from gateway.service import Gateway
-from light.records import CallRecord
+from light.checking.records import CallRecord
 from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results
 from tests.support.gateway_network import Network, until
 from tests.support.lone_node import BOB, GATEWAY_KEY

@@ -24,9 +24,9 @@ from gateway.outbox.delivery import WOKEN_AT_ONCE, Delivery
 from gateway.outbox.entry import Entry
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import PendingTransaction
-from light.definitions import ProvenElection
-from light.pool import NoValidator
-from light.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, CallRecord, Location, Refusal
+from light.checking.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, CallRecord, Location, Refusal
+from light.following.pool import NoValidator
+from light.reading.definitions import ProvenElection
 from tests.support.gateway_network import Network, until
 from tests.support.meeting import Meeting
 from tests.support.records import idle_outbox, make_ballot

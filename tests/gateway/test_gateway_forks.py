@@ -21,9 +21,9 @@ from gateway.outbox.format import Accepted
 from gateway.outbox.rewinding import StoppedJournal
 from gateway.rewind import Report, rewind_gateway
 from gateway.service import Gateway
-from light.pool import NoValidator
-from light.records import ELECTIONS_ABI, Ballot, election_call
-from light.state import VerifiedState
+from light.checking.records import ELECTIONS_ABI, Ballot, election_call
+from light.following.pool import NoValidator
+from light.reading.state import VerifiedState
 from serving.forks import Forks
 from tests.support.gateway_network import Caller, Network, client_settings, until
 from tests.support.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS
@@ -39,7 +39,7 @@ WAIT = {"Prefer": "wait=20"}
 
 @pytest.fixture(autouse=True)
 def soon_ahead_and_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("light.history.AHEAD_AFTER_S", 0.2)
+    monkeypatch.setattr("light.following.history.AHEAD_AFTER_S", 0.2)
     monkeypatch.setattr("gateway.outbox.segments.SMALL_SEGMENTS_KEPT", 3)
 
 

@@ -19,7 +19,7 @@ from gateway.outbox.journal import open_journal
 from gateway.problems import Problem
 from gateway.requests import ElectionBody
 from gateway.server import open_gateway
-from light.records import create_call
+from light.checking.records import create_call
 from serving.keyfiles import SecretError
 from tests.support.gateway_network import SECRET, Caller, Network, until
 from tests.support.lone_node import ADDRESSES, GATEWAY_KEY

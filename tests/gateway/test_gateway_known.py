@@ -9,7 +9,7 @@ from chain.contracts.refusals import describe_error
 from chain.contracts.registry import contracts_of
 from chain.rules import NEWEST
 from chain.signing import SigningKey
-from light.follower import Follower
+from light.following.follower import Follower
 from tests.support.gateway_network import Caller, Network, until
 
 STRANGER = SigningKey(bytes([77] * 32))
@@ -79,7 +79,7 @@ async def test_a_wrong_clock_refuses_no_vote(network: Network, monkeypatch: pyte
         await create(api, closes_at=int(time.time()) + 600)
         await until(lambda: gateway.level() == 1, "the validators have told their time")
         wrong = SimpleNamespace(time=lambda: time.time() + 3600, monotonic=time.monotonic)
-        monkeypatch.setattr("light.follower.time", wrong)  # only the gateway's clock: the validators keep theirs
+        monkeypatch.setattr("light.following.follower.time", wrong)  # the validators keep their clocks
         assert (await api.vote("ann", wait=20)).status_code == 200
         monkeypatch.undo()
 
@@ -91,7 +91,7 @@ async def test_a_gateway_that_starts_with_a_wrong_clock_goes_by_the_validators(
     async with network.gateway() as (_, api):
         await create(api, closes_at=now_s + 900)
     wrong = SimpleNamespace(time=lambda: time.time() + error_s, monotonic=time.monotonic)
-    monkeypatch.setattr("light.follower.time", wrong)
+    monkeypatch.setattr("light.following.follower.time", wrong)
     lie = {"timestamp": hex(now_s + error_s)}  # one validator has the same wrong clock
     network.proxies[0].tamper = lambda method, result: result | lie if method == "eth_getBlockByNumber" else result
     async with network.gateway() as (gateway, api):
@@ -178,7 +178,7 @@ async def test_the_old_head_of_an_idle_chain_does_not_set_a_new_gateways_clock_b
         await create(api)
         height = first.follower.head.header.number
     real = time.time
-    monkeypatch.setattr("light.follower.time.time", lambda: real() + 50)  # no block has come for so long
+    monkeypatch.setattr("light.following.follower.time.time", lambda: real() + 50)  # no block has come for so long
     async with network.gateway("another") as (gateway, _):
         assert await gateway.follower.wait_for(height, 30)
         assert time.time() <= gateway.follower.now_s()

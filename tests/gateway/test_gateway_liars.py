@@ -8,8 +8,8 @@ import pytest
 from eth_abi.abi import encode
 
 from gateway.elections import registry
-from light.pool import NoValidator, Pool
-from light.records import Ballot
+from light.checking.records import Ballot
+from light.following.pool import NoValidator, Pool
 from tests.support.gateway_network import Network, until
 from tests.support.lone_node import ABIS, ADDRESSES, GATEWAY_KEY
 

@@ -17,17 +17,17 @@ import pytest
 import light
 from gateway.api.common import LOGS
 from gateway.server import make_app
-from light.logs import Logs
-from light.pool import NoValidator
-from light.receipt import LogHead, Receipt, parse
-from light.receipt_check import verify_head, verify_receipt
-from light.records import Anchor, Ballot
+from light.checking.receipt import LogHead, Receipt, parse
+from light.checking.receipt_check import verify_head, verify_receipt
+from light.checking.records import Anchor, Ballot
+from light.following.pool import NoValidator
+from light.reading.logs import Logs
 from merkle import log
 from tests.support.gateway_network import Caller, Network, until
 from tests.support.lone_node import GATEWAY_KEY
 
 BATCH = "2f1e1a52-0b7f-4b0a-9d0c-6c2f5f5d9a11"
-SCHEMA = json.loads((Path(light.__path__[0]) / "schemas" / "receipt-v1.schema.json").read_text())
+SCHEMA = json.loads((Path(light.__path__[0]) / "checking" / "schemas" / "receipt-v1.schema.json").read_text())
 
 
 async def vote(api: Caller, count: int, first: int = 0) -> list[dict[str, Any]]:

@@ -16,7 +16,7 @@ from gateway.blockchain_client import BlockchainClient, Conflict
 from gateway.config import ElectionsConfig
 from gateway.elections import casting
 from gateway.requests import ElectionBody
-from light.records import create_call
+from light.checking.records import create_call
 from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results, roll
 from tests.support.gateway_network import Network, client_settings, key_for, until
 from tests.support.lone_node import BOB, GATEWAY_KEY, VALIDATOR_KEYS

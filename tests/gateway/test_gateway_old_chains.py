@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from chain.contracts.proposals import ProposalKind
-from light import recount
-from light.receipt import Receipt, parse
-from light.receipt_check import verify_receipt
-from light.walk import Walk
+from light.checking.receipt import Receipt, parse
+from light.checking.receipt_check import verify_receipt
+from light.following.walk import Walk
+from light.reading import recount
 from node.storage.pruning import prune
 from tests.support.gateway_meetings import answer, create, results, roll
 from tests.support.gateway_network import Caller, Network, until

@@ -9,14 +9,14 @@ import pytest
 from chain.errors import PeerError
 from chain.genesis import domain_of, genesis_document
 from chain.override import Override, OverrideError, override_document
-from light.follower import Follower
-from light.overrides import load_overrides
-from light.pool import Validator, ValidatorNode
-from light.proofs import FinalBlock, NotProven, VerifiedHead, check_next
-from light.receipt import InvalidReceipt, receipt_document
-from light.receipt_check import verify_receipt
-from light.state import VerifiedState, load_state
-from light.validator_sets import ValidatorSets
+from light.checking.proofs import FinalBlock, NotProven, VerifiedHead, check_next
+from light.checking.receipt import InvalidReceipt, receipt_document
+from light.checking.receipt_check import verify_receipt
+from light.checking.validator_sets import ValidatorSets
+from light.following.follower import Follower
+from light.following.overrides import load_overrides
+from light.following.pool import Validator, ValidatorNode
+from light.reading.state import VerifiedState, load_state
 from psephos.cli import main
 from tests.support.receipt_world import FIRST, GENESIS, KEYS, OneValidator, World, make_ballot
 

@@ -5,9 +5,9 @@ from typing import Any, cast
 
 import pytest
 
-from light import pool as validators
-from light.pool import Pool, ValidatorNode, ValidatorStatus
-from light.rpc_client import RpcClient
+from light.following import pool as validators
+from light.following.pool import Pool, ValidatorNode, ValidatorStatus
+from light.following.rpc_client import RpcClient
 from tests.support.gateway_network import Network, until
 from tests.support.records import DOMAIN
 

@@ -17,7 +17,7 @@ from gateway.requests import (
     read_vote,
     read_votes,
 )
-from light.identifiers import ELECTION_ID_MAX, JSON_SAFE_MAX
+from light.checking.identifiers import ELECTION_ID_MAX, JSON_SAFE_MAX
 
 ELECTION_IDS = st.sampled_from(
     [

@@ -14,7 +14,7 @@ from gateway.elections import casting
 from gateway.elections.contents import Content
 from gateway.outbox.disk import Disk
 from gateway.outbox.entry import Entry
-from light.records import Anchor
+from light.checking.records import Anchor
 from tests.support.gateway_network import Network, journal_of, until
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from gateway.api.merkle import BARE_HASH, INDEX_UNCHECKED
 from gateway.requests import BULK_VALUES_MAX
-from light.records import Anchor, anchor_call
+from light.checking.records import Anchor, anchor_call
 from merkle import trees
 from tests.support.gateway_network import Caller, Network
 from tests.support.lone_node import ADDRESSES, GATEWAY_KEY

@@ -13,8 +13,8 @@ from chain.secret.codes import write_code
 from chain.secret.group import point_text
 from gateway.blockchain_client import BlockchainClient
 from gateway.elections import counts
-from light.logs import Logs
-from light.receipt import Receipt, parse
+from light.checking.receipt import Receipt, parse
+from light.reading.logs import Logs
 from psephos.cli import main
 from tests.support.gateway_meetings import MEETING, answer, change, create, final_results, results, roll
 from tests.support.gateway_network import Caller, Network, client_settings

@@ -15,7 +15,7 @@ from gateway.elections.secret_pace import (
     SecretPace,
 )
 from gateway.outbox.sender import PendingTransaction
-from light.records import Ballot
+from light.checking.records import Ballot
 from tests.support.gateway_network import Network, until
 from tests.support.records import ballot_entry
 

@@ -9,9 +9,9 @@ from chain.domain import Domain
 from chain.errors import InvalidTransaction, NotAdmitted
 from chain.signing import SigningKey
 from gateway.outbox.sender import PendingTransaction, Sender
-from light.follower import Follower
-from light.pool import Pool, Validator, ValidatorNode
-from light.rpc_client import ValidatorRefusal
+from light.following.follower import Follower
+from light.following.pool import Pool, Validator, ValidatorNode
+from light.following.rpc_client import ValidatorRefusal
 from node.rpc.dispatch import _as_rpc_error
 from tests.support.gateway_network import until
 

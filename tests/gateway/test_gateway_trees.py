@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from light.product import ProductReceipt, TreeProof, check_any, parse_any, product_document, proof_document
-from light.receipt import InvalidReceipt
-from light.receipt_check import verify_receipt
-from light.records import Anchor
+from light.checking.product import ProductReceipt, TreeProof, check_any, parse_any, product_document, proof_document
+from light.checking.receipt import InvalidReceipt
+from light.checking.receipt_check import verify_receipt
+from light.checking.records import Anchor
 from merkle import trees
 from merkle.leaves import leaf_of
 from tests.support.gateway_network import Network, until

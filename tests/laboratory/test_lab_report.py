@@ -11,7 +11,7 @@ from laboratory.heights import OPEN_MAX, TracedHeights
 from laboratory.history import Violation
 from laboratory.plan import Fault, Plan, Runner
 from laboratory.record import InjectedFault, Record
-from light.traces import Event, event_view
+from light.following.traces import Event, event_view
 
 ADDRESS = "0x" + "11" * 20
 

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from chain import signing
-from light.product import check_any, parse_any
-from light.receipt import InvalidReceipt
+from light.checking.product import check_any, parse_any
+from light.checking.receipt import InvalidReceipt
 from tests.support.old_receipts import DATA, OLD, domain, genesis_hash, named
 from tests.support.outside_checkers import Case, Verdict, ask_javascript, ask_pages, ask_python
 

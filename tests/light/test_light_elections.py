@@ -11,14 +11,14 @@ from chain.contracts.addresses import ELECTIONS
 from chain.election.content import KIND_OPEN
 from chain.genesis import genesis_document
 from chain.secret.trustees import InvalidDecryption
-from light.definitions import ProvenElection
-from light.logs import Logs
-from light.reads import ChainReader
-from light.receipt import InvalidReceipt, parse, receipt_document, without_record
-from light.receipt_check import verify_receipt
-from light.records import create_call, election_call
-from light.recount import Auditor
-from light.state import load_state
+from light.checking.receipt import InvalidReceipt, parse, receipt_document, without_record
+from light.checking.receipt_check import verify_receipt
+from light.checking.records import create_call, election_call
+from light.reading.definitions import ProvenElection
+from light.reading.logs import Logs
+from light.reading.reads import ChainReader
+from light.reading.recount import Auditor
+from light.reading.state import load_state
 from psephos.cli import main
 from tests.support.chain import word
 from tests.support.elections import definition

@@ -7,9 +7,9 @@ from itertools import chain, repeat
 import pytest
 
 from chain.errors import PeerError
-from light.follower import Follower
-from light.proofs import FinalBlock, NotProven, VerifiedHead
-from light.validator_sets import ValidatorSets
+from light.checking.proofs import FinalBlock, NotProven, VerifiedHead
+from light.checking.validator_sets import ValidatorSets
+from light.following.follower import Follower
 from tests.support.receipt_world import World, make_anchor
 
 
@@ -93,7 +93,7 @@ async def test_jump_is_reported_if_contents_become_wanted_during_a_step() -> Non
 
 
 async def test_follower_leaves_a_slow_validator_only_if_records_are_pending(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("light.follower.SWITCH_AFTER_S", 0.01)
+    monkeypatch.setattr("light.following.follower.SWITCH_AFTER_S", 0.01)
     validator = OneValidator()
 
     async def hang(*_: object) -> object:

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from light.product import check_any, parse_any
-from light.receipt import InvalidReceipt, Receipt, parse, receipt_document
-from light.receipt_check import verify_receipt
+from light.checking.product import check_any, parse_any
+from light.checking.receipt import InvalidReceipt, Receipt, parse, receipt_document
+from light.checking.receipt_check import verify_receipt
 from tests.support.forgeries import FORGERIES, forged
 from tests.support.old_receipts import DATA, OLD, ROOT, domain, genesis_hash, named
 from tests.support.outside_checkers import Case, Verdict, ask_javascript, ask_python

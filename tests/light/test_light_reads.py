@@ -12,10 +12,10 @@ from chain.contracts.elections.storage import Roll, require_election
 from chain.domain import Domain
 from chain.secret.group import compact_json, multiply_base, point_text, proof_document, prove_knowledge
 from chain.secret.trustees import common_key, read_trustees
-from light import reads
-from light.pool import REVERTED, NoValidator, Pool, ValidatorNode
-from light.reads import ChainReader
-from light.rpc_client import ValidatorRefusal
+from light.following.pool import REVERTED, NoValidator, Pool, ValidatorNode
+from light.following.rpc_client import ValidatorRefusal
+from light.reading import reads
+from light.reading.reads import ChainReader
 from tests.support.chain import ELECTIONS, Chain, create_election
 from tests.support.held_meeting import Meeting, served
 from tests.support.lone_node import LoneNode

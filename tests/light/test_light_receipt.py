@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 import light
 from chain.domain import Domain
-from light.receipt import (
+from light.checking.receipt import (
     HEAD_FORMAT,
     InvalidReceipt,
     Receipt,
@@ -23,11 +23,11 @@ from light.receipt import (
     receipt_document,
     without_record,
 )
-from light.receipt_check import check_head, check_receipt, verify_head, verify_receipt
+from light.checking.receipt_check import check_head, check_receipt, verify_head, verify_receipt
 from tests.support.forgeries import EVERYBODY, FORGERIES, forged, receipts, world
 from tests.support.receipt_world import FIRST, World, encode, make_ballot
 
-SCHEMA = json.loads((Path(light.__path__[0]) / "schemas" / "receipt-v1.schema.json").read_text())
+SCHEMA = json.loads((Path(light.__path__[0]) / "checking" / "schemas" / "receipt-v1.schema.json").read_text())
 VALIDATOR = jsonschema_rs.validator_for(SCHEMA)
 
 

@@ -8,9 +8,9 @@ import orjson
 import pytest
 from aiohttp import web
 
-from light.pool import REVERTED, NoValidator, Pool, ValidatorNode
-from light.reads import ChainReader
-from light.rpc_client import MESSAGE_CHARS_MAX, RpcClient, RpcFailure, ValidatorRefusal, hex_int
+from light.following.pool import REVERTED, NoValidator, Pool, ValidatorNode
+from light.following.rpc_client import MESSAGE_CHARS_MAX, RpcClient, RpcFailure, ValidatorRefusal, hex_int
+from light.reading.reads import ChainReader
 from tests.support.gateway_network import until
 from tests.support.records import DOMAIN
 

@@ -10,10 +10,10 @@ from chain.contracts.elections.storage import Roll
 from chain.election.result import Sums
 from chain.election.state import ElectionState
 from chain.genesis import Genesis, domain_of
-from light import state as state_module
-from light.definitions import ProvenTally
-from light.state import VerifiedState, load_state
-from light.validator_sets import ValidatorSets
+from light.checking.validator_sets import ValidatorSets
+from light.reading import state as state_module
+from light.reading.definitions import ProvenTally
+from light.reading.state import VerifiedState, load_state
 
 GENESIS = Genesis(
     chain_id=7770, timestamp=1_700_000_000, validators=(b"\x01" * 20,), gateways=(b"\x02" * 20,), alloc={}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from light.traces import EVENTS_MAX, explain, merge
+from light.following.traces import EVENTS_MAX, explain, merge
 from tests.support.traces import answers, dead_proposer, merged, names, split, started
 
 

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from chain.errors import PeerError
-from light.follower import Follower
-from light.proofs import NotProven, VerifiedHead
-from light.validator_sets import ValidatorSets
+from light.checking.proofs import NotProven, VerifiedHead
+from light.checking.validator_sets import ValidatorSets
+from light.following.follower import Follower
 from tests.support.receipt_world import OneValidator, World, small_world
 
 A, B, C = (bytes([n] * 20) for n in (1, 2, 3))

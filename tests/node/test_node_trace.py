@@ -3,7 +3,7 @@
 from typing import Any
 
 from chain.finality import Certificate, MessageKind, Statement
-from light.traces import EVENTS_MAX, HEIGHTS_KEPT
+from light.following.traces import EVENTS_MAX, HEIGHTS_KEPT
 from node.consensus.codec import encode_message
 from node.consensus.messages import SignedStatement, Unsigned
 from node.p2p.events import FrameReceived

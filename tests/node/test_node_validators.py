@@ -12,7 +12,7 @@ from chain.finality import MessageKind as Step
 from chain.genesis import validators_hash
 from chain.override import Override, OverrideError, override_document, parse_override, verify_override
 from chain.signing import SigningKey
-from light.overrides import read_overrides
+from light.following.overrides import read_overrides
 from node.config import override_text
 from node.consensus.codec import decode_message
 from node.membership import LEAVING_S, AdmittedPeers

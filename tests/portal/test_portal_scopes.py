@@ -8,7 +8,7 @@ import pytest
 
 from gateway.api.operations import Operation
 from gateway.config import PUBLIC, ApiKeyConfig, PagesConfig
-from light.rpc_client import RpcClient, RpcFailure
+from light.following.rpc_client import RpcClient, RpcFailure
 from portal.explorer.search import LOOKUPS
 from tests.support.gateway_network import OPERATIONS, Caller, Network, key_for, until
 

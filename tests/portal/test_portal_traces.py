@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from light.traces import KINDS, Event, event_view, explain, merge
+from light.following.traces import KINDS, Event, event_view, explain, merge
 from portal.diagram import PLOT, draw, drawing
 from portal.explorer import traces
 from tests.support.gateway_network import Network, until

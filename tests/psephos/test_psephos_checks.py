@@ -15,9 +15,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from chain.genesis import genesis_document
-from light.receipt import head_document, receipt_document
-from light.receipt_check import leaf_data
-from light.records import Anchor
+from light.checking.receipt import head_document, receipt_document
+from light.checking.receipt_check import leaf_data
+from light.checking.records import Anchor
 from merkle import log, trees
 from merkle.keccak import keccak256
 from merkle.leaves import leaf_of

@@ -7,7 +7,7 @@ import pytest
 
 from chain.finality import MessageKind, Statement
 from chain.genesis import domain_of
-from light.overrides import read_overrides
+from light.following.overrides import read_overrides
 from node.consensus.guard import Resumption, replay
 from node.storage.guardfile import GuardFile
 from psephos.cli import main

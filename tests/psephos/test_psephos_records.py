@@ -17,7 +17,7 @@ from chain.errors import CommandError
 from chain.rules import NEWEST
 from chain.secret.archive import BLOCK_BYTES, InvalidArchive, read_entry
 from chain.secret.codes import write_code
-from light.record_check import check_record
+from light.checking.record_check import check_record
 from node.storage.pruning import prune
 from psephos.commands.election import encrypt as encryption
 from psephos.commands.election import verify as verification

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import cache
 
-from light.receipt import (
+from light.checking.receipt import (
     LogHead,
     Receipt,
 )

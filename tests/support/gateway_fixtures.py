@@ -16,7 +16,7 @@ from gateway import service
 from gateway.api import anchors
 from gateway.api.fast_records import FastRecords
 from gateway.elections import casting, registry
-from light import pool
+from light.following import pool
 from tests.support.gateway_network import Network
 from tests.support.peers import DOMAIN
 

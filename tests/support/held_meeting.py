@@ -15,8 +15,7 @@ from chain.election.signed import sign_ballot
 from chain.rules import NEWEST, rules
 from chain.secret.group import multiply_base
 from chain.secret.packed import encrypt_and_pack
-from light.pool import ValidatorNode
-from light.records import (
+from light.checking.records import (
     Ballot,
     CallRecord,
     call_gas,
@@ -26,6 +25,7 @@ from light.records import (
     election_call,
     roll_call,
 )
+from light.following.pool import ValidatorNode
 from light.source import Source
 from node.rpc.server import RpcServer
 from tests.support.chain import word

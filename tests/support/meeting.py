@@ -28,9 +28,9 @@ from chain.secret.codes import write_code
 from chain.secret.packed import encrypt_and_pack
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
-from light.pool import ValidatorNode
-from light.record_format import END
-from light.record_writer import RecordWriter
+from light.checking.record_format import END
+from light.following.pool import ValidatorNode
+from light.reading.record_writer import RecordWriter
 from light.source import Source
 from node.rpc.server import RpcServer
 from psephos.commands.election import verify as verification

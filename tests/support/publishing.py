@@ -9,7 +9,7 @@ from chain.signing import SigningKey
 from connectors.publish.config import PublishConfig
 from connectors.publish.endpoints import Endpoints
 from connectors.publish.publisher import Candidate, Publisher
-from light.publication import BlockName, Published, check_publication, parse_publication
+from light.checking.publication import BlockName, Published, check_publication, parse_publication
 from merkle.keccak import keccak256
 from node.rpc.dev_accounts import MNEMONIC, derive
 

@@ -21,9 +21,9 @@ from chain.override import Override
 from chain.signing import SigningKey
 from chain.state import State, prove_account
 from chain.transaction import Transaction, sign_transaction
-from light.receipt import LogHead, PaperProof, Receipt, SlotProof, StorageProof, ValidatorSet
-from light.receipt_check import leaf_data, log_contract
-from light.records import Anchor, Ballot
+from light.checking.receipt import LogHead, PaperProof, Receipt, SlotProof, StorageProof, ValidatorSet
+from light.checking.receipt_check import leaf_data, log_contract
+from light.checking.records import Anchor, Ballot
 from merkle import log
 from tests.support.elections import document
 

@@ -19,7 +19,7 @@ from gateway.outbox.format import encode_accepted
 from gateway.outbox.journal import Journal
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.segments import Segments
-from light.records import Ballot
+from light.checking.records import Ballot
 
 DOMAIN = Domain(7770, bytes(range(32)))
 

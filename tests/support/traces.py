@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from light.traces import MergedTrace, merge
+from light.following.traces import MergedTrace, merge
 from tests.support.runtime_network import Node, RuntimeNetwork, network
 
 

@@ -10,7 +10,7 @@ import orjson
 from chain.evm.transaction import GAS_LIMIT_MAX
 from laboratory.chaos.attacks.target import AttackTarget
 from laboratory.chaos.attacks.transactions import from_new_account, send_transactions
-from light.rpc_client import rpc_call
+from light.following.rpc_client import rpc_call
 
 LANES = 8
 BATCH = 20

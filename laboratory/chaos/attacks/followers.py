@@ -9,7 +9,7 @@ import orjson
 
 from laboratory.chaos.attacks.target import RETRY_S, AttackTarget
 from laboratory.chaos.attacks.transactions import send_from_new_accounts
-from light.rpc_client import rpc_call
+from light.following.rpc_client import rpc_call
 
 SOCKETS = 40  # WebSockets to each validator
 SUBSCRIPTIONS = 60  # subscriptions on each WebSocket

@@ -10,8 +10,8 @@ from chain.contracts.addresses import ANCHORS, ELECTIONS
 from chain.contracts.elections.records import pack_record
 from chain.election.content import KIND_OPEN
 from laboratory.chaos.attacks.target import AttackTarget
-from light.records import cast_batch
-from light.rpc_client import rpc_call
+from light.checking.records import cast_batch
+from light.following.rpc_client import rpc_call
 
 LANES = 16
 BALLOTS = 2_048  # ballots in one eth_call, the most that a batch may have

@@ -13,8 +13,8 @@ from chain.contracts.addresses import ELECTIONS
 from chain.signing import SigningKey
 from chain.transaction import TRANSACTION_BYTES_MAX, TRANSACTION_GAS, intrinsic_gas_of, sign_transaction
 from laboratory.chaos.attacks.target import AttackTarget
-from light.records import cast_batch
-from light.rpc_client import rpc_call
+from light.checking.records import cast_batch
+from light.following.rpc_client import rpc_call
 
 BATCH = 250  # transactions per request
 LANES = 4

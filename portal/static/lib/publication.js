@@ -9,7 +9,7 @@ import { signer } from './secp256k1.js'
 import { verifyTrieProof } from './trie.js'
 
 const LATE_S_MAX = 2 * 86400 // maximum publication delay; a longer delay would leave time to forge the block
-/** @type {Record<number, [string, string]>} name and explorer URL by chain id, as in light/publication.py */
+/** @type {Record<number, [string, string]>} name and explorer URL by chain id, as in light/checking/publication.py */
 const NETWORKS = {
   1: ['ethereum', 'https://etherscan.io/block/'],
   10: ['optimism', 'https://optimistic.etherscan.io/block/'],

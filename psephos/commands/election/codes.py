@@ -25,11 +25,11 @@ from chain.contracts.elections.roll import ENTRIES_PER_CALL_MAX, VOTERS_MAX, WEI
 from chain.errors import CommandError, as_command_error
 from chain.secret.codes import CODES, public_credential, read_code, write_code
 from chain.secret.group import point_text
-from light.definitions import ProvenElection
-from light.identifiers import election_id_of_text
-from light.logs import Logs
-from light.pool import NoValidator
-from light.reads import ChainReader
+from light.checking.identifiers import election_id_of_text
+from light.following.pool import NoValidator
+from light.reading.definitions import ProvenElection
+from light.reading.logs import Logs
+from light.reading.reads import ChainReader
 from light.source import Source
 from merkle.log import Frontier, leaf_hash
 from psephos.commands.election.verify import network_mark

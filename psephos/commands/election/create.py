@@ -10,7 +10,7 @@ from chain.election.definition import KINDS
 from chain.election.question import UNRANKED
 from chain.errors import CommandError, as_command_error
 from chain.rules import NEWEST, rules
-from light.strictjson import loads
+from light.checking.strictjson import loads
 from psephos.commands.election.times import WHEN, date_text, parse_time
 from psephos.helpers.gatewayclient import add_gateway_options, find_gateway
 from psephos.helpers.options import add_data_dir

@@ -16,8 +16,8 @@ from chain.secret import archive
 from chain.secret.archive import InvalidArchive
 from chain.secret.group import multiply_base
 from chain.secret.packed import encrypt_and_pack
-from light.definitions import option_number
-from light.record_check import CheckedRecord
+from light.checking.record_check import CheckedRecord
+from light.reading.definitions import option_number
 from psephos.commands.election.verify import ask_credential, check_with_options, network_mark, opened
 from psephos.helpers.output import printable
 from psephos.helpers.trust import add_trust_options

@@ -28,8 +28,8 @@ from chain.secret.audit import AuditResult, BallotBox, audit_election
 from chain.secret.ballot import UnsupportedElection, derive_credential
 from chain.secret.codes import read_code
 from chain.secret.group import multiply_base
-from light.overrides import load_overrides
-from light.record_check import CheckedRecord, check_record
+from light.checking.record_check import CheckedRecord, check_record
+from light.following.overrides import load_overrides
 from psephos.commands.election.working import seat_lines, working_lines
 from psephos.helpers.output import add_json, printable
 from psephos.helpers.progress import progress

@@ -7,7 +7,7 @@ import pytest
 from gateway.config import BatchConfig
 from gateway.elections.ballots import BallotKind
 from gateway.outbox.entry import TICK_S, Entry, wait_until_final
-from light.records import Ballot, Location, Refusal
+from light.checking.records import Ballot, Location, Refusal
 from tests.support.records import NOTHING, ballot_entry, idle_outbox, make_ballot
 
 SLACK_S = 2.0  # tolerance for timers that fire late on a busy machine

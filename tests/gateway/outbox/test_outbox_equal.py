@@ -11,8 +11,8 @@ from gateway.config import BatchConfig
 from gateway.elections.ballots import BallotKind
 from gateway.outbox.journal import Journal
 from gateway.outbox.outbox import Outbox
-from light.reads import ChainRecord
-from light.records import Location
+from light.checking.records import Location
+from light.reading.reads import ChainRecord
 from tests.support.gateway_network import Network
 from tests.support.records import NOTHING, FragileDisk, idle_outbox, journal_on, make_ballot
 

@@ -19,7 +19,7 @@ from gateway.outbox.entry import Entry, NotDurable
 from gateway.outbox.format import encode_accepted
 from gateway.outbox.journal import Journal, Storage
 from gateway.outbox.segments import Segments
-from light.records import Ballot, Location, Refusal
+from light.checking.records import Ballot, Location, Refusal
 from serving.batcher import BatchFailed
 from tests.support.gateway_network import until
 from tests.support.records import (

@@ -10,7 +10,7 @@ from gateway.outbox.format import JournalCorrupt
 from gateway.outbox.kind import ENTRY_BYTES, Kind, Queue
 from gateway.outbox.outbox import Outbox
 from gateway.outbox.sender import Included, PendingTransaction
-from light.records import Refusal, call_gas
+from light.checking.records import Refusal, call_gas
 from tests.support.gateway_network import Network
 from tests.support.records import FragileDisk, idle_outbox, journal_on
 

@@ -30,7 +30,7 @@ from gateway.outbox.format import (
     scan,
 )
 from gateway.outbox.segments import Segments, replay_folder, segment_name
-from light.records import Anchor, Ballot, CallRecord, Location, Refusal
+from light.checking.records import Anchor, Ballot, CallRecord, Location, Refusal
 from tests.support.records import BALLOTS, DOMAIN, NOTHING, FragileDisk, PowerLoss, ballot_event, make_ballot
 
 FOLDER = Path("/journal")

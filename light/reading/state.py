@@ -23,10 +23,10 @@ from chain.election.result import Sums
 from chain.election.state import ElectionState
 from chain.genesis import Genesis, build_genesis
 from chain.override import Override, override_after
-from light.definitions import ProvenElection, ProvenTally, TrusteeProgress
-from light.proofs import VerifiedHead, check_validators
-from light.rolls import Voters
-from light.validator_sets import ValidatorSets
+from light.checking.proofs import VerifiedHead, check_validators
+from light.checking.validator_sets import ValidatorSets
+from light.reading.definitions import ProvenElection, ProvenTally, TrusteeProgress
+from light.reading.rolls import Voters
 from serving.batcher import Batcher
 from serving.files import sync_file, write_atomically
 from serving.tasks import in_thread

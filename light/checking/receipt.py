@@ -9,7 +9,7 @@ A receipt proves that a record is in a final block. The verifier has to trust on
 - with a ballot, the election's definition and key, with their proofs. They give the ballot's answers and tracker.
 
 A log head is a receipt without the record and its inclusion proof. `docs/RECEIPTS.md` describes every field, and
-`light/schemas/receipt-v1.schema.json` is the JSON Schema.
+`light/checking/schemas/receipt-v1.schema.json` is the JSON Schema.
 """
 
 from collections.abc import Iterator, Sequence
@@ -25,9 +25,9 @@ from chain.errors import PeerError
 from chain.finality import ROUND_MAX, SEALS_MAX, Certificate
 from chain.genesis import VALIDATORS_MAX
 from chain.hexes import data, quantity
-from light.identifiers import JSON_SAFE_MAX
-from light.records import Anchor, Ballot
-from light.strictjson import Fields, Malformed, loads
+from light.checking.identifiers import JSON_SAFE_MAX
+from light.checking.records import Anchor, Ballot
+from light.checking.strictjson import Fields, Malformed, loads
 
 RECEIPT_FORMAT: Final = "psephos-receipt"
 HEAD_FORMAT: Final = "psephos-log-head"

@@ -5,7 +5,7 @@ import re
 from collections import Counter
 from typing import Any
 
-from light.identifiers import JSON_SAFE_MAX
+from light.checking.identifiers import JSON_SAFE_MAX
 
 _DIGITS = re.compile(r"(?:[0-9a-f]{2})*", re.ASCII)
 _QUANTITY = re.compile(r"0x(?:0|[1-9a-f][0-9a-f]{0,63})", re.ASCII)

@@ -14,15 +14,15 @@ from chain.contracts.elections.storage import paper_slots
 from chain.domain import Domain
 from chain.election.content import KIND_SECRET
 from chain.genesis import validators_hash
-from light.contents import accepted_ballots
-from light.follower import Follower
-from light.pool import Pool, StatePruned, Validator
-from light.proofs import FinalBlock, NotProven, check_validators
-from light.reads import ChainReader, ChainRecord, proof_parameters
-from light.receipt import SETS_MAX, LogHead, PaperProof, Receipt, SlotProof, StorageProof, ValidatorSet
-from light.receipt_check import leaf_data, log_contract, log_in_state, verify_head, verify_receipt
-from light.records import ELECTIONS_ABI, Ballot
-from light.rpc_client import RpcFailure, hex_bytes, hex_int, hex_list
+from light.checking.proofs import FinalBlock, NotProven, check_validators
+from light.checking.receipt import SETS_MAX, LogHead, PaperProof, Receipt, SlotProof, StorageProof, ValidatorSet
+from light.checking.receipt_check import leaf_data, log_contract, log_in_state, verify_head, verify_receipt
+from light.checking.records import ELECTIONS_ABI, Ballot
+from light.following.follower import Follower
+from light.following.pool import Pool, StatePruned, Validator
+from light.following.rpc_client import RpcFailure, hex_bytes, hex_int, hex_list
+from light.reading.contents import accepted_ballots
+from light.reading.reads import ChainReader, ChainRecord, proof_parameters
 from merkle.log import EMPTY_ROOT, Frontier, leaf_hash, root_from_inclusion_proof, verify_consistency, verify_inclusion
 
 LEAVES_MAX = 1_000

@@ -10,7 +10,7 @@ from chain.block import Header
 from chain.domain import Domain
 from chain.finality import Certificate, verify_certificate
 from chain.override import Override, OverrideError, override_after, verify_override
-from light.proofs import NotProven, check_validators
+from light.checking.proofs import NotProven, check_validators
 
 
 def check_overrides(overrides: Iterable[Override], genesis_hash: bytes) -> None:

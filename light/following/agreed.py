@@ -8,12 +8,12 @@ from chain.errors import PeerError, describe
 from chain.finality import quorum
 from chain.fork import Fork
 from chain.override import OverrideError
-from light.follower import Follower
-from light.history import BlockId, Trail, count_shared
-from light.pool import NoValidator, Pool, Validator
-from light.proofs import NotProven, VerifiedHead
-from light.rpc_client import RpcFailure, ValidatorRefusal, gather_answers
-from light.validator_sets import ValidatorSets
+from light.checking.proofs import NotProven, VerifiedHead
+from light.checking.validator_sets import ValidatorSets
+from light.following.follower import Follower
+from light.following.history import BlockId, Trail, count_shared
+from light.following.pool import NoValidator, Pool, Validator
+from light.following.rpc_client import RpcFailure, ValidatorRefusal, gather_answers
 
 
 @dataclass(frozen=True, slots=True)

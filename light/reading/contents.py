@@ -10,8 +10,8 @@ from chain.contracts.elections.roll import unpack_entries
 from chain.errors import LedgerError
 from chain.receipt import TransactionReceipt, decode_receipt
 from chain.transaction import Transaction, decode_transaction
-from light.proofs import FinalBlock
-from light.records import ELECTIONS_ABI, Ballot, ballots_of
+from light.checking.proofs import FinalBlock
+from light.checking.records import ELECTIONS_ABI, Ballot, ballots_of
 
 _CHANGE_ROLL = ELECTIONS_ABI.functions["changeRoll"].id
 

@@ -20,10 +20,10 @@ from chain.errors import PeerError
 from chain.finality import quorum
 from chain.fork import Fork
 from chain.override import OverrideError
-from light.follower import Follower
-from light.pool import Pool, Validator
-from light.proofs import FinalBlock
-from light.rpc_client import ValidatorRefusal, gather_answers
+from light.checking.proofs import FinalBlock
+from light.following.follower import Follower
+from light.following.pool import Pool, Validator
+from light.following.rpc_client import ValidatorRefusal, gather_answers
 from serving.forks import Forks
 
 log = logging.getLogger(__name__)

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from chain.override import FILE_BYTES_MAX, Override, OverrideError, parse_overrides
-from light.validator_sets import check_overrides
+from light.checking.validator_sets import check_overrides
 
 
 def read_overrides(path: Path) -> tuple[Override, ...]:

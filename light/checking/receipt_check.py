@@ -19,11 +19,11 @@ from chain.election.definition import Definition
 from chain.finality import Certificate, quorum, verify_certificate
 from chain.hexes import data
 from chain.override import Override
-from light.identifiers import batch_text
-from light.proofs import check_validators, slot_from_proof
-from light.receipt import InvalidReceipt, LogHead, PaperProof, Receipt, StorageProof, checking
-from light.records import Anchor, Ballot
-from light.validator_sets import required_sealers
+from light.checking.identifiers import batch_text
+from light.checking.proofs import check_validators, slot_from_proof
+from light.checking.receipt import InvalidReceipt, LogHead, PaperProof, Receipt, StorageProof, checking
+from light.checking.records import Anchor, Ballot
+from light.checking.validator_sets import required_sealers
 from merkle import log, patricia, rlp
 from merkle.keccak import keccak256
 
@@ -62,7 +62,7 @@ def check_receipt(
         receipt: the receipt to check; nothing in it is trusted.
         trusted: chain id and hash of block 0 of the network that the reader expects.
         checkpoint: the hash of a genuine block, which the reader got from another source.
-        overrides: the overrides that the reader accepts. Verify them first with `light.validator_sets.check_overrides`.
+        overrides: the overrides that the reader accepts. Verify them first with `validator_sets.check_overrides`.
     """
     yield from check_head(receipt.head, trusted, checkpoint=checkpoint, overrides=overrides)
     head = receipt.head

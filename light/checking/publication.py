@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 from chain.domain import Domain
 from chain.hexes import data
 from chain.transaction import Transaction, decode_transaction
-from light.identifiers import JSON_SAFE_MAX
-from light.receipt import InvalidReceipt, checking
-from light.receipt_check import Step
-from light.strictjson import Fields, loads
+from light.checking.identifiers import JSON_SAFE_MAX
+from light.checking.receipt import InvalidReceipt, checking
+from light.checking.receipt_check import Step
+from light.checking.strictjson import Fields, loads
 from merkle import patricia, rlp
 from merkle.keccak import keccak256
 

@@ -39,11 +39,7 @@ from chain.secret.trustees import (
 )
 from chain.state import EMPTY_CODE_HASH
 from chain.transaction import decode_transaction
-from light.contents import accepted_ballots, read_anchored
-from light.definitions import ProvenElection, ProvenSlots, ProvenTally, read_election, read_tally
-from light.follower import BLOCKS_MAX, Follower
-from light.pool import REVERTED, NewerElection, NoValidator, Pool, Validator
-from light.proofs import (
+from light.checking.proofs import (
     FinalBlock,
     NotProven,
     ProvenAccount,
@@ -52,9 +48,13 @@ from light.proofs import (
     receipt_at,
     slot_from_proof,
 )
-from light.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, Ballot, Location
-from light.rolls import Voters
-from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
+from light.checking.records import ANCHORS_ABI, ELECTIONS_ABI, Anchor, Ballot, Location
+from light.following.follower import BLOCKS_MAX, Follower
+from light.following.pool import REVERTED, NewerElection, NoValidator, Pool, Validator
+from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
+from light.reading.contents import accepted_ballots, read_anchored
+from light.reading.definitions import ProvenElection, ProvenSlots, ProvenTally, read_election, read_tally
+from light.reading.rolls import Voters
 from merkle.keccak import keccak256
 from serving.workers import compute
 

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from chain.domain import Domain
-from light.agreed import AgreedChain
-from light.history import BlockId
-from light.publication import check_publication, parse_publication
-from light.receipt import InvalidReceipt
+from light.checking.publication import check_publication, parse_publication
+from light.checking.receipt import InvalidReceipt
+from light.following.agreed import AgreedChain
+from light.following.history import BlockId
 from serving.files import make_folder, sync_folder
 
 LOST = "lost"  # the folder inside, for publications of lost blocks: they are evidence, and nothing reads them

@@ -41,10 +41,10 @@ from chain.secret.trustees import (
     read_trustees,
     unpack_decryption,
 )
-from light import record_format
-from light.receipt import DOCUMENT_BYTES_MAX, LogHead, parse
-from light.receipt_check import verify_head
-from light.record_format import BoardCount, Facts
+from light.checking import record_format
+from light.checking.receipt import DOCUMENT_BYTES_MAX, LogHead, parse
+from light.checking.receipt_check import verify_head
+from light.checking.record_format import BoardCount, Facts
 from merkle import rlp
 from merkle.log import Frontier, leaf_hash
 
@@ -73,7 +73,7 @@ def check_record(first: Entry, read: Read, trusted: Domain | None, overrides: Se
     Args:
         trusted: the network that the reader expects. Its chain id may be 0 if only the genesis hash is known. If it is
             None, the record is checked against the network that it names itself, which anybody could have made up.
-        overrides: the overrides that the reader accepts: see `light.receipt_check.check_receipt`.
+        overrides: the overrides that the reader accepts: see `light.checking.receipt_check.check_receipt`.
     """
     try:
         return _check(_Entries(first, read), trusted, overrides)

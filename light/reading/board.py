@@ -12,14 +12,14 @@ from chain.contracts.elections.records import unpack_record
 from chain.election.result import Sums
 from chain.secret.ballot import InvalidBallot
 from chain.secret.board import Count, begin
-from light.definitions import ProvenElection
-from light.follower import Follower
-from light.logs import Logs
-from light.pool import NoValidator, Pool, Validator
-from light.proofs import NotProven
-from light.reads import ChainReader
-from light.record_format import BoardCount, Disputed, Facts, read_facts
-from light.records import ELECTIONS_ABI
+from light.checking.proofs import NotProven
+from light.checking.record_format import BoardCount, Disputed, Facts, read_facts
+from light.checking.records import ELECTIONS_ABI
+from light.following.follower import Follower
+from light.following.pool import NoValidator, Pool, Validator
+from light.reading.definitions import ProvenElection
+from light.reading.logs import Logs
+from light.reading.reads import ChainReader
 
 
 class BoardReader:

@@ -3,7 +3,7 @@
 A record is a tar file with these entries, in this order (`docs/PROTOCOL.md` has the details):
 
     PSEPHOS           the format and its version
-    head.json         the head of the election's log (`light.receipt`): proves a final block, and its storage root
+    head.json         the head of the election's log (`receipt`): proves a final block, and its storage root
     storage.rlp       the trie nodes that prove the slots which `read_facts` reads
     definition.json   the definition's document
     roll              the roll's entries
@@ -12,7 +12,7 @@ A record is a tar file with these entries, in this order (`docs/PROTOCOL.md` has
     board, uploads    instead, in a shuffled election: the list of complete uploads, and those that the rule wants
     UUID.bel          Belenios' archive; only in a secret election that has its key
 
-This module has what writing (`light.record_writer`) and checking (`light.record_check`) have in common.
+This module has what writing (`light.reading.record_writer`) and checking (`record_check`) have in common.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -31,7 +31,7 @@ from chain.secret.ballot import BallotForm, Ciphertext
 from chain.secret.board import Count, unpack_shuffles
 from chain.secret.shuffle import shuffles_text
 from chain.secret.trustees import Decryption, TrusteeGroup, decryption_text
-from light.proofs import account_from_proof, slot_from_proof
+from light.checking.proofs import account_from_proof, slot_from_proof
 from merkle import patricia, rlp
 from merkle.keccak import keccak256
 

@@ -1,4 +1,4 @@
-"""Writes an election's record (`light.record_format`) from the chain into a file, as a stream.
+"""Writes an election's record (`light.checking.record_format`) from the chain into a file, as a stream.
 
 The state is read only at the newest verified block, and logs are never pruned. So pruned validators can serve it all.
 """
@@ -27,17 +27,17 @@ from chain.secret.ballot import BallotForm
 from chain.secret.board import Count, begin_checked
 from chain.secret.packed import ciphertexts_in, packed_text
 from chain.secret.trustees import TrusteeGroup, unpack_decryption
-from light import record_format
-from light.board import BoardReader
-from light.definitions import ProvenSlots
-from light.follower import Follower
-from light.logs import Logs
-from light.pool import NoValidator, Pool, Validator
-from light.proofs import account_from_proof, slot_from_proof
-from light.reads import PROOF_SLOTS_MAX, ChainReader, proof_parameters
-from light.receipt import head_document
-from light.record_format import Facts
-from light.rpc_client import hex_list
+from light.checking import record_format
+from light.checking.proofs import account_from_proof, slot_from_proof
+from light.checking.receipt import head_document
+from light.checking.record_format import Facts
+from light.following.follower import Follower
+from light.following.pool import NoValidator, Pool, Validator
+from light.following.rpc_client import hex_list
+from light.reading.board import BoardReader
+from light.reading.definitions import ProvenSlots
+from light.reading.logs import Logs
+from light.reading.reads import PROOF_SLOTS_MAX, ChainReader, proof_parameters
 from serving.tasks import in_thread
 
 PAGE_BYTES = 1 << 18  # how much is written at once

@@ -15,8 +15,16 @@ from typing import Any, Protocol, TypeVar
 from chain.domain import Domain
 from chain.errors import describe
 from chain.finality import quorum
-from light.identifiers import JSON_SAFE_MAX
-from light.rpc_client import Request, RpcClient, RpcFailure, ValidatorRefusal, gather_answers, hex_bytes, hex_int
+from light.checking.identifiers import JSON_SAFE_MAX
+from light.following.rpc_client import (
+    Request,
+    RpcClient,
+    RpcFailure,
+    ValidatorRefusal,
+    gather_answers,
+    hex_bytes,
+    hex_int,
+)
 from serving.settings import BLOCK_TIME_S_MAX
 from serving.tasks import cancel_and_wait, spawn
 
@@ -91,7 +99,7 @@ class Validator:
     busy: int = 0  # calls under way
     recent: deque[bool] = field(default_factory=lambda: deque(maxlen=PROBE_RESULTS_KEPT))  # True: a probe was answered
     faults: int = 0  # how often this validator served an invalid block, or withheld a block
-    lacks: bool = False  # it does not have all the blocks that this process remembers: see `light.history`
+    lacks: bool = False  # it does not have all the blocks that this process remembers: see `light.following.history`
     is_forked: bool = False  # it even has another certified block in the place of one, so it is only probed
 
 

@@ -12,10 +12,10 @@ from chain.errors import PeerError
 from chain.finality import Certificate, verify_certificate
 from chain.genesis import validators_hash
 from chain.override import override_after
-from light.pool import Pool, Validator
-from light.proofs import FinalBlock, NotProven, VerifiedHead, check_final, check_next
-from light.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
-from light.validator_sets import ValidatorSets
+from light.checking.proofs import FinalBlock, NotProven, VerifiedHead, check_final, check_next
+from light.checking.validator_sets import ValidatorSets
+from light.following.pool import Pool, Validator
+from light.following.rpc_client import RpcFailure, ValidatorRefusal, hex_bytes, hex_int, hex_list
 from serving.tasks import cancel_and_wait, spawn
 
 log = logging.getLogger(__name__)

@@ -6,10 +6,10 @@ from functools import partial
 
 from chain.block import Header
 from chain.errors import PeerError
-from light.follower import BLOCKS_MAX, Follower
-from light.pool import NoValidator, Pool, Validator
-from light.proofs import FinalBlock, NotProven, VerifiedHead, check_next
-from light.rpc_client import RpcFailure, ValidatorRefusal
+from light.checking.proofs import FinalBlock, NotProven, VerifiedHead, check_next
+from light.following.follower import BLOCKS_MAX, Follower
+from light.following.pool import NoValidator, Pool, Validator
+from light.following.rpc_client import RpcFailure, ValidatorRefusal
 
 
 class Rotation:

@@ -14,7 +14,7 @@ from chain.election.content import Paper
 from chain.election.definition import Definition
 from chain.election.result import Result, Sums, result_of
 from chain.election.state import ElectionState
-from light.identifiers import normalise_name
+from light.checking.identifiers import normalise_name
 
 T = TypeVar("T")
 

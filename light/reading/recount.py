@@ -27,16 +27,16 @@ from chain.secret.ballot import Ciphertext
 from chain.secret.batch import add_weighted
 from chain.secret.group import IDENTITY
 from chain.transaction import Transaction
-from light.contents import accepted_ballots, read_cast, read_roll_change
-from light.definitions import ProvenElection, ProvenTally
-from light.follower import Follower
-from light.pool import NoValidator, Pool, Validator
-from light.proofs import FinalBlock, NotProven, check_final
-from light.reads import ChainReader
-from light.receipt_check import leaf_data
-from light.records import Ballot
-from light.rpc_client import hex_int
-from light.walk import Rotation, Walk
+from light.checking.proofs import FinalBlock, NotProven, check_final
+from light.checking.receipt_check import leaf_data
+from light.checking.records import Ballot
+from light.following.follower import Follower
+from light.following.pool import NoValidator, Pool, Validator
+from light.following.rpc_client import hex_int
+from light.following.walk import Rotation, Walk
+from light.reading.contents import accepted_ballots, read_cast, read_roll_change
+from light.reading.definitions import ProvenElection, ProvenTally
+from light.reading.reads import ChainReader
 from merkle.log import Frontier, leaf_hash
 from serving.tasks import BackgroundTasks
 

@@ -6,11 +6,19 @@ from typing import Any, Final
 
 from chain.domain import Domain
 from chain.override import Override
-from light.identifiers import JSON_SAFE_MAX
-from light.receipt import DOCUMENT_BYTES_MAX, InvalidReceipt, LogHead, Receipt, checking, parse, receipt_document
-from light.receipt_check import Step, check_head, check_receipt
-from light.records import Anchor
-from light.strictjson import Fields, loads
+from light.checking.identifiers import JSON_SAFE_MAX
+from light.checking.receipt import (
+    DOCUMENT_BYTES_MAX,
+    InvalidReceipt,
+    LogHead,
+    Receipt,
+    checking,
+    parse,
+    receipt_document,
+)
+from light.checking.receipt_check import Step, check_head, check_receipt
+from light.checking.records import Anchor
+from light.checking.strictjson import Fields, loads
 from merkle import trees
 from merkle.errors import InvalidProof
 from merkle.leaves import leaf_of

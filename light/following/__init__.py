@@ -1,0 +1,11 @@
+"""Follows the chain: asks the validators, keeps a verified head, and notices when the network has lost blocks.
+
+- `pool` chooses a validator, and `rpc_client` calls it.
+- `follower` keeps a verified head; `walk` visits every block instead. `overrides` reads the files that replace a set
+  of validators.
+- `history` notices a lost block: it compares the blocks that this process remembers with the validators'. `agreed`
+  finds the chain that they have now, and `publication_files` sets aside the publications of lost blocks.
+- `traces` merges what validators say that they saw of consensus. This alone cannot be proven.
+
+Begin with `follower`.
+"""
