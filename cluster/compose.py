@@ -22,7 +22,7 @@ from typing import Any
 from chain.errors import CommandError
 from cluster import links
 from cluster.control import STOP_GRACE_S, Control, State
-from cluster.network import CONFIG_FILES, FILE, LOCAL, Network, Process, parse
+from cluster.network import CONFIG_FILES, FILE, LOCAL, NetworkLayout, Process, parse
 
 ROOT = "/network"  # holds the folders of the processes, in every container
 LINKS = f"{ROOT}/{links.FILE}"
@@ -84,7 +84,7 @@ class ComposeProject(Control):
         self._restarts = {service: one["RestartCount"] for service, one in self._seen.items()}
         self._lock = threading.Lock()
 
-    def network(self) -> Network:
+    def network(self) -> NetworkLayout:
         """The network as this machine reaches it, by the published ports. An observer counts if it has a container."""
         source = f"{ROOT}/{FILE}"
         if "init" in self._names:
@@ -109,7 +109,7 @@ class ComposeProject(Control):
                     return replace(process, host=LOCAL, port=int(binding["HostPort"] or 0), p2p_port=0)
         return process
 
-    def check_fixed_ports(self, network: Network) -> None:
+    def check_fixed_ports(self, network: NetworkLayout) -> None:
         """Raise CommandError if a node or gateway would come back from a restart at another port."""
         for process in network:
             ports = self.inspect(process.name).get("HostConfig", {}).get("PortBindings") or {}

@@ -3,7 +3,7 @@
 import json
 import os
 
-from cluster.network import LOCAL, Network, Process
+from cluster.network import LOCAL, NetworkLayout, Process
 from serving.hosts import is_address
 
 METRICS_PORT = 9700  # the port of the first process on a host; the next process uses the next port
@@ -120,7 +120,7 @@ def _listen(process: Process, port: int) -> str:
     return _text(f"{process.bind}:{port}")
 
 
-def _monitoring(network: Network, process: Process) -> str:
+def _monitoring(network: NetworkLayout, process: Process) -> str:
     """The tables [log] and [metrics].
 
     The host of the metrics is loopback, except in containers. Local networks use port 0, which picks any free port.
@@ -131,7 +131,7 @@ def _monitoring(network: Network, process: Process) -> str:
     return _MONITORING.format(metrics=_text(f"{host}:{port}"))
 
 
-def _shared(network: Network, process: Process) -> dict[str, str]:
+def _shared(network: NetworkLayout, process: Process) -> dict[str, str]:
     """The values that the templates have in common."""
     return {
         "name": _text(process.name),
@@ -142,7 +142,7 @@ def _shared(network: Network, process: Process) -> dict[str, str]:
     }
 
 
-def _node(network: Network, process: Process, *, is_trustee: bool) -> str:
+def _node(network: NetworkLayout, process: Process, *, is_trustee: bool) -> str:
     """The configuration of a validator or observer. The validators of development networks are always trustees."""
     is_trustee = is_trustee or (network.dev and process.kind == "validator")
     observers = [observer.address for observer in network.of_kind("observer") if observer != process]
@@ -160,7 +160,7 @@ def _node(network: Network, process: Process, *, is_trustee: bool) -> str:
     )
 
 
-def secrets_folder(network: Network, process: Process) -> str:
+def secrets_folder(network: NetworkLayout, process: Process) -> str:
     """The folder of the gateway's key and secret, relative to the gateway's own folder; empty outside containers.
 
     In containers, the secrets have their own read-only volume, because the data volume is writable and gets backed up.
@@ -168,7 +168,7 @@ def secrets_folder(network: Network, process: Process) -> str:
     return f"../{process.name}-secrets/" if network.containers else ""
 
 
-def _gateway(network: Network, process: Process) -> str:
+def _gateway(network: NetworkLayout, process: Process) -> str:
     validators = "".join(
         _GATEWAY_VALIDATOR.format(
             name=_text(validator.name),
@@ -186,7 +186,7 @@ def _gateway(network: Network, process: Process) -> str:
     )
 
 
-def render(network: Network, process: Process, *, is_trustee: bool = False) -> str:
+def render(network: NetworkLayout, process: Process, *, is_trustee: bool = False) -> str:
     """The configuration file of one process of `network`. `is_trustee` makes a node a trustee."""
     if process.kind == "bootnode":
         head = _COMMON.format(prefix="PSEPHOS_BOOTNODE", example="PSEPHOS_BOOTNODE_LOG__LEVEL")
@@ -196,7 +196,7 @@ def render(network: Network, process: Process, *, is_trustee: bool = False) -> s
     return _node(network, process, is_trustee=is_trustee)
 
 
-def render_client(network: Network) -> str:
+def render_client(network: NetworkLayout) -> str:
     """client.toml: the settings for checking receipts and for the client library."""
     gateway = network.gateway
     lines = [

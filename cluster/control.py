@@ -14,7 +14,7 @@ from typing import Literal
 
 from chain.errors import CommandError
 from cluster.links import LinkFault, dump_faults, parse_faults
-from cluster.network import Network, Process
+from cluster.network import NetworkLayout, Process
 from serving.files import SHARED, make_folder
 from serving.links import READ_EVERY_MS
 
@@ -93,12 +93,12 @@ class Control(ABC):
         """The partitions and delays that are in force. Raises CommandError."""
         return [] if (text := self._read_links()) is None else parse_faults(text)
 
-    def set_link_faults(self, network: Network, faults: Sequence[LinkFault]) -> None:
+    def set_link_faults(self, network: NetworkLayout, faults: Sequence[LinkFault]) -> None:
         """Replace all partitions and delays with these, and return once they are in force. Raises CommandError."""
         self._write_links(dump_faults(network, faults).encode() if faults else b"")
         time.sleep(READ_EVERY_MS / 1000)
 
-    def advice(self, network: Network, processes: Iterable[Process] | None = None) -> list[str]:
+    def advice(self, network: NetworkLayout, processes: Iterable[Process] | None = None) -> list[str]:
         """A sentence for each of `processes` (default: all) that does not run, with the command that helps."""
         if all(self.state(process.name) == "stopped" for process in network):
             return [f"the network is not running: {self.command_line('up')} starts it"]

@@ -17,7 +17,7 @@ from chain.genesis import Alloc, Genesis, GenesisError, domain_of, genesis_docum
 from chain.hexes import parse_data
 from chain.rules import NEWEST
 from cluster.configs import render, render_client, secrets_folder
-from cluster.network import CONFIG_FILES, FILE, Network, Process, ProcessKind, dump
+from cluster.network import CONFIG_FILES, FILE, NetworkLayout, Process, ProcessKind, dump
 from gateway import config as gateway_config
 from node import config as node_config
 from node.rpc.dev_accounts import COUNT, MNEMONIC, derive
@@ -78,7 +78,7 @@ def join(folder: Path, kind: str, address: str, genesis_file: Path) -> None:
         create_guard(folder / GUARD_FILE, domain, bytes.fromhex(address[2:]))
 
 
-def _client_key(data_dir: Path, network: Network) -> str:
+def _client_key(data_dir: Path, network: NetworkLayout) -> str:
     """Make the account of the client library, and return its address (0x-hex); empty if the network needs none.
 
     The client does not use the gateway's account, since two processes with one account would use the same nonces.
@@ -90,7 +90,7 @@ def _client_key(data_dir: Path, network: Network) -> str:
 
 
 def _genesis(
-    network: Network, client: str, accounts: tuple[bytes, ...] | None, evm: EvmSettings | None, alloc: Alloc
+    network: NetworkLayout, client: str, accounts: tuple[bytes, ...] | None, evm: EvmSettings | None, alloc: Alloc
 ) -> Genesis:
     def addresses(kind: ProcessKind) -> list[bytes]:
         return [parse_data(process.address) for process in network.of_kind(kind)]
@@ -125,13 +125,13 @@ def _genesis(
 
 def create(
     data_dir: Path,
-    network: Network,
+    network: NetworkLayout,
     *,
     keys: bool = True,
     accounts: tuple[bytes, ...] | None = None,
     evm: EvmSettings | None = None,
     alloc: Alloc | None = None,
-) -> Network:
+) -> NetworkLayout:
     """Write all files of `network` below `data_dir`. Returns the network with its accounts and its genesis hash.
 
     If `keys` is True, all keys are generated here. Otherwise, `network` must already have the members' addresses.
@@ -190,7 +190,7 @@ def check_formats(data_dir: Path, processes: Iterable[Process]) -> None:
             _CONFIG_READERS[process.kind](data_dir / process.name / CONFIG_FILES[process.kind])
 
 
-def reconfigure(data_dir: Path, old: Network, new: Network) -> None:
+def reconfigure(data_dir: Path, old: NetworkLayout, new: NetworkLayout) -> None:
     """Change the configuration files from `old` to `new`, which differ only in ports and the pace of blocks.
 
     Only the values that differ are changed; all other text stays as it is. Raises CommandError,

@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 
 from chain.errors import CommandError
-from cluster.network import NODES, Network
+from cluster.network import NODES, NetworkLayout
 from serving.links import FILE, LinkFault, decode_faults, encode_faults
 
 __all__ = ["FILE", "LinkFault", "check_faults", "dump_faults", "parse_faults"]
 
 
-def check_faults(network: Network, faults: Sequence[LinkFault]) -> None:
+def check_faults(network: NetworkLayout, faults: Sequence[LinkFault]) -> None:
     """Raise CommandError unless this network can play these faults."""
     if faults and not network.dev:
         raise CommandError(
@@ -25,7 +25,7 @@ def check_faults(network: Network, faults: Sequence[LinkFault]) -> None:
             raise CommandError(f"partition: {', '.join(names)} are all nodes: name only those on one side of the cut")
 
 
-def dump_faults(network: Network, faults: Sequence[LinkFault]) -> str:
+def dump_faults(network: NetworkLayout, faults: Sequence[LinkFault]) -> str:
     """The text of FILE. Raises like `check_faults`."""
     check_faults(network, faults)
     return encode_faults(faults, {process.name: process.address for process in network})

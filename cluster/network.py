@@ -90,7 +90,7 @@ class Process:
 
 
 @dataclass(frozen=True, slots=True)
-class Network:
+class NetworkLayout:
     """All processes of one chain, in the order in which they are started.
 
     With `containers`, each process has its own host, named like the process, and the gateway's secrets are in a
@@ -124,7 +124,7 @@ class Network:
                 return process
         raise CommandError(f"unknown process {name!r}: expected one of {', '.join(p.name for p in self.processes)}")
 
-    def with_ports(self, ports: Ports) -> "Network":
+    def with_ports(self, ports: Ports) -> "NetworkLayout":
         """Return a copy of the network whose port ranges start at the numbers in `ports`.
 
         Gateways after the first one listen on the ports that follow the nodes' JSON-RPC ports.
@@ -164,7 +164,7 @@ def local_network(
     containers: bool = False,
     observer: bool = False,
     gateways: int = 1,
-) -> Network:
+) -> NetworkLayout:
     """Describe a network with a bootnode, validators, gateways and an optional observer. It has no accounts yet.
 
     All processes use 127.0.0.1. With `containers`, each has its own host, named like the process, and listens on
@@ -182,10 +182,10 @@ def local_network(
     processes = tuple(
         Process(name, kind, ANYWHERE if containers else LOCAL, name if containers else LOCAL, 1) for name, kind in names
     )
-    return Network(chain_id, dev, block_interval_ms, processes, containers=containers).with_ports(ports)
+    return NetworkLayout(chain_id, dev, block_interval_ms, processes, containers=containers).with_ports(ports)
 
 
-def dump(network: Network) -> str:
+def dump(network: NetworkLayout) -> str:
     """The text of cluster.json."""
     document = {
         "format": FORMAT,
@@ -200,12 +200,12 @@ def dump(network: Network) -> str:
     return json.dumps(document, indent=2) + "\n"
 
 
-def parse(text: str, source: Path) -> Network:
+def parse(text: str, source: Path) -> NetworkLayout:
     """Parse cluster.json. Raises CommandError, naming `source`, if the text is damaged, or FormatError."""
     try:
         document: dict[str, Any] = json.loads(text)
         check_format(document["format"], f"the network in {source.parent}")
-        return Network(
+        return NetworkLayout(
             chain_id=int(document["chainId"]),
             dev=bool(document["dev"]),
             block_interval_ms=int(document["blockIntervalMs"]),
@@ -218,7 +218,7 @@ def parse(text: str, source: Path) -> Network:
         raise CommandError(f"{source} is damaged ({error!r}): restore it, or choose another --data-dir") from None
 
 
-def load(data_dir: Path) -> Network | None:
+def load(data_dir: Path) -> NetworkLayout | None:
     """Return the network in `data_dir`, or None if that folder holds no network yet.
 
     Raises CommandError if the folder holds other files, since a network must not be written among them.
@@ -242,7 +242,7 @@ def load(data_dir: Path) -> Network | None:
     return None
 
 
-def require(data_dir: Path) -> Network:
+def require(data_dir: Path) -> NetworkLayout:
     """Like `load`, but raises NoNetwork if there is none."""
     network = load(data_dir)
     if network is None:

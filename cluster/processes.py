@@ -19,7 +19,7 @@ from pathlib import Path
 from chain.errors import CommandError
 from cluster.control import STOP_GRACE_S, Control, State, read_if_any
 from cluster.links import FILE as LINKS
-from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, Network, Process, ProcessKind
+from cluster.network import COMMANDS, CONFIG_FILES, LOCAL, NetworkLayout, Process, ProcessKind
 from cluster.ports import port_is_free
 from serving.files import SHARED, delete, make_folder, write_atomically
 
@@ -174,7 +174,7 @@ class ProcessTable(Control):
         is_default = self.data_dir == Path("data").resolve()
         return f"`psephos {words}{'' if is_default else ' --data-dir ' + shlex.quote(str(self.data_dir))}`"
 
-    def advice(self, network: Network, processes: Iterable[Process] | None = None) -> list[str]:
+    def advice(self, network: NetworkLayout, processes: Iterable[Process] | None = None) -> list[str]:
         if not any(self.alive(process.name) for process in network):
             if hosts := dict.fromkeys(one.host for one in processes or network if one.host != one.bind):
                 return [f"this network's processes are not run from here: see to them on {', '.join(hosts)}"]
@@ -333,7 +333,7 @@ class ProcessTable(Control):
         return found
 
 
-def stop_all(table: ProcessTable, network: Network, hurry: Callable[[], bool] = lambda: False) -> list[str]:
+def stop_all(table: ProcessTable, network: NetworkLayout, hurry: Callable[[], bool] = lambda: False) -> list[str]:
     """Stop all processes in the order of STOP_ORDER, and heal all links. Returns the names of those that ran."""
     stopped: list[str] = []
     for kind in STOP_ORDER:

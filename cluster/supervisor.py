@@ -15,7 +15,7 @@ from chain.errors import describe
 from chain.finality import quorum
 from cluster import view, welcome
 from cluster.control import State
-from cluster.network import CONFIG_FILES, Network, Process
+from cluster.network import CONFIG_FILES, NetworkLayout, Process
 from cluster.probe import Health, Prober
 from cluster.processes import SUPERVISOR, ProcessTable, identify, stop_all
 from gateway.config import load_config
@@ -91,7 +91,13 @@ class Supervisor:
     """Starts, watches and stops the processes of a network that already exists on disk."""
 
     def __init__(
-        self, network: Network, table: ProcessTable, console: Console, *, ready_timeout_s: float, admin_key: str = ""
+        self,
+        network: NetworkLayout,
+        table: ProcessTable,
+        console: Console,
+        *,
+        ready_timeout_s: float,
+        admin_key: str = "",
     ) -> None:
         """`admin_key` is an API key to show to the user. It is empty if other machines cannot reach the gateway."""
         self.network = network

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from chain.finality import quorum
 from cluster.control import State
-from cluster.network import Network
+from cluster.network import NetworkLayout
 from cluster.probe import Health
 
 FILE_WIDTH = 200  # table width when writing to a file or pipe; wide enough that no name or address wraps
@@ -29,7 +29,7 @@ def _largest(values: list[int | None]) -> str:
     return str(max(known)) if known else "–"
 
 
-def status_line(network: Network, health: Mapping[str, Health], states: Mapping[str, State]) -> Text:
+def status_line(network: NetworkLayout, health: Mapping[str, Health], states: Mapping[str, State]) -> Text:
     """Summarise the network in one line: height, round, peers, mempool, ballots, and stopped or paused processes."""
     validators = [process.name for process in network.of_kind("validator")]
     answers = [health.get(name, Health()) for name in validators]

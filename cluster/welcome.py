@@ -11,7 +11,7 @@ from chain.address import with_checksum
 from chain.domain import Domain
 from chain.genesis import Genesis
 from cluster.lan import address, qr_text
-from cluster.network import Network, Process
+from cluster.network import NetworkLayout, Process
 from node.rpc.dev_accounts import MNEMONIC, dev_accounts
 from portal.sources import checker
 
@@ -19,7 +19,7 @@ ACCOUNTS_SHOWN = 3
 PURPOSE = {"bootnode": "peer records", "validator": "JSON-RPC", "observer": "JSON-RPC", "gateway": "HTTP API"}
 
 
-def endpoints_table(network: Network, pids: Mapping[str, int]) -> Table:
+def endpoints_table(network: NetworkLayout, pids: Mapping[str, int]) -> Table:
     """The table of processes and their addresses."""
     table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0), header_style="bold")
     for heading in ("process", "pid", "address for", "URL", "p2p"):
@@ -35,13 +35,13 @@ def endpoints_table(network: Network, pids: Mapping[str, int]) -> Table:
     return table
 
 
-def checker_hash(network: Network) -> str:
+def checker_hash(network: NetworkLayout) -> str:
     """The SHA-256 of this network's receipt checker page. Users can verify a saved copy against this hash."""
     page, _ = checker(Domain(network.chain_id, bytes.fromhex(network.genesis_hash[2:])))
     return hashlib.sha256(page).hexdigest()
 
 
-def show_pages(console: Console, network: Network, gateway: Process) -> None:
+def show_pages(console: Console, network: NetworkLayout, gateway: Process) -> None:
     """Print the address of the pages, and the hash of the receipt checker."""
     console.print(f"\n[bold]open in a browser[/bold]\n{gateway.url}/", soft_wrap=True)
     checker_line = f"the receipt checker {gateway.url}/check.html has the SHA-256 {checker_hash(network)}"

@@ -13,7 +13,7 @@ from typing import Any
 from chain.errors import CommandError
 from chain.evm.settings import EvmSettings
 from cluster.creation import create
-from cluster.network import Network, Ports, ProcessKind, local_network
+from cluster.network import NetworkLayout, Ports, ProcessKind, local_network
 from cluster.ports import free_ports
 from cluster.probe import Health, wait_for_start
 from cluster.processes import ProcessTable, stop_all
@@ -30,12 +30,12 @@ class Testbed:
 
     gateway_url: str
     rpc_urls: dict[str, str]
-    network: Network | None = None
+    network: NetworkLayout | None = None
     table: ProcessTable | None = None
     others: dict[str, int] = field(default_factory=dict)  # processes outside the network: name to pid
 
     @property
-    def own(self) -> tuple[Network, ProcessTable]:
+    def own(self) -> tuple[NetworkLayout, ProcessTable]:
         """The network and its processes. Raises CommandError for a network given by URLs."""
         if self.network is None or self.table is None:
             raise CommandError("this benchmark needs a network of its own: omit --gateway and --rpc")

@@ -11,7 +11,7 @@ from chain.errors import CommandError
 from chain.genesis import domain_of
 from cluster.configs import secrets_folder
 from cluster.control import Control
-from cluster.network import Network
+from cluster.network import NetworkLayout
 from gateway.elections.nullifier import ElectionKey, election_key
 from laboratory.chaos.disks import read_disk
 from laboratory.chaos.injector import Injector
@@ -32,7 +32,7 @@ Disturbance = Callable[[Injector, Load], Awaitable[None]]  # must undo all fault
 class Chaos:
     """Injects faults into one network. Uses `table` to start the network's processes and to send them signals."""
 
-    def __init__(self, network: Network, table: Control, console: Console) -> None:
+    def __init__(self, network: NetworkLayout, table: Control, console: Console) -> None:
         """Raises CommandError if the network has no gateway, if a process is not running, or if a link is cut."""
         gateway = network.gateway
         if gateway is None:

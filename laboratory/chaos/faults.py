@@ -4,7 +4,7 @@ import random
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from cluster.network import Network, ProcessKind
+from cluster.network import NetworkLayout, ProcessKind
 from laboratory.plan import Fault
 from laboratory.planfile import PlanError
 
@@ -42,7 +42,9 @@ def parse_kinds(text: str) -> tuple[str, ...]:
     return kinds
 
 
-def draw_faults(seed: int, duration_s: float, kinds: Sequence[str], network: Network, *, every_s: float) -> list[Fault]:
+def draw_faults(
+    seed: int, duration_s: float, kinds: Sequence[str], network: NetworkLayout, *, every_s: float
+) -> list[Fault]:
     """Plan random faults for `duration_s` seconds, with one fault every `every_s` seconds on average.
 
     A process never has two faults at once, but several validators may be down at the same time. The network may then

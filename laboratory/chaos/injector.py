@@ -16,7 +16,7 @@ import aiohttp
 
 from chain.errors import CommandError
 from cluster.control import Control
-from cluster.network import Network
+from cluster.network import NetworkLayout
 from gateway.outbox.check import check_journal
 from gateway.outbox.format import JournalCorrupt
 from laboratory.plan import KINDS, Fault, Plan
@@ -42,7 +42,7 @@ class Injector:
     """Injects the faults of one plan. `now_s` returns the elapsed time. `print_progress` reports each fault."""
 
     def __init__(
-        self, network: Network, table: Control, now_s: Callable[[], float], print_progress: Callable[[str], None]
+        self, network: NetworkLayout, table: Control, now_s: Callable[[], float], print_progress: Callable[[str], None]
     ) -> None:
         self._network, self._table = network, table
         self._validators = tuple(process.name for process in network.of_kind("validator"))

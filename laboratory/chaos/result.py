@@ -4,7 +4,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any
 
-from cluster.network import Network
+from cluster.network import NetworkLayout
 from laboratory.chaos.attacks import verdict
 from laboratory.chaos.attacks.runner import AttackPhase
 from laboratory.chaos.load import Load
@@ -32,7 +32,7 @@ class RunResult:
     violations: list[Violation] = field(default_factory=list)
 
 
-def record_of(result: RunResult, network: Network, plan: Plan) -> Record:
+def record_of(result: RunResult, network: NetworkLayout, plan: Plan) -> Record:
     """The record of a run of this plan. Its attacks are judged here."""
     load = result.load
     attacks = [verdict.judge(one, load.requests, load.anchors, result.usages, result.disks) for one in result.phases]
@@ -65,7 +65,7 @@ def record_of(result: RunResult, network: Network, plan: Plan) -> Record:
     )
 
 
-def _usage(result: RunResult, network: Network) -> dict[str, dict[str, Any]]:
+def _usage(result: RunResult, network: NetworkLayout) -> dict[str, dict[str, Any]]:
     """Return the memory use and the number of open file descriptors of each process.
 
     Each figure has two values: the last sample before the process's first restart, and the last sample of the run.

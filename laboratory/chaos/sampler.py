@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from chain.errors import CommandError
 from cluster.control import Control
-from cluster.network import Network, Process
+from cluster.network import NetworkLayout, Process
 from laboratory.chaos.load import Load
 from laboratory.heights import TracedHeights
 from laboratory.record import HeightSample
@@ -46,7 +46,7 @@ def usage_of(pid: int) -> tuple[int, int] | None:
 class NetworkSampler:
     """Samples a network's heights, tally and resource usage until cancelled. Times are those of `load`."""
 
-    def __init__(self, network: Network, table: Control, load: Load) -> None:
+    def __init__(self, network: NetworkLayout, table: Control, load: Load) -> None:
         self._network, self._table, self._load = network, table, load
         self._rpc = RpcClient(connections_max=64)
         self.heights: list[HeightSample] = []

@@ -16,7 +16,7 @@ from chain.errors import CommandError
 from chain.signing import SigningKey
 from cluster.compose import ComposeProject
 from cluster.creation import KEY_FILES
-from cluster.network import LOCAL, NODES, Network
+from cluster.network import LOCAL, NODES, NetworkLayout
 from cluster.processes import ProcessTable
 from laboratory import folder, report
 from laboratory.chaos.attacks import verdict
@@ -125,7 +125,7 @@ def run(options: argparse.Namespace) -> int:
     return 1 if document["violations_count"] else 0
 
 
-def _draw(options: argparse.Namespace, seed: int, network: Network) -> Plan:
+def _draw(options: argparse.Namespace, seed: int, network: NetworkLayout) -> Plan:
     """A random plan; for attacks, one without faults. Only a development network's links can be disturbed."""
     possible = [name for name in DRAWS if network.dev or name not in LINK_KINDS]
     kinds = possible if options.faults is None else parse_kinds(options.faults)
@@ -136,7 +136,7 @@ def _draw(options: argparse.Namespace, seed: int, network: Network) -> Plan:
     return plan
 
 
-def _check(plan: Plan, network: Network) -> None:
+def _check(plan: Plan, network: NetworkLayout) -> None:
     """Raise PlanError unless this network can play the plan."""
     nodes = [process.name for process in network.of_kind(*NODES)]
     check_names(plan, nodes, [process.name for process in network if process.name not in nodes])

@@ -6,7 +6,7 @@ from typing import Any
 
 from chain.address import parse_address
 from chain.errors import CommandError, as_command_error
-from cluster.network import ANYWHERE, Network, Ports, Process, ProcessKind, load
+from cluster.network import ANYWHERE, NetworkLayout, Ports, Process, ProcessKind, load
 from psephos.commands.init import write_network
 from psephos.helpers.newnetwork import (
     add_closed_options,
@@ -53,7 +53,9 @@ def run(options: argparse.Namespace) -> int:
     if len(set(addresses)) != len(addresses):
         raise CommandError("an address is given twice: each validator and each gateway must have its own key")
     interval_ms = read_interval_ms(options)
-    network = with_block_time(options, Network(read_chain_id(options), options.dev, interval_ms, tuple(processes)))
+    network = with_block_time(
+        options, NetworkLayout(read_chain_id(options), options.dev, interval_ms, tuple(processes))
+    )
     for process in write_network(options, network, keys=False):
         print(f"  copy {options.data_dir / process.name} to {process.host} (into the key's folder, if it has a key)")
     return 0

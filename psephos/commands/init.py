@@ -5,7 +5,7 @@ import os
 
 from chain.errors import CommandError
 from cluster.creation import create
-from cluster.network import Network, load
+from cluster.network import NetworkLayout, load
 from node.rpc.dev_accounts import MNEMONIC
 from psephos.helpers.newnetwork import (
     add_closed_options,
@@ -67,7 +67,7 @@ def _is_evm_wanted() -> bool:
     return value.lower() in ("1", "true")
 
 
-def write_network(options: argparse.Namespace, network: Network, *, keys: bool) -> Network:
+def write_network(options: argparse.Namespace, network: NetworkLayout, *, keys: bool) -> NetworkLayout:
     """Write a new network into --data-dir with `create`, and print its chain id and genesis hash."""
     accounts, evm = read_accounts(options), read_evm_settings(options)
     alloc = read_alloc(options, has_evm=evm is not None)

@@ -17,7 +17,7 @@ from chain.finality import quorum
 from cluster import view
 from cluster.control import Control
 from cluster.links import LinkFault
-from cluster.network import NODES, Network, Process
+from cluster.network import NODES, NetworkLayout, Process
 from cluster.probe import Health, Prober
 from cluster.processes import SUPERVISOR
 from psephos.helpers.output import add_json
@@ -63,11 +63,11 @@ def run(options: argparse.Namespace) -> int:
     return 0 if has_quorum else 1
 
 
-def _advice(network: Network, table: Control, faults: list[LinkFault]) -> list[str]:
+def _advice(network: NetworkLayout, table: Control, faults: list[LinkFault]) -> list[str]:
     return [*table.advice(network), *(f"{fault}: {table.command_line('heal')} ends it" for fault in faults)]
 
 
-def _has_quorum(network: Network, health: Mapping[str, Health], faults: list[LinkFault]) -> bool:
+def _has_quorum(network: NetworkLayout, health: Mapping[str, Health], faults: list[LinkFault]) -> bool:
     """Whether a quorum of the validators is ready. Votes may have changed them, so a ready node names them.
 
     A ready node has reached a quorum, but needs seconds to notice a pause or a cut. So it speaks only for the
@@ -85,11 +85,11 @@ def _has_quorum(network: Network, health: Mapping[str, Health], faults: list[Lin
     return False
 
 
-def _ask(network: Network, table: Control, prober: Prober) -> Mapping[str, Health]:
+def _ask(network: NetworkLayout, table: Control, prober: Prober) -> Mapping[str, Health]:
     return prober.ask(process for process in network if table.state(process.name) != "stopped")
 
 
-def _watch(network: Network, table: Control, prober: Prober, console: Console, interval_s: float) -> int:
+def _watch(network: NetworkLayout, table: Control, prober: Prober, console: Console, interval_s: float) -> int:
     """Redraw the table until Ctrl-C; the last table stays on the screen."""
     pace = GrowthRate()
     health: Mapping[str, Health] = {}
@@ -164,13 +164,13 @@ def _cell(value: object) -> str:
     return "–" if value is None else f"{value:.1f}" if isinstance(value, float) else str(value)
 
 
-def _heading(network: Network, table: Control) -> str:
+def _heading(network: NetworkLayout, table: Control) -> str:
     supervisor = table.pid(SUPERVISOR)
     looked_after = f", supervised by pid {supervisor}" if supervisor else ""
     return f"{table.data_dir}: chain {network.chain_id}{looked_after}"
 
 
-def _document(network: Network, table: Control, rows: list[Row]) -> dict[str, object]:
+def _document(network: NetworkLayout, table: Control, rows: list[Row]) -> dict[str, object]:
     return {
         "data_dir": str(table.data_dir),
         "chain_id": network.chain_id,
@@ -180,7 +180,7 @@ def _document(network: Network, table: Control, rows: list[Row]) -> dict[str, ob
     }
 
 
-def _rows(network: Network, table: Control, health: Mapping[str, Health]) -> list[Row]:
+def _rows(network: NetworkLayout, table: Control, health: Mapping[str, Health]) -> list[Row]:
     return [_row(process, table, health.get(process.name, Health())) for process in network]
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from chain.errors import CommandError
 from chain.hexes import data
-from cluster.network import NODES, Network, Process
+from cluster.network import NODES, NetworkLayout, Process
 from light.checking.identifiers import number_of_text
 from light.following.rpc_client import RpcClient, RpcFailure, gather_answers, hex_int, hex_list
 from light.following.traces import MESSAGES, OWN_WORD, Event, MergedTrace, event_view, explain, merge
@@ -80,7 +80,7 @@ def _line(trace: MergedTrace, address: str, event: Event) -> str:
     return f"{event.time_ms - trace.began_ms:>7,}  {trace.names[address]:<13}  {event.round:>5}  {block:<11}  {what}"
 
 
-async def _collect(network: Network, wanted: int | str) -> MergedTrace | None:
+async def _collect(network: NetworkLayout, wanted: int | str) -> MergedTrace | None:
     """Ask all nodes, since votes may have made an observer a validator. None if none answers. Raises CommandError."""
     nodes = network.of_kind(*NODES)
     client = RpcClient(connections_max=2 * len(nodes), hosts=len(nodes))

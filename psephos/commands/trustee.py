@@ -12,7 +12,7 @@ from chain.secret.group import multiply_base
 from chain.secret.trustees import InvalidTrustees, read_trustees
 from cluster.configs import render
 from cluster.creation import KEY_FILES, join, new_keys
-from cluster.network import CONFIG_FILES, LOCAL, Network, Ports, Process
+from cluster.network import CONFIG_FILES, LOCAL, NetworkLayout, Ports, Process
 from node.config import NodeConfig, load_config
 from node.trustee.concerns import LACKS, REFUSES, describe_missing
 from node.trustee.duties import TrusteeSecrets
@@ -70,7 +70,7 @@ def _init(options: argparse.Namespace) -> int:
     address = new_keys(folder, "observer")
     join(folder, "observer", address, options.genesis)
     me = Process("trustee", "observer", LOCAL, LOCAL, options.rpc_port, options.p2p_port, address)
-    network = Network(0, False, 100, (*bootnodes, me))
+    network = NetworkLayout(0, False, 100, (*bootnodes, me))
     write_atomically(folder / CONFIG_FILES["observer"], render(network, me, is_trustee=True))
     print(f"{folder} is ready. Give the validators' operators this address, over a channel that you trust:")
     print(f"\n  {address}\n")

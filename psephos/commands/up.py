@@ -6,7 +6,7 @@ from dataclasses import asdict, replace
 from chain.errors import CommandError, as_command_error
 from cluster.creation import check_formats, create, reconfigure
 from cluster.lan import close_gateway, open_gateway
-from cluster.network import COMMANDS, NODES, Network, Ports, load
+from cluster.network import COMMANDS, NODES, NetworkLayout, Ports, load
 from cluster.ports import port_is_free, reserved_ports
 from cluster.processes import ProcessTable, stop_all
 from cluster.supervisor import Supervisor
@@ -53,11 +53,11 @@ def run(options: argparse.Namespace) -> int:
         return _run(options, table, network)
 
 
-def _can_keep_ports(network: Network, table: ProcessTable) -> bool:
+def _can_keep_ports(network: NetworkLayout, table: ProcessTable) -> bool:
     return all(table.alive(one.name) or port_is_free(one.bind, port) for one in network for port in one.ports)
 
 
-def _run(options: argparse.Namespace, table: ProcessTable, network: Network | None) -> int:
+def _run(options: argparse.Namespace, table: ProcessTable, network: NetworkLayout | None) -> int:
     console = make_console()
     if network is None:
         evm = read_evm_settings(options)
@@ -85,7 +85,7 @@ def _run(options: argparse.Namespace, table: ProcessTable, network: Network | No
         return supervisor.run(detach=options.detach)
 
 
-def _set_lan_access(network: Network, table: ProcessTable, *, wanted: bool) -> str:
+def _set_lan_access(network: NetworkLayout, table: ProcessTable, *, wanted: bool) -> str:
     """Set whether other machines can reach the gateway. Returns the API key if they can, else an empty string."""
     gateway = network.gateway
     if gateway is None:
@@ -121,7 +121,7 @@ def _check_genesis(options: argparse.Namespace, table: ProcessTable) -> None:
     )
 
 
-def _apply_options(options: argparse.Namespace, network: Network, table: ProcessTable) -> Network:
+def _apply_options(options: argparse.Namespace, network: NetworkLayout, table: ProcessTable) -> NetworkLayout:
     """Apply the requested ports and pace of blocks to an existing network.
 
     Raises CommandError if the options ask for any other change.

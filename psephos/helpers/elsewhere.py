@@ -6,7 +6,7 @@ from pathlib import Path
 
 from chain.errors import CommandError
 from cluster.compose import ROOT, VERBS, ComposeProject
-from cluster.network import Network
+from cluster.network import NetworkLayout
 
 
 def advice_without_network(options: argparse.Namespace) -> str:
@@ -30,7 +30,7 @@ def advice_without_network(options: argparse.Namespace) -> str:
     return f"{missing} yet: `psephos up --data-dir {options.data_dir}` makes one{remote}"
 
 
-def _under_compose(options: argparse.Namespace, project: ComposeProject, network: Network) -> str:
+def _under_compose(options: argparse.Namespace, project: ComposeProject, network: NetworkLayout) -> str:
     if "compose" in options:
         return "add --compose"
     if options.command in VERBS:

@@ -9,7 +9,7 @@ from chain.address import parse_address
 from chain.errors import CommandError, as_command_error
 from chain.evm.settings import CONTRACT_GAS, CONTRACT_GAS_RANGE, EvmSettings
 from chain.genesis import CHAIN_ID_MAX, Alloc, parse_alloc
-from cluster.network import VALIDATORS_MAX, Network, Ports, local_network
+from cluster.network import VALIDATORS_MAX, NetworkLayout, Ports, local_network
 from psephos.helpers.options import add_data_dir
 from serving.settings import BLOCK_TIME_S_MAX
 
@@ -103,7 +103,7 @@ def read_interval_ms(options: argparse.Namespace, known: int = DEFAULT_INTERVAL_
     return value
 
 
-def with_block_time(options: argparse.Namespace, network: Network) -> Network:
+def with_block_time(options: argparse.Namespace, network: NetworkLayout) -> NetworkLayout:
     """The network with the value of --block-time, if that is given. Raises CommandError."""
     value: float = network.block_time_s if options.block_time is None else options.block_time
     if not 0 <= value <= BLOCK_TIME_S_MAX:
@@ -159,8 +159,8 @@ def read_alloc(options: argparse.Namespace, *, has_evm: bool) -> Alloc:
 
 def read_new_network(
     options: argparse.Namespace, *, dev: bool, containers: bool = False, observer: bool = False
-) -> Network:
-    """Build the `Network` for a new local network from the options. Raises CommandError."""
+) -> NetworkLayout:
+    """Build the `NetworkLayout` for a new local network from the options. Raises CommandError."""
     network = local_network(
         DEFAULT_VALIDATORS if options.validators is None else options.validators,
         read_ports(options, Ports()),

@@ -14,7 +14,7 @@ from chain.hexes import parse_data
 from chain.receipt import EventLog
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
-from cluster.network import Network, load, require
+from cluster.network import NetworkLayout, load, require
 from cluster.processes import ProcessTable
 from light.following.rpc_client import ANSWER_BYTES_MAX, ANSWER_VALUES_MAX
 from serving.documents import parse_json
@@ -36,7 +36,7 @@ class ContractRefusal(CommandError):
 class NodeClient:
     """A JSON-RPC client for one node. Every failure raises a CommandError that tells the user what to do."""
 
-    def __init__(self, url: str, network: Network | None = None) -> None:
+    def __init__(self, url: str, network: NetworkLayout | None = None) -> None:
         """`network` supplies the names of accounts."""
         self.url = url
         self._names = {process.address: process.name for process in network or ()}

@@ -4,7 +4,7 @@ import argparse
 from pathlib import Path
 
 from cluster.control import Control
-from cluster.network import Network, require
+from cluster.network import NetworkLayout, require
 from cluster.processes import ProcessTable
 
 
@@ -17,7 +17,7 @@ def add_target(parser: argparse.ArgumentParser) -> None:
     which.add_argument("--compose", action="store_true", help="use the Docker Compose project of the current folder")
 
 
-def open_target(options: argparse.Namespace) -> tuple[Network, Control]:
+def open_target(options: argparse.Namespace) -> tuple[NetworkLayout, Control]:
     """The network, with URLs that this machine reaches, and its processes. Raises CommandError if there is none."""
     if not options.compose:
         return require(options.data_dir), ProcessTable(options.data_dir)

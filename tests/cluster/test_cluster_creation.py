@@ -15,7 +15,7 @@ from chain.evm.settings import EvmSettings
 from chain.genesis import domain_of, parse_genesis
 from cluster.configs import render
 from cluster.creation import DEV_BALANCE_WEI, create, new_keys, reconfigure
-from cluster.network import FILE, Network, Ports, dump, load, local_network, parse
+from cluster.network import FILE, NetworkLayout, Ports, dump, load, local_network, parse
 from gateway.config import load_config as load_gateway
 from node.config import load_config
 from node.rpc.dev_accounts import MNEMONIC
@@ -25,23 +25,23 @@ from serving.keyfiles import load_key
 from serving.settings import load_genesis
 
 
-def blank(validators: int = 3, *, dev: bool = True, containers: bool = False) -> Network:
+def blank(validators: int = 3, *, dev: bool = True, containers: bool = False) -> NetworkLayout:
     return local_network(validators, Ports(), chain_id=7770, dev=dev, block_interval_ms=150, containers=containers)
 
 
 @pytest.fixture
-def made(tmp_path: Path) -> tuple[Path, Network]:
+def made(tmp_path: Path) -> tuple[Path, NetworkLayout]:
     return tmp_path / "data", create(tmp_path / "data", blank())
 
 
-def test_the_development_accounts_are_those_of_the_mnemonic(made: tuple[Path, Network]) -> None:
+def test_the_development_accounts_are_those_of_the_mnemonic(made: tuple[Path, NetworkLayout]) -> None:
     Account.enable_unaudited_hdwallet_features()
     found = [Account.from_mnemonic(MNEMONIC, account_path=f"m/44'/60'/0'/0/{i}").address for i in range(64)]
     genesis = parse_genesis(json.loads((made[0] / "genesis.json").read_text()))
     assert genesis.alloc == {bytes.fromhex(account[2:]): DEV_BALANCE_WEI for account in found}
 
 
-def test_every_folder_is_self_contained(made: tuple[Path, Network]) -> None:
+def test_every_folder_is_self_contained(made: tuple[Path, NetworkLayout]) -> None:
     data_dir, network = made
     assert load(data_dir) == network
     genesis = parse_genesis(json.loads((data_dir / "genesis.json").read_text()))
@@ -66,7 +66,7 @@ def test_every_folder_is_self_contained(made: tuple[Path, Network]) -> None:
     assert genesis.gateways == tuple(sorted((bytes.fromhex(gateway.address[2:]), client.address)))
 
 
-def test_secret_files_are_readable_only_by_their_owner(made: tuple[Path, Network]) -> None:
+def test_secret_files_are_readable_only_by_their_owner(made: tuple[Path, NetworkLayout]) -> None:
     data_dir, _ = made
     secret_files = [*data_dir.rglob("*.key"), *data_dir.rglob("master.secret")]
     assert len(secret_files) == 6
@@ -75,7 +75,7 @@ def test_secret_files_are_readable_only_by_their_owner(made: tuple[Path, Network
         assert len(bytes.fromhex(path.read_text().strip().removeprefix("0x"))) == 32
 
 
-def test_gateway_and_client_configs_match_the_network(made: tuple[Path, Network]) -> None:
+def test_gateway_and_client_configs_match_the_network(made: tuple[Path, NetworkLayout]) -> None:
     data_dir, network = made
     gateway = tomllib.loads((data_dir / "gateway" / "gateway.toml").read_text())
     assert gateway["bind"] == "127.0.0.1:8000"
@@ -173,7 +173,7 @@ def test_a_key_is_never_replaced(tmp_path: Path) -> None:
     assert (tmp_path / "master.secret").read_text() == secret
 
 
-def test_reconfigure_changes_ports_and_keeps_keys(made: tuple[Path, Network]) -> None:
+def test_reconfigure_changes_ports_and_keeps_keys(made: tuple[Path, NetworkLayout]) -> None:
     data_dir, network = made
     moved = replace(network.with_ports(Ports(9000, 9001, 9101, 9100)), block_interval_ms=20)
     key = (data_dir / "validator-1" / "node.key").read_text()
@@ -183,7 +183,7 @@ def test_reconfigure_changes_ports_and_keeps_keys(made: tuple[Path, Network]) ->
     assert (data_dir / "validator-1" / "node.key").read_text() == key
 
 
-def test_reconfigure_keeps_manual_edits(made: tuple[Path, Network]) -> None:
+def test_reconfigure_keeps_manual_edits(made: tuple[Path, NetworkLayout]) -> None:
     data_dir, network = made
     path = data_dir / "validator-3" / "node.toml"
     path.write_text(path.read_text().replace("round_timeout_ms = 1000  ", "round_timeout_ms = 900") + "# mine\n")
@@ -193,7 +193,7 @@ def test_reconfigure_keeps_manual_edits(made: tuple[Path, Network]) -> None:
     assert path.read_text().endswith("# mine\n")
 
 
-def test_a_port_that_was_edited_is_not_overwritten(made: tuple[Path, Network]) -> None:
+def test_a_port_that_was_edited_is_not_overwritten(made: tuple[Path, NetworkLayout]) -> None:
     data_dir, network = made
     path = data_dir / "validator-3" / "node.toml"
     path.write_text(path.read_text().replace(network.named("validator-3").url[7:], "127.0.0.1:7003"))
@@ -202,7 +202,7 @@ def test_a_port_that_was_edited_is_not_overwritten(made: tuple[Path, Network]) -
     assert load(data_dir) == network
 
 
-def test_reconfigure_can_be_repeated(made: tuple[Path, Network]) -> None:
+def test_reconfigure_can_be_repeated(made: tuple[Path, NetworkLayout]) -> None:
     data_dir, network = made
     moved = network.with_ports(Ports(9000, 9001, 9101, 9100))
     for _ in range(2):  # again, as if the first call was killed before it wrote cluster.json
@@ -279,7 +279,7 @@ def test_genesis_explains_invalid_options(
 
 
 def test_up_refuses_to_change_the_validator_count_or_chain_id(
-    made: tuple[Path, Network], capsys: pytest.CaptureFixture[str]
+    made: tuple[Path, NetworkLayout], capsys: pytest.CaptureFixture[str]
 ) -> None:
     data_dir, network = made
     for option, value, message in (("--validators", "4", "3 validators, not 4"), ("--chain-id", "5", "chain 7770")):

@@ -9,12 +9,12 @@ from hypothesis import strategies as st
 
 from chain.errors import CommandError
 from chain.formats import FORMAT, FormatError
-from cluster.network import FILE, Network, Ports, dump, load, local_network, parse, require
+from cluster.network import FILE, NetworkLayout, Ports, dump, load, local_network, parse, require
 
 ports = st.integers(-5, 70_000)
 
 
-def three(**changes: int) -> Network:
+def three(**changes: int) -> NetworkLayout:
     return local_network(3, Ports(**changes), chain_id=7770, dev=True, block_interval_ms=100)
 
 

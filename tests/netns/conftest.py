@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from cluster.creation import create
-from cluster.network import Network, Process
+from cluster.network import NetworkLayout, Process
 from cluster.processes import ProcessTable, stop_all
 from tests.support.namespaces import NamespacedTable, Namespaces, missing
 
@@ -45,7 +45,7 @@ def table(namespaces: Namespaces, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         )
         for name, address in namespaces.addresses.items()
     )
-    network = create(tmp_path / "data", Network(7770, True, 100, processes))
+    network = create(tmp_path / "data", NetworkLayout(7770, True, 100, processes))
     one = NamespacedTable(tmp_path / "data")
     try:
         for process in network:

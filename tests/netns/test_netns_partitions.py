@@ -13,7 +13,7 @@ from rich.console import Console
 
 from chain.signing import SigningKey
 from chain.transaction import sign_transaction
-from cluster.network import Network, require
+from cluster.network import NetworkLayout, require
 from cluster.processes import ProcessTable
 from laboratory.chaos.chaos import Chaos
 from laboratory.chaos.injector import Injector
@@ -33,7 +33,7 @@ HEALED_S = 15.0
 class NetworkClient:
     """Access to the processes from connectors all namespaces."""
 
-    def __init__(self, network: Network) -> None:
+    def __init__(self, network: NetworkLayout) -> None:
         self.network = network
         self._http = httpx.AsyncClient(timeout=10, trust_env=False)
         self._nonce = 0

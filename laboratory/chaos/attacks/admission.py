@@ -4,7 +4,7 @@ import contextlib
 import json
 from collections.abc import Iterator
 
-from cluster.network import CONFIG_FILES, Network
+from cluster.network import CONFIG_FILES, NetworkLayout
 from cluster.probe import wait_for_start
 from cluster.processes import ProcessTable
 from node.config import load_config
@@ -14,7 +14,7 @@ READY_S = 60.0
 
 
 @contextlib.contextmanager
-def admitted(address: bytes, network: Network, table: ProcessTable) -> Iterator[None]:
+def admitted(address: bytes, network: NetworkLayout, table: ProcessTable) -> Iterator[None]:
     """Restart the validators one after the other, so that they let `address` connect.
 
     The permission is passed in an environment variable, which is removed when the `with` block ends. Validators that

@@ -19,7 +19,7 @@ from chain.domain import Domain
 from chain.errors import CommandError
 from chain.genesis import Genesis, domain_of
 from chain.transaction import usable_gas
-from cluster.network import Network
+from cluster.network import NetworkLayout
 
 REQUESTS_MAX = 1_000_000  # an upper bound that keeps the attack loops finite
 TIMEOUT_S = 30.0
@@ -157,7 +157,7 @@ def random_source_address() -> tuple[str, int] | None:
     return f"127.66.{random.randrange(256)}.{random.randrange(1, 255)}", 0  # nosec B311 # not used for security
 
 
-def attack_target_of(network: Network, genesis: Genesis, observer: bytes) -> AttackTarget:
+def attack_target_of(network: NetworkLayout, genesis: Genesis, observer: bytes) -> AttackTarget:
     """The target for attacks on `network`, which must have a gateway."""
     nodes = network.of_kind("validator", "observer")
     (gateway, *_) = network.of_kind("gateway")

@@ -9,7 +9,7 @@ import pytest
 
 from chain.errors import CommandError
 from chain.genesis import Genesis
-from cluster.network import Network, Ports, local_network
+from cluster.network import NetworkLayout, Ports, local_network
 from gateway.elections.nullifier import ElectionKey
 from laboratory.chaos.attacks.catalogue import ATTACKS, parse_attacks
 from laboratory.chaos.attacks.runner import AttackPhase, ballot_latencies
@@ -23,7 +23,7 @@ GENESIS = Genesis(chain_id=1, timestamp=1, validators=(b"\1" * 20,))
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "OPERATIONS.md"
 
 
-def target(network: Network) -> AttackTarget:
+def target(network: NetworkLayout) -> AttackTarget:
     return attack_target_of(network, GENESIS, b"")
 
 

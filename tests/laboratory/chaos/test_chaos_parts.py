@@ -13,7 +13,7 @@ from matplotlib.image import imread
 from chain import keyspace
 from chain.contracts.elections.storage import ABI
 from chain.errors import CommandError
-from cluster.network import Network, Ports, local_network
+from cluster.network import NetworkLayout, Ports, local_network
 from laboratory.bench.chart import Band, Curve, Panel, draw
 from laboratory.chaos.disks import read_disk
 from laboratory.chaos.faults import DRAWS, draw_faults, parse_kinds
@@ -27,7 +27,7 @@ RED, BLUE = "#cc0000", "#0000cc"
 
 
 @pytest.fixture
-def network() -> Network:
+def network() -> NetworkLayout:
     return local_network(3, Ports(), chain_id=1, dev=True, block_interval_ms=100)
 
 
@@ -35,7 +35,7 @@ def network() -> Network:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_fault_plan_depends_on_its_seed_and_stays_within_bounds(network: Network, seed: int) -> None:
+def test_fault_plan_depends_on_its_seed_and_stays_within_bounds(network: NetworkLayout, seed: int) -> None:
     plan = draw_faults(seed, 100.0, tuple(DRAWS), network, every_s=2.0)
     assert plan == draw_faults(seed, 100.0, tuple(DRAWS), network, every_s=2.0)
     assert plan != draw_faults(seed + 1, 100.0, tuple(DRAWS), network, every_s=2.0)
@@ -50,7 +50,7 @@ def test_fault_plan_depends_on_its_seed_and_stays_within_bounds(network: Network
             held[target] = fault.at_s + fault.for_s
 
 
-def test_fault_plan_contains_only_the_requested_kinds(network: Network) -> None:
+def test_fault_plan_contains_only_the_requested_kinds(network: NetworkLayout) -> None:
     plan = draw_faults(1, 200.0, parse_kinds("pause, blackout"), network, every_s=1.0)
     assert {fault.kind for fault in plan} == {"pause", "blackout"}
     with pytest.raises(CommandError, match="expected a comma-separated list of kill, pause"):
