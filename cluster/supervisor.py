@@ -21,6 +21,7 @@ from cluster.processes import SUPERVISOR, ProcessTable, identify, stop_all
 from gateway.config import load_config
 from gateway.elections.demos import DEMO_ELECTION, SECRET_ELECTION, demo_elections
 from node.warnings import TOO_FEW_SIGN
+from serving.interrupts import hangups_are_ignored
 from serving.settings import load_genesis
 
 TICK_S = 1.0
@@ -42,9 +43,11 @@ class Interrupts:
         self.count += 1
 
     @contextlib.contextmanager
-    def installed(self, *, hangups: bool = True) -> Iterator[None]:
-        """Install this object's handler for SIGINT, SIGTERM and, with `hangups`, SIGHUP during the `with` block."""
-        numbers = (signal.SIGINT, signal.SIGTERM, *([signal.SIGHUP] if hangups else []))
+    def installed(self) -> Iterator[None]:
+        """Handle SIGINT and SIGTERM during the `with` block; also SIGHUP, unless `nohup` or --detach ignores it."""
+        numbers = [signal.SIGINT, signal.SIGTERM]
+        if not hangups_are_ignored():
+            numbers.append(signal.SIGHUP)
         before = {number: signal.signal(number, self._handle) for number in numbers}
         try:
             yield
@@ -114,7 +117,7 @@ class Supervisor:
         If `detach` is True, the method returns after startup and leaves the processes running.
         """
         interrupts = Interrupts()
-        with interrupts.installed(hangups=not detach), sole_supervisor(self.table), contextlib.closing(self.prober):
+        with interrupts.installed(), sole_supervisor(self.table), contextlib.closing(self.prober):
             keep = False
             try:
                 self._start(interrupts)

@@ -13,11 +13,12 @@ import signal
 import sys
 import textwrap
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from importlib import import_module
 
 from chain.errors import CommandError, OperatorError, describe
 from psephos.parser import Parser
+from serving.interrupts import run_interruptibly
 from serving.outputs import outlive_outputs
 from serving.version import VERSION
 
@@ -146,13 +147,21 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code."""
     words = sys.argv[1:] if arguments is None else arguments
     command = next((word for word in words if not word.startswith("-")), "")
-    if arguments is None and command in (*SERVERS, "up"):
-        outlive_outputs()
-        if command in SERVERS or "--detach" in words:
-            signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    if arguments is not None:  # a caller's process is not ours to tune
+        return _report_errors(command, words, nullcontext())
+    if command not in (*SERVERS, "up"):
+        return run_interruptibly(lambda: _report_errors(command, words, _loading()))
+    outlive_outputs()
+    if command in SERVERS or "--detach" in words:
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    return _report_errors(command, words, _loading())
+
+
+def _report_errors(command: str, words: Sequence[str], loading: AbstractContextManager[None]) -> int:
+    """Import the command within `loading`, and run it. An expected error becomes a message and an exit code."""
     try:
         # Importing a command runs the self-tests of the libraries that it uses.
-        with _loading() if arguments is None else nullcontext():  # a caller's process is not ours to tune
+        with loading:
             options = build_parser([command]).parse_args(words)
         code = _run(options)
         sys.stdout.flush()

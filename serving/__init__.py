@@ -11,7 +11,8 @@ A process uses it in this order:
   `histogram` and `metrics` measure. `forks` names and remembers forks. `links` describes cuts for experiments.
   `cells` keeps formulas out of CSV files.
 - **Asking others.** `fetching` bounds the size of another server's answer, and `documents` the work of parsing JSON.
-- **Stopping.** `stopping` turns a signal into an orderly end. `outputs` keeps a closed terminal from causing one.
+- **Stopping.** `stopping` turns a signal into a server's orderly end, and `interrupts` into a command's. `outputs`
+  keeps a closed terminal from causing one.
 
 Nothing here knows ballots, anchors or consensus. Begin with `http_server` and `connections`.
 """

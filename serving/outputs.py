@@ -20,6 +20,14 @@ def outlive_outputs() -> None:
     sys.stdout, sys.stderr = _reopen(1, sys.stdout), _reopen(2, sys.stderr)
 
 
+def drop_refused_output() -> None:
+    """Like `outlive_outputs`, for a signal handler: the streams stay the same objects, since others hold them."""
+    for stream in (sys.__stdout__, sys.__stderr__):
+        if stream is not None and not stream.closed:
+            file: Any = getattr(stream.buffer, "raw", stream.buffer)  # `python -u` has no buffer in between
+            file.write = _Output(file.fileno(), "w", closefd=False).write
+
+
 def _reopen(descriptor: int, former: TextIO | None) -> TextIO:
     buffer = io.BufferedWriter(_Output(descriptor, "w", closefd=False))
     return io.TextIOWrapper(buffer, former.encoding if former else "utf-8", "backslashreplace", line_buffering=True)
