@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any
 
 from bench import tables
+from bench.speed import Speed, SpeedProbe
 from laboratory.bench.report import OTHER_LOAD_CORES_MAX
-from laboratory.bench.speed import Speed, SpeedProbe
 
 ROOT = Path(__file__).resolve().parents[1]
 OUT = ROOT / "build" / "targets"

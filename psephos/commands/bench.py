@@ -11,10 +11,11 @@ from typing import Any, TypeVar
 import uvloop
 from rich.console import Console
 
+from bench import age, catchup, growth, ranked
 from chain.contracts.elections.lifecycle import BALLOTS_MIN
 from chain.errors import CommandError
 from chain.evm.settings import EvmSettings
-from laboratory.bench import age, catchup, growth, ranked, report
+from laboratory.bench import report
 from laboratory.bench.chart import require_library
 from laboratory.bench.run import Run, SendingPace, measure, reserve_files
 from laboratory.bench.secretvotes import FORMS

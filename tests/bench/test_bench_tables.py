@@ -10,10 +10,9 @@ from typing import Any
 
 import pytest
 
-from bench import peers, tables, targets
+from bench import peers, speed, tables, targets
+from bench.speed import Speed, SpeedProbe, work
 from chain.errors import CommandError
-from laboratory.bench import speed
-from laboratory.bench.speed import Speed, SpeedProbe, work
 
 
 def test_target_table_compares_each_median_with_its_bound() -> None:

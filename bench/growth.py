@@ -8,11 +8,11 @@ import httpx
 from rich.console import Console
 from rich.table import Table
 
+from bench.filling import BALLOTS_A_TRANSACTION, REGISTRARS, BallotFiller, check_logs, new_filler
+from bench.speed import SpeedProbe
 from chain.errors import CommandError
 from laboratory.bench import machine
-from laboratory.bench.filling import BALLOTS_A_TRANSACTION, REGISTRARS, BallotFiller, check_logs, new_filler
 from laboratory.bench.follower import FinalityWatcher, log_reader
-from laboratory.bench.speed import SpeedProbe
 from laboratory.bench.testbed import Testbed
 
 COUNT = 2_000_000

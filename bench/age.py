@@ -15,6 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from rich.console import Console
 from rich.table import Table
 
+from bench.ageing import REGISTRAR, History, add_history, signed_call
 from chain.contracts.addresses import ANCHORS
 from chain.contracts.elections.storage import ABI
 from chain.errors import CommandError
@@ -22,7 +23,6 @@ from cluster.links import LinkFault
 from cluster.network import Process
 from cluster.probe import wait_for_start
 from laboratory.bench import machine, secretvotes, transactions, votes
-from laboratory.bench.ageing import REGISTRAR, History, add_history, signed_call
 from laboratory.bench.run import SendingPace, measure
 from laboratory.bench.testbed import CHAIN_ID, Testbed, is_ready
 from laboratory.bench.wire import RpcFailed

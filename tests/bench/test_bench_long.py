@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from laboratory.bench.age import NEW_BLOCKS, NEW_ELECTIONS, ROWS
+from bench.age import NEW_BLOCKS, NEW_ELECTIONS, ROWS
 
 
 @pytest.mark.long

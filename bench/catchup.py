@@ -8,9 +8,9 @@ from typing import Any
 
 from rich.console import Console
 
+from bench.filling import BALLOTS_A_TRANSACTION, check_logs, new_filler
 from chain.errors import CommandError
 from laboratory.bench import machine, transactions
-from laboratory.bench.filling import BALLOTS_A_TRANSACTION, check_logs, new_filler
 from laboratory.bench.follower import FinalityWatcher, log_reader
 from laboratory.bench.run import make_final
 from laboratory.bench.testbed import Testbed
