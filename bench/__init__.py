@@ -1,6 +1,11 @@
-"""Writes the tables of figures in this folder. It is part of the repository, not of the wheel or the image.
+"""Our own long benchmarks, and the tables of figures. They are part of the repository, not of the wheel or the image.
 
-`make bench-targets` runs `targets.py`, which repeats `psephos bench` for each figure that has a target (`targets.md`).
+`python -m bench NAME` runs `age.py` (a new network against an old one, which `ageing.py` makes), `growth.py` and
+`catchup.py` (a validator's storage, filled by `filling.py`), or `ranked.py` (the count of a shuffled election).
+`speed.py` watches the cores' speed meanwhile. The load generator is that of `psephos bench`, in `laboratory/bench/`.
+
+`make bench-targets` runs `targets.py`, which repeats the benchmark of each figure that has a target (`targets.md`).
 `make bench-peers` runs `peers.py`, which sends the same transactions to Psephos and to anvil (`peers.md`). With
-`ARGS=--write`, each replaces its table in its page. The measuring itself is in `laboratory/bench/`.
+`ARGS=--write`, each replaces its table in its page (`tables.py`). `laboratory.py` measures the figures of
+docs/LABORATORY.md.
 """

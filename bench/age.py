@@ -1,4 +1,4 @@
-"""`psephos bench age`: measures what must not depend on a network's age, first on a new network, then on an old one."""
+"""`python -m bench age`: measures what must not depend on a network's age, on a new network and then on an old one."""
 
 import asyncio
 import resource
@@ -15,7 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from rich.console import Console
 from rich.table import Table
 
-from bench.ageing import REGISTRAR, History, add_history, signed_call
+from bench.ageing import REGISTRAR, AddedBlocks, add_blocks, signed_call
 from chain.contracts.addresses import ANCHORS
 from chain.contracts.elections.storage import ABI
 from chain.errors import CommandError
@@ -114,22 +114,22 @@ class _Trial:
         ids = range(self._elections + 1, self._elections + 1 + elections)
         self._elections += elections
         await self._stop(self._network.processes)
-        history = await asyncio.to_thread(add_history, self._bed, ids, blocks, self._say)
+        added = await asyncio.to_thread(add_blocks, self._bed, ids, blocks, self._say)
         await self._start(self._network.processes)
         figures: Figures = {
             "blocks": await self._height(),
             "elections": self._elections,
-            "idle_gb_a_year": history.empty_block_bytes * EMPTY_BLOCKS_A_YEAR / 1e9,
+            "idle_gb_a_year": added.empty_block_bytes * EMPTY_BLOCKS_A_YEAR / 1e9,
         }
-        figures |= await self._gateway(history)
+        figures |= await self._gateway(added)
         for what, step in (("a start", self._restart), ("catching up", self._catch_up), ("a backup", self._backup)):
             self._say(what)
             figures |= await step()
-        figures |= await self._count(history.secret[: len(history.secret) // 2])
+        figures |= await self._count(added.secret[: len(added.secret) // 2])
         return figures | await self._distance()
 
-    async def _gateway(self, history: History) -> Figures:
-        rest = iter(history.elections)
+    async def _gateway(self, added: AddedBlocks) -> Figures:
+        rest = iter(added.elections)
 
         async def look() -> None:
             for id_ in rest:

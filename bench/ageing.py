@@ -38,7 +38,7 @@ PROGRESS_EVERY = 1_000
 
 
 @dataclass(slots=True)
-class History:
+class AddedBlocks:
     """The ids of the elections that were added, each with one ballot, and the disk that an empty block takes."""
 
     elections: list[int] = field(default_factory=list)
@@ -99,7 +99,7 @@ def signed_call(chain_id: int, nonce: int, data: bytes) -> Transaction:
     return sign_transaction(REGISTRAR, chain_id=chain_id, nonce=nonce, to=ELECTIONS, gas_limit=GAS, data=data)
 
 
-def add_history(bed: Testbed, ids: range, blocks: int, on_progress: Callable[[str], None]) -> History:
+def add_blocks(bed: Testbed, ids: range, blocks: int, on_progress: Callable[[str], None]) -> AddedBlocks:
     """Add elections with these ids, and then empty blocks, until at least `blocks` were added.
 
     All validators must be stopped, and the trustees must have a key. Afterwards, all have the first one's chain.
@@ -126,7 +126,7 @@ def add_history(bed: Testbed, ids: range, blocks: int, on_progress: Callable[[st
     for folder in folders[1:]:
         shutil.rmtree(folder / "chain")
         shutil.copytree(folders[0] / "chain", folder / "chain")
-    return History(list(ids), [id_ for id_ in ids if id_ % SECRET_EVERY == 0], grown / empty)
+    return AddedBlocks(list(ids), [id_ for id_ in ids if id_ % SECRET_EVERY == 0], grown / empty)
 
 
 def _groups(ids: range) -> Iterator[list[int]]:

@@ -1,4 +1,4 @@
-"""`psephos bench catch-up`: how fast a validator with a wiped database catches up with the chain."""
+"""`python -m bench catch-up`: how fast a validator with a wiped database catches up with the chain."""
 
 import asyncio
 import shutil
@@ -11,6 +11,7 @@ from rich.console import Console
 from bench.filling import BALLOTS_A_TRANSACTION, check_logs, new_filler
 from chain.errors import CommandError
 from laboratory.bench import machine, transactions
+from laboratory.bench.chart import COLOURS, Curve, Panel, draw
 from laboratory.bench.follower import FinalityWatcher, log_reader
 from laboratory.bench.run import make_final
 from laboratory.bench.testbed import Testbed
@@ -118,3 +119,10 @@ def show(console: Console, median: dict[str, Any]) -> None:
         f"{median['server_us_a_record']:.1f} µs for all other processes; "
         f"peak memory of the wiped validator: {median['resident_peak_bytes'] / 1e6:.0f} MB"
     )
+
+
+def plot(figures: dict[str, Any]) -> bytes:
+    """Plot the catch-up benchmark as a PNG: the wiped validator's height over time."""
+    curve = Curve("blocks", figures["heights"], COLOURS[0])
+    title = f"catch-up: {figures['per_second']:.0f} {figures['mode']} a second"
+    return draw(title, [Panel(f"final blocks, out of {figures['blocks']}", [curve])], [], [], [], figures["seconds"])

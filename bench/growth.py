@@ -1,7 +1,8 @@
-"""`psephos bench growth`: the CPU cost of a ballot as an election grows, and a validator's memory and disk use."""
+"""`python -m bench growth`: the CPU cost of a ballot as an election grows, and a validator's memory and disk."""
 
 import asyncio
 import time
+from collections.abc import Sequence
 from typing import Any
 
 import httpx
@@ -12,6 +13,7 @@ from bench.filling import BALLOTS_A_TRANSACTION, REGISTRARS, BallotFiller, check
 from bench.speed import SpeedProbe
 from chain.errors import CommandError
 from laboratory.bench import machine
+from laboratory.bench.chart import COLOURS, Curve, Panel, draw
 from laboratory.bench.follower import FinalityWatcher, log_reader
 from laboratory.bench.testbed import Testbed
 
@@ -142,3 +144,23 @@ def show(console: Console, median: dict[str, Any]) -> None:
     console.print(
         f"  a restarted validator answers after {median['start_s']:.2f} s and is ready after {median['ready_s']:.2f} s"
     )
+
+
+def plot(figures: dict[str, Any]) -> bytes:
+    """Plot the growth benchmark as a PNG: throughput, CPU time per ballot, and validator memory over time."""
+    moments, ends_s = [], 0.0
+    for chunk in figures["chunks"]:
+        moments.append(ends_s)
+        ends_s += chunk["seconds"]
+
+    def curve(name: str, values: Sequence[float]) -> Panel:
+        return Panel(name, [Curve(name, [*zip(moments, values, strict=True), (ends_s, values[-1])], COLOURS[0])])
+
+    chunks = figures["chunks"]
+    panels = [
+        curve("final ballots a second", [figures["chunk"] / one["seconds"] for one in chunks]),
+        curve("CPU of a validator, us a ballot", [one["us_a_ballot"] for one in chunks]),
+        curve("memory of a validator, MB", [one["resident_bytes"] / 1e6 for one in chunks]),
+    ]
+    title = f"growth: {figures['records']} ballots; CPU per ballot, end ÷ start: {figures['ratio']:.2f}"
+    return draw(title, panels, [], [], [], ends_s)

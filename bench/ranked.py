@@ -1,4 +1,4 @@
-"""`psephos bench ranked`: how soon a secret ranked election is counted, and how long other votes take meanwhile."""
+"""`python -m bench ranked`: how soon a secret ranked election is counted, and how long other votes take meanwhile."""
 
 import asyncio
 import contextlib
@@ -15,6 +15,7 @@ from chain.contracts.addresses import ELECTIONS
 from chain.contracts.elections.storage import ABI, SHUFFLED_ANSWERS_MAX, Flag
 from chain.errors import CommandError
 from laboratory.bench import figures, machine, secretvotes, votes
+from laboratory.bench.chart import COLOURS, Curve, Panel, draw
 from laboratory.bench.follower import FinalityWatcher, log_reader
 from laboratory.bench.generator import Generator, Requests
 from laboratory.bench.run import make_final
@@ -140,3 +141,10 @@ def show(console: Console, median: dict[str, Any]) -> None:
     )
     for name, cpu_s in median["cpu_s"].items():
         console.print(f"  {name}: {cpu_s:.1f} s of CPU, at most {median['resident_peak_bytes'][name] / 1e6:.0f} MB")
+
+
+def plot(figures: dict[str, Any]) -> bytes:
+    """Plot the ranked benchmark as a PNG: how long other votes took, from the election's end until it was verified."""
+    curve = Curve("ms", [(at_s, 1e3 * wait_s) for at_s, wait_s in figures["waits"]], COLOURS[0])
+    title = f"ranked: {figures['records']} ballots counted in {figures['counted_s']:.0f} s"
+    return draw(title, [Panel("time until another vote is confirmed", [curve])], [], [], [], figures["verified_s"])

@@ -99,6 +99,11 @@ def bench(*arguments: str) -> tuple[str, ...]:
     return ("-P", "-m", "psephos", "bench", *arguments)
 
 
+def long_bench(*arguments: str) -> tuple[str, ...]:
+    """The command line of one of this folder's long benchmarks."""
+    return ("-m", "bench", *arguments)
+
+
 ROWS = (
     Row(
         "votes-batch",
@@ -143,12 +148,12 @@ ROWS = (
     ),
     Row(
         "catch-up-ballots",
-        bench("catch-up", "--of", "ballots", "--count", "400000"),
+        long_bench("catch-up", "--of", "ballots", "--count", "400000"),
         (Target("catch-up of a wiped validator, ballots", _rate, 20_000, True, "/s"),),
     ),
     Row(
         "catch-up-transactions",
-        bench("catch-up", "--of", "transactions", "--count", "100000"),
+        long_bench("catch-up", "--of", "transactions", "--count", "100000"),
         (Target("catch-up of a wiped validator, transactions", _rate, 8_000, True, "/s"),),
     ),
     Row(
@@ -203,7 +208,7 @@ ROWS = (
     ),
     Row(
         "ranked",
-        bench("ranked", "--count", "10000"),
+        long_bench("ranked", "--count", "10000"),
         (
             Target("10,000 secret ranked ballots, from closing to counted", lambda f: f["counted_s"], 120, False, " s"),
             Target("the same, to `verified` by the gateway", lambda f: f["verified_s"], 120, False, " s"),
@@ -212,7 +217,7 @@ ROWS = (
     ),
     Row(
         "growth",
-        bench("growth", "--count", "2000000"),
+        long_bench("growth", "--count", "2000000"),
         (
             Target(
                 "CPU time of a ballot at 2,000,000 ballots, relative to the first 100,000",
@@ -326,7 +331,7 @@ def at_full_speed(target: Target, figures: Sequence[dict[str, Any]], full_ms: fl
 
 def lines_of(row: Row, found: RowResults, before: Mapping[str, str], full_ms: float) -> Iterator[str]:
     """Yield a table line for each target of a row. An unmeasured target keeps its previous line from `before`."""
-    command = " ".join(row.command).replace("-P -m psephos", "psephos").replace("-m cluster.", "python -m cluster.")
+    command = " ".join(("python", *row.command)).replace("python -P -m psephos", "psephos")
     for target in row.targets:
         wanted = f"{'≥' if target.at_least else '≤'} {format_figure(target.bound, target.unit)}"
         values = values_of(target, found.figures)

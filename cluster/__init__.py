@@ -16,5 +16,6 @@ write their keys, genesis and configuration files. `processes.py` starts, finds 
 they are, and `supervisor.py` watches them for `psephos up`. `links.py` cuts and delays the links between nodes.
 `compose.py` acts on containers instead of processes, behind the same interface: `control.py`.
 
-`bench/` measures such a network, `chaos/` disturbs it, and `sim/` simulates one. `lab/` has their plans and reports.
+`view.py`, `welcome.py` and `terminal.py` draw what `up` and `status` show. `ports.py` finds free ports, and `lan.py`
+this machine's address in the local network.
 """

@@ -9,8 +9,8 @@ load generator takes little of the CPU that it measures.
 
 Begin with `measure` in `run.py`. `testbed.py` supplies the network; `votes.py`, `anchors.py` and `transactions.py`
 build the workloads; `generator.py` sends them, `follower.py` watches them become final, and `report.py` shows the
-figures. `catchup.py` and `growth.py` measure a validator's storage instead of a rate. `age.py` compares a new
-network with an old one, which `ageing.py` makes.
+figures, which `figures.py` computes and `chart.py` draws. `workloads.py` chooses a workload by name, `secretvotes.py`
+encrypts ballots, `wire.py` speaks HTTP cheaply, and `machine.py` reads what a process uses.
 
-The tables in the repository's folder `bench/` are written by the code in that folder, which is not installed.
+The repository's folder `bench/` has our own long benchmarks, and the tables of figures. It is not installed.
 """

@@ -136,40 +136,6 @@ def _show_limits(console: Console, median: dict[str, Any]) -> None:
         )
 
 
-def plot_growth(figures: dict[str, Any]) -> bytes:
-    """Plot the growth benchmark as a PNG: throughput, CPU time per ballot, and validator memory over time."""
-    moments, ends_s = [], 0.0
-    for chunk in figures["chunks"]:
-        moments.append(ends_s)
-        ends_s += chunk["seconds"]
-
-    def curve(name: str, values: Sequence[float]) -> Panel:
-        return Panel(name, [Curve(name, [*zip(moments, values, strict=True), (ends_s, values[-1])], COLOURS[0])])
-
-    chunks = figures["chunks"]
-    panels = [
-        curve("final ballots a second", [figures["chunk"] / one["seconds"] for one in chunks]),
-        curve("CPU of a validator, us a ballot", [one["us_a_ballot"] for one in chunks]),
-        curve("memory of a validator, MB", [one["resident_bytes"] / 1e6 for one in chunks]),
-    ]
-    title = f"psephos bench growth: {figures['records']} ballots; CPU per ballot, end ÷ start: {figures['ratio']:.2f}"
-    return draw(title, panels, [], [], [], ends_s)
-
-
-def plot_catch_up(figures: dict[str, Any]) -> bytes:
-    """Plot the catch-up benchmark as a PNG: the wiped validator's height over time."""
-    curve = Curve("blocks", figures["heights"], COLOURS[0])
-    title = f"psephos bench catch-up: {figures['per_second']:.0f} {figures['mode']} a second"
-    return draw(title, [Panel(f"final blocks, out of {figures['blocks']}", [curve])], [], [], [], figures["seconds"])
-
-
-def plot_ranked(figures: dict[str, Any]) -> bytes:
-    """Plot the ranked benchmark as a PNG: how long other votes took, from the election's end until it was verified."""
-    curve = Curve("ms", [(at_s, 1e3 * wait_s) for at_s, wait_s in figures["waits"]], COLOURS[0])
-    title = f"psephos bench ranked: {figures['records']} ballots counted in {figures['counted_s']:.0f} s"
-    return draw(title, [Panel("time until another vote is confirmed", [curve])], [], [], [], figures["verified_s"])
-
-
 def plot(run: Run) -> bytes:
     """A PNG of a run: the rate of final records, and the CPU use and memory of each process."""
     began, span = run.began_s, run.ended_s - run.began_s

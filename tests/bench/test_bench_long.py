@@ -1,19 +1,67 @@
-"""`psephos bench age` runs from its first step to its last, on a small history."""
+"""Each benchmark of `python -m bench` runs from its first step to its last, at a small size."""
 
 import json
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
+from bench.__main__ import main
 from bench.age import NEW_BLOCKS, NEW_ELECTIONS, ROWS
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+def bench(*arguments: str) -> "subprocess.CompletedProcess[str]":
+    command = [sys.executable, "-m", "bench", *arguments]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "told"),
+    [
+        (["ranked", "--count", "10001"], "--count 10001: must be from 5 to 10000"),
+        (["growth", "--scratch", "/nowhere/at/all"], "there is no such folder"),
+        (["growth", "--ballot-bytes", "75"], "--ballot-bytes 75: must be from 76 to 4000"),
+        (["age", "--validators", "2"], "--validators 2: must be at least 3"),
+    ],
+)
+def test_invalid_options_are_explained(arguments: list[str], told: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(arguments) == 1
+    assert told in capsys.readouterr().err
+
+
+@pytest.mark.e2e
+def test_catch_up_benchmark_measures_and_checks_a_wiped_validator(tmp_path: Path) -> None:
+    picture = tmp_path / "run.png"
+    done = bench("catch-up", "--count", "1000", "--json", "--plot", str(picture))
+    assert done.returncode == 0, done.stdout + done.stderr
+    median = json.loads(done.stdout)["median"]
+    assert median["records"] == 1_000
+    assert median["heights"][-1][1] >= median["blocks"]
+    assert picture.read_bytes().startswith(b"\x89PNG")
+    assert median["checked"] is True
+    assert median["per_second"] == pytest.approx(1_000 / median["seconds"])
+
+
+@pytest.mark.e2e
+def test_ranked_benchmark_times_the_count_and_the_votes_beside_it(tmp_path: Path) -> None:
+    picture = tmp_path / "run.png"
+    done = bench("ranked", "--count", "30", "--validators", "1", "--json", "--plot", str(picture))
+    assert done.returncode == 0, done.stdout + done.stderr
+    median = json.loads(done.stdout)["median"]
+    assert (median["records"], median["checked"]) == (30, True)
+    assert 0 < median["counted_s"] <= median["verified_s"]
+    assert median["other_votes"] == pytest.approx(50 * median["verified_s"], abs=1)
+    assert median["latency_ms"]["p99"] > 0
+    assert picture.read_bytes().startswith(b"\x89PNG")
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_an_old_network_has_every_figure() -> None:
-    words = ["bench", "age", "--blocks", "2000", "--elections", "60", "--evm", "--json"]
-    done = subprocess.run([sys.executable, "-m", "psephos", *words], capture_output=True, text=True, check=False)
+    done = bench("age", "--blocks", "2000", "--elections", "60", "--evm", "--json")
     assert done.returncode == 0, done.stderr
     new, old = (json.loads(done.stdout)["median"][age] for age in ("new", "old"))
     assert new.keys() == old.keys() == {row.name for row in ROWS}

@@ -317,11 +317,10 @@ def psephos(*arguments: str) -> "subprocess.CompletedProcess[str]":
         (["votes", "--count", "0"], "--count 0: must be from 1 to"),
         (["votes", "--kill-at", "1"], "--kill-at 1: must be from 0.01 to 0.99"),
         (["votes", "--form", "json"], "--form needs --kind secret"),
-        (["ranked", "--count", "10001"], "--count 10001: must be from 5 to 10000"),
         (["votes", "--hang"], "--hang needs --kill-at"),
         (["votes", "--kill-at", "0.5", "--rpc", "http://x", "--gateway", "http://y"], "--kill-at works only on"),
         (["votes", "--rpc", "http://x"], "pass --gateway and one --rpc"),
-        (["growth", "--scratch", "/nowhere/at/all"], "there is no such folder"),
+        (["anchors", "--scratch", "/nowhere/at/all"], "there is no such folder"),
         (["transactions", "--rpc", "http://127.0.0.1:1"], "eth_chainId"),
     ],
 )
@@ -376,32 +375,6 @@ async def test_a_network_that_runs_is_measured_by_its_urls() -> None:
             assert done.returncode == 0, done.stdout + done.stderr
             assert "checked afterwards" in done.stdout
             assert "the network's processes were not measured" in done.stdout
-
-
-@pytest.mark.e2e
-def test_catch_up_benchmark_measures_and_checks_a_wiped_validator(tmp_path: Path) -> None:
-    picture = tmp_path / "run.png"
-    done = psephos("catch-up", "--count", "1000", "--json", "--plot", str(picture))
-    assert done.returncode == 0, done.stdout + done.stderr
-    median = json.loads(done.stdout)["median"]
-    assert median["records"] == 1_000
-    assert median["heights"][-1][1] >= median["blocks"]
-    assert picture.read_bytes().startswith(b"\x89PNG")
-    assert median["checked"] is True
-    assert median["per_second"] == pytest.approx(1_000 / median["seconds"])
-
-
-@pytest.mark.e2e
-def test_ranked_benchmark_times_the_count_and_the_votes_beside_it(tmp_path: Path) -> None:
-    picture = tmp_path / "run.png"
-    done = psephos("ranked", "--count", "30", "--validators", "1", "--json", "--plot", str(picture))
-    assert done.returncode == 0, done.stdout + done.stderr
-    median = json.loads(done.stdout)["median"]
-    assert (median["records"], median["checked"]) == (30, True)
-    assert 0 < median["counted_s"] <= median["verified_s"]
-    assert median["other_votes"] == pytest.approx(50 * median["verified_s"], abs=1)
-    assert median["latency_ms"]["p99"] > 0
-    assert picture.read_bytes().startswith(b"\x89PNG")
 
 
 async def test_an_oversized_answer_counts_as_a_lost_connection() -> None:
