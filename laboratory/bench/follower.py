@@ -12,7 +12,8 @@ from laboratory.bench.machine import Snapshot, snapshot
 from laboratory.bench.wire import RpcCaller, RpcFailed
 from serving.tasks import cancel_and_wait
 
-INTERVAL_S = 0.02
+INTERVAL_S = 0.02  # the least time between two readings of a node
+WAIT_MS = 1_000
 USAGE_INTERVAL_S = 0.25
 FIRST_WITHIN_S = 20.0
 
@@ -22,17 +23,13 @@ Read = Callable[[RpcCaller], Awaitable[tuple[int, int]]]  # returns a validator'
 def log_reader(log: int | str) -> Read:
     """Return a function that reads a node's height and the size of a log. Each leaf counts as one record.
 
-    `log` is an election's id or "anchors". Each node's log is read once per block.
+    `log` is an election's id or "anchors".
     """
     name = log if isinstance(log, str) else hex(log)
-    known: dict[str, tuple[int, int]] = {}  # height and size of the log, by the node's URL
 
     async def read(caller: RpcCaller) -> tuple[int, int]:
-        height = await caller.number("eth_blockNumber")
-        if height != known.get(caller.url, (-1, 0))[0]:
-            head = await caller.call("poa_getLog", name)
-            known[caller.url] = int(head["blockNumber"], 16), int(head["size"], 16)
-        return known[caller.url]
+        head = await caller.call("poa_getLog", name)
+        return int(head["blockNumber"], 16), int(head["size"], 16)
 
     return read
 
@@ -57,9 +54,18 @@ def transactions_reader(first_height: int) -> Read:
     return read
 
 
+async def _can_wait(caller: RpcCaller) -> bool:
+    """Whether a node has the call that waits for a block. Another kind of node, such as anvil, has to be polled."""
+    try:
+        await caller.call("poa_getBlocks", 0, 0)
+    except RpcFailed:
+        return False
+    return True
+
+
 @dataclass(slots=True)
 class WatchedNode:
-    """A polled node and the history of its height. `required` becomes False if the node is killed on purpose."""
+    """A watched node and the times of its heights. `required` becomes False if the node is killed on purpose."""
 
     caller: RpcCaller
     required: bool = True
@@ -69,7 +75,7 @@ class WatchedNode:
 
 
 class FinalityWatcher:
-    """Polls nodes during an `async with` block. `urls` maps each node's name to its URL.
+    """Reads nodes after each of their blocks, during an `async with` block. `urls` maps names to URLs.
 
     `final` is a time series. Each entry holds a time and the number of records that were final on all nodes by then.
     """
@@ -85,10 +91,10 @@ class FinalityWatcher:
         self._moved = asyncio.Event()
 
     async def __aenter__(self) -> Self:
-        """Read every node once, and then keep polling in the background. Raises RpcFailed if a node does not answer."""
+        """Read every node once, and then keep watching in the background. Raises RpcFailed if one does not answer."""
         for node in self.nodes.values():
             self._record_height(node, *await self._read_first_state(node))
-        self._tasks = [asyncio.create_task(self._poll(node)) for node in self.nodes.values()]
+        self._tasks = [asyncio.create_task(self._watch(node)) for node in self.nodes.values()]
         self._tasks.append(asyncio.create_task(self._sample_usage()))
         return self
 
@@ -104,7 +110,7 @@ class FinalityWatcher:
                 await asyncio.sleep(INTERVAL_S)
 
     async def __aexit__(self, *_: object) -> None:
-        """Stop polling. Everything recorded until then can still be read."""
+        """Stop watching. Everything recorded until then can still be read."""
         await cancel_and_wait(*self._tasks)
         for node in self.nodes.values():
             node.caller.close()
@@ -137,12 +143,15 @@ class FinalityWatcher:
         """The time at which `height` was final on all required nodes; infinity if it never was."""
         return max(reached_s(node.heights, height) for node in self.nodes.values() if node.required)
 
-    async def _poll(self, node: WatchedNode) -> None:
-        while True:
-            if node.required:
-                with contextlib.suppress(RpcFailed):
-                    self._record_height(node, *await self._read(node.caller))
+    async def _watch(self, node: WatchedNode) -> None:
+        """Wait for blocks instead of polling, which would take the node up to a sixth of a vote's CPU time."""
+        can_wait = await _can_wait(node.caller)
+        while node.required:
             await asyncio.sleep(INTERVAL_S)
+            with contextlib.suppress(RpcFailed):
+                if can_wait:
+                    await node.caller.call("poa_getBlocks", node.height + 1, 0, WAIT_MS)  # asks for none of them
+                self._record_height(node, *await self._read(node.caller))
 
     def _record_height(self, node: WatchedNode, height: int, records: int) -> None:
         if height == node.height and node.heights:

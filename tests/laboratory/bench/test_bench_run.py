@@ -240,9 +240,10 @@ async def test_rpc_caller_raises_on_errors_and_reconnects() -> None:
 
 async def test_finality_watcher_waits_for_a_lagging_node() -> None:
     """At first, this node lacks the newest block and the election, so the benchmark must ask it again."""
-    said = iter([b'{"result": "0x0"}', b'{"error": {"message": "there is no election"}}'])
+    said = iter([b'{"error": {"message": "there is no election"}}'])
     later = {
         b"eth_blockNumber": b'{"result": "0x1"}',
+        b"poa_getBlocks": b'{"result": []}',
         b"poa_getLog": b'{"result": {"blockNumber": "0x1", "size": "0x5"}}',
     }
 
@@ -255,6 +256,27 @@ async def test_finality_watcher_waits_for_a_lagging_node() -> None:
             assert follower.records == 5
         with RpcCaller(url) as caller:
             assert await transactions_reader(9)(caller) == (1, 0)
+
+
+@pytest.mark.parametrize("can_wait", [True, False])
+async def test_finality_watcher_reads_once_for_each_block_and_polls_only_a_foreign_node(can_wait: bool) -> None:
+    methods: list[str] = []
+
+    def answer(_number: int, body: bytes) -> tuple[float, bytes]:
+        call = json.loads(body)
+        methods.append(call["method"])
+        if call["method"] == "poa_getLog":
+            height = hex(methods.count("poa_getLog"))
+            return 0, http(json.dumps({"result": {"blockNumber": height, "size": height}}).encode())
+        assert call["params"][1] == 0  # a block's body would cost more than the polling did
+        return 0, http(b'{"result": []}' if can_wait else b'{"error": {"message": "method not found"}}')
+
+    async with server(answer) as (endpoint, _):
+        url = f"http://127.0.0.1:{endpoint.port}/x"
+        async with FinalityWatcher({"node": url}, log_reader(7), {}) as follower:
+            assert await follower.wait_until_final(4, stalled_s=10)
+    each_block = ["poa_getBlocks", "poa_getLog"] if can_wait else ["poa_getLog"]
+    assert methods[2 : 2 + 3 * len(each_block)] == 3 * each_block
 
 
 # -- what is sent ----------------------------------------------------------------------------------------------------
