@@ -1,4 +1,4 @@
-"""`make bench-peers`: sends the same signed transactions to a Psephos network and to anvil, alternately.
+"""`make bench-peers`: sends the same signed transactions to one validator, to three, and to anvil, in turns.
 
 anvil is installed from npm, at the version pinned in `bench/peers/package-lock.json`. If a run fails, the failure is
 reported, and the results of the other runs are still used.
@@ -41,7 +41,9 @@ START_WITHIN_S, POLL_S = 60.0, 0.1
 CLIENTS, BATCH = 64, 50
 IN_FLIGHT_MAX = 10_000
 MODES = ("single", "batch")
-PSEPHOS, ANVIL = "psephos, three validators", "anvil"
+ONE, THREE, ANVIL = "psephos, one validator", "psephos, three validators", "anvil"
+VALIDATORS = {ONE: 1, THREE: 3}
+NODES = (ONE, THREE, ANVIL)
 Figures = dict[str, Any]
 
 
@@ -58,11 +60,11 @@ class Comparison:
         """Extract `figure` from each run of this node in this mode."""
         return [figure(run) for (of, in_mode, _), run in self.runs.items() if (of, in_mode) == (node, mode)]
 
-    def ratios(self, mode: str) -> list[float]:
-        """The throughput of psephos divided by that of anvil, for each run in which both nodes succeeded."""
+    def ratios(self, node: str, mode: str, figure: Callable[[Figures], float]) -> list[float]:
+        """This node's `figure` divided by that of anvil, for each run in which both succeeded."""
         numbers = {number for _, in_mode, number in self.runs if in_mode == mode}
-        pairs = [[self.runs.get((node, mode, number)) for node in (PSEPHOS, ANVIL)] for number in numbers]
-        return [_rate(own) / _rate(other) for own, other in pairs if own and other]
+        pairs = [(self.runs.get((node, mode, number)), self.runs.get((ANVIL, mode, number))) for number in numbers]
+        return [figure(own) / figure(anvils) for own, anvils in pairs if own and anvils]
 
     def problems(self) -> list[str]:
         """A message for each reason to doubt the figures."""
@@ -130,7 +132,8 @@ async def _answers(bed: Testbed) -> bool:
 
 async def run_once(found: Comparison, node: str, mode: str, number: int, count: int) -> None:
     """Measure one run on a fresh node. Raises CommandError unless every transaction was included and took effect."""
-    async with anvil() if node == ANVIL else testbed.fresh_network(has_gateway=False) as bed:
+    network = anvil() if node == ANVIL else testbed.fresh_network(validators=VALIDATORS[node], has_gateway=False)
+    async with network as bed:
         found.versions[node] = str(await bed.call("web3_clientVersion"))
         work = await transactions.workload(bed, mode=mode, count=count, clients=CLIENTS, batch=BATCH)
         bodies = b"".join(request.partition(b"\r\n\r\n")[2] for request in work.requests.data)
@@ -142,10 +145,10 @@ async def run_once(found: Comparison, node: str, mode: str, number: int, count: 
 
 
 async def compare(found: Comparison, count: int, runs: int, save_results: Callable[[], None]) -> None:
-    """Measure both nodes alternately, so that other load affects them alike. Calls `save_results` after each run."""
+    """Measure the nodes in turns, so that other load affects them alike. Calls `save_results` after each run."""
     for number in range(1, runs + 1):
         for mode in MODES:
-            for node in (PSEPHOS, ANVIL):
+            for node in NODES:
                 print(f"{time.strftime('%H:%M:%S')} run {number} of {runs}, {mode}: {node} …", flush=True)
                 try:
                     await run_once(found, node, mode, number, count)
@@ -167,20 +170,19 @@ def _median(values: list[float], form: str) -> str:
 
 def text_of(found: Comparison, count: int, where: str) -> str:
     """Render the results as a Markdown table, followed by remarks."""
-    heading = ("node", "transfers/s, single", "psephos/anvil", f"in batches of {BATCH}", "psephos/anvil", "CPU µs")
+    heading = ("node", "calls", "transfers a second", "÷ anvil", "CPU µs a transfer", "÷ anvil")
     lines = [tables.row(heading), "|" + "---|" * len(heading)]
-    for node in (PSEPHOS, ANVIL):
-        cells = [f"{node} ({found.versions.get(node, 'not run')})"]
-        for mode in MODES:
-            cells.append(_median(found.values(node, mode, _rate), ",.0f"))
-            cells.append(_median(found.ratios(mode), ".2f") if node == ANVIL else "")
-        costs = [found.values(node, mode, _cpu_us) for mode in MODES]
-        lines.append(tables.row([*cells, "; ".join(f"{statistics.median(each):,.0f}" for each in costs if each)]))
+    for mode, calls in zip(MODES, ("single", f"batches of {BATCH}"), strict=True):
+        for node in NODES:
+            cells = [f"{node} ({found.versions.get(node, 'not run')})", calls]
+            for figure in (_rate, _cpu_us):
+                cells.append(_median(found.values(node, mode, figure), ",.0f"))
+                cells.append("" if node == ANVIL else _median(found.ratios(node, mode, figure), ".2f"))
+            lines.append(tables.row(cells))
     digests = ", ".join(f"{mode} {next(iter(found.signed[mode]), '–')[:16]}…" for mode in MODES)
     remarks = (
         f"{count:,} transfers, {CLIENTS} connections. Each cell shows the median, with the minimum and maximum in "
-        "brackets. Ratios compare the two nodes within one run. The column CPU µs shows the CPU time per "
-        "transfer, first in single calls and then in batches. It excludes the load generator. "
+        "brackets. Ratios compare runs of the same turn. The CPU time is that of all processes but the load generator. "
         "A run counts only if every transfer took effect.",
         f"SHA-256 of the bytes of all requests: {digests}.",
         where,
@@ -190,14 +192,16 @@ def text_of(found: Comparison, count: int, where: str) -> str:
 
 
 def document(found: Comparison) -> Figures:
-    """Build the JSON output. For each mode, it has both nodes' median transactions per second, and their ratio."""
-    measured = [mode for mode in MODES if found.ratios(mode)]
+    """Build the JSON output: each node's medians by mode, and the rate of three validators divided by anvil's."""
+
+    def medians(node: str, figure: Callable[[Figures], float]) -> dict[str, float]:
+        return {mode: statistics.median(values) for mode in MODES if (values := found.values(node, mode, figure))}
+
+    ratios = {mode: found.ratios(THREE, mode, _rate) for mode in MODES}
     return {
-        "per_second": {
-            node: {mode: statistics.median(found.values(node, mode, _rate)) for mode in measured}
-            for node in (PSEPHOS, ANVIL)
-        },
-        "psephos_ratio": {mode: statistics.median(found.ratios(mode)) for mode in measured},
+        "per_second": {node: medians(node, _rate) for node in NODES},
+        "cpu_us": {node: medians(node, _cpu_us) for node in NODES},
+        "psephos_ratio": {mode: statistics.median(values) for mode, values in ratios.items() if values},
         "failures": found.failures,
     }
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from bench import peers, speed, tables, targets
+from bench import peers, releases, speed, tables, targets
 from bench.speed import Speed, SpeedProbe, work
 from chain.errors import CommandError
 
@@ -131,18 +131,24 @@ def figures_of(rate: float, *, spent_us: float = 1.0) -> dict[str, Any]:
 def test_anvil_comparison_pairs_runs_and_lists_failures() -> None:
     found = peers.Comparison(versions={peers.ANVIL: "anvil/v1"})
     for number, (own, other) in enumerate([(100.0, 50.0), (10.0, 100.0), (90.0, 100.0)], 1):
-        found.runs[peers.PSEPHOS, "single", number] = figures_of(own)
+        found.runs[peers.THREE, "single", number] = figures_of(own)
         found.runs[peers.ANVIL, "single", number] = figures_of(other, spent_us=7.0)
-    found.runs[peers.PSEPHOS, "batch", 1] = figures_of(20.0)
+    found.runs[peers.THREE, "batch", 1] = figures_of(20.0)
     found.failures.append("anvil: run 1, batch: it fell")
-    assert sorted(found.ratios("single")) == [0.1, 0.9, 2.0]
     text = peers.text_of(found, 400, "Machine: this.")
-    assert "| anvil (anvil/v1) | **100** (50 – 100) | **0.90** (0.10 – 2.00) | – | – | 7 |" in text
+    assert "| anvil (anvil/v1) | single | **100** (50 – 100) |  | **7** (7 – 7) |  |" in text
+    assert "three validators (not run) | single | **90** (10 – 100) | **0.90** (0.10 – 2.00) |" in text
+    assert "one validator (not run) | single | – | – | – | – |" in text
     assert "- anvil: run 1, batch: it fell." in text
     assert "same requests" not in text
     assert peers.document(found)["psephos_ratio"] == {"single": 0.9}
     found.signed["batch"] |= {"aa", "bb"}
     assert "✗ the nodes did not get the same requests" in peers.text_of(found, 400, "")
+
+
+def test_releases_are_compared_by_the_median_of_each_pairs_ratio() -> None:
+    pairs = [({"a vote": other}, {"a vote": ours}) for other, ours in ((100.0, 50.0), (10.0, 100.0), (90.0, 99.0))]
+    assert releases.text_of(pairs).endswith("| a vote | 90 | 99 | 1.10 | 0.50 – 10.00 |")
 
 
 async def test_anvil_startup_failure_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

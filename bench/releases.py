@@ -1,0 +1,102 @@
+"""`python -m bench.releases FOLDER`: compares this checkout's CPU time with that of another release, in turns.
+
+FOLDER is a checkout of that release, such as `git worktree add ../1.1.0 2c5e5a08` makes. Both run on this Python and
+its packages, and this checkout's load generator drives both. So only the processes of the network differ.
+"""
+
+import argparse
+import json
+import statistics
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+import uvloop
+
+from bench import tables
+from chain.errors import CommandError
+from laboratory.bench import machine
+from laboratory.bench.run import SendingPace, measure, reserve_files
+from laboratory.bench.testbed import Testbed
+from laboratory.bench.workloads import SIZES, workload_of
+from psephos.testing import Network
+
+ROOT = Path(__file__).resolve().parents[1]
+START = "a start"
+IN_FLIGHT_MAX = 10_000
+
+
+class Load(NamedTuple):
+    """A workload of `psephos bench`, and its number of records."""
+
+    kind: str
+    mode: str
+    records: int
+
+
+LOADS = {
+    "a vote, single": Load("votes", "single", 16_000),
+    "a vote, in batches": Load("votes", "batch", 60_000),
+    "an anchor": Load("anchors", "single", 6_000),
+    "a transaction": Load("transactions", "single", 8_000),
+}
+
+
+async def cpu_us_a_record(bed: Testbed, load: Load) -> float:
+    """The CPU time that the network's processes take for one record, in microseconds. Raises CommandError."""
+    clients, _ = SIZES[load.kind, load.mode]
+    reserve_files(clients)
+    work = await workload_of(bed, load.kind, load.mode, count=load.records, clients=clients)
+    run = await measure(bed, work, SendingPace(clients, in_flight_max=None if load.kind == "votes" else IN_FLIGHT_MAX))
+    if run.problems:
+        raise CommandError("; ".join(run.problems))
+    return float(sum(usage["us_a_record"] for name, usage in run.figures["processes"].items() if name != "generator"))
+
+
+def run_once(source: Path) -> dict[str, float]:
+    """Start a new network with the code in `source`, and send it each load. Returns CPU microseconds by figure."""
+    with Network(environment={"PYTHONPATH": str(source)}) as network:
+        status = json.loads(network.psephos("status", "--json", "--data-dir", str(network.data_dir)).stdout)
+        pids = {process["name"]: process["pid"] for process in status["processes"]}
+        started_s = sum(usage.cpu_s for usage in machine.snapshot(pids).usage.values())
+        urls = {f"validator-{number}": url for number, url in enumerate(network.rpc_urls, 1)}
+        bed = Testbed(network.gateway_url, urls, others=pids)
+        return {START: 1e6 * started_s} | {what: uvloop.run(cpu_us_a_record(bed, load)) for what, load in LOADS.items()}
+
+
+def text_of(pairs: list[tuple[dict[str, float], dict[str, float]]]) -> str:
+    """A table of the medians. Each pair has the figures of the other release, and then those of this checkout."""
+    lines = [
+        tables.row(("CPU time of", "the other, µs", "this, µs", "this ÷ the other", "least – most")),
+        "|---" * 5 + "|",
+    ]
+    for what in pairs[0][0]:
+        others, ours = ([figures[what] for figures in side] for side in zip(*pairs, strict=True))
+        ratios = [our / other for other, our in zip(others, ours, strict=True)]
+        medians = f"{statistics.median(others):,.0f}", f"{statistics.median(ours):,.0f}"
+        spread = f"{min(ratios):.2f} – {max(ratios):.2f}"
+        lines.append(tables.row((what, *medians, f"{statistics.median(ratios):.2f}", spread)))
+    return "\n".join(lines)
+
+
+def main() -> int:
+    """Run the pairs, and print the table after each."""
+    parser = argparse.ArgumentParser(description="compare this checkout's CPU time with that of another release")
+    parser.add_argument("folder", type=Path, help="a checkout of the other release")
+    parser.add_argument("--pairs", type=int, default=5, metavar="N", help="the number of pairs of runs (default: 5)")
+    options = parser.parse_args()
+    other = options.folder.resolve()
+    if not (other / "psephos" / "__main__.py").is_file() or other == ROOT:
+        parser.error(f"{options.folder}: expected another checkout of psephos")
+    pairs = []
+    for number in range(1, options.pairs + 1):
+        order = (other, ROOT) if number % 2 else (ROOT, other)  # a machine that grows slower must not favour one
+        figures = {source: run_once(source) for source in order}
+        pairs.append((figures[other], figures[ROOT]))
+        print(f"\nAfter pair {number} of {options.pairs}:\n\n{text_of(pairs)}", flush=True)
+    print(f"\n{tables.machine_line()}")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
