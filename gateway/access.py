@@ -85,8 +85,9 @@ class Gatekeeper:
         self.can_refuse = self.requires_keys or rates.client_per_s > 0  # whether `admit` can refuse a request
 
     def admit(self, presented: str | None, address: str, need: Need, *, public: bool = False) -> None:
-        """Check a request's API key, the key's scope and the client's rate. A `public` call needs no key.
+        """Check a request's API key, the key's scope and the client's rate.
 
+        A `public` call needs no key, and so no scope. A key that is sent with it must still be one of ours.
         Raises Unauthenticated, Forbidden or RateLimited.
         """
         if need == "open":
@@ -96,7 +97,7 @@ class Gatekeeper:
             key = self.find(presented)
             if key is None:
                 raise Unauthenticated("no-api-key", "Send an API key: `Authorization: Bearer KEY`, or `X-API-Key`.")
-            if not permits(key, need):
+            if not public and not permits(key, need):
                 scopes = " or ".join(map(repr, scopes_for(need)))
                 raise Forbidden("scope-missing", f"This API key lacks the scope {scopes}.")
             client = key.name

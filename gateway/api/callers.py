@@ -14,12 +14,11 @@ from serving.hosts import host_of
 PROXIES_MAX = 32  # entries of X-Forwarded-For that are read, from its end
 
 
-def api_key_of(headers: CIMultiDictProxy[str], gatekeeper: Gatekeeper, *, public: bool = False) -> str | None:
+def api_key_of(headers: CIMultiDictProxy[str], gatekeeper: Gatekeeper) -> str | None:
     """The API key that came with a request: as a Bearer token, in `X-API-Key`, or as Basic's password (RFC 7617).
 
     A password that is none of our keys is ignored, since it may be meant for a proxy. So is a web page's: a browser
-    that has learnt a password adds it to the requests of other sites, too. On a `public` path, a password that may not
-    read is ignored as well: a caller that can set only a URL cannot leave it out.
+    that has learnt a password adds it to the requests of other sites, too.
     """
     scheme, _, value = headers.get(hdrs.AUTHORIZATION, "").partition(" ")
     if scheme.lower() == "bearer":
@@ -30,8 +29,6 @@ def api_key_of(headers: CIMultiDictProxy[str], gatekeeper: Gatekeeper, *, public
     try:
         password = b64decode(value.strip(), validate=True).partition(b":")[2].decode()
     except ValueError:
-        return None
-    if public and not gatekeeper.permits(password, "read"):
         return None
     return password if gatekeeper.find(password) is not None else None
 

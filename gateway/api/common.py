@@ -151,8 +151,7 @@ def _admit(request: web.Request) -> None:
         if gatekeeper.can_refuse:
             # Only reading is public: a POST to the same path may create records.
             public = operation.need == "read" and operation.path in request.app[GATEWAY].config.pages.public
-            key = api_key_of(request.headers, gatekeeper, public=public)
-            gatekeeper.admit(key, CLIENT.get(), operation.need, public=public)
+            gatekeeper.admit(api_key_of(request.headers, gatekeeper), CLIENT.get(), operation.need, public=public)
         if request.method == hdrs.METH_POST:
             require_json(request)
         if request.query_string:

@@ -5,8 +5,9 @@ import contextlib
 import json
 import socket
 import time
+from base64 import b64encode
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import httpx
 import pytest
@@ -18,6 +19,7 @@ from gateway.config import (
     GatewayConfig,
     LimitsConfig,
     PagesConfig,
+    Scope,
     check_exposure,
     load_config,
 )
@@ -27,6 +29,8 @@ from psephos.cli import main
 from serving.connections import raise_file_limit
 from serving.settings import ConfigError
 from tests.support.gateway_network import OPERATIONS, Caller, Network, key_for, until
+
+READ_PATHS = tuple(one.path for one in OPERATIONS if (one.method, one.need) == ("GET", "read"))
 
 
 async def ask(api: Caller, method: str, path: str, key: str | None, **headers: str) -> httpx.Response:
@@ -63,14 +67,38 @@ async def test_every_call_needs_a_key_with_its_scope(network: Network) -> None:
 
 @pytest.mark.slow
 async def test_endpoints_that_the_pages_read_need_no_key(network: Network) -> None:
-    key, entry = key_for("vote")
+    _, entry = key_for("vote")
     async with network.gateway(api_keys=(ApiKeyConfig(**entry),)) as (_, api):
         for one in OPERATIONS:
             answer = await ask(api, one.method, one.path, None)
             is_free = not one.needs_key or (one.method == "GET" and one.need == "read" and one.path in PUBLIC)
             assert (answer.status_code != 401) == is_free, f"{one.method} {one.path}"
-        assert (await api.get("/api/network", headers={"X-API-Key": key})).status_code == 403
         assert (await api.get("/api/network", headers={"X-API-Key": "other"})).status_code == 401
+
+
+def ways_to_send(key: str) -> list[dict[str, str]]:
+    """The headers of each way in which a caller can send a key."""
+    password = b64encode(f"shop:{key}".encode()).decode()
+    return [{"Authorization": f"Bearer {key}"}, {"X-API-Key": key}, {"Authorization": f"Basic {password}"}]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("public", [PUBLIC, READ_PATHS], ids=["default", "all"])
+async def test_a_valid_key_may_do_all_that_a_stranger_may(network: Network, public: tuple[str, ...]) -> None:
+    keys = {scope: key_for(scope) for scope in get_args(Scope)}
+    api_keys = [entry for _, entry in keys.values()]
+    async with network.gateway(api_keys=api_keys, pages=PagesConfig(public=public)) as (_, api):
+        open_paths = set()
+        for one in OPERATIONS:
+            stranger = await ask(api, one.method, one.path, None)
+            if stranger.status_code == 401:
+                continue
+            open_paths.add(one.path)
+            for scope, (key, _) in keys.items():
+                for headers in ways_to_send(key):
+                    answer = await ask(api, one.method, one.path, None, **headers)
+                    assert answer.status_code == stranger.status_code, f"{scope} in {headers} on {one.path}"
+    assert open_paths >= set(public)
 
 
 def test_only_calls_that_read_can_be_made_public(network: Network) -> None:

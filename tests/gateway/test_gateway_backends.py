@@ -2,17 +2,20 @@
 
 import asyncio
 import hashlib
+import re
 import uuid
+from typing import Any
 
 import httpx
 import pytest
 
-from tests.support.gateway_network import Network, until
+from tests.support.gateway_network import Network, key_for, until
+from tests.support.processes import ROOT
 
 PAUSE_S = 0.01  # the pause between two requests; real backends wait longer
 
 
-# -- a voting service; docs/INTEGRATION.md shows this code
+# -- a voting service
 
 
 async def voting_service(gateway: httpx.AsyncClient, voters: int) -> dict[str, int]:
@@ -128,3 +131,45 @@ async def test_factory_backend_anchors_all_its_batches(network: Network) -> None
         assert await work == 8
         stats = (await gateway.get("/v1/anchors/stats")).json()
         assert (stats["completed"], stats["failed"]) == (8, 0)
+
+
+# -- the programs of docs/INTEGRATION.md
+
+
+async def run_example(title: str, url: str, key: str, receiver: str) -> None:
+    """Run the program in the guide's section `title`, against the gateway at `url`. Callbacks go to `receiver`."""
+    section = (ROOT / "docs" / "INTEGRATION.md").read_text().partition(f"\n## {title}\n")[2]
+    code = re.findall(r"(?ms)^```python\n(.*?)^asyncio\.run", section)[0]
+    client = f'"{url}", headers={{"Authorization": "Bearer {key}"}}, trust_env=False, timeout=60'
+    code = code.replace('"http://127.0.0.1:8000"', client).replace("https://factory.example", f"http://{receiver}")
+    program: dict[str, Any] = {}
+    exec(code, program)
+    async with asyncio.timeout(60):
+        await program["main"]()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("title", "scopes", "printed"),
+    [
+        ("A voting service", ("vote", "read"), "'preliminary': False"),
+        ("A factory service", ("anchor", "read"), "True"),
+        ("A voting service", ("vote",), None),
+        ("A factory service", ("anchor",), None),
+    ],
+)
+async def test_the_guides_programs_work_and_end_on_errors(
+    network: Network, capsys: pytest.CaptureFixture[str], title: str, scopes: tuple[str, ...], printed: str | None
+) -> None:
+    key, entry = key_for(*scopes)
+    receiver = f"127.0.0.1:{network.proxies[0].port}"  # answers 404 to callbacks
+    callbacks = {"hosts": [receiver], "secret": network.folder / "secret", "folder": network.folder / "callbacks"}
+    settings = {"api_keys": [entry], "callbacks": callbacks, "pages": {"public": []}, "limits": {"wait_s": 0}}
+    async with network.gateway(**settings) as (_, api):
+        if printed is None:
+            with pytest.raises(httpx.HTTPStatusError, match="403") as refusal:
+                await run_example(title, api.url, key, receiver)
+            assert refusal.value.request.method == "GET"
+        else:
+            await run_example(title, api.url, key, receiver)
+            assert printed in capsys.readouterr().out

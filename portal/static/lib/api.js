@@ -61,8 +61,8 @@ export async function ask(path, { body, wait } = {}) {
   let answer, document
   try {
     answer = await fetch(path, body ? { method: 'POST', headers, body: JSON.stringify(body) } : { headers })
-    if (key && !body && [401, 403].includes(answer.status)) {
-      // what is public needs no key, but refuses an unfit one
+    if (key && !body && answer.status === 401) {
+      // what is public needs no key, but refuses one that the gateway does not know
       const plain = await fetch(path)
       if (plain.status !== 401) answer = plain
     }
