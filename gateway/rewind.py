@@ -30,7 +30,7 @@ from serving.settings import load_genesis
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class RewindResult:
     """The records that a rewind delivers again, and the time from which others may be missing.
 
     `records` are the record ids of ballots and the batch ids of anchors, in the order of delivery. `calls` counts the
@@ -45,7 +45,7 @@ class Report:
     missing: tuple[float, float] | None = None
 
 
-async def rewind_gateway(config: GatewayConfig, *, apply: bool) -> Report:
+async def rewind_gateway(config: GatewayConfig, *, apply: bool) -> RewindResult:
     """Find what is lost, and with `apply` rewind.
 
     Raises InUse, NoValidator, JournalCorrupt or OperatorError before any change, and OSError. Each step can be
@@ -67,7 +67,7 @@ async def rewind_gateway(config: GatewayConfig, *, apply: bool) -> Report:
             if not loss.blocks:
                 if apply:
                     forks.accept()
-                return Report(loss)
+                return RewindResult(loss)
             gone = (await chain.loss(journal.all_trails(), ())).blocks
             missing = None if journal.reaches_back(gone) else await _missing(config, journal, chain, loss)
         records = _in_order(journal.lost(gone))
@@ -125,7 +125,7 @@ def _in_order(records: Sequence[Accepted]) -> list[Accepted]:
     return [records[at] for at in sorted(range(len(records)), key=place)]
 
 
-def _report(loss: Loss, records: Sequence[Accepted], missing: tuple[float, float] | None) -> Report:
+def _report(loss: Loss, records: Sequence[Accepted], missing: tuple[float, float] | None) -> RewindResult:
     ids, calls, elections = [], 0, set()
     for record in records:
         if record.kind == BallotKind.name:
@@ -136,4 +136,4 @@ def _report(loss: Loss, records: Sequence[Accepted], missing: tuple[float, float
             ids.append(show_batch_id(record.key))
         elif not _is_delivered(record):
             calls += 1
-    return Report(loss, ids, calls, sorted(elections), missing)
+    return RewindResult(loss, ids, calls, sorted(elections), missing)

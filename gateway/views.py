@@ -17,7 +17,7 @@ from chain.transaction import decode_transaction
 from gateway import answers
 from gateway.elections.ballots import UNLOGGED
 from gateway.elections.contents import KIND_CHOICE
-from gateway.elections.counts import Counted
+from gateway.elections.counts import CountedTally
 from gateway.elections.registry import TallyResult, state_name
 from gateway.elections.texts import known_texts
 from gateway.outbox.entry import Entry
@@ -305,7 +305,7 @@ def _secret_view(election: ProvenElection) -> answers.SecretFields:
     }
 
 
-def results_view(counted: Counted, waiting: int, now_s: float) -> answers.Results:
+def results_view(counted: CountedTally, waiting: int, now_s: float) -> answers.Results:
     """Format a tally for callers. `waiting` is the number of pending ballots, which is shown apart from the tally."""
     found, result = counted
     election, tally, definition, sums = found.election, found.tally, found.election.definition, found.tally.sums

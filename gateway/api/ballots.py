@@ -13,7 +13,7 @@ from gateway.api.common import GATEWAY, election_id_of, number_of
 from gateway.api.elections import ELECTION_PARAMETER
 from gateway.api.operations import Parameter, Reply, number, operation
 from gateway.elections.ballot_files import PIECE_CHARACTERS, as_blt, as_csv
-from gateway.elections.counts import Counted
+from gateway.elections.counts import CountedTally
 from gateway.problems import Conflict, Unavailable, not_valid, unknown_election
 from serving.fairness import CLIENT, Budget, FairSlots
 from serving.logs import REQUEST_ID, REQUEST_ID_HEADER
@@ -80,7 +80,7 @@ async def ballots(request: web.Request) -> web.StreamResponse:
         request.app[DOWNLOADS].give_back(client)
 
 
-def _rows(counted: Counted) -> tuple[Rows, ...]:
+def _rows(counted: CountedTally) -> tuple[Rows, ...]:
     """A file cannot say that it is stale. So it is served only if it has the newest ballots, or all of them."""
     found = counted.found
     if found.election.definition.is_secret and not found.tally.sums.rows:

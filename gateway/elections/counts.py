@@ -37,7 +37,7 @@ COUNTS_AT_ONCE = 64
 KEPT_BYTES_MAX = 300 << 20
 
 
-class Counted(NamedTuple):
+class CountedTally(NamedTuple):
     """A tally and its result. The tally's sums have their rows, if these are known."""
 
     found: TallyResult
@@ -72,7 +72,7 @@ class _Kept:
     log: Frontier
     ballots: _OpenBallots
     newest: TallyResult
-    counted: Counted | None = None
+    counted: CountedTally | None = None
     task: asyncio.Task[None] | None = None
     size: int = 0  # its part of `Counts._size`
 
@@ -95,7 +95,7 @@ class Counts:
         """The budget for work that grows with an election's ballots."""
         return self._lanes[tally.log_size > SMALL_BALLOTS_MAX]
 
-    async def result(self, found: TallyResult) -> Counted:
+    async def result(self, found: TallyResult) -> CountedTally:
         """The result of a tally, or of a later one.
 
         If the ballots cannot be read or counted in time, this is the last result that was counted, and not `fresh`.
@@ -107,10 +107,10 @@ class Counts:
             return counted
         return counted._replace(found=counted.found._replace(fresh=False, verified=False))
 
-    async def _counted(self, found: TallyResult) -> Counted:
+    async def _counted(self, found: TallyResult) -> CountedTally:
         definition, tally = found.election.definition, found.tally
         if definition.is_summed or (definition.is_secret and not tally.sums.rows):
-            return Counted(found, tally.result(definition))
+            return CountedTally(found, tally.result(definition))
         kept, end_s, is_slow = self._use(found), time.monotonic() + WAIT_S, False
         while (counted := _usable(kept.counted, found)) is None:
             task = kept.task or self._start(kept)
@@ -127,7 +127,7 @@ class Counts:
             return kept.counted._replace(found=kept.counted.found._replace(fresh=False))
         if is_slow:
             raise Unavailable("counting", "The gateway is still counting the election's ballots: ask again.")
-        return Counted(found._replace(fresh=False), tally.result(definition))
+        return CountedTally(found._replace(fresh=False), tally.result(definition))
 
     def _use(self, found: TallyResult) -> _Kept:
         id_, definition = found.election.id, found.election.definition
@@ -175,7 +175,7 @@ class Counts:
                     kept.ballots.add(records, (lambda _: 1) if voters is None else voters.weight_of)
                     lane.spend(time.monotonic() - began_s)
         tally, result = await lane.run(lambda: _result(definition, tally, kept.ballots))
-        kept.counted = Counted(found._replace(tally=tally), result)
+        kept.counted = CountedTally(found._replace(tally=tally), result)
 
 
 def _result(definition: Definition, tally: ProvenTally, ballots: _OpenBallots) -> tuple[ProvenTally, Result]:
@@ -186,7 +186,7 @@ def _result(definition: Definition, tally: ProvenTally, ballots: _OpenBallots) -
     return tally, tally.result(definition)
 
 
-def _usable(counted: Counted | None, found: TallyResult) -> Counted | None:
+def _usable(counted: CountedTally | None, found: TallyResult) -> CountedTally | None:
     """The result to show for a tally, if one that was counted is later or has the same inputs."""
     if counted is None:
         return None

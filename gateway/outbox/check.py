@@ -11,7 +11,7 @@ from gateway.outbox.segments import replay_folder, segment_name, segment_numbers
 
 
 @dataclass(slots=True)
-class Report:
+class JournalCheck:
     """The result of checking a journal folder.
 
     `records` counts the records by kind and state. `link` is the last hash of the journal's hash chain.
@@ -27,35 +27,38 @@ class Report:
     link: bytes = b""
 
 
-def check_journal(folder: Path, domain: Domain | None = None) -> Report:
+def check_journal(folder: Path, domain: Domain | None = None) -> JournalCheck:
     """Check all segments of a folder. `domain` is the expected network; it defaults to the first segment's network.
 
     Raises OSError, and JournalCorrupt if a segment is damaged anywhere but at its very end.
     """
-    disk, report = Disk(), Report(folder)
+    disk, check = Disk(), JournalCheck(folder)
     if not folder.is_dir():
         raise JournalCorrupt(f"{folder} is not a folder")
     for number in segment_numbers(folder, disk):
         name = segment_name(number)
         data = disk.read(folder / name)
         found = scan(data, name)
-        report.segments += 1
+        check.segments += 1
         if found is None:
-            report.torn.append(name)
+            check.torn.append(name)
             continue
-        report.frames += len(found.frames)
+        check.frames += len(found.frames)
         if sum(len(body) + FRAME_OVERHEAD_BYTES for body, _ in found.frames) < len(data):
-            report.torn.append(name)
+            check.torn.append(name)
         domain = domain or found.start.domain
     if domain is None:
-        return report
+        return check
     replay = replay_folder(folder, domain, disk)
-    report.domain, report.link = domain, replay.link
+    check.domain, check.link = domain, replay.link
     for replayed in replay.records.values():
-        state = "waits" if replayed.pending else "refused" if replayed.location is None else "final"
-        report.records[f"{replayed.accepted.kind} {state}"] += 1
-        report.waiting += replayed.pending
-    return report
+        if replayed.pending:
+            state = "waits"
+            check.waiting += 1
+        else:
+            state = "refused" if replayed.location is None else "final"
+        check.records[f"{replayed.accepted.kind} {state}"] += 1
+    return check
 
 
 def folders_of(path: Path) -> list[Path]:

@@ -13,7 +13,7 @@ from connectors.publish.state import load_state
 from gateway.config import load_config
 from gateway.outbox.disk import FileLock, InUse
 from gateway.outbox.format import JournalCorrupt
-from gateway.rewind import Report, rewind_gateway
+from gateway.rewind import RewindResult, rewind_gateway
 from gateway.timestamps import format_time
 from light.checking.identifiers import show_election_id
 from light.following.agreed import Loss
@@ -97,7 +97,7 @@ def _configuration(given: Path) -> tuple[str, Path]:
     return found[0]
 
 
-def _gateway(path: Path, options: argparse.Namespace) -> Report:
+def _gateway(path: Path, options: argparse.Namespace) -> RewindResult:
     if options.rpc or options.genesis or options.override:
         raise CommandError(f"--rpc, --genesis and --override are for a publisher: a gateway has them in {path}")
     report = asyncio.run(rewind_gateway(load_config(path), apply=options.yes))
@@ -112,7 +112,7 @@ def _gateway(path: Path, options: argparse.Namespace) -> Report:
     return report
 
 
-def _publisher(path: Path, options: argparse.Namespace) -> Report:
+def _publisher(path: Path, options: argparse.Namespace) -> RewindResult:
     config = load_settings(PublishConfig, path)
     key = load_key(config.key, config.key_password_file, what="the publisher's key")
     lock = FileLock(config.key, "a key")
@@ -130,10 +130,10 @@ def _publisher(path: Path, options: argparse.Namespace) -> Report:
     finally:
         lock.release()
     _print_loss(loss)
-    return Report(loss)
+    return RewindResult(loss)
 
 
-def _node(path: Path, options: argparse.Namespace) -> Report:
+def _node(path: Path, options: argparse.Namespace) -> RewindResult:
     config = load_node_config(path)
     with unused(config.data):
         forks = Forks(config.data.parent)
@@ -146,7 +146,7 @@ def _node(path: Path, options: argparse.Namespace) -> Report:
             "This command never changes a node's chain. If the node is on the losing side, export its chain with "
             f"`psephos export --data-dir {path.parent} --out FILE`, and only then move chain/ and the guard away."
         )
-    return Report(loss)
+    return RewindResult(loss)
 
 
 def _print_loss(loss: Loss) -> None:

@@ -19,7 +19,7 @@ from gateway.blockchain_client import BlockchainClient, ClientError
 from gateway.outbox.disk import InUse
 from gateway.outbox.format import Accepted
 from gateway.outbox.rewinding import StoppedJournal
-from gateway.rewind import Report, rewind_gateway
+from gateway.rewind import RewindResult, rewind_gateway
 from gateway.service import Gateway
 from light.checking.records import ELECTIONS_ABI, Ballot, election_call
 from light.following.pool import NoValidator
@@ -60,7 +60,7 @@ async def delivers(gateway: Gateway) -> None:
     await until(lambda: not gateway.outbox.pending_count, "nothing is pending", 60)
 
 
-async def rewind(network: Network, name: str = "gateway", *, apply: bool = True, **settings: Any) -> Report:
+async def rewind(network: Network, name: str = "gateway", *, apply: bool = True, **settings: Any) -> RewindResult:
     files = client_settings(network, (GATEWAY_KEY if name == "gateway" else BOB).secret)
     return await rewind_gateway(network.config(name, genesis=files.genesis, key=files.key, **settings), apply=apply)
 
